@@ -222,6 +222,17 @@ pub trait StateMachine: Sized + Send + 'static {
         unreachable!("a command waits only if it has a key to wait for")
     }
 
+    /// Returns the key of the object whose change this query waits for, or `None` if it can be answered now. Different objects
+    /// may have the same key. By default, no query waits.
+    fn watch_key(&self, _: &Self::Query) -> Option<u64> {
+        None
+    }
+
+    /// Returns the keys of the objects that the last entry has changed. It is called only while queries wait.
+    fn changed_keys(&self) -> impl Iterator<Item = u64> {
+        std::iter::empty()
+    }
+
     /// Starts a snapshot of the current state. Later changes do not affect its slices, because overwritten values are
     /// copied first. Only one snapshot is in progress at a time, and another call starts a new one.
     ///

@@ -119,8 +119,21 @@ impl<M: StateMachine> Node<M> {
     /// # Errors
     /// The error of the state machine, `no_quorum`, `deadline_exceeded` or `over_quota`.
     pub async fn query(&self, query: M::Query, timeout: Duration) -> Result<M::Answer, Error> {
-        let request = Request::Query(query);
-        match self.request(request, Duration::ZERO, timeout).await? {
+        self.watch(query, Duration::ZERO, timeout).await
+    }
+
+    /// Like [`Node::query`], but a query that [waits for a change](StateMachine::watch_key) does so for up to `wait`. In
+    /// addition, the response may take `timeout`.
+    ///
+    /// # Errors
+    /// The errors of [`Node::query`].
+    pub async fn watch(
+        &self,
+        query: M::Query,
+        wait: Duration,
+        timeout: Duration,
+    ) -> Result<M::Answer, Error> {
+        match self.request(Request::Query(query), wait, timeout).await? {
             Response::Answered(answer) => Ok(answer),
             _ => Err(unexpected_response()),
         }

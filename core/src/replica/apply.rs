@@ -76,6 +76,7 @@ impl<M: StateMachine> Replica<M> {
         for event in &events {
             self.announce(event);
         }
+        self.wake_watches(now);
         if !events.is_empty() {
             self.out.push(Output::Events(events));
         }

@@ -91,7 +91,7 @@ impl<M: StateMachine> Replica<M> {
         for waiter in self.pending.end_leader_term(until) {
             self.fail(&waiter, &error);
         }
-        for id in self.wait_queues.take_all() {
+        for id in [self.wait_queues.take_all(), self.watches.take_all()].concat() {
             self.respond(id, Err(error.clone()));
         }
         for read in self.reads.take_all() {
@@ -118,6 +118,7 @@ impl<M: StateMachine> Replica<M> {
     /// Performs the work of a leader before raft's ready state is processed.
     pub(super) fn lead(&mut self, now: ClockReading) {
         self.serve_reads(now);
+        self.expire_watches(now);
         let Some(mut leader_term) = self.leader_term.take() else {
             return;
         };
@@ -246,7 +247,6 @@ impl<M: StateMachine> Replica<M> {
     /// Answers the reads whose round is confirmed and whose index is applied.
     fn serve_reads(&mut self, now: ClockReading) {
         while let Some(reads) = self.reads.take_answerable(self.state.index.0) {
-            let time = self.log_time(now);
             for read in reads {
                 let Some(leader_term) = &mut self.leader_term else {
                     let error = self.no_quorum();
@@ -255,10 +255,13 @@ impl<M: StateMachine> Replica<M> {
                 };
                 let machine = &self.state.machine;
                 let (id, result) = match read {
-                    Read::Query { id, query } => {
-                        let (leader_state, level) = (&leader_term.leader_state, self.state.level);
-                        let answer = machine.query(leader_state, time, level, query);
-                        (id, answer.map(Response::Answered))
+                    Read::Query {
+                        id,
+                        query,
+                        wait_until,
+                    } => {
+                        self.serve_query(now, id, query, wait_until);
+                        continue;
                     }
                     Read::Renew {
                         id,

@@ -8,8 +8,8 @@
 //!   applies entries; `request.rs`: requests and responses
 //! - `leader.rs`: the state and the work of a leader; `followers.rs`: its view of the followers
 //! - `replicated_state.rs`: the state that all replicas share, a pure function of the log; `dedupe.rs`: its stored responses
-//! - `pending.rs`, `wait_queues.rs`, `reads.rs`: waiting requests; `pending_writes.rs`: writes in progress; `window.rs`: the log in
-//!   memory
+//! - `pending.rs`, `wait_queues.rs`, `reads.rs`, `watches.rs`: waiting requests; `pending_writes.rs`: writes in progress;
+//!   `window.rs`: the log in memory
 //! - `memory.rs`: the limit on the size of the state
 //! - `vote_restriction.rs`: withholds votes after damage; `agreement.rs`: detects diverged replicas; `levels.rs`: machine levels
 //! - `wire.rs`: conversions to and from raft's types
@@ -46,6 +46,7 @@ pub(crate) mod tests;
 mod turn;
 mod vote_restriction;
 mod wait_queues;
+mod watches;
 mod window;
 mod wire;
 

@@ -21,6 +21,7 @@ pub(super) enum Read<M: StateMachine> {
     Query {
         id: RequestId,
         query: M::Query,
+        wait_until: Option<MonoInstant>,
     },
     Renew {
         id: RequestId,

@@ -14,6 +14,7 @@ use super::request::{RequestId, Response};
 use super::snapshot::{RestoredState, Snapshots};
 use super::vote_restriction::VoteRestriction;
 use super::wait_queues::WaitQueues;
+use super::watches::Watches;
 use super::window::Window;
 use super::wire;
 use crate::error::{Code, Error};
@@ -52,6 +53,7 @@ pub struct Replica<M: StateMachine> {
     pub(super) clears_suspect_tail: bool,
     pub(super) pending: ProposalQueue<M::Command>,
     pub(super) wait_queues: WaitQueues<M::Command>,
+    pub(super) watches: Watches<M::Query>,
     pub(super) reads: Reads<M>,
     /// The term that this replica leads and the index of the entry that opened it.
     pub(super) elected: Option<(u64, u64)>,
@@ -165,6 +167,7 @@ impl<M: StateMachine> Replica<M> {
             clears_suspect_tail: false,
             pending: ProposalQueue::default(),
             wait_queues: WaitQueues::default(),
+            watches: Watches::default(),
             reads,
             elected: None,
             leader_term: None,
@@ -210,6 +213,7 @@ impl<M: StateMachine> Replica<M> {
             .and_then(|leader_term| self.next_leader_wake(leader_term, now));
         [
             self.wait_queues.next_deadline(),
+            self.watches.next_deadline(),
             self.next_slice(),
             leader_term,
         ]

@@ -47,7 +47,10 @@ impl<M: StateMachine> Replica<M> {
                     self.reports.insert(node, (now.mono, report));
                 }
             }
-            Input::CallerGone(id) => self.wait_queues.forget(id),
+            Input::CallerGone(id) => {
+                self.wait_queues.forget(id);
+                self.watches.take(id);
+            }
             Input::Persisted { ticket } => self.persisted(ticket),
             Input::SnapshotSliceWritten => self.snapshots.slice_written(),
             Input::SnapshotStored(meta) => self.snapshot_stored(now, meta),
@@ -241,7 +244,11 @@ impl<M: StateMachine> Replica<M> {
         }
         match request {
             Request::Execute(op) => self.execute(id, op, wait_until),
-            Request::Query(query) => self.reads.push(Read::Query { id, query }),
+            Request::Query(query) => self.reads.push(Read::Query {
+                id,
+                query,
+                wait_until,
+            }),
             Request::Renew(renewal) => {
                 let receipt = self.clock.reading();
                 if let Some(leader_term) = &mut self.leader_term {

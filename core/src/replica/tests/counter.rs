@@ -134,6 +134,15 @@ impl StateMachine for Counter {
             .then_some(Command::Remove(name))
     }
 
+    /// A query can wait until its counter exists.
+    fn watch_key(&self, name: &Name) -> Option<u64> {
+        (!self.values.contains_key(name)).then_some(0)
+    }
+
+    fn changed_keys(&self) -> impl Iterator<Item = u64> {
+        std::iter::once(0)
+    }
+
     fn new() -> Self {
         Self::default()
     }

@@ -1,10 +1,11 @@
 //! Tests operations that wait until they find something. They are woken in order, and receive a response when their
 //! time expires.
 
-use super::cluster::{Cluster, client, name};
+use super::cluster::{Cluster, Outcome, client, name};
 use super::counter::{Command, Reply};
 use crate::error::Code;
-use crate::replica::{Input, RequestId};
+use crate::replica::{Input, Request, RequestId};
+use std::time::Duration;
 
 fn take() -> crate::machine::Op<Command> {
     client(Command::Take(name("a")))
@@ -122,4 +123,24 @@ fn a_thousand_additions_serve_a_thousand_waiting_operations() {
     cluster.run(1_000);
     assert!(done(&cluster, &ids).into_iter().all(|done| done));
     assert_eq!(cluster.get("a"), 0);
+}
+
+#[test]
+fn a_query_waits_for_a_change_or_the_end_of_its_time_or_of_the_term() {
+    let mut cluster = Cluster::new(3, 35);
+    let leader = cluster.elect();
+    let ids = [("a", 15), ("b", 1), ("c", 15)].map(|(counter, seconds)| {
+        let until = cluster.clock(leader).mono + Duration::from_secs(seconds);
+        cluster.request(leader, Request::Query(name(counter)), Some(until))
+    });
+    cluster.run(200);
+    assert_eq!(done(&cluster, &ids), [false; 3]);
+    cluster.execute(add(2));
+    assert_eq!(done(&cluster, &ids), [true, false, false]);
+    assert!(matches!(cluster.wait(ids[0]), Outcome::Answer(2)));
+    assert!(matches!(cluster.wait(ids[1]), Outcome::Answer(0)));
+    for follower in (0..3).filter(|node| *node != leader) {
+        cluster.kill(follower);
+    }
+    assert_eq!(cluster.wait(ids[2]).error().unwrap().code, Code::NoQuorum);
 }
