@@ -44,7 +44,7 @@ pub mod standalone;
 #[cfg(feature = "supervisor")]
 pub mod supervisor;
 pub mod table;
-#[cfg(any(feature = "client", feature = "replica"))]
+#[cfg(feature = "client")]
 mod tcp;
 pub mod text;
 #[cfg(feature = "tls")]

@@ -6,6 +6,7 @@ use crate::machine::OpKey;
 use crate::types::{Name, Principal};
 use async_trait::async_trait;
 use quorate_proto::cluster::GetResponse;
+pub use quorate_proto::cluster::{ChangeRequest, NewMember};
 use std::borrow::Cow;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -59,6 +60,24 @@ pub trait ClusterService: Send + Sync {
     /// # Errors
     /// The cluster cannot be reached.
     async fn describe(&self) -> Result<GetResponse, Error>;
+
+    /// Changes the members. Returns the cluster when the change is complete, or after a few seconds if it is still in
+    /// progress.
+    ///
+    /// # Errors
+    /// `invalid_argument` or `not_found` with the remedy, `change_in_progress`, `no_quorum`, `outcome_unknown`.
+    async fn change(
+        &self,
+        principal: &Principal,
+        request: ChangeRequest,
+    ) -> Result<GetResponse, Error>;
+
+    /// Transfers the leadership to a voter, or to the one with the longest log if `to` is 0. Returns the cluster when that
+    /// voter leads.
+    ///
+    /// # Errors
+    /// `invalid_argument` or `not_found` if the node cannot lead; `no_quorum`, `deadline_exceeded`.
+    async fn transfer(&self, principal: &Principal, to: u64) -> Result<GetResponse, Error>;
 
     /// Activates a machine level, or the newest that all members support if it is 0. Returns the active one.
     ///

@@ -270,25 +270,17 @@ async fn a_dropped_node_stops_and_releases_its_directory() {
     node.shutdown().await;
 }
 
-/// A node that was first started alone would ignore its peers without an error.
+/// The others must not form a second cluster with it, or wait without a reason.
 #[tokio::test]
-async fn a_node_whose_peers_are_not_the_members_of_its_cluster_does_not_start() {
+async fn the_peers_of_a_node_that_was_first_started_alone_do_not_become_members() {
     let dir = tempfile::tempdir().unwrap();
-    let alone = configs(dir.path(), 1).remove(0);
-    let node: Node<Sums> = Node::start(alone.clone()).await.unwrap();
-    node.ready(PATIENCE).await.unwrap();
-    node.shutdown().await;
-    let with_peers = configs(dir.path(), 3).remove(0);
-    let refused = Node::<Sums>::start(with_peers).await.unwrap_err();
-    assert!(refused.is_configuration());
-    let refused = refused.to_string();
-    assert!(
-        refused.contains("nodes 1, but NodeConfig::peers names the nodes 1, 2, 3"),
-        "{refused}"
-    );
-    let node: Node<Sums> = Node::start(alone).await.unwrap();
-    node.ready(PATIENCE).await.unwrap();
-    node.shutdown().await;
+    start_all(&configs(dir.path(), 1)).await[0].shutdown().await;
+    let configs = configs(dir.path(), 3);
+    let first = start_all(&configs[..1]).await.remove(0);
+    let second: Node<Sums> = Node::start(configs[1].clone()).await.unwrap();
+    let refusal = second.ready(PATIENCE).await.unwrap_err();
+    assert!(refusal.detail.contains("quorate cluster add"), "{refusal}");
+    assert_eq!(execute(&first, add("a", 1)).await, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -42,6 +42,11 @@ pub use quorate_core::node::{Config as NodeConfig, StartError};
 #[cfg(any(feature = "client", feature = "node"))]
 pub use quorate_core::tls::CertFiles;
 pub use quorate_core::types::{FencingToken, LogTime, MonoInstant, Name, NodeId};
+#[cfg(feature = "node")]
+pub use quorate_core::{
+    service::{ChangeRequest, NewMember},
+    types::Principal,
+};
 #[doc(inline)]
 pub use service::{Observation, Observed};
 #[doc(no_inline)]

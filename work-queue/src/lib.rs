@@ -81,3 +81,8 @@ pub use quorate_core::node::{Config as NodeConfig, StartError};
 pub use quorate_core::tls::CertFiles;
 pub use quorate_core::trace::with_traceparent;
 pub use quorate_core::types::{FencingToken, LogTime, Name, NodeId};
+#[cfg(feature = "node")]
+pub use quorate_core::{
+    service::{ChangeRequest, NewMember},
+    types::Principal,
+};

@@ -1,7 +1,8 @@
-//! `quorate cluster`: the state of each node, the activation of a machine level, and certificates.
+//! `quorate cluster`: the state of each node and the activation of a machine level. Other modules have the other commands.
 
 use super::NotBuilt;
 use super::certs::Certs;
+use super::members::Members;
 use crate::connect;
 use crate::context::Context;
 use crate::errors::{Exit, Failure, Outcome};
@@ -16,7 +17,7 @@ use quorate_core::types::Principal;
 use quorate_proto::cluster::{GetResponse, Member};
 use std::time::Duration;
 
-/// Show the nodes of a cluster, complete an upgrade, create certificates
+/// Show and change the members of a cluster, complete an upgrade, create certificates
 #[derive(Debug, Args)]
 pub(crate) struct Cluster {
     #[command(subcommand)]
@@ -26,14 +27,10 @@ pub(crate) struct Cluster {
 #[derive(Debug, Subcommand)]
 enum Command {
     Status(Status),
+    #[command(flatten)]
+    Members(Members),
     Upgrade(Upgrade),
     Certs(Certs),
-    #[command(hide = true)]
-    Add(NotBuilt),
-    #[command(hide = true)]
-    Remove(NotBuilt),
-    #[command(hide = true)]
-    Replace(NotBuilt),
     #[command(hide = true)]
     Snapshot(NotBuilt),
 }
@@ -76,10 +73,7 @@ impl Cluster {
             Command::Status(args) => context.block_on(status(args, context)),
             Command::Upgrade(args) => context.block_on(upgrade(args, context)),
             Command::Certs(args) => args.run(context),
-            Command::Add(_) | Command::Remove(_) | Command::Replace(_) => NotBuilt::refuse(
-                "changing the members of a cluster",
-                "a cluster keeps its initial members; docs/operations.md describes what to do if a node loses its data",
-            ),
+            Command::Members(args) => context.block_on(args.run(context)),
             Command::Snapshot(_) => NotBuilt::refuse(
                 "taking a snapshot on request",
                 "nodes take snapshots automatically, and a copy of one node is not a backup; docs/operations.md explains why",
@@ -149,6 +143,7 @@ fn document(responses: Vec<(String, Result<GetResponse, Error>)>) -> ClusterDocu
             };
             return NodeRow {
                 node_id: Some(member.node_id),
+                peer: Some(member.peer.clone()),
                 ..NodeRow::unknown(server, reason)
             };
         };
@@ -156,9 +151,13 @@ fn document(responses: Vec<(String, Result<GetResponse, Error>)>) -> ClusterDocu
         NodeRow {
             server,
             node_id: Some(member.node_id),
-            role: match member.node_id == newest.leader {
-                true => "leader",
-                false => "follower",
+            peer: Some(member.peer.clone()),
+            role: match member {
+                _ if member.node_id == newest.leader => "leader",
+                Member { leaving: true, .. } => "leaving",
+                Member { joining: true, .. } => "joining",
+                Member { learner: true, .. } => "learner",
+                _ => "follower",
             },
             ready: state.ready,
             version: Some(member.version.clone()),
@@ -228,6 +227,7 @@ mod tests {
                 term,
                 commit: 9,
                 applied: 10 - id,
+                write_us: 0,
             }),
             ..Member::default()
         };

@@ -11,6 +11,7 @@ mod dev;
 mod election;
 mod healthcheck;
 mod jobs;
+mod members;
 mod outputs;
 mod queue;
 mod run;

@@ -3,6 +3,7 @@
 use crate::output::{Document, Render};
 use crate::table::Table;
 use quorate_core::text::on_one_line;
+use quorate_proto::cluster::GetResponse;
 use serde::Serialize;
 
 /// The cluster as its nodes see it.
@@ -20,7 +21,9 @@ pub(crate) struct NodeRow {
     pub(crate) server: Option<String>,
     /// `None` for a sidecar, and if the node does not respond.
     pub(crate) node_id: Option<u64>,
-    /// `leader`, `follower`, `sidecar`, or `unknown`.
+    /// The address at which the other nodes reach it.
+    pub(crate) peer: Option<String>,
+    /// `leader`, `follower`, `learner`, `joining`, `leaving`, `sidecar`, or `unknown`.
     pub(crate) role: &'static str,
     pub(crate) ready: bool,
     pub(crate) version: Option<String>,
@@ -37,6 +40,7 @@ impl NodeRow {
         Self {
             server,
             node_id: None,
+            peer: None,
             role: "unknown",
             ready: false,
             version: None,
@@ -79,6 +83,62 @@ impl Render for ClusterDocument {
                 let reason = on_one_line(&node.reason);
                 table.below(&format!("\n{name}: {reason}"));
             }
+        }
+        table
+    }
+}
+
+/// The members after a change.
+#[derive(Debug, Serialize)]
+pub(crate) struct MembersDocument {
+    leader: Option<u64>,
+    members: Vec<MemberRow>,
+}
+
+#[derive(Debug, Serialize)]
+struct MemberRow {
+    node_id: u64,
+    /// `voter` or `learner`.
+    role: &'static str,
+    /// `joining` or `leaving`, if a change in progress concerns the member.
+    change: Option<&'static str>,
+    peer: String,
+}
+
+impl From<&GetResponse> for MembersDocument {
+    fn from(cluster: &GetResponse) -> Self {
+        let members = cluster.members.iter().map(|member| MemberRow {
+            node_id: member.node_id,
+            role: if member.learner { "learner" } else { "voter" },
+            change: member
+                .joining
+                .then_some("joining")
+                .or(member.leaving.then_some("leaving")),
+            peer: member.peer.clone(),
+        });
+        Self {
+            leader: Some(cluster.leader).filter(|leader| *leader != 0),
+            members: members.collect(),
+        }
+    }
+}
+
+impl Document for MembersDocument {
+    fn document(&self) -> impl Serialize {
+        self
+    }
+}
+
+impl Render for MembersDocument {
+    fn table(&self) -> Table {
+        let mut table = Table::new(&[">NODE", "ROLE", "PEER"]);
+        for member in &self.members {
+            let leads = (self.leader == Some(member.node_id)).then_some("leader");
+            table.row([
+                &member.node_id,
+                &member.change.or(leads).unwrap_or(member.role),
+                &member.peer,
+            ]);
         }
         table
     }

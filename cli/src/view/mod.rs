@@ -8,7 +8,7 @@ mod queue;
 mod text;
 
 pub(crate) use batch::{bar_line, total};
-pub(crate) use cluster::{ClusterDocument, LevelDocument, NodeRow};
+pub(crate) use cluster::{ClusterDocument, LevelDocument, MembersDocument, NodeRow};
 pub(crate) use job::title;
 
 use crate::output::{Document, Render};

@@ -6,10 +6,12 @@ use crate::service::{ClusterService, RequestContext};
 use crate::types::Principal;
 use async_trait::async_trait;
 use quorate_proto::cluster::cluster_client::ClusterClient;
-use quorate_proto::cluster::{GetRequest, GetResponse, UpgradeRequest};
+use quorate_proto::cluster::{
+    ChangeRequest, GetRequest, GetResponse, TransferRequest, UpgradeRequest,
+};
 use std::sync::Arc;
 use std::time::Duration;
-use tonic::{Request, Status};
+use tonic::{Request, Response, Status};
 
 type Grpc = ClusterClient<Channel>;
 
@@ -63,43 +65,73 @@ impl Cluster {
         }
     }
 
-    /// Retries a call until it succeeds. All calls of this client are idempotent.
-    async fn call<T, F>(&self, call: impl FnMut(Grpc, Duration) -> F) -> Result<T, Error>
+    /// Sends a request until it succeeds, or as long as `policy` allows.
+    async fn call<Q: Clone, R, F>(
+        &self,
+        policy: RetryPolicy,
+        message: Q,
+        call: impl Fn(Grpc, Request<Q>) -> F,
+    ) -> Result<R, Error>
     where
-        F: Future<Output = Result<T, Error>>,
+        F: Future<Output = Result<Response<R>, Status>>,
     {
-        let (timeout, wait) = (RequestContext::default().timeout, Duration::ZERO);
-        let policy = RetryPolicy::Always;
+        let attempt = |grpc, limit| {
+            let request = self.servers.request(message.clone(), limit, None);
+            let response = request.map(|request| call(grpc, request));
+            async move {
+                let response = response?.await.map_err(|status| failure(&status))?;
+                Ok(response.into_inner())
+            }
+        };
+        let timeout = RequestContext::default().timeout;
         self.servers
-            .call_with_retry(timeout, wait, policy, call)
+            .call_with_retry(timeout, Duration::ZERO, policy, attempt)
             .await
+    }
+}
+
+/// Removes the ID of the responding node, because a sidecar that passes the response on is not a node.
+fn relayed(cluster: GetResponse) -> GetResponse {
+    GetResponse {
+        node_id: 0,
+        ..cluster
     }
 }
 
 #[async_trait]
 impl ClusterService for Cluster {
-    /// Returns no `node_id`, because the sidecar that passes the response on is not a node.
     async fn describe(&self) -> Result<GetResponse, Error> {
-        self.call(|mut grpc, most| async move {
-            let request = self.servers.request(GetRequest {}, most, None)?;
-            let response = grpc.get(request).await.map_err(|status| failure(&status))?;
-            Ok(GetResponse {
-                node_id: 0,
-                ..response.into_inner()
-            })
-        })
-        .await
+        let get =
+            |mut grpc: Grpc, request: Request<GetRequest>| async move { grpc.get(request).await };
+        self.call(RetryPolicy::Always, GetRequest {}, get)
+            .await
+            .map(relayed)
+    }
+
+    async fn change(&self, _: &Principal, request: ChangeRequest) -> Result<GetResponse, Error> {
+        let change = |mut grpc: Grpc, request: Request<ChangeRequest>| async move {
+            grpc.change(request).await
+        };
+        self.call(RetryPolicy::IfNotExecuted, request, change)
+            .await
+            .map(relayed)
+    }
+
+    async fn transfer(&self, _: &Principal, to: u64) -> Result<GetResponse, Error> {
+        let transfer = |mut grpc: Grpc, request: Request<TransferRequest>| async move {
+            grpc.transfer(request).await
+        };
+        self.call(RetryPolicy::IfNotExecuted, TransferRequest { to }, transfer)
+            .await
+            .map(relayed)
     }
 
     async fn upgrade(&self, _: &Principal, level: u16) -> Result<u16, Error> {
-        let level = u32::from(level);
-        self.call(|mut grpc, most| async move {
-            let message = UpgradeRequest { level };
-            let request = self.servers.request(message, most, None)?;
-            let response = grpc.upgrade(request).await;
-            let response = response.map_err(|status| failure(&status))?;
-            Ok(u16::try_from(response.into_inner().level).unwrap_or(u16::MAX))
-        })
-        .await
+        let upgrade = |mut grpc: Grpc, request: Request<UpgradeRequest>| async move {
+            grpc.upgrade(request).await
+        };
+        let level = level.into();
+        let response = self.call(RetryPolicy::Always, UpgradeRequest { level }, upgrade);
+        Ok(u16::try_from(response.await?.level).unwrap_or(u16::MAX))
     }
 }

@@ -3,7 +3,7 @@
 //! The writer uses [`Group`] to check the invariants of raft before it writes anything. Recovery replays the records
 //! with it.
 
-use crate::replica::{HardState, LogEntry, LogWrite, Member, SnapshotMeta};
+use crate::replica::{HardState, LogEntry, LogWrite, Members, SnapshotMeta};
 use crate::types::{GroupId, LogIndex, NodeId, Term};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Group {
     pub(super) id: GroupId,
-    /// The members at the bootstrap.
-    pub(super) members: Vec<Member>,
+    /// The members when this node joined the cluster.
+    pub(super) members: Members,
     pub(super) hard_state: HardState,
     /// The snapshot on which the log is based.
     pub(super) snapshot: Option<SnapshotMeta>,
@@ -58,7 +58,7 @@ impl Group {
         } else if write.restart {
             return Err("the log cannot be replaced without a snapshot".into());
         }
-        if !write.members.is_empty() && last.0 != LogIndex(0) {
+        if write.members.is_some() && last.0 != LogIndex(0) {
             return Err("the group was started with other members".into());
         }
         if let Some(first) = write.entries.first() {
@@ -94,8 +94,8 @@ impl Group {
         if let Some(meta) = &write.snapshot {
             self.snapshot = Some(meta.clone());
         }
-        if !write.members.is_empty() {
-            self.members.clone_from(&write.members);
+        if let Some(members) = &write.members {
+            self.members.clone_from(members);
         }
         Ok(())
     }

@@ -2,13 +2,9 @@
 
 use super::frame::Broken;
 use crate::codec::CodecError;
+use crate::standalone::REPLACE_NODE;
 use crate::types::{LogIndex, NodeId};
 use std::io;
-
-/// The only safe remedy for a corrupt data directory.
-const REMEDY: &str = "do not edit the data directory, and do not start this node again; the cluster continues while a \
-majority of its nodes runs; this version cannot replace the node, so move to a new cluster before the next failure (see \
-docs/operations.md)";
 
 /// A failure of the log on disk.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +28,7 @@ pub enum LogError {
         file: String,
     },
     /// Synced data is damaged or missing.
-    #[error("{file} is corrupt at byte {offset}: {what}; {}", REMEDY)]
+    #[error("{file} is corrupt at byte {offset}: {what}; {REPLACE_NODE}")]
     Corrupt {
         /// The file.
         file: String,

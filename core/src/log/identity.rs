@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 /// The identity of a data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// The node that it belongs to.
+    /// The number of the node that it belongs to. It is zero while a node without a number waits to be admitted.
     pub node: NodeId,
     /// The random ID of the directory. Votes belong to it.
     pub disk: DiskId,
@@ -27,7 +27,8 @@ impl Identity {
     /// Loads the identity of a directory. Returns `None` if the directory is empty and can be formatted.
     ///
     /// # Errors
-    /// The directory contains foreign files, is corrupt, has a newer format, or belongs to another node than `node`.
+    /// The directory contains foreign files, is corrupt, has a newer format, or belongs to another node than `node`, unless
+    /// that is zero.
     pub fn load<D: Disk>(disk: &D, node: NodeId) -> Result<Option<Self>, LogError> {
         let listed = files::list(disk)?;
         if listed.iter().any(|name| name == FORMATTING) {
@@ -43,7 +44,7 @@ impl Identity {
             };
         }
         let identity: Self = files::load(disk, IDENTITY)?;
-        if identity.node != node {
+        if identity.node != node && identity.node.0 != 0 && node.0 != 0 {
             return Err(LogError::OtherNode {
                 found: identity.node,
                 configured: node,

@@ -5,7 +5,7 @@
 
 use super::contents::Group;
 use crate::codec::{self, CodecError};
-use crate::replica::{HardState, LogEntry, LogWrite, Member, SnapshotMeta};
+use crate::replica::{HardState, LogEntry, LogWrite, Members, SnapshotMeta};
 use crate::types::{DiskId, GroupId, LogIndex, Term};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ pub(super) struct Base {
 struct Head {
     group: GroupId,
     hard_state: Option<HardState>,
-    members: Vec<Member>,
+    members: Option<Members>,
     snapshot: Option<SnapshotMeta>,
     restart: bool,
     entries: Vec<EntryHead>,

@@ -13,7 +13,7 @@ use super::recovery::SegmentInfo;
 use super::sync_watermark::{SyncWatermark, SyncWatermarkFile};
 use super::{Disk, DiskFile, files, frame, names, record, snapshot};
 use crate::codec;
-use crate::replica::{LogWrite, Member};
+use crate::replica::{LogWrite, Members};
 use crate::types::{ClusterId, DiskId, LogIndex};
 use std::collections::VecDeque;
 
@@ -190,12 +190,12 @@ impl<D: Disk> Log<D> {
         &mut self,
         identity: &mut Identity,
         cluster: ClusterId,
-        members: Vec<Member>,
+        members: Members,
     ) -> Result<(), LogError> {
         let joined = identity.joined(cluster)?;
         // The members are written first, so that a directory with a cluster always has them.
         self.write_and_sync(&[LogWrite {
-            members,
+            members: Some(members),
             must_sync: true,
             ..LogWrite::default()
         }])?;

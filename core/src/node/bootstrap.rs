@@ -1,32 +1,33 @@
-//! Bootstraps a cluster. Bootstrap runs once and requires every initial peer to start with an empty data directory.
+//! Finds the cluster of a node with an empty data directory, or creates it.
 //!
-//! Every node without a cluster requests the identity of every peer. When all peers have responded, none has a cluster,
-//! and all have the same list of peers, the node with the lowest ID chooses the cluster ID and syncs the first
-//! configuration, which contains the disk ID of every member. The other nodes receive this configuration with their
-//! next request, and join if it contains their own disk. From then on, the configured peers are only addresses.
+//! **Bootstrap** requires every initial peer to start with an empty data directory. Every node without a cluster requests the
+//! identity of every peer. When all peers have responded, none has a cluster, and all have the same list of peers, the node
+//! with the lowest ID chooses the cluster ID and syncs the first configuration, which contains the disk ID of every member.
+//! The other nodes receive this configuration with their next request, and join if it contains their own disk. The nodes can
+//! run different versions. The first leader activates the newest machine level that all of them support.
 //!
-//! If the configuration of an existing cluster does not contain a node's disk, the node is not a member or has lost its
-//! data. It must not vote, because it may have lost entries that it acknowledged (Ongaro 2014, 4).
-//!
-//! The nodes can run different versions. The first leader activates the newest machine level that all of them support.
+//! **Admission.** If the members of an existing cluster do not include a node's disk, the node is new or has lost its data. It
+//! must not vote, because it may have lost entries that it acknowledged (Ongaro 2014, 4). If it is configured to join, it
+//! repeats its request until an operator has added it.
 
-use super::peers::{Answers, ClusterMembership, Peers};
-use crate::replica::{Member, id_from_wire, member_from_wire};
-use crate::standalone::{NODE_ID, PEERS};
-use crate::types::{ClusterId, NodeId};
-use quorate_proto::peer::HelloResponse;
+use super::Config;
+use super::peers::{Answers, ClusterMembership, Peers, members_of};
+use crate::replica::{Member, Members, id_from_wire};
+use crate::standalone::{JOIN, PEERS};
+use crate::types::{ClusterId, DiskId, NodeId};
 use std::time::Duration;
 
-/// The pause between two rounds of requests.
+/// The pause between two rounds of requests during the bootstrap, and while a node waits for an operator.
 const PAUSE: Duration = Duration::from_millis(50);
+const PAUSE_JOINING: Duration = Duration::from_millis(250);
 /// The limit on the response time of one node.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The first configuration of a cluster.
+/// The configuration with which a node enters its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct InitialConfig {
     pub(super) cluster: ClusterId,
-    pub(super) members: Vec<Member>,
+    pub(super) members: Members,
 }
 
 /// The result of one round of requests.
@@ -36,79 +37,121 @@ enum BootstrapRound {
     InitialConfig(InitialConfig),
     /// The cluster does not exist yet, for this human-readable reason.
     Wait(String),
-    /// This node cannot join without the help of an operator.
+    /// The cluster exists without this disk. The text tells an operator how to admit the node.
+    NotAdmitted(ClusterId, String),
+    /// This node cannot join without other settings.
     Refused(String),
 }
 
-/// Sends requests until the cluster exists. Calls `waiting` with the reason while it does not.
+/// Sends requests until this node is a member of a cluster. Calls `waiting` with the reason while it is not.
 ///
 /// # Errors
 /// The reason why this node cannot join the cluster, and the remedy.
 pub(super) async fn bootstrap(
     peers: &Peers,
+    config: &Config,
     mut waiting: impl FnMut(&str),
 ) -> Result<InitialConfig, String> {
     let me = peers.membership().borrow().clone();
     let mut last = String::new();
     loop {
-        let answers = peers.hello(HELLO_TIMEOUT).await;
-        match evaluate(&me, &answers, ClusterId(rand::random())) {
+        let (answers, servers_problem) = peers.search(HELLO_TIMEOUT).await;
+        let reason = match evaluate(&me, config, &answers, ClusterId(rand::random())) {
             BootstrapRound::InitialConfig(config) => return Ok(config),
             BootstrapRound::Refused(reason) => return Err(reason),
-            BootstrapRound::Wait(reason) => {
-                if reason != last {
-                    tracing::info!(reason, "waiting for the bootstrap of the cluster");
-                    waiting(&reason);
-                    last = reason;
-                }
+            BootstrapRound::NotAdmitted(cluster, reason) => {
+                peers
+                    .membership()
+                    .send_modify(|it| it.joins = Some(cluster));
+                reason
             }
+            BootstrapRound::Wait(reason) => servers_problem
+                .filter(|_| answers.is_empty())
+                .unwrap_or(reason),
+        };
+        if reason != last {
+            tracing::info!(reason, "waiting to become a member of a cluster");
+            waiting(&reason);
+            last = reason;
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(if config.join.is_some() {
+            PAUSE_JOINING
+        } else {
+            PAUSE
+        })
+        .await;
     }
 }
 
-fn evaluate(me: &ClusterMembership, answers: &Answers, fresh: ClusterId) -> BootstrapRound {
-    let mut members = vec![me.me];
+fn evaluate(
+    me: &ClusterMembership,
+    config: &Config,
+    answers: &Answers,
+    fresh: ClusterId,
+) -> BootstrapRound {
+    let responses = answers.values().flatten();
+    let identities = responses.filter_map(|response| Some((response.identity.as_ref()?, response)));
+    let (own, foreign): (Vec<_>, Vec<_>) =
+        identities.partition(|(identity, _)| me.check_machine(identity).is_ok());
+    // Only a minority exits, so that one wrong node does not stop the others.
+    if foreign.len() * 2 > answers.len()
+        && let Err(refusal) = me.check_machine(foreign[0].0)
+    {
+        return BootstrapRound::Refused(refusal);
+    }
+    let clusters = own.iter().filter_map(|(identity, response)| {
+        Some((
+            ClusterId(id_from_wire(&identity.cluster_id)?),
+            members_of(response)?,
+        ))
+    });
+    match clusters.max_by_key(|(_, members)| members.index) {
+        Some((cluster, members)) => join(&me.me, config, cluster, members),
+        None => create(me, config, answers, fresh),
+    }
+}
+
+/// Creates the cluster if all initial peers are ready for it and this node has the lowest ID.
+fn create(
+    me: &ClusterMembership,
+    config: &Config,
+    answers: &Answers,
+    fresh: ClusterId,
+) -> BootstrapRound {
+    let mut members = vec![me.me.clone()];
     let mut missing = Vec::new();
-    let mut other_machines = 0;
     for (node, answer) in answers {
-        let response = match answer {
-            Ok(response) => response,
-            Err(why) => {
-                missing.push(format!("node {node} {why}"));
+        let identified = answer
+            .as_ref()
+            .map_err(|why| format!("node {node} {why}"))
+            .and_then(|response| {
+                let identity = response.identity.as_ref();
+                let identity = identity.ok_or_else(|| format!("node {node} sends no identity"))?;
+                me.check_machine(identity)?;
+                let disk =
+                    id_from_wire(&identity.disk_id).filter(|_| identity.cluster_id.is_empty());
+                let disk = disk.ok_or_else(|| {
+                    format!("node {node} sends a malformed disk ID or malformed members")
+                })?;
+                Ok((identity, DiskId(disk), &response.initial_peers))
+            });
+        let (identity, disk, theirs) = match identified {
+            Ok(identified) => identified,
+            Err(problem) => {
+                missing.push(problem);
                 continue;
             }
         };
-        let Some(identity) = &response.identity else {
-            missing.push(format!("node {node} sends no identity"));
-            continue;
-        };
-        if let Err(refusal) = me.check_machine(identity) {
-            // Only a minority exits, so that one wrong node does not stop the others.
-            other_machines += 1;
-            if other_machines > me.initial_peers.len() / 2 {
-                return BootstrapRound::Refused(refusal);
-            }
-            missing.push(refusal);
-            continue;
-        }
         if identity.node_id != node.0 {
             return BootstrapRound::Wait(format!(
                 "node {} responds at the address of node {node}; correct {PEERS}",
                 identity.node_id
             ));
         }
-        if let Some(cluster) = id_from_wire(&identity.cluster_id) {
-            return join(me, ClusterId(cluster), response);
-        }
         if let Err(refusal) = me.check_versions(identity) {
             return BootstrapRound::Wait(refusal);
         }
-        let theirs: Vec<NodeId> = response
-            .initial_peers
-            .iter()
-            .map(|node| NodeId(*node))
-            .collect();
+        let theirs: Vec<NodeId> = theirs.iter().copied().map(NodeId).collect();
         if theirs != me.initial_peers {
             return BootstrapRound::Wait(format!(
                 "node {node} was started with the peers {}, this node with {}; make {PEERS} the same on all",
@@ -116,51 +159,54 @@ fn evaluate(me: &ClusterMembership, answers: &Answers, fresh: ClusterId) -> Boot
                 list(&me.initial_peers)
             ));
         }
-        match member_from_wire(identity.node_id, &identity.disk_id) {
-            Some(member) => members.push(member),
-            None => missing.push(format!("node {node} has a malformed disk id")),
-        }
+        members.push(Member {
+            peer: config.peers.get(node).cloned().unwrap_or_default(),
+            ..Member::voter(*node, disk)
+        });
     }
-    if !missing.is_empty() {
-        return BootstrapRound::Wait(format!(
-            "the first start of a cluster needs all nodes: {}",
-            missing.join(", ")
-        ));
-    }
-    if me.initial_peers.first() == Some(&me.me.node) {
-        members.sort_by_key(|member| member.node);
-        BootstrapRound::InitialConfig(InitialConfig {
-            cluster: fresh,
-            members,
-        })
+    let missing = missing.join(", ");
+    BootstrapRound::Wait(if !config.may_bootstrap() {
+        format!("no member of a cluster responds; check {JOIN} and {PEERS}. {missing}")
+    } else if !missing.is_empty() {
+        format!("the first start of a cluster needs all nodes: {missing}")
+    } else if me.initial_peers.first() != Some(&me.me.node) {
+        "the node with the lowest ID is creating the cluster".to_owned()
     } else {
-        BootstrapRound::Wait("the node with the lowest ID is creating the cluster".to_owned())
-    }
+        return BootstrapRound::InitialConfig(InitialConfig {
+            cluster: fresh,
+            members: members.into_iter().collect(),
+        });
+    })
 }
 
-fn join(me: &ClusterMembership, cluster: ClusterId, response: &HelloResponse) -> BootstrapRound {
-    let members: Option<Vec<Member>> = response
-        .members
-        .iter()
-        .map(|member| member_from_wire(member.node_id, &member.disk_id))
-        .collect();
-    match members {
-        None => BootstrapRound::Wait("a peer's member list is malformed".to_owned()),
-        Some(members) if members.contains(&me.me) => {
-            BootstrapRound::InitialConfig(InitialConfig { cluster, members })
-        }
-        Some(members) if members.iter().any(|member| member.node == me.me.node) => {
-            BootstrapRound::Refused(format!(
-                "node {} of cluster {cluster} has another disk: its data directory was lost or replaced. A node without its data \
-             must not vote, because it may have lost entries that it acknowledged. If the old directory still exists, \
-             start this node with it. Otherwise do not start this node again. The others continue while they are a majority",
-                me.me.node
-            ))
-        }
-        Some(_) => BootstrapRound::Refused(format!(
-            "node {} is not a member of the existing cluster {cluster}; correct {PEERS} or {NODE_ID}, or create a \
-             new cluster with empty data directories",
-            me.me.node
+fn join(me: &Member, config: &Config, cluster: ClusterId, members: Members) -> BootstrapRound {
+    if members.with_disk(me.number, me.disk).is_some() {
+        return BootstrapRound::InitialConfig(InitialConfig { cluster, members });
+    }
+    let address = match config.peer_listen {
+        _ if !me.peer.is_empty() => me.peer.clone(),
+        Some(listen) if !listen.ip().is_unspecified() => listen.to_string(),
+        listen => format!("HOST:{}", listen.map_or(0, |listen| listen.port())),
+    };
+    let mut all = members.all.iter();
+    let (problem, command) = match all.find(|old| old.number == me.number || old.peer == address) {
+        Some(old) => (
+            format!(
+                "node {} of cluster {cluster} has another disk: its data directory was lost or replaced. If the old \
+                 directory still exists, start this node with it. Otherwise",
+                old.node
+            ),
+            format!("quorate cluster replace {} {address}", old.node),
+        ),
+        None => (
+            format!("this node is not a member of cluster {cluster}. To admit it,"),
+            format!("quorate cluster add {address}"),
+        ),
+    };
+    match config.join {
+        Some(_) => BootstrapRound::NotAdmitted(cluster, format!("{problem} run `{command}`")),
+        None => BootstrapRound::Refused(format!(
+            "{problem} start it with {JOIN}, and run `{command}`"
         )),
     }
 }
@@ -177,6 +223,14 @@ fn list(nodes: &[NodeId]) -> String {
 mod tests {
     use super::*;
     use crate::node::peers::fixtures::{CLUSTER, formed, member, unformed, wiped};
+
+    fn config(node: NodeId) -> Config {
+        Config::cluster(node.0, (1..=3).map(|node| (node, member(node).peer)), "")
+    }
+
+    fn evaluate(me: &ClusterMembership, answers: &Answers, fresh: ClusterId) -> BootstrapRound {
+        super::evaluate(me, &config(me.me.node), answers, fresh)
+    }
 
     fn initial_config() -> InitialConfig {
         InitialConfig {
@@ -246,6 +300,24 @@ mod tests {
         assert!(
             matches!(evaluate(&unformed(4), &answers([formed(1)]), ClusterId(8)), BootstrapRound::Refused(why) if why.contains("not a member"))
         );
+    }
+
+    #[test]
+    fn a_joining_node_names_the_command_that_admits_it_and_never_creates_a_cluster_alone() {
+        for (me, command) in [
+            (wiped(unformed(2)), "`quorate cluster replace 2 host-2:1`"),
+            (unformed(4), "`quorate cluster add host-4:1`"),
+        ] {
+            let joining = config(me.me.node).joining();
+            let round = super::evaluate(&me, &joining, &answers([formed(1)]), ClusterId(8));
+            assert!(
+                matches!(&round, BootstrapRound::NotAdmitted(CLUSTER, why) if why.ends_with(command)),
+                "{round:?}"
+            );
+        }
+        let alone = Config::cluster(1, [(1, "host-1:1")], "").joining();
+        let round = super::evaluate(&unformed(1), &alone, &Answers::new(), CLUSTER);
+        assert!(matches!(round, BootstrapRound::Wait(_)), "{round:?}");
     }
 
     #[test]

@@ -1,70 +1,215 @@
 //! The administration interface of the cluster.
 
 use super::Node;
-use crate::error::Error;
+use super::config::is_address;
+use super::handle::unexpected_response;
+use super::peers::number_of;
+use crate::error::{Code, Error};
 use crate::machine::StateMachine;
-use crate::replica::Control;
+use crate::replica::{Change, Control, Member, Members, Request, Response, Role, id_from_wire};
 use crate::service::{ClusterService, RequestContext};
-use crate::types::{GroupId, Principal};
+use crate::standalone::JOIN;
+use crate::types::{ClusterId, DiskId, NodeId, Principal};
 use async_trait::async_trait;
-use quorate_proto::cluster::{GetResponse, Levels, Member, NodeState};
-use std::sync::Arc;
+use quorate_proto::cluster::{ChangeRequest, GetResponse, NewMember};
+use quorate_proto::peer::HelloResponse;
 use std::time::Duration;
+use tokio::time::{Instant, timeout};
 
-/// The limit on the response time of the other nodes. It is much shorter than the timeouts of clients, so that they receive the
-/// state of the cluster even if a node does not respond.
-const HELLO_TIMEOUT: Duration = Duration::from_millis(400);
+/// The limit on the new members in one request.
+const NEW_MEMBERS_MAX: usize = 5;
+
+/// The time for which a request waits for a new node that is just starting, and the pause between its attempts.
+const NEWCOMER_WAIT: Duration = Duration::from_secs(2);
+const NEWCOMER_PAUSE: Duration = Duration::from_millis(100);
+
+/// The limit on the time in which the leader accepts a change or a transfer.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The time for which a request waits for the end of a change. The sum of these times is less than the timeout of clients.
+const CHANGE_WAIT: Duration = Duration::from_secs(5);
 
 #[async_trait]
 impl<M: StateMachine> ClusterService for Node<M> {
     async fn describe(&self) -> Result<GetResponse, Error> {
-        let peers = &self.shared.peers;
-        // Other callers need the responses even if this one is gone.
-        let asked = Arc::clone(peers);
-        let answers = tokio::spawn(async move { asked.recent_hello(HELLO_TIMEOUT).await });
-        let answers = answers.await.unwrap_or_default();
-        let status = self.status().borrow().clone();
-        let membership = peers.membership().borrow();
-        let members = membership.members.iter().map(|member| {
-            let (identity, state) = match answers.get(&member.node) {
-                _ if member.node == status.node => {
-                    (Some(membership.identity()), Some((&status).into()))
-                }
-                Some(Ok(answer)) => (answer.identity.clone(), answer.state.clone()),
-                _ => (None, None),
-            };
-            Member {
-                node_id: member.node.0,
-                peer: peers.address(member.node).cloned().unwrap_or_default(),
-                disk_id: member.disk.to_string(),
-                levels: identity.as_ref().map(|identity| Levels {
-                    min: identity.machine_level_min,
-                    max: identity.machine_level_max,
-                }),
-                version: identity.map(|it| it.version).unwrap_or_default(),
-                state: state.map(|state| NodeState {
-                    ready: state.ready,
-                    reason: state.reason,
-                    term: state.term,
-                    commit: state.commit,
-                    applied: state.applied,
-                }),
-            }
-        });
-        Ok(GetResponse {
-            cluster_id: status.cluster.map(|id| id.to_string()).unwrap_or_default(),
-            group: GroupId(0).0,
-            term: status.replica.term.0,
-            leader: status.replica.leader.map_or(0, |leader| leader.0),
-            level: status.replica.level.into(),
-            members: members.collect(),
-            node_id: status.node.0,
-        })
+        Ok(self.describe_with(&self.shared.peers.members()).await)
+    }
+
+    async fn change(
+        &self,
+        principal: &Principal,
+        request: ChangeRequest,
+    ) -> Result<GetResponse, Error> {
+        let change = self.prepare_change(&request).await?;
+        let response = self.request(Request::Change(change), Duration::ZERO, LEADER_TIMEOUT);
+        let Response::Changed(mut members) = response.await? else {
+            return Err(unexpected_response());
+        };
+        if !request.dry_run {
+            tracing::info!(
+                principal = &*principal.0,
+                ?request,
+                "began a change of the members"
+            );
+            let mut membership = self.shared.peers.membership().subscribe();
+            let complete = membership
+                .wait_for(|it| it.members.index >= members.index && !it.members.is_changing());
+            let _ = timeout(CHANGE_WAIT, complete).await.map(drop);
+            members = std::cmp::max_by_key(members, self.shared.peers.members(), |members| {
+                members.index
+            });
+        }
+        Ok(self.describe_with(&members).await)
+    }
+
+    async fn transfer(&self, principal: &Principal, to: u64) -> Result<GetResponse, Error> {
+        let request = Request::Transfer((to != 0).then_some(NodeId(to)));
+        let Response::Transferring(to) = self
+            .request(request, Duration::ZERO, LEADER_TIMEOUT)
+            .await?
+        else {
+            return Err(unexpected_response());
+        };
+        tracing::info!(principal = &*principal.0, %to, "began a transfer of the leadership");
+        let mut status = self.status();
+        let leads =
+            status.wait_for(|status| status.replica.leader == Some(to) && status.replica.ready);
+        if timeout(LEADER_TIMEOUT, leads).await.is_err() {
+            let detail =
+                format!("node {to} has not taken over the leadership; its log may have the reason");
+            return Err(Error::new(Code::DeadlineExceeded, detail));
+        }
+        self.describe().await
     }
 
     async fn upgrade(&self, principal: &Principal, level: u16) -> Result<u16, Error> {
         let timeout = RequestContext::default().timeout;
         let active = self.control(principal, Control::Activate { level }, timeout);
         Ok(u16::try_from(active.await?).unwrap_or(u16::MAX))
+    }
+}
+
+impl<M: StateMachine> Node<M> {
+    /// Adds what the leader cannot know to a request: the disks of the new nodes, and the configured addresses.
+    async fn prepare_change(&self, request: &ChangeRequest) -> Result<Change, Error> {
+        if !self.shared.status.borrow().replica.ready {
+            return Err(self.no_leader());
+        }
+        if request.add.len() > NEW_MEMBERS_MAX {
+            return Err(Error::invalid(format!(
+                "add: a change has at most {NEW_MEMBERS_MAX} new members"
+            )));
+        }
+        let (peers, own) = (&self.shared.peers, self.shared.node());
+        let members = peers.members();
+        let add = request.add.iter().map(|new| self.examine(new, &members));
+        let add = futures::future::try_join_all(add).await?;
+        // A configured address may be out of date, so it is recorded only if its member responds there.
+        let states = self.states().await;
+        let responds = |member: &&Member| {
+            member.node == own || states.get(&member.node).is_some_and(Result::is_ok)
+        };
+        let addresses = members.all.iter().filter(responds);
+        let replaced = request
+            .add
+            .iter()
+            .map(|new| new.replaces)
+            .filter(|node| *node != 0);
+        Ok(Change {
+            add,
+            remove: request
+                .remove
+                .iter()
+                .copied()
+                .chain(replaced)
+                .map(NodeId)
+                .collect(),
+            promote: request.promote.iter().copied().map(NodeId).collect(),
+            addresses: addresses
+                .map(|member| (member.node, peers.address(member).to_owned()))
+                .collect(),
+            dry_run: request.dry_run,
+        })
+    }
+
+    /// Checks that a node waits to be admitted to this cluster and can take part in it, and returns it as a member.
+    async fn examine(&self, new: &NewMember, members: &Members) -> Result<Member, Error> {
+        let peer = &new.peer;
+        if !is_address(peer) {
+            return Err(Error::invalid(
+                "peer: write the host:port on which the new node listens for other nodes",
+            ));
+        }
+        let learns = match members.get(NodeId(new.replaces)) {
+            Some(old) => old.role == Role::Learner,
+            None if new.replaces == 0 => new.learner,
+            None => return Err(members.no_such_member(NodeId(new.replaces))),
+        };
+        if let [only] = &members.all[..] {
+            only.check_address(self.shared.peers.address(only))?;
+        }
+        let deadline = Instant::now() + NEWCOMER_WAIT;
+        let response = loop {
+            let response = self.shared.peers.hello_at(peer).await;
+            let has_cluster = |it: &HelloResponse| {
+                it.identity
+                    .as_ref()
+                    .is_some_and(|it| !it.cluster_id.is_empty())
+            };
+            if response
+                .as_ref()
+                .is_ok_and(|it| !it.joins.is_empty() || has_cluster(it))
+                || Instant::now() >= deadline
+            {
+                break response;
+            }
+            tokio::time::sleep(NEWCOMER_PAUSE).await;
+        };
+        let remedy = format!(
+            "start it with an empty data directory and with {JOIN} set to the members of this cluster"
+        );
+        let invalid = |problem: String| Error::invalid(format!("the node at {peer} {problem}"));
+        let response = response
+            .map_err(|problem| invalid(format!("{problem}; {remedy}, and name its peer port")))?;
+        let identity = response.identity.unwrap_or_default();
+        let status = self.status().borrow().clone();
+        let membership = self.shared.peers.membership().borrow();
+        membership
+            .check_machine(&identity)
+            .map_err(Error::invalid)?;
+        let cluster = |id: &[u8]| id_from_wire(id).map(ClusterId);
+        match (cluster(&identity.cluster_id), cluster(&response.joins)) {
+            (None, joins) if joins == status.cluster => {}
+            // The leader reports that it is already a member.
+            _ if membership.admits(&identity) => {}
+            (own, _) if own == status.cluster => {
+                return Err(invalid(format!("was removed from this cluster; {remedy}")));
+            }
+            (Some(other), _) => {
+                return Err(invalid(format!(
+                    "belongs to another cluster, {other}; check the address"
+                )));
+            }
+            (None, _) => {
+                return Err(invalid(format!(
+                    "does not wait to be admitted to this cluster; {remedy}"
+                )));
+            }
+        }
+        let level = u32::from(status.replica.level);
+        if level > identity.machine_level_max {
+            return Err(invalid(format!(
+                "does not know machine level {level}; run the version of the other nodes"
+            )));
+        }
+        let disk = id_from_wire(&identity.disk_id)
+            .ok_or_else(|| invalid("sends a malformed disk ID".to_owned()))?;
+        Ok(Member {
+            node: NodeId(new.node_id),
+            disk: DiskId(disk),
+            number: number_of(&identity),
+            peer: peer.clone(),
+            role: if learns { Role::Learner } else { Role::Voter },
+        })
     }
 }

@@ -1,11 +1,11 @@
 //! The configuration of a node, and the errors of its start.
 
+use crate::client;
 use crate::log::LogError;
-use crate::replica::Member;
-use crate::standalone::{NODE_ID, PEER_LISTEN, PEERS};
+use crate::standalone::{JOIN, NODE_ID, PEER_LISTEN, PEERS};
 use crate::tls::{CertFiles, TlsError};
 use crate::types::NodeId;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -13,12 +13,16 @@ use std::path::PathBuf;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {
-    /// The ID of this node.
+    /// The number of this node. It is also its ID in the cluster, unless an earlier member had that ID. A node that joins a
+    /// cluster without TLS between its nodes can leave the choice to the cluster with 0.
     pub node: NodeId,
     /// The peer addresses of all nodes, including this one, as `host:port`. At the bootstrap these 1, 3 or 5 nodes
-    /// become the members of the cluster. Later they are only addresses.
+    /// become the members of the cluster. Later they only take precedence over the addresses that the cluster has recorded.
     pub peers: BTreeMap<NodeId, String>,
-    /// The address on which the node listens for peers. A single node does not need it.
+    /// Whether a node with an empty data directory waits to be admitted to an existing cluster. It finds the members through
+    /// `peers`, and through the API addresses in this value.
+    pub join: Option<client::Config>,
+    /// The address on which the node listens for peers. A single node needs it only to grow into a cluster.
     pub peer_listen: Option<SocketAddr>,
     /// The certificate, key and CA for the connections between replicas. `None` disables encryption.
     pub peer_tls: Option<CertFiles>,
@@ -40,6 +44,7 @@ impl Config {
         Self {
             node: NodeId(1),
             peers: BTreeMap::from([(NodeId(1), String::new())]),
+            join: None,
             peer_listen: None,
             peer_tls: None,
             data_dir: None,
@@ -75,6 +80,14 @@ impl Config {
             peers,
             ..Self::single(data_dir)
         }
+    }
+
+    /// Lets a node with an empty data directory wait to be admitted to the cluster of its peers, if that cluster exists. One
+    /// member among the peers is enough. [`crate::service::ClusterService::change`] admits the node.
+    #[must_use]
+    pub fn joining(mut self) -> Self {
+        self.join = Some(client::Config::default());
+        self
     }
 
     /// Listens for peers on this address.
@@ -137,63 +150,71 @@ impl Config {
     /// Checks the configuration before the node uses any resource.
     pub(crate) fn check(&self) -> Result<(), StartError> {
         let refuse = |text: String| Err(StartError::Config(text));
-        if self.node.0 == 0 {
+        if self.node.0 == 0 && self.join.is_none() {
             return refuse(format!("node IDs start at 1; set {NODE_ID} to 1 or higher"));
         }
-        if !self.peers.contains_key(&self.node) {
-            let known: Vec<String> = self.peers.keys().map(ToString::to_string).collect();
+        if self.node.0 == 0 && self.peer_tls.is_some() {
             return refuse(format!(
+                "set {NODE_ID} to the number in the certificate of this node"
+            ));
+        }
+        if self.peers.len() > 1 || self.join.is_some() {
+            self.check_listens()?;
+        }
+        let is_alone = |address: &str| address.is_empty() && self.peers.len() == 1;
+        match self
+            .peers
+            .iter()
+            .find(|(_, address)| !is_address(address) && !is_alone(address))
+        {
+            Some((node, address)) => refuse(format!(
+                "the address {address:?} of peer {node} is not host:port; correct {PEERS}"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that other nodes can connect to this one.
+    pub(super) fn check_listens(&self) -> Result<(), StartError> {
+        let problem = || format!("a node with peers needs an address for them; set {PEER_LISTEN}");
+        self.peer_listen
+            .map(drop)
+            .ok_or_else(|| StartError::Config(problem()))
+    }
+
+    /// Checks that the peers can create a cluster with this node.
+    pub(crate) fn check_bootstrap(&self) -> Result<(), StartError> {
+        let problem = if !self.peers.contains_key(&self.node) {
+            let known: Vec<String> = self.peers.keys().map(ToString::to_string).collect();
+            format!(
                 "node {} is not among the peers ({}); add it to {PEERS} or correct {NODE_ID}",
                 self.node,
                 known.join(", ")
-            ));
-        }
-        if !matches!(self.peers.len(), 1 | 3 | 5) {
-            return refuse(format!(
+            )
+        } else if !matches!(self.peers.len(), 1 | 3 | 5) {
+            format!(
                 "{PEERS} contains {} nodes, but a cluster starts with 1, 3 or 5",
                 self.peers.len()
-            ));
-        }
-        if self.peers.len() > 1 && self.peer_listen.is_none() {
-            return refuse(format!(
-                "a node with peers needs an address for them; set {PEER_LISTEN}"
-            ));
-        }
-        if let Some((node, address)) = self
-            .peers
-            .iter()
-            .find(|(_, address)| self.peers.len() > 1 && !has_port(address))
-        {
-            return refuse(format!(
-                "the address {address:?} of peer {node} is not host:port; correct {PEERS}"
-            ));
-        }
-        Ok(())
-    }
-
-    /// Checks that the configured nodes are the members of the cluster. There are no members before the bootstrap.
-    pub(super) fn check_members(&self, members: &[Member]) -> Result<(), StartError> {
-        let members: BTreeSet<NodeId> = members.iter().map(|member| member.node).collect();
-        if members.is_empty() || members.iter().eq(self.peers.keys()) {
+            )
+        } else {
             return Ok(());
-        }
-        let list = |nodes: Vec<&NodeId>| {
-            let nodes: Vec<String> = nodes.into_iter().map(ToString::to_string).collect();
-            nodes.join(", ")
         };
         Err(StartError::Config(format!(
-            "the data directory belongs to a cluster of the nodes {}, but {PEERS} names the nodes {}; correct \
-             {PEERS}, or create a new cluster with empty data directories on all nodes",
-            list(members.iter().collect()),
-            list(self.peers.keys().collect())
+            "{problem}. To add this node to an existing cluster, set {JOIN}"
         )))
+    }
+
+    /// Whether this node creates a cluster with its peers if it finds none. A node that is to join never creates one alone.
+    pub(super) fn may_bootstrap(&self) -> bool {
+        self.check_bootstrap().is_ok() && (self.join.is_none() || self.peers.len() > 1)
     }
 }
 
-fn has_port(address: &str) -> bool {
-    address.rsplit_once(':').is_some_and(|(host, port)| {
-        !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port != 0)
-    })
+/// Whether the text is `host:port`.
+pub(super) fn is_address(text: &str) -> bool {
+    let authority = text.parse::<http::uri::Authority>().ok();
+    let authority = authority.filter(|_| text.len() <= 260 && !text.contains('@'));
+    authority.is_some_and(|it| !it.host().is_empty() && it.port_u16().is_some_and(|port| port != 0))
 }
 
 #[cfg(test)]
@@ -253,7 +274,8 @@ mod tests {
             ),
         ];
         for (config, expected) in cases {
-            let text = config.check().expect_err("refused").to_string();
+            let checked = config.check().and_then(|()| config.check_bootstrap());
+            let text = checked.expect_err("refused").to_string();
             assert!(text.contains(expected), "{text}");
         }
     }

@@ -10,7 +10,9 @@ use super::requests::ReplySender;
 use super::status::{NodeState, NodeStatus};
 use crate::clock;
 use crate::machine::StateMachine;
-use crate::replica::{Input, Output, Replica, RequestId, Response, SnapshotJob, Status, TICK};
+use crate::replica::{
+    Input, Members, Output, Replica, RequestId, Response, SnapshotJob, Status, TICK,
+};
 use crate::types::{ClockReading, MonoInstant};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -55,6 +57,9 @@ impl<E> Default for Applied<E> {
     }
 }
 
+/// The reason why a removed node is not ready.
+const REMOVED: &str = "this node was removed from the cluster; stop it, and delete its data directory before you use it again";
+
 /// The state of the driver.
 pub(super) struct Driver<M: StateMachine> {
     pub(super) replica: Replica<M>,
@@ -74,6 +79,8 @@ pub(super) struct Driver<M: StateMachine> {
     pub(super) inputs: Vec<DriverEvent<M>>,
     pub(super) outputs: Vec<Output<M>>,
     pub(super) next_tick: MonoInstant,
+    /// Whether the node was removed from the cluster, which ends the driver.
+    pub(super) is_removed: bool,
     pub(super) on_fatal: Box<dyn Fn(&str) + Send>,
 }
 
@@ -92,7 +99,7 @@ impl<M: StateMachine> Driver<M> {
     pub(super) async fn run(mut self, mut after_turn: impl FnMut()) {
         let mut timer = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         let mut timer_at = MonoInstant::default();
-        while self.mailbox.take(&mut self.inputs, Some(Duration::ZERO)) {
+        while !self.is_removed && self.mailbox.take(&mut self.inputs, Some(Duration::ZERO)) {
             if let Err(reason) = self.turn() {
                 return (self.on_fatal)(&reason);
             }
@@ -134,6 +141,10 @@ impl<M: StateMachine> Driver<M> {
             if std::mem::take(&mut self.has_progressed) {
                 self.status.send_modify(|_| {});
             }
+            self.peers.membership().send_if_modified(|membership| {
+                membership.write_time = self.replica.write_time();
+                false
+            });
             let (state, max) = self.replica.memory_bytes();
             metrics::gauge!("quorate_state_bytes").set(state as f64);
             metrics::gauge!("quorate_state_bytes_max").set(max as f64);
@@ -218,9 +229,32 @@ impl<M: StateMachine> Driver<M> {
                     !self.has_progressed
                 });
             }
+            Output::Members(members) => self.publish_members(members),
             Output::Fatal(reason) => return Err(reason),
         }
         Ok(())
+    }
+
+    fn publish_members(&mut self, members: Members) {
+        let roles = members
+            .all
+            .iter()
+            .map(|it| format!("{}={:?}", it.node, it.role));
+        let roles = Vec::from_iter(roles).join(",").to_lowercase();
+        tracing::info!(
+            members = roles,
+            index = members.index.0,
+            "the members of the cluster"
+        );
+        self.is_removed = members.get(self.status.borrow().node).is_none();
+        if self.is_removed {
+            tracing::warn!("{REMOVED}");
+            self.status
+                .send_modify(|status| status.end(NodeState::Removed, REMOVED));
+        }
+        self.peers
+            .membership()
+            .send_modify(|membership| membership.members = members);
     }
 
     /// Logs each change of the leader, which explains most delays.
@@ -252,6 +286,8 @@ fn reason(status: &Status) -> &'static str {
         "catching up with the leader"
     } else if status.disk_nearly_full {
         "the disk is nearly full; free space in the data directory"
+    } else if status.restricts_votes {
+        "the end of the log was damaged; this node votes again when it has caught up"
     } else {
         ""
     }

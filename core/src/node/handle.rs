@@ -42,7 +42,6 @@ impl<M: StateMachine> Drop for StopOnDrop<M> {
 }
 
 pub(super) struct Shared<M: StateMachine> {
-    pub(super) node: NodeId,
     pub(super) mailbox: Arc<Mailbox<DriverEvent<M>>>,
     pub(super) peers: Arc<Peers>,
     pub(super) status: watch::Sender<NodeStatus>,
@@ -56,6 +55,11 @@ pub(super) struct Shared<M: StateMachine> {
 }
 
 impl<M: StateMachine> Shared<M> {
+    /// Returns the ID of this node, which can change when it is admitted.
+    pub(super) fn node(&self) -> NodeId {
+        self.status.borrow().node
+    }
+
     /// Ends the tasks and, through the driver, the threads.
     pub(super) fn stop(&self) {
         self.stopping.cancel();
@@ -85,7 +89,7 @@ impl<M: StateMachine> Clone for Node<M> {
 impl<M: StateMachine> std::fmt::Debug for Node<M> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Node")
-            .field("node", &self.shared.node)
+            .field("node", &self.shared.node())
             .finish_non_exhaustive()
     }
 }
@@ -209,7 +213,7 @@ impl<M: StateMachine> Node<M> {
         }
     }
 
-    fn no_leader(&self) -> Error {
+    pub(super) fn no_leader(&self) -> Error {
         let status = self.shared.status.borrow();
         let reason = if status.reason.is_empty() {
             "there is no leader at the moment"
@@ -220,7 +224,7 @@ impl<M: StateMachine> Node<M> {
     }
 
     /// Sends a request to the leader until there is a final response.
-    async fn request(
+    pub(super) async fn request(
         &self,
         request: Request<M>,
         wait: Duration,
@@ -231,9 +235,12 @@ impl<M: StateMachine> Node<M> {
         let mut unknown = None;
         loop {
             let wait = wait_end.saturating_duration_since(Instant::now());
-            let leader = self.shared.status.borrow().replica.leader;
+            let (node, leader) = {
+                let status = self.shared.status.borrow();
+                (status.node, status.replica.leader)
+            };
             let result = match leader {
-                Some(leader) if leader == self.shared.node => {
+                Some(leader) if leader == node => {
                     self.request_local(request.clone(), wait, deadline).await
                 }
                 Some(leader) => {
@@ -312,7 +319,7 @@ impl<M: StateMachine> Node<M> {
                 Code::NoQuorum,
                 format!(
                     "node {} is shutting down; use another one",
-                    self.shared.node
+                    self.shared.node()
                 ),
             ),
         })?;
@@ -332,7 +339,7 @@ impl<M: StateMachine> Node<M> {
     }
 }
 
-fn unexpected_response() -> Error {
+pub(super) fn unexpected_response() -> Error {
     Error::new(
         Code::Internal,
         "unexpected response type; please report this bug",
@@ -343,7 +350,9 @@ fn unexpected_response() -> Error {
 mod tests {
     use super::*;
     use crate::node::Config;
+    use crate::replica::Member;
     use crate::replica::tests::Counter;
+    use crate::types::DiskId;
 
     /// A query can always be repeated, so that its outcome is never unknown.
     #[tokio::test]
@@ -357,6 +366,14 @@ mod tests {
             ..Config::in_memory()
         };
         let node: Node<Counter> = Node::start(config).await.unwrap();
+        let members = (1..=3)
+            .map(|n| Member::voter(NodeId(n), DiskId(0)))
+            .collect();
+        node.shared
+            .peers
+            .membership()
+            .send_modify(|it| it.members = members);
+        crate::node::peers::follow_members(&node.shared, crate::log::MemDisk::default());
         let lead = |status: &mut NodeStatus| status.replica.leader = Some(NodeId(2));
         node.shared.status.send_modify(lead);
         let query = node.query(Name::new("a").unwrap(), Duration::from_millis(50));

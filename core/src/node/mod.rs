@@ -15,6 +15,7 @@
 mod bootstrap;
 mod cluster;
 mod config;
+mod describe;
 mod disk;
 mod driver;
 mod handle;

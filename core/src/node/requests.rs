@@ -13,7 +13,12 @@ impl<M: StateMachine> Request<M> {
     pub(super) fn is_idempotent(&self) -> bool {
         match self {
             Self::Execute(op) => matches!(&op.origin, Origin::Client { key: Some(_), .. }),
-            Self::Query(_) | Self::Renew(_) | Self::Control { .. } => true,
+            Self::Change(change) => change.dry_run,
+            Self::Query(_)
+            | Self::Renew(_)
+            | Self::Control { .. }
+            | Self::Transfer(_)
+            | Self::Progress => true,
         }
     }
 
@@ -21,7 +26,11 @@ impl<M: StateMachine> Request<M> {
     pub(super) fn timeout_error(&self) -> Error {
         match self {
             Self::Execute(_) => no_response(),
-            Self::Query(_) | Self::Renew(_) | Self::Control { .. } => Error::new(
+            Self::Change(_) => Error::new(
+                Code::OutcomeUnknown,
+                "the leader did not confirm the change; `quorate cluster status` shows whether it has begun",
+            ),
+            _ => Error::new(
                 Code::DeadlineExceeded,
                 "no response in time; retry the request",
             )

@@ -14,8 +14,8 @@ use crate::log::{self, Disk, Identity, Log, MemDisk, RealDisk};
 use crate::machine::StateMachine;
 use crate::memory;
 use crate::output::{self, Destination};
-use crate::replica::{self, Input, Member, Replica};
-use crate::standalone::MEMORY_BYTES;
+use crate::replica::{self, Input, Member, Replica, Role};
+use crate::standalone::{MEMORY_BYTES, PEERS};
 use crate::tls::peer::PeerTls;
 use crate::types::{ClusterId, DiskId, GroupId, NodeId};
 use std::collections::HashMap;
@@ -104,9 +104,10 @@ impl<M: StateMachine> Node<M> {
 
     async fn transfer_leadership(&self) {
         let mut status = self.status();
-        let node = self.shared.node;
+        let node = self.shared.node();
         let leads = status.borrow().replica.leader == Some(node);
-        if !leads || self.shared.peers.others().next().is_none() {
+        let is_alone = self.shared.peers.members().nodes(Role::votes).eq([node]);
+        if !leads || is_alone {
             return;
         }
         let transfer = DriverEvent::Input(Input::Transfer);
@@ -127,12 +128,7 @@ impl<M: StateMachine> Node<M> {
 
 impl<M: StateMachine> Shared<M> {
     fn end(&self, state: NodeState, reason: &str) {
-        self.status.send_modify(|status| {
-            status.state = state;
-            status.replica.ready = false;
-            status.replica.leader = None;
-            reason.clone_into(&mut status.reason);
-        });
+        self.status.send_modify(|status| status.end(state, reason));
     }
 
     fn fail(&self, reason: &str) {
@@ -154,42 +150,51 @@ async fn start_on<M: StateMachine, D: Disk>(
     disk: D,
     tasks: TaskTracker,
 ) -> Result<Node<M>, StartError> {
-    let node = config.node;
-    let has_peers = config.peers.len() > 1;
-    let opened = blocking(&tasks, move || open(disk, node, M::NAME)).await?;
-    // An interrupted bootstrap can leave members without a cluster.
-    if opened.identity.cluster.is_some() {
-        config.check_members(&opened.recovered.boot.voters)?;
+    let number = config.node;
+    let opened = blocking(&tasks, move || open(disk, number, M::NAME)).await?;
+    let is_member = opened.identity.cluster.is_some();
+    if !is_member && config.join.is_none() {
+        config.check_bootstrap()?;
     }
-    let tls = match &config.peer_tls {
-        Some(files) if has_peers => Some(Arc::new(PeerTls::open(files, node)?)),
+    let tls = match (&config.peer_tls, config.peer_listen) {
+        (Some(files), Some(_)) => Some(Arc::new(PeerTls::open(files, number)?)),
         _ => None,
     };
     let listener = match config.peer_listen {
-        Some(address) if has_peers => Some(
+        Some(address) => Some(
             TcpListener::bind(address)
                 .await
                 .map_err(|error| StartError::Listen { address, error })?,
         ),
-        _ => None,
+        None => None,
     };
-    let membership = ClusterMembership {
-        cluster: opened.identity.cluster,
+    let mut membership = ClusterMembership {
+        cluster: None,
         me: Member {
-            node,
-            disk: opened.identity.disk,
+            peer: config.peers.get(&number).cloned().unwrap_or_default(),
+            ..Member::voter(number, opened.identity.disk)
         },
-        members: opened.recovered.boot.voters.clone(),
+        members: replica::Members::default(),
+        joins: None,
+        write_time: Duration::ZERO,
         initial_peers: config.peers.keys().copied().collect(),
         machine: M::NAME,
         level: level::<M>(),
         disk_nearly_full: false,
         memory_bytes: memory_bytes(&config)?,
     };
-    let (peers, peer_tasks) =
-        Peers::new(&config, tls.as_ref(), membership).map_err(StartError::Config)?;
+    // An interrupted bootstrap can leave members without a cluster.
+    if let Some(cluster) = opened.identity.cluster {
+        let recovered = &opened.recovered;
+        let members = recovered
+            .snapshot
+            .as_ref()
+            .map_or(&recovered.boot.members, |meta| &meta.members);
+        membership.enter(cluster, members.clone());
+    }
+    let node = membership.me.node;
+    let peers = Peers::new(&config, tls.clone(), membership).map_err(StartError::Config)?;
     let shared = Arc::new(Shared {
-        node,
         mailbox: Arc::new(Mailbox::new(MAILBOX_MAX)),
         peers: Arc::new(peers),
         status: watch::Sender::new(NodeStatus::starting(node)),
@@ -209,15 +214,12 @@ async fn start_on<M: StateMachine, D: Disk>(
     if let Some(tls) = tls.clone() {
         shared.spawn(async move { tls.watch().await });
     }
-    for task in peer_tasks {
-        task.spawn(&shared, opened.disk.clone());
-    }
     if let Some(listener) = listener {
         let accepting = peers::accept(internal.clone(), opened.disk.clone(), listener, tls);
         shared.spawn(accepting);
     }
-    if has_peers && opened.identity.cluster.is_none() {
-        // The bootstrap waits for all initial peers.
+    if !is_member && (config.peers.len() > 1 || config.join.is_some()) {
+        // The node waits for all initial peers, or for its admission.
         shared.spawn(async move {
             if let Err(error) = run(&internal.shared, &config, opened).await {
                 internal.shared.fail(&error.to_string());
@@ -280,22 +282,23 @@ async fn run<M: StateMachine, D: Disk>(
             shared.status.send_modify(change);
         };
         let bootstrap::InitialConfig { cluster, members } =
-            bootstrap::bootstrap(&shared.peers, waiting)
+            bootstrap::bootstrap(&shared.peers, config, waiting)
                 .await
                 .map_err(StartError::Config)?;
-        tracing::info!(%cluster, members = members.len(), "the cluster is bootstrapped");
+        let mut membership = shared.peers.membership().borrow().clone();
+        membership.enter(cluster, members.clone());
+        opened.identity.node = membership.me.number;
         opened = blocking(&shared.tasks, move || {
             let log = &mut opened.log;
             log.join(&mut opened.identity, cluster, members.clone())?;
-            opened.recovered.boot.voters = members;
+            opened.recovered.boot.members = members;
             Ok(opened)
         })
         .await?;
-        shared.peers.membership().send_modify(|membership| {
-            membership.cluster = Some(cluster);
-            membership.members.clone_from(&opened.recovered.boot.voters);
-        });
+        tracing::info!(%cluster, node = membership.me.node.0, "this node is a member of the cluster");
+        shared.peers.membership().send_replace(membership);
     }
+    let node = shared.peers.membership().borrow().me.node;
     let OpenedDataDir {
         disk,
         identity,
@@ -304,6 +307,7 @@ async fn run<M: StateMachine, D: Disk>(
     } = opened;
     shared.status.send_modify(|status| {
         status.cluster = identity.cluster;
+        status.node = node;
         status.state = NodeState::Running;
         "searching for a leader".clone_into(&mut status.reason);
     });
@@ -313,7 +317,7 @@ async fn run<M: StateMachine, D: Disk>(
         level: Some(level::<M>()),
         upgrade_automatically: config.upgrade_automatically,
         ..replica::Config::new(
-            config.node,
+            node,
             GroupId(0),
             identity.cluster.unwrap_or(ClusterId(0)),
             rand::random(),
@@ -332,6 +336,28 @@ async fn run<M: StateMachine, D: Disk>(
     })
     .await?;
 
+    let members = replica.newest_members().clone();
+    if members.all.len() > 1 {
+        config.check_listens()?;
+    }
+    let is_unknown =
+        |node: &&NodeId| members.get(**node).is_none() && !members.removed.contains(node);
+    for peer in config
+        .peers
+        .keys()
+        .filter(is_unknown)
+        .filter(|peer| **peer != config.node)
+    {
+        tracing::warn!(%peer, "{PEERS} names a node that is not a member; `quorate cluster add` admits it");
+    }
+    shared
+        .peers
+        .membership()
+        .send_modify(|membership| membership.members = members);
+    if config.peer_listen.is_some() {
+        peers::follow_members(shared, disk.clone());
+    }
+
     // The replica limits both queues: by the size of its log, and by the number of slices that are not written yet.
     let log_jobs = Arc::new(Mailbox::new(usize::MAX));
     let snapshot_jobs = Arc::new(Mailbox::new(usize::MAX));
@@ -349,6 +375,7 @@ async fn run<M: StateMachine, D: Disk>(
         inputs: Vec::new(),
         outputs: Vec::new(),
         next_tick: clock::monotonic() + replica::TICK,
+        is_removed: false,
         on_fatal: on_fatal(shared, config.data_dir.is_some()),
     };
     if clock::is_virtual() {

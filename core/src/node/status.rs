@@ -2,15 +2,16 @@
 
 use crate::replica::Status;
 use crate::types::{ClusterId, NodeId};
-use quorate_proto::peer;
 
 /// The phase of a node's life.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeState {
-    /// The node waits for all initial peers, to start a new cluster.
+    /// The node waits for all initial peers, to start a new cluster, or it waits to be admitted to an existing one.
     Bootstrapping,
     /// The node is a member of the cluster.
     Running,
+    /// The node was removed from the cluster, and serves no requests.
+    Removed,
     /// The node has failed. The reason describes the remedy.
     Failed,
     /// The node was shut down.
@@ -24,7 +25,7 @@ pub struct NodeStatus {
     pub state: NodeState,
     /// The cluster, after its bootstrap.
     pub cluster: Option<ClusterId>,
-    /// The number of this node.
+    /// The ID of this node, or its number until it is a member.
     pub node: NodeId,
     /// The status of its replica.
     pub replica: Status,
@@ -33,9 +34,20 @@ pub struct NodeStatus {
 }
 
 impl NodeStatus {
-    /// Whether the node has failed or was shut down.
+    /// Whether the node has failed, or was removed or shut down.
     pub(super) fn has_ended(&self) -> bool {
-        matches!(self.state, NodeState::Failed | NodeState::Stopped)
+        matches!(
+            self.state,
+            NodeState::Removed | NodeState::Failed | NodeState::Stopped
+        )
+    }
+
+    /// Records that the node serves no more requests.
+    pub(super) fn end(&mut self, state: NodeState, reason: &str) {
+        self.state = state;
+        self.replica.ready = false;
+        self.replica.leader = None;
+        reason.clone_into(&mut self.reason);
     }
 
     pub(super) fn starting(node: NodeId) -> Self {
@@ -45,19 +57,6 @@ impl NodeStatus {
             node,
             replica: Status::default(),
             reason: "starting".to_owned(),
-        }
-    }
-}
-
-impl From<&NodeStatus> for peer::NodeState {
-    fn from(node: &NodeStatus) -> Self {
-        let status = &node.replica;
-        Self {
-            ready: status.ready,
-            reason: node.reason.clone(),
-            term: status.term.0,
-            commit: status.commit.0,
-            applied: status.applied.0,
         }
     }
 }

@@ -5,9 +5,11 @@
 //! leader stops. Otherwise it sends the hash of the majority with its heartbeats, and every replica with a different
 //! one stops. Without a majority no replica stops, because it is unknown which state is correct.
 
+use super::members::Role;
 use super::replica::Replica;
 use super::step::REPORTS_MIN;
 use crate::machine::StateMachine;
+use crate::standalone::REPLACE_NODE;
 use crate::types::{LogIndex, NodeId};
 use quorate_proto::peer::{RaftMessage, StateHash};
 use raft::eraftpb::MessageType;
@@ -67,17 +69,10 @@ impl<M: StateMachine> Replica<M> {
             }
             leader_term.hashes.get(&node).copied()
         };
-        let hashes: Vec<Hash> = self
-            .voters
-            .iter()
-            .filter_map(|voter| hash_of(voter.node))
+        let hashes = self.members.nodes(Role::votes).filter_map(&hash_of);
+        hashes
             .filter(|(index, _)| *index == own.0)
-            .collect();
-        let votes = |hash: &Hash| hashes.iter().filter(|other| *other == hash).count();
-        let agreed = hashes
-            .iter()
-            .find(|hash| votes(hash) * 2 > self.voters.len());
-        agreed.copied()
+            .find(|hash| self.members.is_quorum(|node| hash_of(node) == Some(*hash)))
     }
 
     fn stop_if_alone(&mut self, (index, theirs): Hash) {
@@ -90,8 +85,7 @@ impl<M: StateMachine> Replica<M> {
         };
         self.halt(format!(
             "the state of this replica differs from that of a majority after entry {index} \
-             ({ours:016x}, not {theirs:016x}); keep its data directory for analysis, and do not start this node again. The \
-             other nodes continue while they are a majority"
+             ({ours:016x}, not {theirs:016x}); {REPLACE_NODE}"
         ));
     }
 }

@@ -1,6 +1,7 @@
 //! Applies committed entries to the state and sends the outcomes to the callers.
 
 use super::entry::{self, Entry, LoggedOp};
+use super::membership;
 use super::output::Output;
 use super::pending::ReplyTarget;
 use super::replica::Replica;
@@ -11,7 +12,7 @@ use super::wait_queues::{QueuePosition, WaitingOp};
 use crate::error::{Code, Error};
 use crate::machine::{LeaderState, Op, StateMachine};
 use crate::types::{ClockReading, LogIndex, MonoInstant, Term};
-use raft::eraftpb::Entry as RaftEntry;
+use raft::eraftpb::{Entry as RaftEntry, EntryType};
 
 impl<M: StateMachine> Replica<M> {
     pub(super) fn apply(&mut self, now: ClockReading, committed: Vec<RaftEntry>) {
@@ -22,6 +23,9 @@ impl<M: StateMachine> Replica<M> {
             self.snapshots.applied_bytes += entry.data.len() as u64;
             if let Err(reason) = self.apply_entry(now, &entry) {
                 return self.halt(reason);
+            }
+            if self.halted {
+                return;
             }
         }
         self.raw.advance_apply_to(last);
@@ -52,6 +56,10 @@ impl<M: StateMachine> Replica<M> {
             for waiter in known.superseded {
                 self.fail(&waiter, &error);
             }
+        }
+        if entry.get_entry_type() != EntryType::EntryNormal {
+            self.state.apply_empty(index, term);
+            return self.apply_members(now, membership::decode(entry.index, &entry.data)?);
         }
         if entry.data.is_empty() {
             self.state.apply_empty(index, term);

@@ -1,6 +1,7 @@
 //! The settings of a replica and the data from which it starts.
 
-use super::output::{HardState, LogEntry, Member};
+use super::members::Members;
+use super::output::{HardState, LogEntry};
 use crate::types::{ClusterId, GroupId, NodeId};
 use std::time::Duration;
 
@@ -118,9 +119,8 @@ impl Config {
 /// the first configuration of a new group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Boot {
-    /// The voters of the first configuration. There are none before the bootstrap. If there is a snapshot, its members are
-    /// used instead.
-    pub voters: Vec<Member>,
+    /// The members when this node joined the cluster. If there is a snapshot, its members are used instead.
+    pub members: Members,
     /// The last hard state that was written.
     pub hard_state: HardState,
     /// The contiguous entries of the log after the snapshot.

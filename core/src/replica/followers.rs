@@ -1,16 +1,63 @@
-//! A leader's view of its followers: which are active, which one should lead next, and which entries they still need.
+//! A leader's view of its followers: which are active, how far they are behind, and which entries they still need.
 
 use super::election::ELECTION_TIMEOUT_MAX;
 use super::input::PeerReport;
 use super::replica::Replica;
 use crate::machine::StateMachine;
-use crate::types::{ClockReading, MonoInstant, NodeId};
+use crate::types::{ClockReading, LogIndex, MonoInstant, NodeId};
 use raft::ProgressState;
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+/// The limit on the lag of a member that has caught up. If it were needed for a majority, a commit would wait this long.
+const CAUGHT_UP_LAG_MAX: Duration = Duration::from_millis(200);
+
+/// The limit on the recorded commit times, which is a minute of ticks.
+const COMMIT_TIMES_MAX: usize = 1_200;
 
 /// The last report of each peer and the time of its arrival.
 pub(super) type PeerReports = BTreeMap<NodeId, (MonoInstant, PeerReport)>;
+
+/// The replication to one member, as the leader sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// The member.
+    pub node: NodeId,
+    /// The last entry that it has stored.
+    pub matched: LogIndex,
+    /// The time since the commit of the oldest entry that it has not stored, or since the leader's election if that is later.
+    pub lag_ms: u64,
+    /// The time since its last message, if the leader has received one.
+    pub last_contact_ms: Option<u64>,
+}
+
+/// The commit indexes of a leader that some member has not reached, with their times. The oldest is first.
+#[derive(Debug, Default)]
+pub(super) struct CommitTimes(VecDeque<(u64, MonoInstant)>);
+
+impl CommitTimes {
+    /// Records the commit index at a tick. All members have stored the entries up to `stored`.
+    fn record(&mut self, commit: u64, stored: u64, now: MonoInstant) {
+        if self.0.back().is_none_or(|(last, _)| *last < commit) {
+            self.0.push_back((commit, now));
+        }
+        while self.0.front().is_some_and(|(index, _)| *index <= stored) {
+            self.0.pop_front();
+        }
+        if self.0.len() > COMMIT_TIMES_MAX {
+            // The first one is the time of a member that is down.
+            self.0.remove(1);
+        }
+    }
+
+    fn lag(&self, matched: u64, now: MonoInstant) -> Duration {
+        let missing = self
+            .0
+            .get(self.0.partition_point(|(index, _)| *index <= matched));
+        missing.map_or(Duration::ZERO, |(_, at)| now.saturating_duration_since(*at))
+    }
+}
 
 /// Whether a peer whose last report arrived at `at` is active. Raft's own flag is unsuitable, because each quorum check clears
 /// it until the next response to a heartbeat.
@@ -19,10 +66,10 @@ fn is_recent(at: MonoInstant, now: ClockReading) -> bool {
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// Whether this node has sent a report within the longest election timeout.
-    fn is_active(&self, node: NodeId, now: ClockReading) -> bool {
+    /// Whether this is the leader itself, or a node that has sent a report within the longest election timeout.
+    pub(super) fn is_active(&self, node: NodeId, now: ClockReading) -> bool {
         let report = self.reports.get(&node);
-        report.is_some_and(|(at, _)| is_recent(*at, now))
+        node == self.config.node || report.is_some_and(|(at, _)| is_recent(*at, now))
     }
 
     /// Forgets the machine levels of inactive peers, which may return with another build.
@@ -34,48 +81,51 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Asks the most suitable follower to lead if a leadership transfer is requested, or if only other disks have free
-    /// space. Raft aborts a transfer after an election timeout. If one is requested, the next follower is then asked.
-    pub(super) fn transfer_leadership(&mut self, now: ClockReading) {
-        if !self.is_leader() || self.raw.raft.lead_transferee.is_some() {
-            return;
-        }
-        let best = match &self.transfer {
-            Some(asked) => self.best_follower(now, |node| !asked.contains(node)),
-            None if self.disk_nearly_full => self.best_follower(now, |node| {
-                let report = self.reports.get(node);
-                report.is_some_and(|(_, report)| !report.disk_nearly_full)
-            }),
-            None => None,
-        };
-        match (best, &mut self.transfer) {
-            (Some(node), Some(asked)) => asked.push(node),
-            // All followers were asked, so the search starts again.
-            (None, Some(asked)) => asked.clear(),
-            (_, None) => {}
-        }
-        if let Some(node) = best {
-            self.raw.transfer_leader(node.0);
+    /// Returns the last entry that a member has acknowledged to this leader.
+    pub(super) fn matched(&self, node: NodeId) -> u64 {
+        self.raw
+            .raft
+            .prs()
+            .get(node.0)
+            .map_or(0, |peer| peer.matched)
+    }
+
+    pub(super) fn record_commit_time(&mut self, now: ClockReading) {
+        let stored = self.members.nodes(|_| true).map(|node| self.matched(node));
+        let (stored, commit) = (stored.min().unwrap_or(0), self.raw.raft.raft_log.committed);
+        if let Some(leader_term) = &mut self.leader_term {
+            leader_term.commit_times.record(commit, stored, now.mono);
         }
     }
 
-    /// Returns the active voter with the longest log among those that `is_suitable` accepts.
-    fn best_follower(
-        &self,
-        now: ClockReading,
-        is_suitable: impl Fn(&NodeId) -> bool,
-    ) -> Option<NodeId> {
-        let progress = self.raw.raft.prs();
-        let voters = self.voters.iter().map(|voter| voter.node);
-        voters
-            .filter(|node| self.peers.contains(node) && self.is_active(*node, now))
-            .filter(is_suitable)
-            .max_by_key(|node| {
-                (
-                    progress.get(node.0).map(|peer| peer.matched),
-                    Reverse(*node),
-                )
-            })
+    fn lag(&self, node: NodeId, now: ClockReading) -> Duration {
+        let leader_term = self.leader_term.as_ref();
+        leader_term.map_or(Duration::MAX, |it| {
+            it.commit_times.lag(self.matched(node), now.mono)
+        })
+    }
+
+    /// Whether a member is active, has the current configuration and an entry of this term, and keeps up with the log.
+    pub(super) fn has_caught_up(&self, node: NodeId, now: ClockReading) -> bool {
+        let opening = self.elected.map_or(u64::MAX, |(_, index)| index);
+        self.is_active(node, now)
+            && self.matched(node) >= opening.max(self.members.index.0)
+            && self.lag(node, now) <= CAUGHT_UP_LAG_MAX
+    }
+
+    /// Returns the progress of all members.
+    pub(super) fn progress(&self, now: ClockReading) -> Vec<Progress> {
+        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let progress = |node| Progress {
+            node,
+            matched: LogIndex(self.matched(node)),
+            lag_ms: ms(self.lag(node, now)),
+            last_contact_ms: match self.reports.get(&node) {
+                Some((at, _)) => Some(ms(now.mono.saturating_duration_since(*at))),
+                None => (node == self.config.node).then_some(0),
+            },
+        };
+        self.members.nodes(|_| true).map(progress).collect()
     }
 
     /// Returns the index after which active followers still need entries of the log, or its last index if they need
@@ -85,9 +135,9 @@ impl<M: StateMachine> Replica<M> {
         if !self.is_leader() {
             return last;
         }
-        self.peers
-            .iter()
-            .filter(|node| self.is_active(**node, now))
+        self.members
+            .others(self.config.node)
+            .filter(|node| self.is_active(*node, now))
             .filter_map(|node| self.raw.raft.prs().get(node.0))
             .map(|peer| match peer.state {
                 ProgressState::Snapshot => peer.pending_snapshot,

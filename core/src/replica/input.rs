@@ -1,11 +1,13 @@
 //! The inputs of a replica.
 
+use super::members::Members;
 use super::output::SnapshotMeta;
 use super::request::{Request, RequestId};
 use super::snapshot::RestoredState;
 use crate::machine::StateMachine;
 use crate::types::{MonoInstant, NodeId};
 use quorate_proto::peer::RaftMessage;
+use std::time::Duration;
 
 /// An input.
 #[derive(Debug)]
@@ -26,6 +28,9 @@ pub enum Input<M: StateMachine> {
         /// The information.
         report: PeerReport,
     },
+    /// The committed members that another member knows. A replica that has missed changes needs them to accept the current
+    /// leader, or to learn that it was removed.
+    Members(Members),
     /// A request, whose response is [`super::Output::Response`]. If this replica does not lead, it is an immediate
     /// `no_quorum`.
     Request {
@@ -87,4 +92,6 @@ pub struct PeerReport {
     pub disk_nearly_full: bool,
     /// The memory of the peer in bytes, or 0 if it is unknown.
     pub memory_bytes: u64,
+    /// The typical duration of the peer's writes, or zero if it is unknown.
+    pub write_time: Duration,
 }

@@ -5,6 +5,7 @@
 use super::agreement::Hash;
 use super::election::ELECTION_TIMEOUT_MAX;
 use super::entry::{Header, LoggedOp};
+use super::followers::CommitTimes;
 use super::log_time::{self, TermClock};
 use super::pending::ReplyTarget;
 use super::reads::Read;
@@ -41,6 +42,7 @@ pub(super) struct LeaderTerm<M: StateMachine> {
     pub(super) hashes: BTreeMap<NodeId, Hash>,
     /// The last state hash that a majority has in common.
     pub(super) agreed: Option<Hash>,
+    pub(super) commit_times: CommitTimes,
 }
 
 impl<M: StateMachine> Replica<M> {
@@ -77,6 +79,7 @@ impl<M: StateMachine> Replica<M> {
             expires_responses: false,
             hashes: BTreeMap::new(),
             agreed: None,
+            commit_times: CommitTimes::default(),
         });
         self.activate_level(now);
     }
@@ -86,6 +89,7 @@ impl<M: StateMachine> Replica<M> {
         self.leader_term = None;
         self.transfer = None;
         self.activating = 0;
+        self.abandon_change();
         let error = self.no_quorum();
         let until = now.mono + ELECTION_TIMEOUT_MAX * 2;
         for waiter in self.pending.end_leader_term(until) {
@@ -119,6 +123,9 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn lead(&mut self, now: ClockReading) {
         self.serve_reads(now);
         self.expire_watches(now);
+        if self.leader_term.is_some() {
+            self.continue_change(now);
+        }
         let Some(mut leader_term) = self.leader_term.take() else {
             return;
         };
@@ -172,7 +179,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn target(&self, now: ClockReading) -> Option<LogTime> {
-        log_time::target(&self.reports, self.config.node, &self.voters, now)
+        log_time::target(&self.reports, self.config.node, &self.members, now)
     }
 
     /// Returns the current log time of this leader, which is not before that of the last applied entry.

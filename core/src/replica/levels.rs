@@ -109,9 +109,9 @@ impl<M: StateMachine> Replica<M> {
 
     /// Returns the newest level that all members support, or `None` if one has not connected to this leader.
     fn level_common(&self) -> Option<u16> {
-        self.peers
-            .iter()
-            .map(|peer| self.level_of(*peer))
+        self.members
+            .others(self.config.node)
+            .map(|peer| self.level_of(peer))
             .chain([Some(self.level_known())])
             .min()
             .flatten()
@@ -120,11 +120,14 @@ impl<M: StateMachine> Replica<M> {
     /// Returns the remedies for all members that do not support a level. The text is empty if all members support it.
     fn without_level(&self, level: u16) -> String {
         let own = (self.config.node, Some(self.level_known()));
-        let others = self.peers.iter().map(|peer| (*peer, self.level_of(*peer)));
+        let others = self.members.others(self.config.node);
+        let others = others.map(|peer| (peer, self.level_of(peer)));
         let behind: Vec<String> = others
             .chain([own])
             .filter_map(|(node, known)| match known {
-                None => Some(format!("start node {node}, which is not connected")),
+                None => Some(format!(
+                    "start or remove node {node}, which is not connected"
+                )),
                 Some(known) if known < level => Some(format!(
                     "run a newer version on node {node}, which supports level {known}"
                 )),

@@ -6,7 +6,7 @@
 //! ahead therefore affects no delays, even if it leads, and log time never goes back.
 
 use super::followers::PeerReports;
-use super::output::Member;
+use super::members::{Members, Role};
 use crate::types::{ClockReading, LogTime, MonoInstant, NodeId};
 use std::time::Duration;
 
@@ -16,29 +16,46 @@ const SAMPLE_AGE_MAX: Duration = Duration::from_secs(60);
 
 const NANOS_PER_MS: u64 = 1_000_000;
 
-/// Returns the lower median of the wall clocks of `voters`, which include this node, or `None` if fewer than a majority are
-/// known. If two of three are known, this is the earlier one. A clock that is behind slows log time down to half its speed
-/// until the third one is known, but a jump to a clock that is ahead could never be undone. The transmission time of the
-/// reports is ignored.
+/// Returns the target of log time, if it is known. In a joint configuration, it is the earlier one of the old and the new voters.
 pub(super) fn target(
     reports: &PeerReports,
     own: NodeId,
-    voters: &[Member],
+    members: &Members,
     now: ClockReading,
 ) -> Option<LogTime> {
-    let mut readings: Vec<u64> = voters
-        .iter()
+    let median = |is_voter: fn(Role) -> bool| median(reports, own, members, is_voter, now);
+    let new = median(Role::is_new_voter)?;
+    if members.is_joint() {
+        median(Role::is_old_voter).min(Some(new))
+    } else {
+        Some(new)
+    }
+}
+
+/// Returns the lower median of the wall clocks of the voters, or `None` if fewer than a majority are
+/// known. If two of three are known, this is the earlier one. A clock that is behind slows log time down to half its speed
+/// until the third one is known, but a jump to a clock that is ahead could never be undone. The transmission time of the
+/// reports is ignored.
+fn median(
+    reports: &PeerReports,
+    own: NodeId,
+    members: &Members,
+    is_voter: fn(Role) -> bool,
+    now: ClockReading,
+) -> Option<LogTime> {
+    let mut readings: Vec<u64> = members
+        .nodes(is_voter)
         .filter_map(|voter| {
-            if voter.node == own {
+            if voter == own {
                 return Some(now.wall_ms);
             }
-            let (at, report) = reports.get(&voter.node)?;
+            let (at, report) = reports.get(&voter)?;
             let age = now.mono.saturating_duration_since(*at);
             let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
             (age <= SAMPLE_AGE_MAX).then(|| report.wall_ms.saturating_add(age_ms))
         })
         .collect();
-    if readings.len() * 2 <= voters.len() {
+    if readings.len() * 2 <= members.nodes(is_voter).count() {
         return None;
     }
     readings.sort_unstable();
@@ -96,7 +113,7 @@ impl TermClock {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::PeerReport;
+    use crate::replica::{Member, PeerReport};
     use crate::types::DiskId;
     use proptest::prelude::*;
 
@@ -115,11 +132,11 @@ mod tests {
             };
             (NodeId(node), (at, report))
         };
-        let member = |node| Member {
-            node: NodeId(node),
-            disk: DiskId(1),
-        };
-        let (reports, voters) = (reports.iter().map(report).collect(), [1, 2, 3].map(member));
+        let member = |node| Member::voter(NodeId(node), DiskId(1));
+        let (reports, voters) = (
+            reports.iter().map(report).collect(),
+            (1..=3).map(member).collect(),
+        );
         target(&reports, NodeId(1), &voters, now)
     }
 

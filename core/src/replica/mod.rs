@@ -6,7 +6,9 @@
 //!
 //! - `replica.rs`: the struct [`Replica`]; `step.rs` accepts its inputs, `turn.rs` produces the outputs, and `apply.rs`
 //!   applies entries; `request.rs`: requests and responses
-//! - `leader.rs`: the state and the work of a leader; `followers.rs`: its view of the followers
+//! - `leader.rs`: the state and the work of a leader; `followers.rs`: its view of the followers; `transfer.rs`: the
+//!   choice of its successor
+//! - `members.rs`: the members and the steps of a change; `change.rs`: its validation; `membership.rs`: its entries
 //! - `replicated_state.rs`: the state that all replicas share, a pure function of the log; `dedupe.rs`: its stored responses
 //! - `pending.rs`, `wait_queues.rs`, `reads.rs`, `watches.rs`: waiting requests; `pending_writes.rs`: writes in progress;
 //!   `window.rs`: the log in memory
@@ -17,6 +19,7 @@
 
 mod agreement;
 mod apply;
+mod change;
 mod config;
 mod dedupe;
 mod election;
@@ -26,6 +29,8 @@ mod input;
 mod leader;
 mod levels;
 mod log_time;
+mod members;
+mod membership;
 mod memory;
 mod output;
 mod pending;
@@ -43,6 +48,7 @@ mod status;
 mod step;
 #[cfg(test)]
 pub(crate) mod tests;
+mod transfer;
 mod turn;
 mod vote_restriction;
 mod wait_queues;
@@ -50,20 +56,22 @@ mod watches;
 mod window;
 mod wire;
 
+pub use change::Change;
 pub use config::{Boot, Config};
 pub use dedupe::{KEY_KEPT_MS, STREAM_IDLE_MS};
 pub use election::TICK;
 pub use entry::Control;
+pub use followers::Progress;
 pub use input::{Input, PeerReport};
 pub(crate) use levels::LEVEL_FIRST;
-pub use output::{
-    HardState, LogEntry, LogWrite, Member, Output, SnapshotJob, SnapshotMeta, Status,
-};
+pub use members::{Bug as MembersBug, Member, Members, Role};
+pub use output::{HardState, LogEntry, LogWrite, Output, SnapshotJob, SnapshotMeta, Status};
 pub use replica::Replica;
 pub use request::{Request, RequestId, Response};
 pub use snapshot::{RestoredState, SnapshotRestore};
+pub(crate) use transfer::is_much_slower;
 pub use wire::meta_of as snapshot_meta;
-pub(crate) use wire::{id_from_wire, id_to_wire, member_from_wire, member_to_wire};
+pub(crate) use wire::{id_from_wire, id_to_wire};
 
 /// The limit on entries of the leader that are committed but not applied. Above it, the leader proposes no more,
 /// because its own disk is slower than those of the majority.

@@ -1,22 +1,14 @@
 //! The outputs of a replica.
 
+use super::members::Members;
 use super::request::{RequestId, Response};
 use crate::error::Error;
 use crate::machine::StateMachine;
-use crate::types::{ClusterId, DiskId, LogIndex, NodeId, Term};
+use crate::types::{ClusterId, LogIndex, NodeId, Term};
 use bytes::Bytes;
 use quorate_proto::peer::RaftMessage;
 use serde::{Deserialize, Serialize};
 use std::any::Any;
-
-/// A member of the group. Its votes belong to a disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Member {
-    /// The ID of the node.
-    pub node: NodeId,
-    /// The ID that its disk received when it was formatted.
-    pub disk: DiskId,
-}
 
 /// The durable part of raft's state. It is written together with the entries in one sync.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +28,7 @@ pub struct LogEntry {
     pub index: LogIndex,
     /// The term of the entry.
     pub term: Term,
-    /// The kind: 0 for normal entries, 1 and 2 for configuration changes.
+    /// The kind: 0 for operations, 2 for a configuration.
     pub kind: u8,
     /// The payload. It is empty for the entry that opens a term.
     pub data: Bytes,
@@ -51,17 +43,8 @@ pub struct SnapshotMeta {
     pub term: Term,
     /// The cluster to which the snapshot belongs.
     pub cluster: ClusterId,
-    /// The voters at that index.
-    pub voters: Vec<Member>,
-    /// The learners at that index.
-    pub learners: Vec<Member>,
-    /// The voters of the old configuration during a configuration change. This field and the next two are reserved
-    /// until the members of a cluster can change.
-    pub outgoing: Vec<Member>,
-    /// The outgoing voters that become learners when the change ends.
-    pub learners_next: Vec<Member>,
-    /// Whether the leader ends the change automatically.
-    pub auto_leave: bool,
+    /// The members at that index.
+    pub members: Members,
     /// The machine level of the contents, or zero if it was not recorded.
     pub level: u16,
     #[cfg(feature = "next-level")]
@@ -72,8 +55,8 @@ pub struct SnapshotMeta {
 /// A write to the log. It is appended and synced as a whole, and recovered as a whole or not at all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogWrite {
-    /// The members at the bootstrap. Only the first write has them.
-    pub members: Vec<Member>,
+    /// The members when this node joined the cluster. Only the first write has them.
+    pub members: Option<Members>,
     /// The new hard state, if it has changed.
     pub hard_state: Option<HardState>,
     /// Contiguous entries. They replace all entries of the log from the first index on.
@@ -109,6 +92,8 @@ pub struct Status {
     pub disk_stuck: bool,
     /// Whether the disk is nearly full, so that this replica should not lead.
     pub disk_nearly_full: bool,
+    /// Whether acknowledged entries may be missing, so that the replica withholds most votes until it has caught up.
+    pub restricts_votes: bool,
 }
 
 /// An output. Outputs must be executed in order.
@@ -150,6 +135,9 @@ pub enum Output<M: StateMachine> {
     Events(Vec<M::Event>),
     /// The status changed.
     Status(Status),
+    /// The newest known members, at the start and after each change. If this node is not among them, it was removed, and
+    /// the replica stops. Requests in flight then receive no response.
+    Members(Members),
     /// A fatal error: the state of this replica differs from that of a majority, or its log contradicts what it has
     /// acknowledged. The process must log this and stop. No output follows.
     Fatal(String),

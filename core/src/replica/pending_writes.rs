@@ -10,6 +10,9 @@ use raft::eraftpb::Message;
 use std::collections::VecDeque;
 use std::time::Duration;
 
+/// The number of writes whose median duration describes the disk.
+const WRITE_TIMES: usize = 16;
+
 /// The actions that follow when the write of one turn is durable.
 #[derive(Debug, Default)]
 pub(super) struct AfterPersist {
@@ -33,6 +36,8 @@ struct Outstanding {
 pub(super) struct PendingWrites {
     last: u64,
     outstanding: VecDeque<Outstanding>,
+    /// The durations of the last writes.
+    times: VecDeque<Duration>,
 }
 
 impl PendingWrites {
@@ -72,6 +77,29 @@ impl PendingWrites {
             done.extend(self.outstanding.pop_front().map(|first| first.held));
         }
         done
+    }
+
+    /// Records the duration of the writes that are complete at `now`, before [`PendingWrites::done`] removes them.
+    pub(super) fn record_write_time(&mut self, now: MonoInstant) {
+        if self.times.len() == WRITE_TIMES {
+            self.times.pop_front();
+        }
+        // Zero would mean that the duration is unknown.
+        self.times
+            .push_back(self.age(now).max(Duration::from_micros(1)));
+    }
+
+    pub(super) fn forget_write_times(&mut self) {
+        self.times.clear();
+    }
+
+    /// Returns the median duration of the last writes, or zero if there were too few.
+    pub(super) fn write_time(&self) -> Duration {
+        if self.times.len() < WRITE_TIMES {
+            return Duration::ZERO;
+        }
+        let mut times: [Duration; WRITE_TIMES] = std::array::from_fn(|at| self.times[at]);
+        *times.select_nth_unstable(WRITE_TIMES / 2 - 1).1
     }
 
     /// Whether the write with this ticket is durable.

@@ -5,7 +5,9 @@ use super::election::{TICKS_MAX, TICKS_MIN};
 use super::entry::LoggedOp;
 use super::followers::PeerReports;
 use super::leader::LeaderTerm;
-use super::output::{HardState, LogEntry, Member, Output, SnapshotMeta, Status};
+use super::members::{Members, Role};
+use super::membership;
+use super::output::{HardState, LogEntry, Output, SnapshotMeta, Status};
 use super::pending::{ProposalQueue, ReplyTarget};
 use super::pending_writes::PendingWrites;
 use super::reads::Reads;
@@ -20,10 +22,12 @@ use super::wire;
 use crate::error::{Code, Error};
 use crate::lease::LoopClock;
 use crate::machine::StateMachine;
+use crate::standalone::REPLACE_NODE;
 use crate::types::{ClockReading, LogIndex, MonoInstant, NodeId};
 use raft::eraftpb::ConfState;
 use raft::{RawNode, StateRole};
 use std::fmt;
+use std::time::Duration;
 
 /// The limit on append messages in flight to one peer.
 const APPENDS_IN_FLIGHT_MAX: usize = 16;
@@ -38,10 +42,12 @@ pub struct Replica<M: StateMachine> {
     pub(super) config: Config,
     pub(super) raw: RawNode<Window>,
     pub(super) state: ReplicatedState<M>,
-    pub(super) voters: Vec<Member>,
-    pub(super) learners: Vec<Member>,
-    /// All members except this node.
-    pub(super) peers: Vec<NodeId>,
+    /// The configuration that raft uses, which is that of the applied entries.
+    pub(super) members: Members,
+    /// The newest configuration that is known to be committed. It determines which nodes may send messages.
+    pub(super) newest: Members,
+    /// The request whose change this leader has proposed and not applied.
+    pub(super) changer: Option<RequestId>,
     pub(super) pending_writes: PendingWrites,
     /// The hard state of the last write.
     pub(super) written: HardState,
@@ -75,7 +81,7 @@ pub struct Replica<M: StateMachine> {
     pub(super) disk_nearly_full: bool,
     /// Whether a write takes too long. The replica then starts no elections.
     pub(super) disk_stuck: bool,
-    /// The nodes that were asked to lead, if a leadership transfer is requested.
+    /// The nodes that were asked to lead, if this node must stop leading.
     pub(super) transfer: Option<Vec<NodeId>>,
     pub(super) snapshots: Snapshots<M>,
     /// The clock for the timers of leases and writes.
@@ -111,7 +117,7 @@ impl<M: StateMachine> Replica<M> {
         now: ClockReading,
     ) -> Result<Self, String> {
         let Boot {
-            voters,
+            members,
             hard_state,
             entries,
             suspect_tail,
@@ -120,10 +126,9 @@ impl<M: StateMachine> Replica<M> {
             Some(RestoredState { meta, state }) => (Some(meta), state),
             None => (None, ReplicatedState::new()),
         };
-        let (voters, learners) = match &snapshot {
-            Some(meta) => (meta.voters.clone(), meta.learners.clone()),
-            None => (voters, Vec::new()),
-        };
+        let members = snapshot
+            .as_ref()
+            .map_or(members, |meta| meta.members.clone());
         let known = config.level.unwrap_or(M::LEVEL);
         if state.level > known {
             return Err(format!(
@@ -131,16 +136,19 @@ impl<M: StateMachine> Replica<M> {
                 state.level
             ));
         }
-        let mut peers = wire::nodes_of(&voters, &learners)
-            .ok_or_else(|| inconsistent("a node is a member twice, or there is no voter"))?;
-        if !peers.contains(&config.node) {
+        if !members.is_valid() {
+            return Err(inconsistent(
+                "a node is a member twice, or there is no voter",
+            ));
+        }
+        if members.get(config.node).is_none() {
             return Err(format!(
                 "node {} is not a member of the group in its data directory; check the node ID and the data directory",
                 config.node
             ));
         }
-        peers.retain(|node| *node != config.node);
-        if suspect_tail && voters.len() == 1 {
+        let newest = newest_members(&members, &entries, hard_state.commit)?;
+        if suspect_tail && newest.nodes(Role::votes).eq([config.node]) {
             return Err(
                 "the end of the log is damaged: acknowledged entries may be missing, and no other node has a copy. To continue \
                  without them, delete the file `doubt` in the data directory, start the node again, and compare the jobs or \
@@ -148,7 +156,7 @@ impl<M: StateMachine> Replica<M> {
                     .to_owned(),
             );
         }
-        let conf = wire::conf_state_of(&voters, &learners);
+        let conf = wire::conf_state_of(&members);
         let (window, hard_state) = window_of(hard_state, conf, entries, snapshot)?;
         let raw = raw_node(&config, state.index, window)?;
         let reads = Reads::new(config.node, config.boot_nonce);
@@ -157,9 +165,9 @@ impl<M: StateMachine> Replica<M> {
             config,
             raw,
             state,
-            voters,
-            learners,
-            peers,
+            members,
+            newest,
+            changer: None,
             pending_writes: PendingWrites::default(),
             written: hard_state,
             vital: 0,
@@ -189,7 +197,10 @@ impl<M: StateMachine> Replica<M> {
             more: true,
             halted: false,
         };
-        if replica.voters.len() == 1 && replica.voters[0].node == replica.config.node {
+        replica.announce_members();
+        if replica.newest.nodes(Role::votes).eq([replica.config.node])
+            && replica.raw.raft.prs().is_singleton()
+        {
             // No other node can lead, so the election starts immediately.
             replica.campaigns += 1;
             // Fails only for messages from peers.
@@ -233,6 +244,21 @@ impl<M: StateMachine> Replica<M> {
         self.status.as_ref()
     }
 
+    /// Returns the configuration of the applied entries, by which the replica counts majorities.
+    pub fn members(&self) -> &Members {
+        &self.members
+    }
+
+    /// Returns the newest configuration that is known to be committed.
+    pub fn newest_members(&self) -> &Members {
+        &self.newest
+    }
+
+    /// Returns the typical duration of a write to the log, or zero if it is unknown.
+    pub fn write_time(&self) -> Duration {
+        self.pending_writes.write_time()
+    }
+
     /// Returns the state machine, for observers in the same thread. Its state is not linearizable.
     pub fn machine(&self) -> &M {
         &self.state.machine
@@ -249,6 +275,13 @@ impl<M: StateMachine> Replica<M> {
 
     pub(super) fn term(&self) -> u64 {
         self.raw.raft.term
+    }
+
+    /// Stops leading or following, and waits for the next leader.
+    pub(super) fn step_down(&mut self, now: ClockReading) {
+        let term = self.term();
+        self.raw.raft.become_follower(term, raft::INVALID_ID);
+        self.update_leadership(now);
     }
 
     /// Stops the replica permanently. No output follows the reason.
@@ -313,9 +346,22 @@ impl<M: StateMachine> Replica<M> {
 }
 
 fn inconsistent(what: impl fmt::Display) -> String {
-    format!(
-        "the log is inconsistent: {what}; do not start this node again. The others continue while they are a majority"
-    )
+    format!("the log is inconsistent: {what}; {REPLACE_NODE}")
+}
+
+/// Returns the last committed configuration in the log, or `members` if that is newer.
+fn newest_members(
+    members: &Members,
+    entries: &[LogEntry],
+    commit: LogIndex,
+) -> Result<Members, String> {
+    let mut configurations = entries
+        .iter()
+        .filter(|entry| entry.kind == wire::KIND_MEMBERS);
+    match configurations.rfind(|entry| members.index < entry.index && entry.index <= commit) {
+        Some(entry) => membership::decode(entry.index.0, &entry.data),
+        None => Ok(members.clone()),
+    }
 }
 
 /// Creates the log window from the content of the disk.
@@ -337,7 +383,7 @@ fn window_of(
                 last.0, last.1
             )));
         }
-        if entry.kind != 0 {
+        if !wire::is_known_kind(entry.kind.into()) {
             return Err(inconsistent(format!("entry {index} is of an unknown kind")));
         }
         last = (index, term);
@@ -345,7 +391,7 @@ fn window_of(
     let commit = hard_state.commit.max(LogIndex(base.0));
     if commit.0 > last.0 {
         return Err(format!(
-            "the log ends at entry {}, but entry {commit} was committed, so entries were lost; do not start this node again. The others continue while they are a majority",
+            "the log ends at entry {}, but entry {commit} was committed, so entries were lost; {REPLACE_NODE}",
             last.0
         ));
     }
@@ -363,7 +409,7 @@ fn window_of(
     };
     let entries = entries
         .into_iter()
-        .map(|entry| wire::raft_entry(entry.index.0, entry.term.0, entry.data));
+        .map(|entry| wire::raft_entry(entry.index.0, entry.term.0, entry.kind, entry.data));
     Ok((
         Window::new(raft_state, conf, base, entries.collect(), snapshot),
         HardState {

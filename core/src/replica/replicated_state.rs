@@ -88,7 +88,7 @@ impl<M: StateMachine> ReplicatedState<M> {
         self.dedupe.memory_bytes() + self.machine.memory_bytes()
     }
 
-    /// Applies the empty entry with which raft opens a term.
+    /// Applies an entry without operations: the one with which raft opens a term, or a configuration.
     pub(super) fn apply_empty(&mut self, index: LogIndex, term: Term) {
         self.advance_to(index, term);
         self.note_hash();

@@ -1,8 +1,11 @@
 //! Requests to the leader, and their responses. Replicas forward them in this form.
 
+use super::change::Change;
 use super::entry::Control;
+use super::followers::Progress;
+use super::members::Members;
 use crate::machine::{Op, StateMachine};
-use crate::types::Principal;
+use crate::types::{NodeId, Principal};
 use serde::{Deserialize, Serialize};
 
 /// Identifies a request until its [`super::Output::Response`]. It is unique within the process.
@@ -26,6 +29,12 @@ pub enum Request<M: StateMachine> {
         /// The request.
         control: Control,
     },
+    /// Begins a change of the members.
+    Change(Change),
+    /// Asks this voter to lead, or the most suitable one.
+    Transfer(Option<NodeId>),
+    /// Returns the progress of the members, without a confirmation that the node still leads.
+    Progress,
 }
 
 impl<M: StateMachine> Clone for Request<M> {
@@ -38,6 +47,9 @@ impl<M: StateMachine> Clone for Request<M> {
                 principal: principal.clone(),
                 control: control.clone(),
             },
+            Self::Change(change) => Self::Change(change.clone()),
+            Self::Transfer(to) => Self::Transfer(*to),
+            Self::Progress => Self::Progress,
         }
     }
 }
@@ -54,4 +66,10 @@ pub enum Response<M: StateMachine> {
     Renewed(M::Renewed),
     /// The reply to a [`Control`].
     Controlled(u64),
+    /// The members after the first step of a change, or after all steps of a dry run.
+    Changed(Members),
+    /// The voter that was asked to lead.
+    Transferring(NodeId),
+    /// The progress of each member.
+    Progress(Vec<Progress>),
 }

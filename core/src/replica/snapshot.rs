@@ -109,9 +109,13 @@ impl<M: StateMachine> Replica<M> {
         if self.snapshots.taking.is_none() {
             let due = match self.snapshots.retry_at {
                 Some(at) => now.mono >= at,
-                None => self.snapshots.applied_bytes >= self.snapshot_after(),
+                None => {
+                    self.snapshots.applied_bytes >= self.snapshot_after()
+                        || self.snapshot_lacks_member()
+                }
             };
-            if !due || self.pending_writes.installing() {
+            // A new member knows its configuration before it has applied the entries up to that one.
+            if !due || self.pending_writes.installing() || self.state.index < self.members.index {
                 return;
             }
             self.begin_snapshot(now);
@@ -135,6 +139,16 @@ impl<M: StateMachine> Replica<M> {
                 self.out.push(Output::Snapshot(SnapshotJob::End));
             }
         }
+    }
+
+    /// Whether a member was added after the last snapshot. It may need a snapshot, and accepts only one that contains it.
+    fn snapshot_lacks_member(&self) -> bool {
+        let stored = self.raw.store().stored().filter(|_| self.is_leader());
+        stored.is_some_and(|meta| {
+            self.members
+                .nodes(|_| true)
+                .any(|node| meta.members.get(node).is_none())
+        })
     }
 
     /// Returns the size of the entries in bytes after which the next snapshot starts. It is that of the last snapshot,
@@ -169,12 +183,10 @@ impl<M: StateMachine> Replica<M> {
             index: self.state.index,
             term: self.state.term,
             cluster: self.config.cluster,
-            voters: self.voters.clone(),
-            learners: self.learners.clone(),
+            members: self.members.clone(),
             level: self.state.level,
             #[cfg(feature = "next-level")]
             added: crate::next_level::Added::at(self.state.level),
-            ..SnapshotMeta::default()
         };
         let head = self.state.snapshot_begin();
         self.snapshots.applied_bytes = 0;
@@ -275,11 +287,8 @@ impl<M: StateMachine> Replica<M> {
             retry_at: self.snapshots.retry_at,
             ..Snapshots::default()
         };
-        self.voters.clone_from(&meta.voters);
-        self.learners.clone_from(&meta.learners);
-        self.peers = wire::nodes_of(&meta.voters, &meta.learners)
-            .expect("the configuration was checked with the message");
-        self.peers.retain(|node| *node != self.config.node);
+        self.members.clone_from(&meta.members);
+        self.learn_members(meta.members.clone());
         self.raw.mut_store().restart(meta.clone());
         self.fail_unresolved(now, index);
         Ok(meta)

@@ -18,6 +18,7 @@ impl<M: StateMachine> Replica<M> {
             ready: !self.disk_stuck && self.is_useful(),
             disk_stuck: self.disk_stuck,
             disk_nearly_full: self.disk_nearly_full,
+            restricts_votes: self.vote_restriction.is_some(),
         };
         if self.status.as_ref() != Some(&status) {
             self.status = Some(status.clone());
@@ -29,8 +30,9 @@ impl<M: StateMachine> Replica<M> {
         if self.is_leader() {
             return self.leader_term.is_some() && self.level_next() > 0;
         }
-        let caught_up =
-            |(term, commit): (u64, u64)| term == self.term() && commit <= self.state.index.0;
+        let caught_up = |(term, commit): (u64, u64)| {
+            term == self.term() && commit.max(self.members.index.0) <= self.state.index.0
+        };
         self.raw.raft.leader_id != 0 && self.contact.is_some_and(caught_up)
     }
 }

@@ -1,12 +1,13 @@
 //! Accepts inputs. `step` updates the replica's state, and the next call of `turn` returns the outputs.
 
-use super::election::{ELECTION_TIMEOUT_MAX, timeout_ticks};
+use super::election::{ELECTION_TIMEOUT_MAX, TICKS_MAX, timeout_ticks};
 use super::entry::{Command, Control, LoggedOp};
 use super::input::Input;
+use super::members::Role;
 use super::pending::ReplyTarget;
 use super::reads::Read;
 use super::replica::Replica;
-use super::request::{Request, RequestId};
+use super::request::{Request, RequestId, Response};
 use super::vote_restriction::VoteRestriction;
 use super::wait_queues::WaitingOp;
 use super::wire::{self, Refusal, View};
@@ -41,9 +42,9 @@ impl<M: StateMachine> Replica<M> {
                 id,
                 request,
                 wait_until,
-            } => self.request(id, request, wait_until),
+            } => self.request(now, id, request, wait_until),
             Input::Peer { node, report } => {
-                if self.peers.contains(&node) {
+                if node != self.config.node && self.newest.get(node).is_some() {
                     self.reports.insert(node, (now.mono, report));
                 }
             }
@@ -51,6 +52,7 @@ impl<M: StateMachine> Replica<M> {
                 self.wait_queues.forget(id);
                 self.watches.take(id);
             }
+            Input::Members(members) => self.learn_members(members),
             Input::Persisted { ticket } => self.persisted(ticket),
             Input::SnapshotSliceWritten => self.snapshots.slice_written(),
             Input::SnapshotStored(meta) => self.snapshot_stored(now, meta),
@@ -89,9 +91,7 @@ impl<M: StateMachine> Replica<M> {
             self.disk_stuck = true;
             if self.is_leader() {
                 // The disk of another node may work. The followers no longer receive heartbeats and elect a new leader.
-                let term = self.term();
-                self.raw.raft.become_follower(term, raft::INVALID_ID);
-                self.update_leadership(now);
+                self.step_down(now);
             }
         }
     }
@@ -102,8 +102,12 @@ impl<M: StateMachine> Replica<M> {
         if self.is_leader() {
             // A leader receives no heartbeat that could correct a damaged one.
             self.loss_reports = None;
+            self.record_commit_time(now);
         } else if self.must_not_campaign() {
             return;
+        } else if self.raw.raft.election_elapsed >= TICKS_MAX {
+            // A learner starts no election, and would otherwise never notice that its leader is gone.
+            self.step_down(now);
         }
         let timeout = timeout_ticks(
             self.config.seed,
@@ -152,7 +156,7 @@ impl<M: StateMachine> Replica<M> {
             node: self.config.node,
             group: self.config.group,
             cluster: self.config.cluster,
-            peers: &self.peers,
+            members: &self.newest,
             term: self.term(),
             last: self.raw.raft.raft_log.last_index(),
         };
@@ -184,6 +188,7 @@ impl<M: StateMachine> Replica<M> {
         if !self.may_elect(from, kind, message) {
             return false;
         }
+        self.plant_old_quorum(from, kind, message);
         match kind {
             MessageType::MsgRequestVoteResponse | MessageType::MsgRequestPreVoteResponse => {
                 // Candidates request votes only when their log is synced, so this vote belongs to an earlier candidacy.
@@ -216,14 +221,17 @@ impl<M: StateMachine> Replica<M> {
         let candidate = match kind {
             _ if asks_for_vote => {
                 let end = (Term(message.log_term), LogIndex(message.index));
-                restriction.record_log_end(from, end);
+                // The sender may know voters that are unknown here, and only they may have the missing entries.
+                if message.members_index <= self.newest.index.0 {
+                    restriction.record_log_end(from, end);
+                }
                 end
             }
             // Candidates vote for themselves.
             MessageType::MsgRequestVoteResponse | MessageType::MsgRequestPreVoteResponse => own,
             kind => return kind != MessageType::MsgTimeoutNow,
         };
-        let voters = self.voters.iter().map(|member| member.node);
+        let voters = self.newest.nodes(Role::votes);
         restriction.allows(
             candidate,
             own,
@@ -238,7 +246,13 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    fn request(&mut self, id: RequestId, mut request: Request<M>, wait_until: Option<MonoInstant>) {
+    fn request(
+        &mut self,
+        now: ClockReading,
+        id: RequestId,
+        mut request: Request<M>,
+        wait_until: Option<MonoInstant>,
+    ) {
         if let Err(error) = self.check_request(&mut request) {
             return self.respond(id, Err(error));
         }
@@ -276,6 +290,16 @@ impl<M: StateMachine> Replica<M> {
                     self.enqueue(op, target);
                 }
             }
+            Request::Change(change) => {
+                if let Err(error) = self.change_members(now, id, &change) {
+                    self.respond(id, Err(error));
+                }
+            }
+            Request::Transfer(to) => {
+                let result = self.transfer_to(now, to);
+                self.respond(id, result.map(Response::Transferring));
+            }
+            Request::Progress => self.respond(id, Ok(Response::Progress(self.progress(now)))),
         }
     }
 
@@ -300,13 +324,20 @@ impl<M: StateMachine> Replica<M> {
                 }
                 control.level()
             }
+            // These need the applied configuration and the state of the term, and must work when the disk is nearly full.
+            Request::Change(_) | Request::Transfer(_) | Request::Progress => {
+                return self
+                    .leader_term
+                    .as_ref()
+                    .map(drop)
+                    .ok_or_else(|| self.no_quorum());
+            }
         };
         self.check_level(level)?;
         match request {
             Request::Query(_) | Request::Renew(_) if self.reads.len() >= READS_MAX => Err(busy(
                 "queries arrive faster than a majority can confirm them",
             )),
-            Request::Query(_) | Request::Renew(_) => Ok(()),
             Request::Execute(op) => {
                 self.check_log_space()?;
                 let key = match &op.origin {
@@ -327,6 +358,7 @@ impl<M: StateMachine> Replica<M> {
                 self.check_log_space()?;
                 self.check_memory_for_retries()
             }
+            _ => Ok(()),
         }
     }
 
@@ -379,6 +411,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn persisted(&mut self, ticket: u64) {
+        self.pending_writes.record_write_time(self.clock.reading());
         for held in self.pending_writes.done(ticket) {
             self.release(held);
         }

@@ -19,6 +19,8 @@ impl<M: StateMachine> Replica<M> {
         if !self.halted {
             self.observe(now);
             self.more = self.work(now);
+        }
+        if !self.halted {
             self.report_status();
         }
         out.append(&mut self.out);
@@ -175,7 +177,8 @@ impl<M: StateMachine> Replica<M> {
             },
         };
         let state_hash = self.reported_hash(message.get_msg_type());
-        let message = wire::from_raft(message, self.config.group, state_hash, meta.as_ref());
+        let mut message = wire::from_raft(message, self.config.group, state_hash, meta.as_ref());
+        message.members_index = self.newest.index.0;
         self.out.push(match meta {
             Some(meta) => Output::SendSnapshot { to, message, meta },
             None => Output::Send { to, message },

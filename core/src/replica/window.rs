@@ -2,6 +2,7 @@
 //! of the log in memory, whether they are synced or not. The disk is read only at the start.
 
 use super::output::SnapshotMeta;
+use crate::types::NodeId;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 use std::collections::VecDeque;
@@ -196,10 +197,10 @@ impl Storage for Window {
         Ok(self.last())
     }
 
-    fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {
+    fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         let unavailable = Error::Store(StorageError::SnapshotTemporarilyUnavailable);
         let meta = self.stored.as_ref().ok_or(unavailable)?;
-        if meta.index.0 < request_index {
+        if meta.index.0 < request_index || meta.members.get(NodeId(to)).is_none() {
             return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         }
         Ok(super::wire::snapshot_of(meta))
@@ -209,13 +210,13 @@ impl Storage for Window {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::LogIndex;
-    use crate::types::{ClusterId, Term};
+    use crate::replica::Member;
+    use crate::types::{ClusterId, DiskId, LogIndex, Term};
 
     /// Returns an entry that needs this number of bytes in memory.
     fn entry(index: u64, term: u64, bytes: u64) -> Entry {
         let data = vec![0; usize::try_from(bytes - ENTRY_OVERHEAD_BYTES).unwrap()];
-        super::super::wire::raft_entry(index, term, data.into())
+        super::super::wire::raft_entry(index, term, 0, data.into())
     }
 
     fn window(entries: impl IntoIterator<Item = Entry>) -> Window {
@@ -235,6 +236,7 @@ mod tests {
             index: LogIndex(index),
             term: Term(term),
             cluster: ClusterId(1),
+            members: [Member::voter(NodeId(1), DiskId(1))].into_iter().collect(),
             ..SnapshotMeta::default()
         }
     }

@@ -5,11 +5,20 @@
 //! One kind of invalid message is fatal instead: a leader relies on entries that this replica has acknowledged but no
 //! longer has.
 
-use super::output::{LogEntry, Member, SnapshotMeta};
-use crate::types::{ClusterId, DiskId, GroupId, LogIndex, NodeId, Term};
+use super::members::{Bug, Members, Role};
+use super::output::{LogEntry, SnapshotMeta};
+use crate::standalone::REPLACE_NODE;
+use crate::types::{ClusterId, GroupId, LogIndex, NodeId, Term};
+use crate::{codec, planted};
 use bytes::Bytes;
 use quorate_proto::peer::{self, RaftMessage, SnapshotHeader, StateHash};
-use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType, Snapshot};
+use raft::eraftpb::{
+    ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState, Entry,
+    EntryType, Message, MessageType, Snapshot,
+};
+
+/// The kind of an entry that contains [`Members`]. Raft starts no election while such an entry is committed but not applied.
+pub(super) const KIND_MEMBERS: u8 = EntryType::EntryConfChangeV2 as u8;
 
 /// The limit on terms and indexes. Real ones are much lower, and the sum of two such numbers does not overflow.
 const NUMBER_MAX: u64 = 1 << 60;
@@ -28,7 +37,7 @@ pub(super) struct View<'a> {
     pub(super) node: NodeId,
     pub(super) group: GroupId,
     pub(super) cluster: ClusterId,
-    pub(super) peers: &'a [NodeId],
+    pub(super) members: &'a Members,
     pub(super) term: u64,
     pub(super) last: u64,
 }
@@ -52,7 +61,7 @@ pub(super) fn check(
     if m.group != view.group.0 || m.to != view.node.0 {
         return refuse("it is for another group or node");
     }
-    if m.from != from.0 || from == view.node || !view.peers.contains(&from) {
+    if m.from != from.0 || from == view.node || view.members.get(from).is_none() {
         return refuse("the sender is not the member that it claims to be");
     }
     if m.term == 0
@@ -92,7 +101,7 @@ pub(super) fn check(
         MessageType::MsgHeartbeat if m.term >= view.term && m.commit > view.last => {
             return Err(Refusal::Fatal(format!(
                 "the leader of term {} relies on entry {}, which this node acknowledged, but the log of this node ends at {}: \
-                 it lost synced data. Do not start this node again. The others continue while they are a majority",
+                 it lost synced data; {REPLACE_NODE}",
                 m.term, m.commit, view.last
             )));
         }
@@ -117,7 +126,7 @@ fn check_append(m: &RaftMessage) -> Result<(), Refusal> {
         if entry.term == 0 || entry.term < previous.1 || entry.term > m.term {
             return Err(Refusal::Drop("the terms of the entries are impossible"));
         }
-        if entry.kind != 0 {
+        if !is_known_kind(entry.kind) {
             return Err(Refusal::Drop(
                 "an entry has a kind that this version does not know",
             ));
@@ -139,24 +148,16 @@ fn check_snapshot(view: &View<'_>, m: &RaftMessage) -> Result<(), Refusal> {
     if meta.index.0 == 0 || meta.index.0 > NUMBER_MAX || meta.term.0 == 0 || meta.term.0 > m.term {
         return Err(Refusal::Drop("the snapshot's index or term is impossible"));
     }
-    if !meta.outgoing.is_empty() || !meta.learners_next.is_empty() || meta.auto_leave {
-        return Err(Refusal::Drop(
-            "the snapshot contains a configuration change, which this version does not support",
-        ));
+    let members = &meta.members;
+    if !members.is_valid() || members.get(view.node).is_none() || members.index > meta.index {
+        return Err(Refusal::Drop("the snapshot's configuration is impossible"));
     }
-    match nodes_of(&meta.voters, &meta.learners) {
-        Some(nodes) if nodes.contains(&view.node) && !nodes.contains(&NodeId(0)) => Ok(()),
-        _ => Err(Refusal::Drop("the snapshot's configuration is impossible")),
-    }
+    Ok(())
 }
 
-/// Returns all nodes of a configuration in order, or `None` if there is no voter or if a node is a member twice.
-pub(super) fn nodes_of(voters: &[Member], learners: &[Member]) -> Option<Vec<NodeId>> {
-    let members = voters.iter().chain(learners);
-    let mut nodes: Vec<NodeId> = members.map(|member| member.node).collect();
-    nodes.sort_unstable();
-    let is_valid = !voters.is_empty() && nodes.is_sorted_by(|a, b| a < b);
-    is_valid.then_some(nodes)
+/// Whether entries of this kind contain operations or members.
+pub(super) fn is_known_kind(kind: u32) -> bool {
+    kind == 0 || kind == u32::from(KIND_MEMBERS)
 }
 
 /// Returns the type of a message, if replicas send messages of this type.
@@ -204,7 +205,7 @@ pub(super) fn to_raft(m: RaftMessage) -> Message {
     let entries: Vec<Entry> = m
         .entries
         .into_iter()
-        .map(|entry| raft_entry(entry.index, entry.term, entry.data))
+        .map(|entry| raft_entry(entry.index, entry.term, entry.kind as u8, entry.data))
         .collect();
     out.set_entries(entries.into());
     if let Some(meta) = m.snapshot.as_ref().and_then(meta_of) {
@@ -247,13 +248,16 @@ pub(super) fn from_raft(
             .collect(),
         snapshot: snapshot.map(header_of),
         state_hash,
+        members_index: 0,
     }
 }
 
 /// Creates an entry of raft's type.
-pub(super) fn raft_entry(index: u64, term: u64, data: Bytes) -> Entry {
+pub(super) fn raft_entry(index: u64, term: u64, kind: u8, data: Bytes) -> Entry {
     let mut entry = Entry::default();
-    entry.set_entry_type(EntryType::EntryNormal);
+    if kind == KIND_MEMBERS {
+        entry.set_entry_type(EntryType::EntryConfChangeV2);
+    }
     entry.index = index;
     entry.term = term;
     entry.data = data;
@@ -271,12 +275,59 @@ pub(super) fn log_entry(entry: &Entry) -> LogEntry {
 }
 
 /// Converts the configuration to raft's type.
-pub(super) fn conf_state_of(voters: &[Member], learners: &[Member]) -> ConfState {
+pub(super) fn conf_state_of(members: &Members) -> ConfState {
+    let nodes = |is_one: fn(Role) -> bool| members.nodes(is_one).map(|node| node.0).collect();
     ConfState {
-        voters: voters.iter().map(|member| member.node.0).collect(),
-        learners: learners.iter().map(|member| member.node.0).collect(),
+        voters: nodes(Role::is_new_voter),
+        voters_outgoing: if members.is_joint() {
+            nodes(Role::is_old_voter)
+        } else {
+            Vec::new()
+        },
+        learners: nodes(|role| !role.votes()),
+        learners_next: nodes(|role| role == Role::Outgoing),
         ..ConfState::default()
     }
+}
+
+/// Returns the changes that lead raft from one configuration to the next one.
+pub(super) fn conf_changes(old: &Members, new: &Members) -> Vec<ConfChangeV2> {
+    let is_forgotten = planted::is_active(Bug::JointForgotten);
+    let leave_joint = ConfChangeV2::default();
+    if old.is_joint() {
+        return Vec::from_iter((!is_forgotten).then_some(leave_joint));
+    }
+    let single = |node: NodeId, kind| {
+        let mut single = ConfChangeSingle::default();
+        single.set_node_id(node.0);
+        single.set_change_type(kind);
+        single
+    };
+    let removed = old.nodes(|_| true).filter(|node| new.get(*node).is_none());
+    // Raft ignores the changes of members that already have their role.
+    let singles = (new
+        .nodes(Role::is_new_voter)
+        .map(|node| single(node, ConfChangeType::AddNode)))
+    .chain(
+        new.nodes(|role| !role.is_new_voter())
+            .map(|node| single(node, ConfChangeType::AddLearnerNode)),
+    )
+    .chain(removed.map(|node| single(node, ConfChangeType::RemoveNode)));
+    let change = |singles: Vec<ConfChangeSingle>, transition| {
+        let mut change = ConfChangeV2::default();
+        change.set_changes(singles.into());
+        change.set_transition(transition);
+        change
+    };
+    if new.is_joint() {
+        let enter_joint = change(singles.collect(), ConfChangeTransition::Explicit);
+        return std::iter::once(enter_joint)
+            .chain(is_forgotten.then_some(leave_joint))
+            .collect();
+    }
+    singles
+        .map(|single| change(vec![single], ConfChangeTransition::Auto))
+        .collect()
 }
 
 /// Converts the metadata of a snapshot to raft's type. Raft does not receive the data.
@@ -285,7 +336,7 @@ pub(super) fn snapshot_of(meta: &SnapshotMeta) -> Snapshot {
     let metadata = snapshot.mut_metadata();
     metadata.index = meta.index.0;
     metadata.term = meta.term.0;
-    metadata.set_conf_state(conf_state_of(&meta.voters, &meta.learners));
+    metadata.set_conf_state(conf_state_of(&meta.members));
     snapshot
 }
 
@@ -299,50 +350,23 @@ pub(crate) fn id_from_wire(bytes: &[u8]) -> Option<u128> {
     bytes.try_into().ok().map(u128::from_be_bytes)
 }
 
-/// Converts a member for peers.
-pub(crate) fn member_to_wire(member: &Member) -> peer::Member {
-    peer::Member {
-        node_id: member.node.0,
-        disk_id: id_to_wire(member.disk.0),
-    }
-}
-
-/// Converts a member of a peer. Returns `None` if the ID of its disk is malformed.
-pub(crate) fn member_from_wire(node: u64, disk: &[u8]) -> Option<Member> {
-    Some(Member {
-        node: NodeId(node),
-        disk: DiskId(id_from_wire(disk)?),
-    })
-}
-
 fn header_of(meta: &SnapshotMeta) -> SnapshotHeader {
-    let members = |members: &[Member]| members.iter().map(member_to_wire).collect();
     SnapshotHeader {
         index: meta.index.0,
         term: meta.term.0,
         cluster_id: id_to_wire(meta.cluster.0),
-        voters: members(&meta.voters),
-        learners: members(&meta.learners),
-        outgoing: members(&meta.outgoing),
-        learners_next: members(&meta.learners_next),
-        auto_leave: meta.auto_leave,
+        members: codec::encode(&meta.members).into(),
         level: meta.level.into(),
     }
 }
 
-/// Converts the header of a snapshot. Returns `None` if an ID is malformed.
+/// Converts the header of a snapshot. Returns `None` if it is malformed.
 pub fn meta_of(header: &SnapshotHeader) -> Option<SnapshotMeta> {
-    let member = |member: &peer::Member| member_from_wire(member.node_id, &member.disk_id);
-    let members = |members: &[peer::Member]| members.iter().map(member).collect::<Option<_>>();
     Some(SnapshotMeta {
         index: LogIndex(header.index),
         term: Term(header.term),
         cluster: ClusterId(id_from_wire(&header.cluster_id)?),
-        voters: members(&header.voters)?,
-        learners: members(&header.learners)?,
-        outgoing: members(&header.outgoing)?,
-        learners_next: members(&header.learners_next)?,
-        auto_leave: header.auto_leave,
+        members: codec::decode(&header.members).ok()?,
         level: u16::try_from(header.level).ok()?,
         #[cfg(feature = "next-level")]
         added: crate::next_level::Added::at(u16::try_from(header.level).ok()?),
@@ -353,14 +377,27 @@ pub fn meta_of(header: &SnapshotHeader) -> Option<SnapshotMeta> {
 mod tests {
     use super::*;
 
-    const VIEW: View<'_> = View {
-        node: NodeId(1),
-        group: GroupId(0),
-        cluster: ClusterId(7),
-        peers: &[NodeId(2), NodeId(3)],
-        term: 5,
-        last: 10,
-    };
+    use crate::replica::Member;
+    use crate::types::DiskId;
+
+    fn members() -> Members {
+        (1..=3)
+            .map(|node| Member::voter(NodeId(node), DiskId(3 << 70)))
+            .collect()
+    }
+
+    /// Checks a message to node 1 of 3.
+    fn check(from: NodeId, message: &RaftMessage) -> Result<MessageType, Refusal> {
+        let view = View {
+            node: NodeId(1),
+            group: GroupId(0),
+            cluster: ClusterId(7),
+            members: &members(),
+            term: 5,
+            last: 10,
+        };
+        super::check(&view, from, message)
+    }
 
     fn message(kind: MessageType) -> RaftMessage {
         RaftMessage {
@@ -381,7 +418,7 @@ mod tests {
     }
 
     fn dropped(m: &RaftMessage) -> bool {
-        matches!(check(&VIEW, NodeId(2), m), Err(Refusal::Drop(_)))
+        matches!(check(NodeId(2), m), Err(Refusal::Drop(_)))
     }
 
     #[test]
@@ -392,7 +429,7 @@ mod tests {
             entries: vec![entry(5, 3), entry(6, 5)],
             ..message(MessageType::MsgAppend)
         };
-        let checked = check(&VIEW, NodeId(2), &append);
+        let checked = check(NodeId(2), &append);
         assert_eq!(checked, Ok(MessageType::MsgAppend));
         let bad: [RaftMessage; 17] = [
             RaftMessage {
@@ -484,7 +521,6 @@ mod tests {
         );
         assert!(matches!(
             check(
-                &VIEW,
                 NodeId(9),
                 &RaftMessage {
                     from: 9,
@@ -503,10 +539,10 @@ mod tests {
             ..message(MessageType::MsgHeartbeat)
         };
         assert!(matches!(
-            check(&VIEW, NodeId(2), &heartbeat(5)),
+            check(NodeId(2), &heartbeat(5)),
             Err(Refusal::Fatal(_))
         ));
-        assert!(check(&VIEW, NodeId(2), &heartbeat(4)).is_ok());
+        assert!(check(NodeId(2), &heartbeat(4)).is_ok());
     }
 
     #[test]
@@ -515,14 +551,7 @@ mod tests {
             index: LogIndex(8),
             term: Term(4),
             cluster: ClusterId(7),
-            voters: vec![Member {
-                node: NodeId(1),
-                disk: DiskId(3 << 70),
-            }],
-            learners: vec![Member {
-                node: NodeId(4),
-                disk: DiskId(9),
-            }],
+            members: members(),
             level: 2,
             ..SnapshotMeta::default()
         };
@@ -553,19 +582,14 @@ mod tests {
             snapshot: Some(header_of(&meta)),
             ..message(MessageType::MsgSnapshot)
         };
-        assert!(check(&VIEW, NodeId(2), &m).is_ok());
+        assert!(check(NodeId(2), &m).is_ok());
         assert_eq!(m.snapshot.as_ref().and_then(meta_of), Some(meta.clone()));
         let back = from_raft(to_raft(m.clone()), GroupId(0), None, Some(&meta));
         assert_eq!(back, m);
 
-        let joint = SnapshotMeta {
-            outgoing: meta.voters.clone(),
-            learners_next: meta.learners.clone(),
-            auto_leave: true,
-            ..meta
-        };
-        let header = header_of(&joint);
-        assert_eq!(meta_of(&header), Some(joint));
+        let mut without_this_node = meta;
+        without_this_node.members.all.remove(0);
+        let header = header_of(&without_this_node);
         assert!(dropped(&RaftMessage {
             snapshot: Some(header),
             ..m

@@ -1,27 +1,28 @@
 //! The REST and gRPC API for operators of a cluster. It is the same for all replicated patterns.
 
 use super::StartedService;
-use super::extract;
+use super::extract::{self, OptionalJson, Path, Query};
 use super::info::Leader;
 use crate::error::Error;
 use crate::service::ClusterService;
 use crate::types::{Principal, integer};
 use axum::extract::State;
-use axum::routing::{get, post};
+use axum::routing::{delete, get, post};
 use axum::{Extension, Json, Router};
 use quorate_proto::cluster as pb;
 use quorate_proto::cluster::cluster_server::{self, ClusterServer};
 use serde::{Deserialize, Serialize};
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 /// The full name of the gRPC service, for `grpc.health.v1` and reflection.
 pub const SERVICE: &str = "quorate.cluster.v1.Cluster";
 
 /// The OpenAPI description of these calls, which each pattern merges into its own.
 #[derive(Debug, utoipa::OpenApi)]
-#[openapi(paths(describe, upgrade))]
+#[openapi(paths(describe, add, remove, replace, promote, transfer, upgrade))]
 pub struct ApiDoc;
 
 type Cluster = Arc<dyn ClusterService>;
@@ -31,6 +32,11 @@ fn router(cluster: Cluster) -> Router {
     let grpc = ClusterServer::new(Grpc(Arc::clone(&cluster)));
     Router::new()
         .route("/v1/cluster", get(describe))
+        .route("/v1/cluster/members", post(add))
+        .route("/v1/cluster/members/{id}", delete(remove))
+        .route("/v1/cluster/members/{id}/replace", post(replace))
+        .route("/v1/cluster/members/{id}/promote", post(promote))
+        .route("/v1/cluster/transfer", post(transfer))
         .route("/v1/cluster/upgrade", post(upgrade))
         .with_state(cluster)
         .route_service(&format!("/{SERVICE}/{{*rest}}"), grpc)
@@ -64,16 +70,27 @@ struct ClusterView {
 /// The configuration of a cluster.
 #[derive(Serialize, ToSchema)]
 struct ClusterConfig {
-    /// Whether the members are being changed.
+    /// Whether a change of the members is in progress.
+    changing: bool,
+    /// Whether decisions need a majority of both the old and the new voters, which is a step of such a change.
     joint: bool,
+}
+
+/// The role of a member. A learner receives the log without voting.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum MemberRole {
+    Voter,
+    Learner,
 }
 
 /// One replica.
 #[derive(Serialize, ToSchema)]
 struct ClusterMember {
     node_id: u64,
-    /// `voter`.
-    role: &'static str,
+    role: MemberRole,
+    /// `joining` or `leaving` if the change in progress concerns the replica; otherwise null.
+    change: Option<&'static str>,
     /// The address at which the other nodes reach the replica.
     peer: String,
     disk_id: String,
@@ -85,6 +102,16 @@ struct ClusterMember {
     state: Option<String>,
     /// The number of committed entries that the replica has not executed; null if it does not respond.
     lag_entries: Option<u64>,
+    /// A problem of a replica that is ready, such as a slow disk; null if it has none.
+    problem: Option<String>,
+    /// The last entry that the replica has executed; null if it does not respond.
+    applied: Option<u64>,
+    /// The last entry that the replica has stored; null without a leader.
+    matched: Option<u64>,
+    /// The time since the commit of the oldest entry that the replica has not stored; null without a leader.
+    lag_ms: Option<u64>,
+    /// The time since the leader last received a message from the replica; null if it has received none.
+    last_contact_ms: Option<u64>,
 }
 
 /// The machine levels that a version supports.
@@ -100,7 +127,26 @@ impl From<pb::GetResponse> for ClusterView {
         let commit = states.map(|state| state.commit).max().unwrap_or(0);
         let members = cluster.members.into_iter().map(|member| ClusterMember {
             node_id: member.node_id,
-            role: "voter",
+            role: if member.learner {
+                MemberRole::Learner
+            } else {
+                MemberRole::Voter
+            },
+            change: member
+                .joining
+                .then_some("joining")
+                .or(member.leaving.then_some("leaving")),
+            problem: member
+                .state
+                .as_ref()
+                .filter(|it| it.ready && !it.reason.is_empty())
+                .map(|it| it.reason.clone()),
+            applied: member.state.as_ref().map(|state| state.applied),
+            matched: member.progress.map(|progress| progress.matched),
+            lag_ms: member.progress.map(|progress| progress.lag_ms),
+            last_contact_ms: member
+                .progress
+                .and_then(|progress| progress.last_contact_ms),
             peer: member.peer,
             disk_id: member.disk_id,
             version: Some(member.version).filter(|version| !version.is_empty()),
@@ -125,7 +171,10 @@ impl From<pb::GetResponse> for ClusterView {
                 node_id: cluster.leader,
             }),
             level: cluster.level,
-            config: ClusterConfig { joint: false },
+            config: ClusterConfig {
+                changing: cluster.changing,
+                joint: cluster.joint,
+            },
             members: members.collect(),
         }
     }
@@ -135,6 +184,149 @@ impl From<pb::GetResponse> for ClusterView {
 #[utoipa::path(get, path = "/v1/cluster", tag = "cluster", responses((status = 200, body = ClusterView)))]
 async fn describe(State(cluster): State<Cluster>) -> Result<Json<ClusterView>, Error> {
     Ok(Json(cluster.describe().await?.into()))
+}
+
+/// The parameters of a change of the members.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct DryRun {
+    /// Checks the change and returns the members that would result, without changing anything.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+impl DryRun {
+    /// Makes the change that `fill` describes, or only checks it.
+    async fn change(
+        self,
+        cluster: Cluster,
+        principal: Principal,
+        fill: impl FnOnce(&mut pb::ChangeRequest),
+    ) -> Result<Json<ClusterView>, Error> {
+        let mut request = pb::ChangeRequest {
+            dry_run: self.dry_run,
+            ..Default::default()
+        };
+        fill(&mut request);
+        Ok(Json(cluster.change(&principal, request).await?.into()))
+    }
+}
+
+/// A running node with an empty data directory that waits to be admitted.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct NewMember {
+    /// The `host:port` at which the other nodes reach it.
+    peer: String,
+    /// An ID that no member ever had; by default the cluster chooses one.
+    #[serde(default, deserialize_with = "integer")]
+    node_id: Option<u64>,
+    /// The role of an additional member; by default `voter`. A replacement receives the role of the old member.
+    role: Option<MemberRole>,
+}
+
+impl NewMember {
+    fn replacing(self, replaces: u64) -> pb::NewMember {
+        pb::NewMember {
+            peer: self.peer,
+            node_id: self.node_id.unwrap_or(0),
+            learner: self.role == Some(MemberRole::Learner),
+            replaces,
+        }
+    }
+}
+
+/// Adds a member. It becomes a voter when it has caught up. If that takes more than five seconds, the response has
+/// `config.changing`, and the change continues.
+#[utoipa::path(post, path = "/v1/cluster/members", tag = "cluster", params(DryRun), request_body = NewMember,
+    responses((status = 200, body = ClusterView)))]
+async fn add(
+    State(cluster): State<Cluster>,
+    Extension(principal): Extension<Principal>,
+    Query(query): Query<DryRun>,
+    extract::Json(new): extract::Json<NewMember>,
+) -> Result<Json<ClusterView>, Error> {
+    query
+        .change(cluster, principal, |change| {
+            change.add.push(new.replacing(0));
+        })
+        .await
+}
+
+/// Removes a member. Removing one that is still joining cancels its change.
+#[utoipa::path(delete, path = "/v1/cluster/members/{id}", tag = "cluster", params(("id" = u64, Path), DryRun),
+    responses((status = 200, body = ClusterView)))]
+async fn remove(
+    State(cluster): State<Cluster>,
+    Extension(principal): Extension<Principal>,
+    Path(id): Path<u64>,
+    Query(query): Query<DryRun>,
+) -> Result<Json<ClusterView>, Error> {
+    query
+        .change(cluster, principal, |change| change.remove.push(id))
+        .await
+}
+
+/// Adds a member, and removes the old one when the new one has caught up.
+#[utoipa::path(post, path = "/v1/cluster/members/{id}/replace", tag = "cluster", params(("id" = u64, Path), DryRun),
+    request_body = NewMember, responses((status = 200, body = ClusterView)))]
+async fn replace(
+    State(cluster): State<Cluster>,
+    Extension(principal): Extension<Principal>,
+    Path(id): Path<NonZeroU64>,
+    Query(query): Query<DryRun>,
+    extract::Json(new): extract::Json<NewMember>,
+) -> Result<Json<ClusterView>, Error> {
+    if new.role.is_some() {
+        return Err(Error::invalid(
+            "role: a replacement receives the role of the old member; omit this field",
+        ));
+    }
+    query
+        .change(cluster, principal, |change| {
+            change.add.push(new.replacing(id.get()));
+        })
+        .await
+}
+
+/// Makes a learner that has caught up a voter.
+#[utoipa::path(post, path = "/v1/cluster/members/{id}/promote", tag = "cluster", params(("id" = u64, Path), DryRun),
+    responses((status = 200, body = ClusterView)))]
+async fn promote(
+    State(cluster): State<Cluster>,
+    Extension(principal): Extension<Principal>,
+    Path(id): Path<u64>,
+    Query(query): Query<DryRun>,
+) -> Result<Json<ClusterView>, Error> {
+    query
+        .change(cluster, principal, |change| change.promote.push(id))
+        .await
+}
+
+/// The next leader.
+#[derive(Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct NextLeader {
+    /// Its ID; by default the voter with the longest log.
+    #[serde(default, deserialize_with = "integer")]
+    to: Option<u64>,
+}
+
+/// Transfers the leadership to another voter, and returns the cluster when that voter leads.
+#[utoipa::path(post, path = "/v1/cluster/transfer", tag = "cluster", request_body = Option<NextLeader>,
+    responses((status = 200, body = ClusterView)))]
+async fn transfer(
+    State(cluster): State<Cluster>,
+    Extension(principal): Extension<Principal>,
+    OptionalJson(next): OptionalJson<NextLeader>,
+) -> Result<Json<ClusterView>, Error> {
+    Ok(Json(
+        cluster
+            .transfer(&principal, next.to.unwrap_or(0))
+            .await?
+            .into(),
+    ))
 }
 
 /// The machine level to activate.
@@ -169,18 +361,42 @@ async fn upgrade(
 
 struct Grpc(Cluster);
 
+fn principal<T>(request: &Request<T>) -> Principal {
+    let principal = request.extensions().get::<Principal>();
+    principal.cloned().unwrap_or_else(Principal::anonymous)
+}
+
 #[tonic::async_trait]
 impl cluster_server::Cluster for Grpc {
     async fn get(&self, _: Request<pb::GetRequest>) -> Result<Response<pb::GetResponse>, Status> {
         Ok(Response::new(self.0.describe().await?))
     }
 
+    async fn change(
+        &self,
+        request: Request<pb::ChangeRequest>,
+    ) -> Result<Response<pb::GetResponse>, Status> {
+        let principal = principal(&request);
+        Ok(Response::new(
+            self.0.change(&principal, request.into_inner()).await?,
+        ))
+    }
+
+    async fn transfer(
+        &self,
+        request: Request<pb::TransferRequest>,
+    ) -> Result<Response<pb::GetResponse>, Status> {
+        let principal = principal(&request);
+        Ok(Response::new(
+            self.0.transfer(&principal, request.get_ref().to).await?,
+        ))
+    }
+
     async fn upgrade(
         &self,
         request: Request<pb::UpgradeRequest>,
     ) -> Result<Response<pb::UpgradeResponse>, Status> {
-        let principal = request.extensions().get::<Principal>().cloned();
-        let principal = principal.unwrap_or_else(Principal::anonymous);
+        let principal = principal(&request);
         let level = u16::try_from(request.into_inner().level)
             .map_err(|_| Error::invalid("level: there is no such machine level"))?;
         let level = self.0.upgrade(&principal, level).await?.into();

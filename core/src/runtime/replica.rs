@@ -3,9 +3,11 @@
 use super::container::StartContext;
 use super::exit::Failure;
 use super::listen;
+use super::settings::Settings;
+use crate::client;
 use crate::node::{Config, NodeState, NodeStatus, StartError};
 use crate::service::ClusterInfo;
-use std::collections::BTreeMap;
+use crate::types::NodeId;
 use std::path::PathBuf;
 use tokio::sync::watch;
 
@@ -23,14 +25,16 @@ impl StartContext {
             upgrade_automatically: settings.upgrade_automatically,
             ..Config::in_memory()
         };
-        let Some(peers) = &settings.peers else {
-            config.node = settings.node_id.unwrap_or(config.node);
-            config.peers = BTreeMap::from([(config.node, String::new())]);
-            return Ok(config);
-        };
-        let mut nodes = peers.0.keys();
+        let peers = settings.peers.iter().flat_map(|peers| &peers.0);
+        config.peers = peers.map(|(id, at)| (*id, at.to_string())).collect();
+        config.join = self.join()?;
+        let mut nodes = config.peers.keys();
         config.node = match (settings.node_id, nodes.next(), nodes.next()) {
-            (Some(node), ..) | (None, Some(&node), None) => node,
+            (Some(node), ..) => node,
+            // The cluster chooses the ID.
+            _ if config.join.is_some() => NodeId(0),
+            (None, None, _) => NodeId(1),
+            (None, Some(&node), None) => node,
             _ => {
                 return Err(Failure::config(
                     "peers contains several replicas; set QUORATE_NODE_ID (--node-id) to the number of this one, or to \
@@ -38,19 +42,47 @@ impl StartContext {
                 ));
             }
         };
-        // By default a replica listens on its own address in the list, where the other replicas expect it.
-        let address = match (settings.is_set("peer_listen"), peers.0.get(&config.node)) {
-            (false, Some(own)) => Some(own),
-            _ => settings.peer_listen.as_ref(),
+        // By default a replica listens on its own address in the list, where the other replicas expect it. A single replica
+        // listens only on request.
+        let is_single = config.peers.is_empty() && config.join.is_none();
+        let own = settings
+            .peers
+            .as_ref()
+            .and_then(|peers| peers.0.get(&config.node));
+        let address = match own {
+            _ if settings.is_set("peer_listen") => settings.peer_listen.as_ref(),
+            None if !is_single => settings.peer_listen.as_ref(),
+            own => own,
         };
         if let Some(address) = address {
             let address = listen::resolve("peer_listen", address)?;
             listen::check_peer(address, settings, self.bind_policy)?;
             config.peer_listen = Some(address);
         }
-        let peers = peers.0.iter();
-        config.peers = peers.map(|(id, at)| (*id, at.to_string())).collect();
+        if is_single {
+            let own = config
+                .peer_listen
+                .filter(|at| !at.ip().is_unspecified() && at.port() != 0);
+            config.peers.insert(
+                config.node,
+                own.map(|at| at.to_string()).unwrap_or_default(),
+            );
+        }
         Ok(config)
+    }
+
+    /// Returns how to connect to the members of the cluster that this replica joins. Its own token and certificate authority
+    /// are the defaults, because the replicas of a cluster share them.
+    fn join(&self) -> Result<Option<client::Config>, Failure> {
+        let mut settings = Settings::clone(&self.settings);
+        let Some(join) = &self.settings.join else {
+            return Ok(None);
+        };
+        let uses_tls = settings.tls_cert.is_some();
+        settings.servers.0 = join.urls(if uses_tls { "https" } else { "http" });
+        settings.servers_token_file = settings.servers_token_file.or(settings.token_file.clone());
+        settings.servers_ca = settings.servers_ca.or(settings.peer_tls_ca.clone());
+        settings.cluster().map(Some)
     }
 
     /// Returns the data directory, which `serve` requires.
@@ -98,8 +130,7 @@ pub fn status(mut node: watch::Receiver<NodeStatus>) -> watch::Receiver<ClusterI
 mod tests {
     use super::*;
     use crate::runtime::listen::BindPolicy;
-    use crate::runtime::settings::{FlagValues, Pattern, Settings};
-    use crate::types::NodeId;
+    use crate::runtime::settings::{FlagValues, Pattern};
     use std::net::SocketAddr;
 
     fn config(variables: &[(&str, &str)]) -> Result<Config, Failure> {
@@ -128,7 +159,7 @@ mod tests {
         let unnumbered = config(&[peers]).unwrap_err();
         assert!(unnumbered.message.contains("QUORATE_NODE_ID"));
         let unlisted = config(&[peers, ("QUORATE_NODE_ID", "4")]).unwrap();
-        let rejection = unlisted.check().unwrap_err().to_string();
+        let rejection = unlisted.check_bootstrap().unwrap_err().to_string();
         assert!(rejection.contains("1, 2, 3"), "{rejection}");
         let second = config(&[peers, ("QUORATE_NODE_ID", "2")]).unwrap();
         assert_eq!(second.peer_listen.unwrap().to_string(), "127.0.0.1:2");
@@ -139,5 +170,13 @@ mod tests {
         ];
         let second = config(&explicit).unwrap();
         assert_eq!(second.peer_listen.unwrap().to_string(), "127.0.0.1:9");
+        let growing = config(&[("QUORATE_PEER_LISTEN", "127.0.0.1:9")]).unwrap();
+        assert_eq!(growing.peers[&NodeId(1)], "127.0.0.1:9");
+        let joining = config(&[("QUORATE_JOIN", "a:1, https://b:2")]).unwrap();
+        assert_eq!(
+            (joining.node, joining.peer_listen.unwrap().port()),
+            (NodeId(0), 7272)
+        );
+        assert_eq!(joining.join.unwrap().servers, ["http://a:1", "https://b:2"]);
     }
 }

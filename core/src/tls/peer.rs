@@ -65,11 +65,11 @@ impl PeerTls {
         Ok((TlsStream::Server(stream), name.node))
     }
 
-    /// Secures a connection to `node`, whose certificate must name it.
+    /// Secures a connection to a node of this cluster. Its certificate must name `node`, if that is known.
     pub(crate) async fn connect(
         &self,
         stream: TcpStream,
-        node: NodeId,
+        node: Option<NodeId>,
     ) -> Result<TlsStream<TcpStream>, TlsError> {
         let loaded = self.0.get();
         let server_name =
@@ -79,7 +79,7 @@ impl PeerTls {
         let name = peer_name(stream.get_ref().1.peer_certificates())?;
         let expected = PeerName {
             cluster: loaded.name.cluster.clone(),
-            node,
+            node: node.unwrap_or(name.node),
         };
         if name != expected {
             return Err(TlsError(format!(
@@ -285,7 +285,7 @@ mod tests {
         let (connected, _peer) = tokio::join!(
             async {
                 let stream = TcpStream::connect(address).await.unwrap();
-                own.connect(stream, PEER).await
+                own.connect(stream, Some(PEER)).await
             },
             async {
                 let stream = listener.accept().await.unwrap().0;

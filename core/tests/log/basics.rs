@@ -15,7 +15,7 @@ fn synced_data_is_recovered_from_a_real_directory() {
     assert_eq!(Identity::load(&disk, NODE).unwrap(), None);
     let mut identity = Identity::format(&disk, NODE, DISK).unwrap();
     let (mut log, fresh) = Log::open(disk.clone(), &identity, SMALL).unwrap();
-    log.join(&mut identity, CLUSTER, vec![member()]).unwrap();
+    log.join(&mut identity, CLUSTER, members()).unwrap();
     assert_eq!(identity.cluster, Some(CLUSTER));
     assert_eq!(Identity::load(&disk, NODE).unwrap(), Some(identity.clone()));
     assert_eq!((fresh.boot.entries.len(), fresh.tail), (0, LogTail::Whole));
@@ -27,7 +27,7 @@ fn synced_data_is_recovered_from_a_real_directory() {
     drop(log);
 
     let (log, found) = Log::open(disk.clone(), &identity, SMALL).unwrap();
-    assert_eq!(found.boot.voters, [member()]);
+    assert_eq!(found.boot.members, members());
     assert_eq!(found.boot.hard_state, hard(2, 1, 29));
     assert_eq!(indexes(&found), (1..=30).collect::<Vec<_>>());
     assert_eq!(found.boot.entries[6], write(7, 7, 2, 0).entries[0]);
@@ -175,7 +175,7 @@ fn an_invalid_write_is_rejected_and_changes_nothing() {
         (
             "other members than it began with",
             LogWrite {
-                members: vec![member()],
+                members: Some(members()),
                 ..LogWrite::default()
             },
         ),
@@ -242,11 +242,11 @@ fn a_directory_of_another_program_node_or_cluster_is_rejected() {
     assert!(matches!(refused, LogError::Foreign { .. }), "{refused}");
     let (mut log, _) = open(&disk);
     for _ in 0..2 {
-        log.join(&mut identity, CLUSTER, vec![member()]).unwrap();
+        log.join(&mut identity, CLUSTER, members()).unwrap();
     }
-    let refused = log.join(&mut identity, ClusterId(1), Vec::new());
+    let refused = log.join(&mut identity, ClusterId(1), members());
     assert!(matches!(refused, Err(LogError::Invalid { .. })));
-    assert_eq!(open(&disk).1.boot.voters, [member()]);
+    assert_eq!(open(&disk).1.boot.members, members());
 
     let other = crate::disk::SimDisk::new();
     other.create("holiday.jpg").unwrap();

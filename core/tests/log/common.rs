@@ -3,7 +3,7 @@
 use crate::disk::SimDisk;
 use bytes::Bytes;
 use quorate_core::log::{Disk, Identity, Log, LogError, Recovered, SnapshotWriter};
-use quorate_core::replica::{HardState, LogEntry, LogWrite, Member, SnapshotMeta};
+use quorate_core::replica::{HardState, LogEntry, LogWrite, Member, Members, SnapshotMeta};
 use quorate_core::types::{ClusterId, DiskId, LogIndex, NodeId, Term};
 
 pub(crate) const NODE: NodeId = NodeId(1);
@@ -28,11 +28,8 @@ pub(crate) fn open(disk: &SimDisk) -> (Log<SimDisk>, Recovered) {
     try_open(disk).unwrap()
 }
 
-pub(crate) fn member() -> Member {
-    Member {
-        node: NODE,
-        disk: DISK,
-    }
+pub(crate) fn members() -> Members {
+    [Member::voter(NODE, DISK)].into_iter().collect()
 }
 
 pub(crate) fn entry(index: u64, term: u64, data: &[u8]) -> LogEntry {
@@ -75,7 +72,7 @@ pub(crate) fn meta(index: u64, term: u64) -> SnapshotMeta {
         index: LogIndex(index),
         term: Term(term),
         cluster: CLUSTER,
-        voters: vec![member()],
+        members: members(),
         ..SnapshotMeta::default()
     }
 }

@@ -261,13 +261,13 @@ fn the_cluster_is_recorded_completely_or_not_at_all() {
                 power_off_after: Some(steps),
                 ..Faults::default()
             });
-            let done = log.join(&mut identity, CLUSTER, vec![member()]).is_ok();
+            let done = log.join(&mut identity, CLUSTER, members()).is_ok();
             let disk = disk.crash(seed);
             let found = Identity::load(&disk, NODE).unwrap().unwrap();
             assert!(found.cluster == Some(CLUSTER) || !done);
             assert_eq!(found.disk, DISK);
             let (_, recovered) = Log::open(disk, &found, SMALL).unwrap();
-            assert!(found.cluster.is_none() || recovered.boot.voters == [member()]);
+            assert!(found.cluster.is_none() || recovered.boot.members == members());
         }
     }
 }

@@ -5,19 +5,26 @@
 use crate::disk::SimDisk;
 use crate::log::common::*;
 use quorate_core::log::{Disk, DiskFile, Identity, Log, LogTail, SnapshotReader};
-use quorate_core::replica::{LogWrite, Member};
-use quorate_core::types::{DiskId, NodeId};
+use quorate_core::replica::{LogWrite, Member, Members, Role};
+use quorate_core::types::{DiskId, LogIndex, NodeId};
 use std::fmt::Write as _;
 
 /// All files of a directory in format 1. Each consists of the line "== name" and its bytes in hexadecimal, 32 per line.
 const FORMAT_1: &str = include_str!("fixtures/format-1.txt");
 
-fn members() -> Vec<Member> {
+fn all_members() -> Members {
     let other = Member {
-        node: NodeId(2),
+        node: NodeId(102),
         disk: DiskId(u128::MAX),
+        number: NodeId(2),
+        peer: "host:1".to_owned(),
+        role: Role::Joining,
     };
-    vec![member(), other]
+    Members {
+        index: LogIndex(2),
+        all: vec![Member::voter(NODE, DISK), other],
+        removed: vec![NodeId(2)],
+    }
 }
 
 /// Returns a directory that contains every field of every format, with two segments and a snapshot.
@@ -25,7 +32,7 @@ fn directory() -> SimDisk {
     let disk = formatted();
     let mut identity = Identity::load(&disk, NODE).unwrap().unwrap();
     let (mut log, _) = Log::open(disk.clone(), &identity, SMALL).unwrap();
-    log.join(&mut identity, CLUSTER, members()).unwrap();
+    log.join(&mut identity, CLUSTER, all_members()).unwrap();
     log.write_and_sync(&[write(1, 3, 7, 2), write(4, 4, 8, 3)])
         .unwrap();
     let meta = meta(3, 7);
@@ -109,7 +116,10 @@ fn the_fixture_is_recovered() {
     let mut entries = write(4, 4, 8, 0).entries;
     entries.extend(write(5, 8, 300, 0).entries);
     assert_eq!(found.boot.entries, entries);
-    assert_eq!((found.boot.voters, found.tail), (members(), LogTail::Whole));
+    assert_eq!(
+        (found.boot.members, found.tail),
+        (all_members(), LogTail::Whole)
+    );
     let slices: Vec<_> = SnapshotReader::open(&disk, &meta(3, 7))
         .unwrap()
         .map(Result::unwrap)

@@ -27,6 +27,7 @@ x-replica: &replica
 
 x-replica-env: &replica-env
   QUORATE_PEERS: 1=queue-1:7272,2=queue-2:7272,3=queue-3:7272
+  QUORATE_JOIN: queue-1:7072,queue-2:7072,queue-3:7072 # a replica that has lost its volume waits to be admitted
   QUORATE_LISTEN: 0.0.0.0:7072
   QUORATE_PEER_LISTEN: 0.0.0.0:7272
   QUORATE_TOKEN_FILE: /run/quorate/secrets/token

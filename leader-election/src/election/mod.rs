@@ -91,6 +91,13 @@ impl Election {
         })
     }
 
+    /// Returns the administration interface of the embedded replica, which shows and changes the members of its cluster.
+    /// A new replica waits to be admitted if its configuration is [`NodeConfig::joining`](crate::NodeConfig::joining).
+    #[cfg(feature = "node")]
+    pub fn administration(&self) -> Option<&dyn quorate_core::service::ClusterService> {
+        Some(self.node.as_ref()?.replica())
+    }
+
     /// Starts a separate replica that keeps everything in memory. If the future is dropped, the replica stops.
     ///
     /// # Errors

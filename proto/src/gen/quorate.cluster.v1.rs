@@ -21,6 +21,15 @@ pub struct GetResponse {
     /// The node that responds; 0 for a sidecar.
     #[prost(uint64, tag = "7")]
     pub node_id: u64,
+    /// Whether a change of the members is in progress.
+    #[prost(bool, tag = "8")]
+    pub changing: bool,
+    /// Whether decisions need a majority of both the old and the new voters, which is a step of such a change.
+    #[prost(bool, tag = "9")]
+    pub joint: bool,
+    /// The log entry that contains these members. Of two responses, the one with the higher index is newer.
+    #[prost(uint64, tag = "10")]
+    pub config_index: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Member {
@@ -41,6 +50,31 @@ pub struct Member {
     /// The state that the node reports. Absent if it does not answer.
     #[prost(message, optional, tag = "6")]
     pub state: ::core::option::Option<NodeState>,
+    /// Whether it receives the log without voting.
+    #[prost(bool, tag = "7")]
+    pub learner: bool,
+    /// Whether it becomes a voter when it has caught up.
+    #[prost(bool, tag = "8")]
+    pub joining: bool,
+    /// Whether the change in progress removes it.
+    #[prost(bool, tag = "9")]
+    pub leaving: bool,
+    /// The replication to the member, as the leader sees it. Absent without a leader.
+    #[prost(message, optional, tag = "10")]
+    pub progress: ::core::option::Option<Progress>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Progress {
+    /// The last log entry that the member has stored.
+    #[prost(uint64, tag = "1")]
+    pub matched: u64,
+    /// The time since the commit of the oldest entry that it has not stored, or since the election of the
+    /// leader if that is later.
+    #[prost(uint64, tag = "2")]
+    pub lag_ms: u64,
+    /// The time since its last message. Absent if the leader has received none.
+    #[prost(uint64, optional, tag = "3")]
+    pub last_contact_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeState {
@@ -58,6 +92,9 @@ pub struct NodeState {
     /// The last log entry that it has executed.
     #[prost(uint64, tag = "5")]
     pub applied: u64,
+    /// The median duration of its last writes to the log, including the sync. 0 if it is unknown.
+    #[prost(uint64, tag = "6")]
+    pub write_us: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Levels {
@@ -65,6 +102,42 @@ pub struct Levels {
     pub min: u32,
     #[prost(uint32, tag = "2")]
     pub max: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangeRequest {
+    #[prost(message, repeated, tag = "1")]
+    pub add: ::prost::alloc::vec::Vec<NewMember>,
+    /// The IDs of the members to remove. Removing a member that is still joining cancels its change.
+    #[prost(uint64, repeated, tag = "2")]
+    pub remove: ::prost::alloc::vec::Vec<u64>,
+    /// The IDs of the learners that become voters. They must have caught up.
+    #[prost(uint64, repeated, tag = "3")]
+    pub promote: ::prost::alloc::vec::Vec<u64>,
+    /// Checks the change and returns the members that would result, without changing anything.
+    #[prost(bool, tag = "4")]
+    pub dry_run: bool,
+}
+/// A running node with an empty data directory that waits to be admitted.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NewMember {
+    /// The host and port at which the other nodes reach it.
+    #[prost(string, tag = "1")]
+    pub peer: ::prost::alloc::string::String,
+    /// Its ID, which no member ever had. 0 lets the cluster choose one.
+    #[prost(uint64, tag = "2")]
+    pub node_id: u64,
+    /// Whether it stays a learner. Otherwise it becomes a voter when it has caught up.
+    #[prost(bool, tag = "3")]
+    pub learner: bool,
+    /// The ID of the member that it replaces and whose role it receives, or 0.
+    #[prost(uint64, tag = "4")]
+    pub replaces: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TransferRequest {
+    /// The ID of the next leader; 0 for the voter with the longest log.
+    #[prost(uint64, tag = "1")]
+    pub to: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpgradeRequest {
@@ -180,6 +253,52 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("quorate.cluster.v1.Cluster", "Get"));
             self.inner.unary(req, path, codec).await
         }
+        /// Adds, removes, replaces or promotes members, all in one change. Returns the cluster when the change is
+        /// complete, or after five seconds with `changing` set. The change then continues without the caller.
+        /// Refused with `change_in_progress` while another change is in progress.
+        pub async fn change(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ChangeRequest>,
+        ) -> std::result::Result<tonic::Response<super::GetResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.cluster.v1.Cluster/Change",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.cluster.v1.Cluster", "Change"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Transfers the leadership to another voter. Returns the cluster when that voter leads.
+        pub async fn transfer(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TransferRequest>,
+        ) -> std::result::Result<tonic::Response<super::GetResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.cluster.v1.Cluster/Transfer",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.cluster.v1.Cluster", "Transfer"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Activates a machine level: from then on, nodes that do not know it cannot take part, and there is no way back.
         /// Refused with `level_not_active` unless all members know the level.
         pub async fn upgrade(
@@ -225,6 +344,18 @@ pub mod cluster_server {
         async fn get(
             &self,
             request: tonic::Request<super::GetRequest>,
+        ) -> std::result::Result<tonic::Response<super::GetResponse>, tonic::Status>;
+        /// Adds, removes, replaces or promotes members, all in one change. Returns the cluster when the change is
+        /// complete, or after five seconds with `changing` set. The change then continues without the caller.
+        /// Refused with `change_in_progress` while another change is in progress.
+        async fn change(
+            &self,
+            request: tonic::Request<super::ChangeRequest>,
+        ) -> std::result::Result<tonic::Response<super::GetResponse>, tonic::Status>;
+        /// Transfers the leadership to another voter. Returns the cluster when that voter leads.
+        async fn transfer(
+            &self,
+            request: tonic::Request<super::TransferRequest>,
         ) -> std::result::Result<tonic::Response<super::GetResponse>, tonic::Status>;
         /// Activates a machine level: from then on, nodes that do not know it cannot take part, and there is no way back.
         /// Refused with `level_not_active` unless all members know the level.
@@ -337,6 +468,92 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.cluster.v1.Cluster/Change" => {
+                    #[allow(non_camel_case_types)]
+                    struct ChangeSvc<T: Cluster>(pub Arc<T>);
+                    impl<T: Cluster> tonic::server::UnaryService<super::ChangeRequest>
+                    for ChangeSvc<T> {
+                        type Response = super::GetResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ChangeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::change(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ChangeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.cluster.v1.Cluster/Transfer" => {
+                    #[allow(non_camel_case_types)]
+                    struct TransferSvc<T: Cluster>(pub Arc<T>);
+                    impl<T: Cluster> tonic::server::UnaryService<super::TransferRequest>
+                    for TransferSvc<T> {
+                        type Response = super::GetResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TransferRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::transfer(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TransferSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

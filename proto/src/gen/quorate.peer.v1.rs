@@ -26,13 +26,9 @@ pub struct Identity {
     /// The name of the state machine, which two nodes must share. Empty in earlier versions.
     #[prost(string, tag = "9")]
     pub machine: ::prost::alloc::string::String,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Member {
-    #[prost(uint64, tag = "1")]
-    pub node_id: u64,
-    #[prost(bytes = "bytes", tag = "2")]
-    pub disk_id: ::prost::bytes::Bytes,
+    /// The number in the settings and the certificate of the node, if it differs from its ID.
+    #[prost(uint64, tag = "10")]
+    pub number: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HelloRequest {
@@ -43,13 +39,14 @@ pub struct HelloRequest {
     #[prost(enumeration = "Purpose", tag = "3")]
     pub purpose: i32,
 }
-#[derive(Clone, PartialEq, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HelloResponse {
     #[prost(message, optional, tag = "1")]
     pub identity: ::core::option::Option<Identity>,
-    /// The first configuration, after bootstrap. A peer that finds its own disk in it joins.
-    #[prost(message, repeated, tag = "2")]
-    pub members: ::prost::alloc::vec::Vec<Member>,
+    /// The newest committed members that the node knows, encoded with the codec of quorate-core. A peer that
+    /// finds its own disk among them joins.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub members: ::prost::bytes::Bytes,
     /// The configured initial peers, ascending. All nodes must have the same at bootstrap.
     #[prost(uint64, repeated, tag = "3")]
     pub initial_peers: ::prost::alloc::vec::Vec<u64>,
@@ -59,6 +56,9 @@ pub struct HelloResponse {
     /// The reason if the connection is rejected. All other fields are then empty.
     #[prost(string, tag = "5")]
     pub refusal: ::prost::alloc::string::String,
+    /// The cluster to which the node waits to be admitted, if there is one.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub joins: ::prost::bytes::Bytes,
 }
 /// The fields have the meaning of quorate.cluster.v1.NodeState.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -73,6 +73,8 @@ pub struct NodeState {
     pub commit: u64,
     #[prost(uint64, tag = "5")]
     pub applied: u64,
+    #[prost(uint64, tag = "6")]
+    pub write_us: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RaftFrame {
@@ -89,6 +91,9 @@ pub struct RaftFrame {
     /// unknown.
     #[prost(uint64, tag = "4")]
     pub memory_bytes: u64,
+    /// The typical duration of a write to the sender's log. Valid if wall_ms is present. 0 if it is unknown.
+    #[prost(uint64, tag = "5")]
+    pub write_us: u64,
 }
 /// One raft message of one group. The fields have the meaning of the Raft paper and thesis
 /// (Ongaro 2014) and of raft-rs.
@@ -130,6 +135,9 @@ pub struct RaftMessage {
     /// In heartbeats: a state hash that a majority agrees on. In responses to them: the sender's own.
     #[prost(message, optional, tag = "17")]
     pub state_hash: ::core::option::Option<StateHash>,
+    /// The index of the newest committed members that the sender knows.
+    #[prost(uint64, tag = "18")]
+    pub members_index: u64,
 }
 /// The hash of the replicated state after the entry at this index.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -145,14 +153,13 @@ pub struct Entry {
     pub index: u64,
     #[prost(uint64, tag = "2")]
     pub term: u64,
-    /// raft-rs's EntryType: 0 for operations. Reserved until memberships can change: 1 and 2 for changes of
-    /// the configuration (ConfChange and ConfChangeV2). A receiver rejects a kind that it does not know.
+    /// raft-rs's EntryType: 0 for operations, 2 for members. A receiver rejects a kind that it does not know.
     #[prost(uint32, tag = "3")]
     pub kind: u32,
     #[prost(bytes = "bytes", tag = "4")]
     pub data: ::prost::bytes::Bytes,
 }
-#[derive(Clone, PartialEq, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotHeader {
     #[prost(uint64, tag = "1")]
     pub index: u64,
@@ -160,20 +167,11 @@ pub struct SnapshotHeader {
     pub term: u64,
     #[prost(bytes = "bytes", tag = "3")]
     pub cluster_id: ::prost::bytes::Bytes,
-    #[prost(message, repeated, tag = "4")]
-    pub voters: ::prost::alloc::vec::Vec<Member>,
-    #[prost(message, repeated, tag = "5")]
-    pub learners: ::prost::alloc::vec::Vec<Member>,
-    /// During a configuration change: the voters of the old configuration, those of them that become learners,
-    /// and whether the leader ends the change automatically.
-    #[prost(message, repeated, tag = "6")]
-    pub outgoing: ::prost::alloc::vec::Vec<Member>,
-    #[prost(message, repeated, tag = "7")]
-    pub learners_next: ::prost::alloc::vec::Vec<Member>,
-    #[prost(bool, tag = "8")]
-    pub auto_leave: bool,
+    /// Encoded with the codec of quorate-core.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub members: ::prost::bytes::Bytes,
     /// Machine level of the contents.
-    #[prost(uint32, tag = "9")]
+    #[prost(uint32, tag = "5")]
     pub level: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -2,6 +2,8 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command")]
 
 use clap::Parser;
+#[cfg(feature = "planted-bugs")]
+use quorate_core::replica::MembersBug;
 use quorate_tests::sim::{Options, Report, Run, corpus, run, run_election};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -165,6 +167,9 @@ fn missing(pattern: Pattern, sum: &Sum, seeds: u64) -> Vec<&'static str> {
         "upgrades",
         "rollbacks",
         "forwarded",
+        "new members",
+        "removed members",
+        "lost disks",
     ];
     if pattern == Pattern::Election {
         faults.push("actor pauses");
@@ -206,7 +211,7 @@ fn known(pattern: Pattern) -> Vec<Known> {
         let reached = bugs.iter().filter(|bug| !unreached.contains(bug));
         reached.map(|bug| (format!("{bug:?}"), bug as _))
     }
-    let bugs = except(&[], next_level::Bug::ALL);
+    let bugs = except(&[], next_level::Bug::ALL).chain(except(&[], MembersBug::ALL));
     match pattern {
         Pattern::Queue => bugs
             .chain(except(
@@ -235,6 +240,12 @@ fn planted(arguments: &Arguments, options: Options) -> ExitCode {
     let (next, missed) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let hunt = || {
         while let Some((name, bug)) = known.get(next.fetch_add(1, Ordering::Relaxed)) {
+            // Only the bugs of membership need changes. The checker of majorities would hide the checkers of the other bugs.
+            let changes_members = Some((*bug as &dyn std::any::Any).is::<MembersBug>());
+            let options = Options {
+                changes_members,
+                ..options
+            };
             let caught = quorate_core::planted::with(*bug, || {
                 (arguments.from..arguments.from.saturating_add(arguments.seeds))
                     .map(|seed| run(seed, options))

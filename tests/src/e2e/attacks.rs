@@ -2,10 +2,10 @@
 
 use super::Images;
 use super::cluster::{Cluster, Options};
-use super::docker::inspect;
+use super::docker::{inspect, log_tail};
 use super::limits::MEMORY_BYTES;
 use crate::load::Load;
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use http_body_util::StreamBody;
@@ -70,10 +70,11 @@ pub(super) async fn on_memory(images: Images) -> anyhow::Result<String> {
     }
     while Instant::now() < end {
         for id in Cluster::ids() {
-            ensure!(
-                cluster.is_ready(id).await,
-                "node {id} is not ready during the attacks"
-            );
+            let log = || log_tail(&cluster.container(id));
+            let probe = cluster.probe(id).await;
+            probe.with_context(|| {
+                format!("node {id} is not ready during the attacks:\n{}", log())
+            })?;
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
     }

@@ -362,11 +362,20 @@ impl Cluster {
 
     /// Returns whether a node is ready, according to its probe.
     pub(super) async fn is_ready(&self, id: u64) -> bool {
+        self.probe(id).await.is_ok()
+    }
+
+    /// Requests the readiness of a node, as an orchestrator does.
+    ///
+    /// # Errors
+    /// The reason why the node is not ready, or why the request has failed.
+    pub(super) async fn probe(&self, id: u64) -> anyhow::Result<()> {
         let ops = self.ops(id);
-        let asked = tokio::task::spawn_blocking(move || {
-            healthcheck::get(ops, "/readyz", Duration::from_secs(1))
-        });
-        matches!(asked.await, Ok(Ok((200, _))))
+        let request = move || healthcheck::get(ops, "/readyz", Duration::from_secs(1));
+        match tokio::task::spawn_blocking(request).await?? {
+            (200, _) => Ok(()),
+            (_, reason) => bail!("{reason}"),
+        }
     }
 
     /// Waits until every node is ready.

@@ -11,6 +11,7 @@ mod faults;
 mod image;
 mod init;
 mod limits;
+mod operations;
 mod refusals;
 mod rolling;
 
@@ -102,6 +103,12 @@ pub static SCENARIOS: &[Scenario] = &[
         120,
         rolling::restart,
         "all nodes are restarted one after the other under load, and no operation fails at the client"
+    ),
+    scenario!(
+        "operations",
+        240,
+        operations::as_documented,
+        "under load, the commands in docs/operations.md replace a lost volume, and grow a cluster to five members and shrink it again"
     ),
     scenario!(
         "full-disk",

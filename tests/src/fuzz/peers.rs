@@ -11,8 +11,10 @@ use quorate_core::codec;
 use quorate_core::error::Error;
 use quorate_core::machine::{Op, Origin, StateMachine};
 use quorate_core::node::{Config, Control, Node, NodeState, StartError};
-use quorate_core::replica::{Input, Output, PeerReport, Request, Response, snapshot_meta};
-use quorate_core::types::{NodeId, Principal};
+use quorate_core::replica::{
+    Input, Member, Members, Output, PeerReport, Request, Response, snapshot_meta,
+};
+use quorate_core::types::{DiskId, NodeId, Principal};
 use quorate_leader_election::machine::{ElectionStateMachine as Machine, Query};
 use quorate_proto::peer::forward_answer::Outcome;
 use quorate_proto::peer::{self, HelloRequest, HelloResponse, Purpose, RaftFrame, RaftMessage};
@@ -59,9 +61,11 @@ fn id(number: u128) -> Bytes {
     Bytes::copy_from_slice(&number.to_be_bytes())
 }
 
-fn member(node_id: u64) -> peer::Member {
-    let disk_id = id(node_id.into());
-    peer::Member { node_id, disk_id }
+/// Returns three encoded members. The first one has this disk.
+fn members(disk: u128) -> Bytes {
+    let voters =
+        [(1, disk), (2, 2), (3, 3)].map(|(node, disk)| Member::voter(NodeId(node), DiskId(disk)));
+    codec::encode(&Members::from_iter(voters)).into()
 }
 
 /// Returns the identity of the fuzzer. The node under test is node 1.
@@ -87,17 +91,10 @@ fn hello(purpose: Purpose) -> Vec<u8> {
 }
 
 /// Returns the response that makes the node with this disk a member.
-fn hello_response(disk_id: Bytes) -> Vec<u8> {
+fn hello_response(disk_id: &[u8]) -> Vec<u8> {
     let response = HelloResponse {
         identity: identity(),
-        members: vec![
-            peer::Member {
-                node_id: 1,
-                disk_id,
-            },
-            member(2),
-            member(3),
-        ],
+        members: members(disk_id.try_into().map_or(0, u128::from_be_bytes)),
         initial_peers: vec![1, 2, 3],
         ..Default::default()
     };
@@ -114,7 +111,7 @@ fn raft_message(kind: u32) -> RaftMessage {
         index: 9,
         term: 3,
         cluster_id: id(9),
-        voters: (1..=3).map(member).collect(),
+        members: members(1),
         ..Default::default()
     };
     RaftMessage {
@@ -137,6 +134,7 @@ fn raft_frame(kind: u32) -> Vec<u8> {
         wall_ms: 1_700_000_000_000,
         disk_nearly_full: false,
         memory_bytes: 1 << 30,
+        write_us: 100,
     };
     frame.encode_to_vec()
 }
@@ -166,6 +164,7 @@ pub(super) fn replica(input: &[u8]) -> String {
             level: 1,
             disk_nearly_full: frame.disk_nearly_full,
             memory_bytes: frame.memory_bytes,
+            write_time: Duration::from_micros(frame.write_us),
         };
         replica.step(now, Input::Peer { node: from, report });
         replica.step(now, Input::Message { from, message });
@@ -213,7 +212,7 @@ impl Cluster {
         };
         let respond = async move |mut stream: TcpStream| {
             let request = HelloRequest::decode(&*read_frame(&mut stream).await?)?;
-            let valid = hello_response(request.from.clone().unwrap_or_default().disk_id);
+            let valid = hello_response(&request.from.clone().unwrap_or_default().disk_id);
             stream.write_all(&frames(&state.unwrap_or(valid))).await?;
             if request.purpose() == Purpose::Forward {
                 read_frame(&mut stream).await?;
@@ -340,7 +339,7 @@ pub(super) fn response_seeds() -> Vec<Vec<u8>> {
         ]
         .concat()
     });
-    [&[[vec![0], hello_response(id(1))].concat()], &answers[..]].concat()
+    [&[[vec![0], hello_response(&id(1))].concat()], &answers[..]].concat()
 }
 
 /// Responds with an input to a request of a new node.
@@ -431,6 +430,10 @@ fn execute<M: StateMachine>(node: &Node<M>, request: &[u8]) -> Result<Response<M
             Request::Renew(renewal) => Response::Renewed(node.renew(renewal, REQUEST_MAX).await?),
             Request::Control { principal, control } => {
                 Response::Controlled(node.control(&principal, control, REQUEST_MAX).await?)
+            }
+            // These would change the node that all inputs share.
+            Request::Change(_) | Request::Transfer(_) | Request::Progress => {
+                Response::Progress(Vec::new())
             }
         })
     })

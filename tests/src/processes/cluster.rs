@@ -45,7 +45,22 @@ struct Node {
     peer: SocketAddr,
     /// Whether the node runs the next version from its next start on.
     next: bool,
+    /// Whether the node finds its cluster through the APIs of the others, and not through a list of peers.
+    joins: bool,
     process: Option<Child>,
+}
+
+impl Node {
+    fn new(next: bool, joins: bool) -> anyhow::Result<Self> {
+        Ok(Self {
+            api: free_address()?,
+            ops: free_address()?,
+            peer: free_address()?,
+            next,
+            joins,
+            process: None,
+        })
+    }
 }
 
 pub(super) fn free_address() -> anyhow::Result<SocketAddr> {
@@ -73,14 +88,7 @@ impl Cluster {
     ) -> anyhow::Result<Self> {
         let mut nodes = BTreeMap::new();
         for id in 1..=count {
-            let node = Node {
-                api: free_address()?,
-                ops: free_address()?,
-                peer: free_address()?,
-                next: false,
-                process: None,
-            };
-            nodes.insert(id, node);
+            nodes.insert(id, Node::new(false, false)?);
         }
         let mut links = BTreeMap::new();
         for from in 1..=count {
@@ -156,6 +164,11 @@ impl Cluster {
                 format!("{peer}={address}")
             })
             .collect();
+        let apis = Vec::from_iter(
+            self.apis()
+                .filter(|(other, _)| *other != id)
+                .map(|(_, api)| api.to_string()),
+        );
         let log = self.log(&format!("node-{id}"))?;
         let data = self.dir.path().join(format!("data-{id}"));
         let node = self.nodes.get_mut(&id).context("no such node")?;
@@ -163,10 +176,13 @@ impl Cluster {
         if node.next {
             command.env(next_level::VARIABLE, "1");
         }
+        match node.joins {
+            true => command.env("QUORATE_JOIN", apis.join(",")),
+            false => command.env("QUORATE_PEERS", peers.join(",")),
+        };
         let child = command
             .args(["serve", self.pattern])
             .env("QUORATE_NODE_ID", id.to_string())
-            .env("QUORATE_PEERS", peers.join(","))
             .env("QUORATE_DATA_DIR", data)
             .env("QUORATE_LISTEN", node.api.to_string())
             .env("QUORATE_OPS_LISTEN", node.ops.to_string())
@@ -179,6 +195,55 @@ impl Cluster {
             .spawn()
             .with_context(|| format!("cannot start {}", self.binary.display()))?;
         node.process = Some(child);
+        Ok(())
+    }
+
+    /// Starts another node, which waits to be admitted, with the next version or the current one. Returns its number.
+    ///
+    /// # Errors
+    /// The process cannot be started.
+    pub fn join(&mut self, next: bool) -> anyhow::Result<u64> {
+        let id = self.nodes.len() as u64 + 1;
+        self.nodes.insert(id, Node::new(next, true)?);
+        self.start_node(id).map(|()| id)
+    }
+
+    /// Deletes the data of a stopped node, and starts it so that it waits to be admitted.
+    ///
+    /// # Errors
+    /// The data cannot be deleted, or the process cannot be started.
+    pub fn start_empty(&mut self, id: u64) -> anyhow::Result<()> {
+        std::fs::remove_dir_all(self.dir.path().join(format!("data-{id}")))?;
+        self.nodes.get_mut(&id).context("no such node")?.joins = true;
+        self.start_node(id)
+    }
+
+    /// Returns the address on which a node listens for the others.
+    pub fn peer(&self, id: u64) -> String {
+        self.nodes
+            .get(&id)
+            .map(|node| node.peer.to_string())
+            .unwrap_or_default()
+    }
+
+    /// Waits until a node is not ready for a reason that contains this text.
+    ///
+    /// # Errors
+    /// This does not happen within `timeout`. The error contains the end of its log.
+    pub async fn wait_reason(&self, id: u64, text: &str, timeout: Duration) -> anyhow::Result<()> {
+        let (ops, begin) = (
+            self.nodes.get(&id).context("no such node")?.ops,
+            Instant::now(),
+        );
+        while !get(ops, "/readyz")
+            .await
+            .is_ok_and(|(_, body)| String::from_utf8_lossy(&body).contains(text))
+        {
+            if begin.elapsed() > timeout {
+                bail!("node {id} does not report {text:?}:\n{}", self.log_tail(id));
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
         Ok(())
     }
 
@@ -215,8 +280,25 @@ impl Cluster {
     /// # Errors
     /// The node does not respond.
     pub async fn post(&self, id: u64, path: &str, json: &str) -> anyhow::Result<(u16, String)> {
+        self.request(id, "POST", path, json).await
+    }
+
+    /// Does the same with another method.
+    ///
+    /// # Errors
+    /// The node does not respond.
+    pub async fn request(
+        &self,
+        id: u64,
+        method: &str,
+        path: &str,
+        json: &str,
+    ) -> anyhow::Result<(u16, String)> {
         let node = self.nodes.get(&id).context("no such node")?;
-        let request = hyper::Request::post(path).header("content-type", "application/json");
+        let request = hyper::Request::builder()
+            .method(method)
+            .uri(path)
+            .header("content-type", "application/json");
         let (status, body) = send(node.api, request, json.to_owned()).await?;
         Ok((status, String::from_utf8_lossy(&body).into_owned()))
     }

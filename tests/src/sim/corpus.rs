@@ -114,7 +114,7 @@ pub fn replay<M: StateMachine>(files: &Files) -> anyhow::Result<String> {
             }
         }
         ensure!(
-            replica.state_hash().0 > applied,
+            replica.state_hash().0 > applied || replica.next_wake(now) == Some(now.mono),
             "nothing is applied after {applied}"
         );
     }

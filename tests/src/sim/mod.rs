@@ -1,8 +1,8 @@
 //! Simulates a whole cluster with its clients deterministically, on one thread and in simulated time.
 //!
 //! Three replicas of a pattern run their production code (replica, state machine, log) with a simulated network,
-//! simulated disks, and clocks of different rates. Simulated clients use them while faults occur. A ledger checks the
-//! promises of ARCHITECTURE.md. Each pattern implements `workload::Workload`. The seed determines the run completely: two runs
+//! simulated disks, and clocks of different rates. Simulated clients use them while faults occur, and in
+//! some runs an operator changes the members. A ledger checks the promises of ARCHITECTURE.md. Each pattern implements `workload::Workload`. The seed determines the run completely: two runs
 //! with the same seed have the same trace hash, which covers every input and output.
 //!
 //! A run has two phases, as in TigerBeetle's simulator. The second phase injects no faults, and every acknowledged
@@ -16,6 +16,7 @@ mod ledger;
 mod network;
 mod node;
 mod queue;
+mod quorums;
 mod report;
 mod rng;
 pub(crate) mod store;

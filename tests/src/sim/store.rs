@@ -5,7 +5,9 @@ use crate::disk::SimDisk;
 use quorate_core::codec::CodecError;
 use quorate_core::log::{Identity, Log, SnapshotReader, SnapshotWriter};
 use quorate_core::machine::StateMachine;
-use quorate_core::replica::{Boot, Input, Member, RestoredState, SnapshotMeta, SnapshotRestore};
+use quorate_core::replica::{
+    Boot, Input, Member, Members, RestoredState, SnapshotMeta, SnapshotRestore,
+};
 use quorate_core::types::{ClusterId, NodeId};
 
 /// Small enough that a run creates many segments.
@@ -23,12 +25,12 @@ pub(crate) struct Store {
 
 impl Store {
     /// Creates the data directory of an existing cluster.
-    pub(crate) fn format(disk: &SimDisk, me: Member, cluster: ClusterId, members: &[Member]) {
+    pub(crate) fn format(disk: &SimDisk, me: &Member, cluster: ClusterId, members: &Members) {
         let mut identity = Identity::format(disk, me.node, me.disk)
             .expect("a fresh simulated disk can be formatted");
         let (mut log, _) = Log::open(disk.clone(), &identity, SEGMENT_BYTES)
             .expect("a formatted simulated disk can be opened");
-        log.join(&mut identity, cluster, members.to_vec())
+        log.join(&mut identity, cluster, members.clone())
             .expect("a formatted simulated disk takes its cluster");
     }
 

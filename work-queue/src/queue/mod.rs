@@ -89,6 +89,13 @@ impl Queue {
         })
     }
 
+    /// Returns the administration interface of the embedded replica, which shows and changes the members of its cluster.
+    /// A new replica waits to be admitted if its configuration is [`NodeConfig::joining`](crate::NodeConfig::joining).
+    #[cfg(feature = "node")]
+    pub fn administration(&self) -> Option<&dyn quorate_core::service::ClusterService> {
+        Some(self.node.as_ref()?)
+    }
+
     /// Starts a single replica that keeps all data in memory, for tests and experiments.
     #[cfg(feature = "node")]
     pub async fn in_memory() -> Result<Self, StartError> {

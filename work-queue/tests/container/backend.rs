@@ -175,6 +175,18 @@ impl ClusterService for Backend {
         Ok(GetResponse::default())
     }
 
+    async fn change(
+        &self,
+        _: &Principal,
+        _: quorate_proto::cluster::ChangeRequest,
+    ) -> Result<GetResponse, Error> {
+        self.describe().await
+    }
+
+    async fn transfer(&self, _: &Principal, _: u64) -> Result<GetResponse, Error> {
+        self.describe().await
+    }
+
     async fn upgrade(&self, _: &Principal, _: u16) -> Result<u16, Error> {
         Ok(QueueStateMachine::LEVEL)
     }

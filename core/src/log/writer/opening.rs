@@ -110,7 +110,7 @@ impl<D: Disk> Log<D> {
         let bytes = current.torn;
         let mut recovered = Recovered {
             boot: Boot {
-                voters: group.members.clone(),
+                members: group.members.clone(),
                 hard_state: group.hard_state,
                 entries,
                 suspect_tail,

@@ -9,7 +9,6 @@ use crate::error::{Code, Error};
 use crate::machine::StateMachine;
 use crate::node::requests::no_response;
 use crate::replica::Response;
-use crate::standalone::PEERS;
 use crate::types::{GroupId, NodeId};
 use futures::stream;
 use quorate_proto::peer::forward_answer::Outcome;
@@ -83,9 +82,10 @@ impl Peers {
         wait: Duration,
         deadline: Instant,
     ) -> Result<Response<M>, Error> {
-        let peer = self.others.get(&leader).ok_or_else(|| {
+        let peer = self.peer(leader);
+        let peer = peer.ok_or_else(|| {
             not_executed(format!(
-                "the leader is node {leader}, whose address is not in {PEERS}; add it"
+                "the address of the leader, node {leader}, is not known yet"
             ))
         })?;
         let client = &peer.forward;

@@ -120,7 +120,7 @@ fn undecodable<M: StateMachine>(node: &Node<M>, error: &CodecError) -> Error {
         CodecError::Newer(_) | CodecError::UnknownFormat(_) => Code::LevelNotActive,
         _ => Code::NoQuorum,
     };
-    let leader = node.shared.node;
+    let leader = node.shared.node();
     Error::new(
         code,
         format!("the leader, node {leader}, cannot decode the request: {error}"),

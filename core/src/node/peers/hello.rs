@@ -25,6 +25,8 @@ pub(in crate::node) type Answers = BTreeMap<NodeId, Result<HelloResponse, String
 #[derive(Clone, Debug)]
 pub(super) struct Dialer {
     pub(super) peer: NodeId,
+    /// The number that its certificate must contain, if it is known.
+    pub(super) number: Option<NodeId>,
     pub(super) tcp: TcpConnector,
     pub(super) tls: Option<Arc<PeerTls>>,
     pub(super) membership: watch::Receiver<ClusterMembership>,
@@ -49,7 +51,7 @@ impl Dialer {
             .map_err(|error| error.to_string())?;
         let mut link = match &self.tls {
             Some(tls) => Link::new(
-                Box::pin(tls.connect(stream, self.peer))
+                Box::pin(tls.connect(stream, self.number))
                     .await
                     .map_err(|error| error.0)?,
             ),
@@ -66,16 +68,30 @@ impl Dialer {
     }
 }
 
+/// Requests the states of these nodes at the same time. Each of them must respond within `limit`.
+pub(super) async fn hello(dialers: Vec<Dialer>, limit: Duration) -> Answers {
+    let requests = dialers.into_iter().map(|dialer| async move {
+        let response = timeout(limit, dialer.connect(Purpose::State)).await;
+        let response = response.unwrap_or_else(|_| Err("does not respond".to_owned()));
+        (dialer.peer, response.map(|(_, response)| response))
+    });
+    let responses = futures::future::join_all(requests).await;
+    responses.into_iter().collect()
+}
+
 impl Peers {
-    /// Requests the states of all other nodes at the same time. Each of them must respond within `limit`.
+    /// Requests the states of all other members.
     pub(in crate::node) async fn hello(&self, limit: Duration) -> Answers {
-        let requests = self.others.iter().map(|(node, peer)| async move {
-            let response = timeout(limit, peer.dialer.connect(Purpose::State)).await;
-            let response = response.unwrap_or_else(|_| Err("does not respond".to_owned()));
-            (*node, response.map(|(_, response)| response))
-        });
-        let responses = futures::future::join_all(requests).await;
-        responses.into_iter().collect()
+        let dialers = Vec::from_iter(self.others().values().map(|peer| peer.dialer.clone()));
+        hello(dialers, limit).await
+    }
+
+    /// Requests the state of the node at an address. An error continues a sentence that begins with the name of the node.
+    pub(in crate::node) async fn hello_at(&self, address: &str) -> Result<HelloResponse, String> {
+        let dialer = self
+            .dialer(NodeId(0), None, address)
+            .ok_or("has an invalid address")?;
+        Ok(dialer.connect(Purpose::State).await?.1)
     }
 
     /// Like [`Peers::hello`], but callers share the responses, so that clients cannot occupy the peer ports.

@@ -1,24 +1,28 @@
 //! The identity that this node sends to its peers, and the authorization of senders.
 
 use super::{PROTOCOL_MAX, PROTOCOL_MIN};
-use crate::replica::{
-    LEVEL_FIRST, Member, id_from_wire, id_to_wire, member_from_wire, member_to_wire,
-};
+use crate::codec;
+use crate::node::NodeStatus;
+use crate::replica::{LEVEL_FIRST, Member, Members, id_from_wire, id_to_wire};
 use crate::standalone::{NODE_ID, PEERS};
-use crate::types::{ClusterId, NodeId};
+use crate::types::{ClusterId, DiskId, NodeId};
 use bytes::Bytes;
 use quorate_proto::peer::{self, Purpose};
+use std::time::Duration;
 
 /// The reason for a rejection before the bootstrap. It occurs in each new cluster, because the nodes join one after the other.
 pub(super) const NO_CLUSTER: &str = "this node is not part of a cluster yet";
 
-/// The identity of this node and the known members of the cluster. There is no cluster ID and no member before the
-/// bootstrap.
+/// The identity of this node and the known members of the cluster. There is no cluster ID and no member until this node
+/// is one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::node) struct ClusterMembership {
     pub(in crate::node) cluster: Option<ClusterId>,
     pub(in crate::node) me: Member,
-    pub(in crate::node) members: Vec<Member>,
+    /// The newest committed configuration that this node knows.
+    pub(in crate::node) members: Members,
+    /// The cluster to which this node waits to be admitted.
+    pub(in crate::node) joins: Option<ClusterId>,
     pub(in crate::node) initial_peers: Vec<NodeId>,
     /// The name of the state machine.
     pub(in crate::node) machine: &'static str,
@@ -28,9 +32,60 @@ pub(in crate::node) struct ClusterMembership {
     pub(in crate::node) disk_nearly_full: bool,
     /// The memory of this node in bytes.
     pub(in crate::node) memory_bytes: u64,
+    /// The typical duration of a write to the log, or zero if it is unknown.
+    pub(in crate::node) write_time: Duration,
+}
+
+/// Returns the members in the response of a node, if it knows valid ones.
+pub(in crate::node) fn members_of(response: &peer::HelloResponse) -> Option<Members> {
+    codec::decode(&response.members)
+        .ok()
+        .filter(Members::is_valid)
+}
+
+/// Returns the number in the settings and the certificate of a node.
+pub(in crate::node) fn number_of(node: &peer::Identity) -> NodeId {
+    NodeId(if node.number == 0 {
+        node.node_id
+    } else {
+        node.number
+    })
 }
 
 impl ClusterMembership {
+    /// Records the cluster of this node, whose ID is that of the member with its disk.
+    pub(in crate::node) fn enter(&mut self, cluster: ClusterId, members: Members) {
+        if let Some(me) = members.with_disk(self.me.number, self.me.disk) {
+            self.me = me.clone();
+        }
+        (self.cluster, self.members, self.joins) = (Some(cluster), members, None);
+    }
+
+    /// Whether this sender is a member with its own disk and certificate.
+    pub(in crate::node) fn admits(&self, sender: &peer::Identity) -> bool {
+        let member = self.members.get(NodeId(sender.node_id));
+        member.is_some_and(|it| {
+            id_from_wire(&sender.disk_id) == Some(it.disk.0) && number_of(sender) == it.number
+        })
+    }
+
+    pub(in crate::node) fn write_us(&self) -> u64 {
+        u64::try_from(self.write_time.as_micros()).unwrap_or(u64::MAX)
+    }
+
+    /// Returns the state of this node for operators.
+    pub(in crate::node) fn state(&self, node: &NodeStatus) -> peer::NodeState {
+        let status = &node.replica;
+        peer::NodeState {
+            ready: status.ready,
+            reason: node.reason.clone(),
+            term: status.term.0,
+            commit: status.commit.0,
+            applied: status.applied.0,
+            write_us: self.write_us(),
+        }
+    }
+
     pub(in crate::node) fn identity(&self) -> peer::Identity {
         peer::Identity {
             node_id: self.me.node.0,
@@ -44,13 +99,17 @@ impl ClusterMembership {
             machine_level_min: LEVEL_FIRST.into(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             machine: self.machine.to_owned(),
+            number: self.me.number.0,
         }
     }
 
     pub(in crate::node) fn hello_response(&self) -> peer::HelloResponse {
         peer::HelloResponse {
             identity: Some(self.identity()),
-            members: self.members.iter().map(member_to_wire).collect(),
+            members: codec::encode(&self.members).into(),
+            joins: self
+                .joins
+                .map_or_else(Bytes::new, |cluster| id_to_wire(cluster.0)),
             initial_peers: self.initial_peers.iter().map(|node| node.0).collect(),
             ..peer::HelloResponse::default()
         }
@@ -106,23 +165,23 @@ impl ClusterMembership {
         certified: Option<NodeId>,
     ) -> Result<Purpose, String> {
         let from = request.from.as_ref().ok_or("the message has no sender")?;
-        let sender = member_from_wire(from.node_id, &from.disk_id)
-            .ok_or("the disk ID of the sender is malformed")?;
-        if let Some(node) = certified.filter(|node| *node != sender.node) {
+        let (sender, number) = (NodeId(from.node_id), number_of(from));
+        let disk = id_from_wire(&from.disk_id).ok_or("the disk ID of the sender is malformed")?;
+        if let Some(node) = certified.filter(|node| *node != number) {
             return Err(format!(
-                "the certificate belongs to node {node}, but the sender is node {}; give each node its own certificate",
-                sender.node
+                "the certificate belongs to node {node}, but the sender is node {number}; give each node its own certificate"
             ));
         }
         self.check_versions(from)?;
-        if sender.node == self.me.node {
-            return Err(format!(
-                "this node is already node {}; set a different {NODE_ID} on each node",
-                sender.node
-            ));
-        }
         let purpose = Purpose::try_from(request.purpose)
             .map_err(|_| "this version does not know the purpose of the connection")?;
+        // A node that replaces this one can have its number, and exchanges states with it until it is admitted.
+        let is_bootstrap = self.cluster.is_none() && from.cluster_id.is_empty();
+        if sender == self.me.node && (purpose != Purpose::State || is_bootstrap) {
+            return Err(format!(
+                "this node is already node {sender}; set a different {NODE_ID} on each node"
+            ));
+        }
         if purpose == Purpose::State {
             return Ok(purpose);
         }
@@ -136,11 +195,13 @@ impl ClusterMembership {
                 "this node belongs to cluster {cluster}; the sender does not"
             ));
         }
-        if !self.members.contains(&sender) {
+        if self.members.removed.contains(&sender) {
+            return Err(format!("node {sender} was removed from cluster {cluster}"));
+        }
+        if !self.admits(from) {
             return Err(format!(
-                "node {} with disk {} is not a member of cluster {cluster}. If its data directory was lost, do not start \
-                 the node again, because it has forgotten its votes",
-                sender.node, sender.disk
+                "node {sender} with disk {} is not a member of cluster {cluster}, as far as this node knows",
+                DiskId(disk)
             ));
         }
         Ok(purpose)
@@ -151,14 +212,13 @@ impl ClusterMembership {
 #[cfg(test)]
 pub(in crate::node) mod fixtures {
     use super::*;
-    use crate::types::DiskId;
 
     pub(in crate::node) const CLUSTER: ClusterId = ClusterId(7);
 
     pub(in crate::node) fn member(node: u64) -> Member {
         Member {
-            node: NodeId(node),
-            disk: DiskId(u128::from(node) << 100),
+            peer: format!("host-{node}:1"),
+            ..Member::voter(NodeId(node), DiskId(u128::from(node) << 100))
         }
     }
 
@@ -167,7 +227,9 @@ pub(in crate::node) mod fixtures {
         ClusterMembership {
             cluster: None,
             me: member(node),
-            members: Vec::new(),
+            members: Members::default(),
+            joins: None,
+            write_time: Duration::ZERO,
             initial_peers: (1..=3).map(NodeId).collect(),
             machine: "work-queue",
             level: 1,
@@ -251,6 +313,26 @@ mod tests {
                 assert!(refusal.contains(reason), "{refusal}");
             }
         }
+    }
+
+    #[test]
+    fn a_replacement_needs_the_certificate_of_its_number_and_a_removed_node_is_rejected() {
+        let mut successor = wiped(formed(2));
+        successor.me.node = NodeId(102);
+        let mut me = formed(1);
+        me.members.all[1] = successor.me.clone();
+        me.members.removed.push(NodeId(2));
+        assert!(
+            me.authorize(&hello(successor.identity()), Some(NodeId(2)))
+                .is_ok()
+        );
+        successor.me.number = NodeId(3);
+        assert!(
+            me.authorize(&hello(successor.identity()), Some(NodeId(3)))
+                .is_err()
+        );
+        let refusal = me.authorize(&hello(formed(2).identity()), Some(NodeId(2)));
+        assert!(refusal.unwrap_err().contains("was removed"));
     }
 
     #[test]

@@ -74,6 +74,7 @@ fn frames(
             frame.wall_ms = clock::wall_ms();
             frame.disk_nearly_full = membership.disk_nearly_full;
             frame.memory_bytes = membership.memory_bytes;
+            frame.write_us = membership.write_us();
         }
         frame
     })
@@ -94,6 +95,7 @@ pub(super) async fn receive<M: StateMachine>(
                 level: u16::try_from(sender.machine_level_max).unwrap_or(u16::MAX),
                 disk_nearly_full: frame.disk_nearly_full,
                 memory_bytes: frame.memory_bytes,
+                write_time: Duration::from_micros(frame.write_us),
             };
             deliver(Input::Peer { node: from, report });
         }

@@ -1,9 +1,10 @@
 //! The network between replicas. [`hello`] opens connections, [`server`] accepts them, [`membership`] authorizes their senders,
-//! and [`link`] has their frames.
+//! and [`link`] has their frames. [`discovery`] finds the members.
 //!
 //! Raft [`messages`], [`snapshots`] and requests for the leader ([`forward_client`], [`forward_server`]) use separate
 //! connections, so that a heartbeat never waits behind a slice.
 
+mod discovery;
 mod forward_client;
 mod forward_server;
 mod hello;
@@ -14,29 +15,31 @@ mod server;
 mod snapshots;
 
 pub(super) use hello::Answers;
-pub(super) use membership::ClusterMembership;
 #[cfg(test)]
 pub(super) use membership::fixtures;
+pub(super) use membership::{ClusterMembership, members_of, number_of};
 pub(super) use server::accept;
 
 use super::config::Config;
 use super::handle::Shared;
+use crate::client;
 use crate::log::Disk;
 use crate::machine::StateMachine;
-use crate::replica::SnapshotMeta;
-use crate::standalone::PEERS;
+use crate::replica::{Member, Members, SnapshotMeta};
+use crate::standalone::JOIN;
 use crate::tcp::TcpConnector;
 use crate::tls::peer::PeerTls;
 use crate::types::NodeId;
-use forward_client::{ForwardClient, ForwardTask};
+use forward_client::ForwardClient;
 use hello::Dialer;
 use quorate_proto::peer::RaftMessage;
 use snapshots::SnapshotOrder;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::Instant;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The versions of the peer protocol that this build supports. The first message of a link contains the versions and
 /// the machine levels of the sender, and the receiver rejects it if they have none in common. Messages can gain fields
@@ -50,92 +53,88 @@ const MESSAGES_MAX: usize = 256;
 /// The connections to the other nodes, and the members of the cluster.
 #[derive(Debug)]
 pub(super) struct Peers {
-    /// The addresses of all nodes, including this one.
+    /// The configured addresses, which take precedence over the recorded ones.
     addresses: BTreeMap<NodeId, String>,
-    others: BTreeMap<NodeId, Peer>,
+    /// The configured peers other than this node. They need not be members.
+    configured: Vec<Dialer>,
+    /// The APIs at which this node finds members.
+    servers: Vec<client::Cluster>,
+    tls: Option<Arc<PeerTls>>,
+    /// The connections to the other members.
+    others: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     membership: watch::Sender<ClusterMembership>,
     /// The last states of the other nodes, and when they arrived.
     recent: Mutex<Option<(Answers, Instant)>>,
 }
 
-/// The connections to one other node.
+/// The connections to one other member. They are made when they are first used.
 #[derive(Debug)]
 struct Peer {
+    address: String,
     dialer: Dialer,
     forward: ForwardClient,
     messages: mpsc::Sender<RaftMessage>,
     snapshots: mpsc::Sender<SnapshotOrder>,
-}
-
-/// The receiving ends of the queues in a [`Peer`].
-pub(super) struct PeerTask {
-    dialer: Dialer,
-    forward: ForwardTask,
-    messages: mpsc::Receiver<RaftMessage>,
-    snapshots: mpsc::Receiver<SnapshotOrder>,
+    /// Ends the tasks of the connections.
+    _tasks: DropGuard,
 }
 
 impl Peers {
-    /// Creates the connections, which are made when they are first used. The tasks must run for as long as the node.
+    /// Creates the network of a node. [`follow_members`] connects it to the members.
     pub(super) fn new(
         config: &Config,
-        tls: Option<&Arc<PeerTls>>,
+        tls: Option<Arc<PeerTls>>,
         membership: ClusterMembership,
-    ) -> Result<(Self, Vec<PeerTask>), String> {
-        let (membership, seen) = watch::channel(membership);
-        let mut others = BTreeMap::new();
-        let mut tasks = Vec::new();
-        for (peer, address) in config
-            .peers
-            .iter()
-            .filter(|(peer, _)| **peer != config.node)
-        {
-            let invalid = |error| {
-                format!("the peer address {address:?} is invalid: {error}; correct {PEERS}")
-            };
-            let uri = format!("http://{address}").parse().map_err(invalid)?;
-            let dialer = Dialer {
-                peer: *peer,
-                // An old address does no harm, because the handshake names the node and the cluster.
-                tcp: TcpConnector::new(uri, Duration::MAX),
-                tls: tls.cloned(),
-                membership: seen.clone(),
-            };
-            let (forward, forward_task) = forward_client::new(*peer);
-            let (messages, messages_receiver) = mpsc::channel(MESSAGES_MAX);
-            let (snapshots, snapshots_receiver) = mpsc::channel(1);
-            others.insert(
-                *peer,
-                Peer {
-                    dialer: dialer.clone(),
-                    forward,
-                    messages,
-                    snapshots,
-                },
-            );
-            tasks.push(PeerTask {
-                dialer,
-                forward: forward_task,
-                messages: messages_receiver,
-                snapshots: snapshots_receiver,
-            });
-        }
-        let peers = Self {
-            addresses: config.peers.clone(),
-            others,
+    ) -> Result<Self, String> {
+        // Only in a new cluster is the ID of a node known to be the number in its certificate.
+        let is_new = membership.cluster.is_none() && config.join.is_none();
+        let mut addresses = config.peers.clone();
+        addresses.retain(|_, address| !address.is_empty());
+        let servers = config.join.iter().flat_map(|join| {
+            join.servers.iter().map(|server| {
+                let servers = vec![server.clone()];
+                client::Cluster::new(&client::Config {
+                    servers,
+                    ..join.clone()
+                })
+            })
+        });
+        let servers = servers.collect::<Result<_, _>>();
+        let mut peers = Self {
+            addresses,
+            configured: Vec::new(),
+            servers: servers.map_err(|error| format!("{JOIN}: {}", error.detail))?,
+            tls,
+            others: RwLock::default(),
+            membership: watch::Sender::new(membership),
             recent: Mutex::default(),
-            membership,
         };
-        Ok((peers, tasks))
+        let others = peers
+            .addresses
+            .iter()
+            .filter(|(node, _)| **node != config.node);
+        let dialers = others
+            .filter_map(|(node, address)| peers.dialer(*node, is_new.then_some(*node), address));
+        peers.configured = dialers.collect();
+        Ok(peers)
     }
 
-    /// Returns the address at which the other nodes reach a node.
-    pub(super) fn address(&self, node: NodeId) -> Option<&String> {
-        self.addresses.get(&node)
+    /// Returns the dialer of a node, unless its address is invalid.
+    fn dialer(&self, peer: NodeId, number: Option<NodeId>, address: &str) -> Option<Dialer> {
+        let uri = format!("http://{address}").parse().ok()?;
+        Some(Dialer {
+            peer,
+            number,
+            // An old address does no harm, because the handshake names the node and the cluster.
+            tcp: TcpConnector::new(uri, Duration::MAX),
+            tls: self.tls.clone(),
+            membership: self.membership.subscribe(),
+        })
     }
 
-    pub(super) fn others(&self) -> impl Iterator<Item = NodeId> {
-        self.others.keys().copied()
+    /// Returns the address at which this node reaches a member.
+    pub(super) fn address<'a>(&'a self, member: &'a Member) -> &'a str {
+        self.addresses.get(&member.node).unwrap_or(&member.peer)
     }
 
     /// Returns the identity of this node and the members of the cluster.
@@ -143,9 +142,22 @@ impl Peers {
         &self.membership
     }
 
+    /// Returns the newest known members.
+    pub(super) fn members(&self) -> Members {
+        self.membership.borrow().members.clone()
+    }
+
+    fn others(&self) -> RwLockReadGuard<'_, BTreeMap<NodeId, Arc<Peer>>> {
+        self.others.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn peer(&self, node: NodeId) -> Option<Arc<Peer>> {
+        self.others().get(&node).cloned()
+    }
+
     /// Sends a raft message. It is lost if the queue of the peer is full. Never blocks.
     pub(super) fn send(&self, to: NodeId, message: RaftMessage) {
-        if let Some(peer) = self.others.get(&to) {
+        if let Some(peer) = self.others().get(&to) {
             let _ = peer.messages.try_send(message);
         }
     }
@@ -158,22 +170,80 @@ impl Peers {
         meta: SnapshotMeta,
     ) -> bool {
         let order = SnapshotOrder { message, meta };
-        let peer = self.others.get(&to);
-        peer.is_some_and(|peer| peer.snapshots.try_send(order).is_ok())
+        self.peer(to)
+            .is_some_and(|peer| peer.snapshots.try_send(order).is_ok())
     }
 }
 
-impl PeerTask {
-    /// Sends until the node stops.
-    pub(super) fn spawn<M: StateMachine, D: Disk>(self, shared: &Arc<Shared<M>>, disk: D) {
-        let dialer = || self.dialer.clone();
-        shared.spawn(self.forward.run(dialer()));
-        shared.spawn(messages::send(Arc::clone(shared), dialer(), self.messages));
-        shared.spawn(snapshots::send(
-            Arc::clone(shared),
-            dialer(),
-            disk,
-            self.snapshots,
-        ));
-    }
+/// Keeps one [`Peer`] for each other member, from now until the node stops.
+pub(super) fn follow_members<M: StateMachine, D: Disk>(shared: &Arc<Shared<M>>, disk: D) {
+    let mut changes = shared.peers.membership.subscribe();
+    update_peers(shared, &disk);
+    let node = Arc::clone(shared);
+    shared.spawn(async move {
+        while changes.changed().await.is_ok() {
+            update_peers(&node, &disk);
+        }
+    });
+    shared.spawn(discovery::run(Arc::clone(shared)));
+}
+
+fn update_peers<M: StateMachine, D: Disk>(shared: &Arc<Shared<M>>, disk: &D) {
+    let (peers, own) = (&shared.peers, shared.node());
+    let members = peers.members().all;
+    let others = members
+        .iter()
+        .filter(|member| member.node != own)
+        .filter_map(|member| {
+            let known = peers
+                .peer(member.node)
+                .filter(|peer| peer.address == peers.address(member));
+            Some((
+                member.node,
+                known.or_else(|| connect(shared, member, disk.clone()))?,
+            ))
+        });
+    let others = others.collect();
+    *peers.others.write().unwrap_or_else(PoisonError::into_inner) = others;
+}
+
+/// Starts the tasks that send to a member.
+fn connect<M: StateMachine, D: Disk>(
+    shared: &Arc<Shared<M>>,
+    member: &Member,
+    disk: D,
+) -> Option<Arc<Peer>> {
+    let address = shared.peers.address(member);
+    let dialer = shared
+        .peers
+        .dialer(member.node, Some(member.number), address)?;
+    let (forward, forward_task) = forward_client::new(member.node);
+    let (messages, queued_messages) = mpsc::channel(MESSAGES_MAX);
+    let (snapshots, queued_snapshots) = mpsc::channel(1);
+    let tasks = CancellationToken::new();
+    let (node, sender) = (|| Arc::clone(shared), || dialer.clone());
+    shared.spawn(
+        tasks
+            .clone()
+            .run_until_cancelled_owned(forward_task.run(sender())),
+    );
+    shared.spawn(tasks.clone().run_until_cancelled_owned(messages::send(
+        node(),
+        sender(),
+        queued_messages,
+    )));
+    shared.spawn(tasks.clone().run_until_cancelled_owned(snapshots::send(
+        node(),
+        sender(),
+        disk,
+        queued_snapshots,
+    )));
+    Some(Arc::new(Peer {
+        address: address.to_owned(),
+        dialer,
+        forward,
+        messages,
+        snapshots,
+        _tasks: tasks.drop_guard(),
+    }))
 }

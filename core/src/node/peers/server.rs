@@ -13,6 +13,7 @@ use crate::node::Node;
 use crate::tls::peer::PeerTls;
 use crate::types::NodeId;
 use quorate_proto::peer::{HelloRequest, HelloResponse, Identity, Purpose};
+use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
@@ -25,6 +26,9 @@ const CONNECTIONS_MAX: usize = 128;
 
 /// The minimum time between log lines about rejected connections, so that a port scan does not fill the log.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The time for which the connections of a removed node stay open, so that it receives the responses to its requests.
+const REMOVED_GRACE: Duration = Duration::from_secs(1);
 
 struct Server<M: StateMachine, D: Disk> {
     node: Node<M>,
@@ -67,19 +71,32 @@ impl<M: StateMachine, D: Disk> Server<M, D> {
         let stopping = &shared.stopping;
         let handshake = Box::pin(self.handshake(stream, &connection));
         let handshake = timeout_at(connection.authorization_deadline(), handshake);
-        let Some(Ok(Some((mut link, from, purpose)))) =
-            stopping.run_until_cancelled(handshake).await
+        let Some(Ok(Some((link, from, purpose)))) = stopping.run_until_cancelled(handshake).await
         else {
             return;
         };
         // The connection of a peer is never closed in favor of another one.
         connection.authorize();
         let _in_use = connection.begin_request();
+        let mut membership = shared.peers.membership().subscribe();
+        let removed = async {
+            let _ = membership
+                .wait_for(|membership| !membership.admits(&from))
+                .await
+                .map(drop);
+            tokio::time::sleep(REMOVED_GRACE).await;
+        };
+        futures::future::select(pin!(self.serve_member(link, &from, purpose)), pin!(removed)).await;
+    }
+
+    async fn serve_member(&self, mut link: Link, from: &Identity, purpose: Purpose) {
+        let shared = &self.node.shared;
+        let stopping = &shared.stopping;
         match purpose {
             Purpose::State => {}
             Purpose::Raft => {
                 stopping
-                    .run_until_cancelled(messages::receive(shared, &from, link))
+                    .run_until_cancelled(messages::receive(shared, from, link))
                     .await;
             }
             Purpose::Snapshot => {
@@ -118,7 +135,7 @@ impl<M: StateMachine, D: Disk> Server<M, D> {
         let purpose = membership.authorize(&request, certified);
         let response = match purpose.clone() {
             Ok(_) => HelloResponse {
-                state: Some((&*self.node.status().borrow()).into()),
+                state: Some(membership.state(&self.node.status().borrow())),
                 ..membership.hello_response()
             },
             Err(refusal) => HelloResponse {

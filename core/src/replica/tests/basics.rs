@@ -118,12 +118,9 @@ fn the_state_depends_on_the_entries_and_not_on_the_members_or_the_votes() {
     let node = cluster.elect();
     let (last, hash) = cluster.hash(node);
     let disk = &cluster.nodes[node].disk.boot;
-    let member = Member {
-        node: NodeId(9),
-        disk: DiskId(9),
-    };
+    let member = Member::voter(NodeId(9), DiskId(9));
     let boot = Boot {
-        voters: vec![member],
+        members: [member].into_iter().collect(),
         entries: disk.entries.clone(),
         hard_state: HardState {
             vote: NodeId(0),
@@ -132,7 +129,7 @@ fn the_state_depends_on_the_entries_and_not_on_the_members_or_the_votes() {
         },
         ..Boot::default()
     };
-    let config = Config::new(member.node, GroupId(5), ClusterId(8), 1, 2);
+    let config = Config::new(NodeId(9), GroupId(5), ClusterId(8), 1, 2);
     let now = ClockReading::default();
     let mut replica = Replica::<Counter>::new(config, boot, None, now).unwrap();
     // Nothing is reported as written, so it commits no entry of its own.

@@ -145,6 +145,8 @@ pub(super) struct Node {
     life: u64,
     woken_for: Option<u64>,
     pub(super) status: Option<Status>,
+    /// The newest members that the replica has reported.
+    pub(super) members: Members,
     pub(super) wall_ahead_ms: u64,
     pub(super) disk_delay: u64,
     pub(super) events: Vec<Event>,
@@ -157,8 +159,40 @@ pub(super) struct Node {
     pub(super) memory_bytes: u64,
 }
 
+impl Node {
+    /// Returns a node that has joined a cluster with these members.
+    fn new(members: Members) -> Self {
+        Self {
+            replica: None,
+            disk: Disk {
+                boot: Boot {
+                    members,
+                    ..Boot::default()
+                },
+                ..Disk::default()
+            },
+            writes: VecDeque::new(),
+            life: 0,
+            woken_for: None,
+            status: None,
+            members: Members::default(),
+            wall_ahead_ms: 0,
+            disk_delay: MS / 5,
+            events: Vec::new(),
+            fatal: None,
+            paused_until: 0,
+            level: Counter::LEVEL,
+            disk_nearly_full: false,
+            memory_bytes: u64::MAX,
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Outcome {
+    Members(Members),
+    Transferring(NodeId),
+    Progress(Vec<Progress>),
     Reply(Reply, bool),
     Answer(u64),
     Renewed(bool),
@@ -173,6 +207,9 @@ impl From<Result<Response<Counter>, Error>> for Outcome {
             Ok(Response::Answered(value)) => Self::Answer(value),
             Ok(Response::Renewed(live)) => Self::Renewed(live),
             Ok(Response::Controlled(reply)) => Self::Control(reply),
+            Ok(Response::Changed(members)) => Self::Members(members),
+            Ok(Response::Transferring(node)) => Self::Transferring(node),
+            Ok(Response::Progress(progress)) => Self::Progress(progress),
             Err(error) => Self::Error(error),
         }
     }
@@ -245,36 +282,8 @@ impl Cluster {
     }
 
     pub(super) fn tuned(count: usize, seed: u64, tune: fn(&mut Config)) -> Self {
-        let voters: Vec<Member> = (1..=count as u64)
-            .map(|n| Member {
-                node: NodeId(n),
-                disk: DiskId(u128::from(n)),
-            })
-            .collect();
-        let nodes = (0..count)
-            .map(|_| Node {
-                replica: None,
-                disk: Disk {
-                    boot: Boot {
-                        voters: voters.clone(),
-                        ..Boot::default()
-                    },
-                    ..Disk::default()
-                },
-                writes: VecDeque::new(),
-                life: 0,
-                woken_for: None,
-                status: None,
-                wall_ahead_ms: 0,
-                disk_delay: MS / 5,
-                events: Vec::new(),
-                fatal: None,
-                paused_until: 0,
-                level: Counter::LEVEL,
-                disk_nearly_full: false,
-                memory_bytes: u64::MAX,
-            })
-            .collect();
+        let members: Members = (0..count).map(Self::member).collect();
+        let nodes = (0..count).map(|_| Node::new(members.clone())).collect();
         let mut cluster = Self {
             nodes,
             now: 1_000 * MS,
@@ -298,6 +307,21 @@ impl Cluster {
         };
         (0..count).for_each(|node| cluster.start(node));
         cluster
+    }
+
+    /// Returns the node at this position as a voter.
+    pub(super) fn member(node: usize) -> Member {
+        let id = node as u64 + 1;
+        Member {
+            peer: format!("host-{id}:1"),
+            ..Member::voter(NodeId(id), DiskId(id.into()))
+        }
+    }
+
+    /// Starts another node, which these members contain.
+    pub(super) fn join(&mut self, members: Members) {
+        self.nodes.push(Node::new(members));
+        self.start(self.nodes.len() - 1);
     }
 
     pub(super) fn clock(&self, node: usize) -> ClockReading {
@@ -465,6 +489,11 @@ impl Cluster {
                     level: self.nodes[sender].level,
                     disk_nearly_full: self.nodes[sender].disk_nearly_full,
                     memory_bytes: self.nodes[sender].memory_bytes,
+                    write_time: self.nodes[sender]
+                        .replica
+                        .as_ref()
+                        .map(Replica::write_time)
+                        .unwrap_or_default(),
                 };
                 self.input(to, Input::Peer { node: from, report });
                 self.input(to, Input::Message { from, message });
@@ -663,13 +692,15 @@ impl Cluster {
             Output::Snapshot(SnapshotJob::Discard(_)) => {}
             Output::Events(events) => self.nodes[node].events.extend(events),
             Output::Status(status) => self.nodes[node].status = Some(status),
+            Output::Members(members) => self.nodes[node].members = members,
             Output::Fatal(reason) => self.nodes[node].fatal = Some(reason),
         }
     }
 
     fn send(&mut self, from: usize, to: NodeId, message: RaftMessage) {
         let to = to.0 as usize - 1;
-        let lost = self.cut.contains(&from)
+        let lost = to >= self.nodes.len()
+            || self.cut.contains(&from)
             || self.cut.contains(&to)
             || self.dice.permille(self.drop_permille);
         let spread = self.delay.end - self.delay.start;

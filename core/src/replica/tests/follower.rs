@@ -10,10 +10,7 @@ use quorate_core::types::{
 /// Returns a follower of a cluster with three members and a short log, and the time at which it starts.
 pub(crate) fn follower<M: StateMachine>() -> (Replica<M>, ClockReading) {
     let config = Config::new(NodeId(1), GroupId(0), ClusterId(9), 1, 1);
-    let member = |node| Member {
-        node: NodeId(node),
-        disk: DiskId(u128::from(node)),
-    };
+    let member = |node| Member::voter(NodeId(node), DiskId(u128::from(node)));
     let entry = |index| LogEntry {
         index: LogIndex(index),
         term: Term(1 + index / 3),
@@ -21,7 +18,7 @@ pub(crate) fn follower<M: StateMachine>() -> (Replica<M>, ClockReading) {
         data: Bytes::new(),
     };
     let boot = Boot {
-        voters: (1..=3).map(member).collect(),
+        members: (1..=3).map(member).collect(),
         hard_state: HardState {
             term: Term(2),
             vote: NodeId(0),

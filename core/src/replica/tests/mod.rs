@@ -9,6 +9,7 @@ mod follower;
 mod leases;
 mod levels;
 mod linearizable;
+mod members;
 mod memory;
 mod peer_messages;
 mod retries;

@@ -4,7 +4,7 @@ use super::cluster::{client, name, restore};
 use super::counter::{Command, Counter};
 use super::follower::follower;
 use crate::replica::*;
-use crate::types::NodeId;
+use crate::types::{DiskId, NodeId};
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_proto::peer::{self, RaftMessage, SnapshotHeader};
@@ -20,13 +20,19 @@ enum Step {
     Turn,
 }
 
+/// Returns the encoded members of a cluster with this number of voters.
+fn voters(count: u64) -> Bytes {
+    let voters = (1..=count).map(|node| Member::voter(NodeId(node), DiskId(1)));
+    crate::codec::encode(&voters.collect::<Members>()).into()
+}
+
 fn entries() -> impl Strategy<Value = Vec<peer::Entry>> {
     let entry = (0..14_u64, 0..6_u64, 0..20_u32);
     let wild = prop::collection::vec(entry, 0..3).prop_map(|entries| {
         let entry = |(index, term, kind): (u64, u64, u32)| peer::Entry {
             index,
             term,
-            kind: kind / 19,
+            kind: kind.saturating_sub(17),
             data: Bytes::new(),
         };
         entries.into_iter().map(entry).collect()
@@ -83,10 +89,6 @@ fn message() -> impl Strategy<Value = Box<RaftMessage>> {
                 } else {
                     index
                 };
-                let member = |node_id| peer::Member {
-                    node_id,
-                    disk_id: Bytes::from_static(&[1; 16]),
-                };
                 Box::new(RaftMessage {
                     kind,
                     to: 1,
@@ -113,8 +115,7 @@ fn message() -> impl Strategy<Value = Box<RaftMessage>> {
                             index,
                             term,
                             cluster_id: Bytes::copy_from_slice(&9_u128.to_be_bytes()),
-                            voters: (1..=nodes).map(member).collect(),
-                            auto_leave: odd == 4,
+                            members: voters(if odd == 4 { 0 } else { nodes }),
                             ..SnapshotHeader::default()
                         },
                     ),
@@ -233,10 +234,7 @@ fn a_snapshot_that_makes_this_node_the_only_voter_starts_no_election_before_it_i
         index: 3,
         term: 3,
         cluster_id: Bytes::copy_from_slice(&9_u128.to_be_bytes()),
-        voters: vec![peer::Member {
-            node_id: 1,
-            disk_id: Bytes::from_static(&[1; 16]),
-        }],
+        members: voters(1),
         ..SnapshotHeader::default()
     };
     let message = RaftMessage {

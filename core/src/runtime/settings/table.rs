@@ -6,7 +6,8 @@
 use super::Pattern;
 use super::load::{self, Given};
 use super::values::{
-    Address, AllowedHosts, BlobsUrl, Endpoints, HttpUrl, LogFormat, Millis, PeerAddresses, Value,
+    Address, AllowedHosts, BlobsUrl, Endpoints, HttpUrl, JoinAddresses, LogFormat, Millis,
+    PeerAddresses, Value,
 };
 use crate::types::NodeId;
 use std::path::PathBuf;
@@ -119,8 +120,10 @@ settings! {
         Fallback::Of(|p| p.peer_port().map(|port| format!("127.0.0.1:{port}"))), SERVE }
     /// number of this replica: 1, 2, … or ordinal (suffix of the host name + 1)
     node_id: Option<NodeId> { "QUORATE_NODE_ID" "N" Fallback::None, SERVE }
-    /// peer addresses of all replicas, 1=host:port,2=host:port; the first start bootstraps the cluster with them
+    /// peer addresses of all replicas, 1=host:port,2=host:port; the first start bootstraps the cluster with them, and later they are only addresses
     peers: Option<PeerAddresses> { "QUORATE_PEERS" "LIST" Fallback::None, SERVE }
+    /// API addresses of members, host:port,host:port; with an empty data directory, this replica waits to be admitted to their cluster
+    join: Option<JoinAddresses> { "QUORATE_JOIN" "LIST" Fallback::None, SERVE }
     /// directory of the replicated log; required by serve
     data_dir: Option<PathBuf> { "QUORATE_DATA_DIR" "DIR" Fallback::None, SERVE }
     /// memory of this replica in bytes; by default the limit of its container, or the memory of the host

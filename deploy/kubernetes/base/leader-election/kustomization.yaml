@@ -11,6 +11,7 @@ configMapGenerator:
     literals:
       - QUORATE_NODE_ID=ordinal
       - QUORATE_PEERS=1=quorate-leader-election-0.quorate-leader-election-peers:7271,2=quorate-leader-election-1.quorate-leader-election-peers:7271,3=quorate-leader-election-2.quorate-leader-election-peers:7271
+      - QUORATE_JOIN=quorate-leader-election:7071
       - QUORATE_LISTEN=0.0.0.0:7071
       - QUORATE_PEER_LISTEN=0.0.0.0:7271
       - QUORATE_TOKEN_FILE=/run/quorate/api/token

@@ -11,6 +11,7 @@ configMapGenerator:
     literals:
       - QUORATE_NODE_ID=ordinal
       - QUORATE_PEERS=1=quorate-work-queue-0.quorate-work-queue-peers:7272,2=quorate-work-queue-1.quorate-work-queue-peers:7272,3=quorate-work-queue-2.quorate-work-queue-peers:7272
+      - QUORATE_JOIN=quorate-work-queue:7072
       - QUORATE_LISTEN=0.0.0.0:7072
       - QUORATE_PEER_LISTEN=0.0.0.0:7272
       - QUORATE_TOKEN_FILE=/run/quorate/api/token

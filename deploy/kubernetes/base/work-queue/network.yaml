@@ -1,4 +1,5 @@
 # Only replicas can reach the peer port, only pods with the label of a client the API, and only monitoring the metrics.
+# A new replica finds the members through their API.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -15,6 +16,7 @@ spec:
               app.kubernetes.io/name: quorate-work-queue
       ports:
         - { protocol: TCP, port: 7272 }
+        - { protocol: TCP, port: 7072 }
     - from:
         - podSelector:
             matchLabels:
@@ -41,6 +43,7 @@ spec:
               app.kubernetes.io/name: quorate-work-queue
       ports:
         - { protocol: TCP, port: 7272 }
+        - { protocol: TCP, port: 7072 }
     # DNS servers have different names, ports and places, for example on the host of the pod.
     - ports:
         - { protocol: UDP, port: 53 }

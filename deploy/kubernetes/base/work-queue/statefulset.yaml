@@ -10,7 +10,7 @@ spec:
   updateStrategy:
     type: RollingUpdate
   persistentVolumeClaimRetentionPolicy:
-    # Never start a replica with an empty volume: see docs/operations.md, "A node's disk is gone".
+    # A replica with an empty volume waits for an operator: see docs/operations.md, "A node's disk is gone".
     whenDeleted: Retain
     whenScaled: Retain
   selector:

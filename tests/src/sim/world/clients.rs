@@ -59,6 +59,13 @@ impl<P: Workload> World<P> {
             number,
             kind,
             via,
+            arrived: (
+                self.now,
+                self.statuses
+                    .get(&node)
+                    .map(|status| status.applied)
+                    .unwrap_or_default(),
+            ),
         };
         self.requests.insert((node, id), waiter);
         let mono = sim.clock.mono(self.now);
@@ -82,7 +89,7 @@ impl<P: Workload> World<P> {
         request: RequestId,
         result: Result<Response<P::Machine>, Error>,
     ) {
-        if request == ACTIVATION {
+        if request == ACTIVATION || self.operator.receives(request, &result) {
             return;
         }
         let Some(waiter) = self.requests.remove(&(node, request)) else {
@@ -90,6 +97,9 @@ impl<P: Workload> World<P> {
                 .push(format!("node {node} answered request {request:?} twice"));
             return;
         };
+        if matches!(result, Ok(Response::Answered(_) | Response::Renewed(_))) {
+            self.check(|quorums| quorums.answered(node, waiter.arrived.0, waiter.arrived.1));
+        }
         let result = match result.map(|response| self.pass_back(node, waiter.via, response)) {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(reason)) => return self.fatal.push(reason),
@@ -212,7 +222,7 @@ impl<P: Workload> World<P> {
             })
             .map(|(id, _)| *id)
             .collect();
-        let any = NodeId(self.rng.range(1, 3));
+        let any = self.any_node();
         if leaders.is_empty() || self.rng.chance(50) {
             return any;
         }

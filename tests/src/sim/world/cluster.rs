@@ -93,6 +93,8 @@ impl<P: Workload> World<P> {
         match output {
             Output::Persist { ticket, write } => self.disk_work(id, DiskWork::Write(ticket, write)),
             Output::Send { to, message } => {
+                let verdict = Quorums::sent(&message, self.known.get(&id));
+                self.check(|_| verdict);
                 let faults = self.faults;
                 for at in self.network.arrivals(id, to, self.now, &faults) {
                     self.at(
@@ -157,8 +159,10 @@ impl<P: Workload> World<P> {
                 if leads(&status) && !self.statuses.get(&id).is_some_and(leads) {
                     self.count("leaders");
                 }
-                self.statuses.insert(id, status);
+                let before = self.statuses.insert(id, status.clone());
+                self.check(|quorums| quorums.reported(id, before.as_ref(), &status));
             }
+            Output::Members(members) => self.learned(id, members),
             Output::Fatal(reason) => self.fatal.push(format!("node {id}: {reason}")),
         }
     }

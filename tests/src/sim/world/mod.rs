@@ -2,6 +2,7 @@
 
 mod clients;
 mod cluster;
+mod members;
 mod random_faults;
 mod targeted_faults;
 mod upgrade;
@@ -11,17 +12,19 @@ use crate::sim::faults::Faults;
 use crate::sim::ledger::SimTime;
 use crate::sim::network::Network;
 use crate::sim::node::{CLUSTER, Clock, DiskWork, SimNode};
+use crate::sim::quorums::{Breach, Quorums};
 use crate::sim::report::Report;
 use crate::sim::rng::Rng;
 use crate::sim::store::{Store, restore};
 use crate::sim::workload::{Call, CallResult, Effects, Kind, Record as _, Signal, Workload};
+use members::Operator;
 use quorate_core::error::Error;
 use quorate_core::machine::StateMachine;
 use quorate_core::replica::{
-    Input, Member, Output, PeerReport, Request, RequestId, Response, SnapshotJob, SnapshotMeta,
-    Status,
+    Input, Member, Members, Output, PeerReport, Request, RequestId, Response, SnapshotJob,
+    SnapshotMeta, Status,
 };
-use quorate_core::types::{DiskId, NodeId};
+use quorate_core::types::{DiskId, LogIndex, NodeId};
 use quorate_proto::peer::RaftMessage;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -40,6 +43,8 @@ pub struct Options {
     pub trace: bool,
     /// Bytes of entries between two snapshots.
     pub snapshot_after_bytes: u64,
+    /// Whether the members change. By default, the seed determines this.
+    pub changes_members: Option<bool>,
 }
 
 impl Default for Options {
@@ -49,6 +54,7 @@ impl Default for Options {
             calm_ms: 30_000,
             trace: false,
             snapshot_after_bytes: 24 << 10,
+            changes_members: None,
         }
     }
 }
@@ -131,6 +137,13 @@ enum Event<M: StateMachine> {
     Upgrade,
     /// An operator activates the next machine level.
     Activate,
+    /// An operator changes the members or the leader.
+    Operate,
+    LoseDisk,
+    /// Nodes ask others for their members.
+    SearchMembers,
+    /// A removed node is switched off.
+    Shutdown(NodeId),
     /// The phase with faults ends.
     Calm,
 }
@@ -173,6 +186,8 @@ struct Waiter {
     kind: Kind,
     /// The node that received the request from the client and may have forwarded it.
     via: NodeId,
+    /// The time at which the request arrived, and the index that the node had applied then.
+    arrived: (SimTime, LogIndex),
 }
 
 struct World<P: Workload> {
@@ -186,6 +201,12 @@ struct World<P: Workload> {
     drawn: Faults,
     nodes: BTreeMap<NodeId, SimNode<P::Machine>>,
     statuses: BTreeMap<NodeId, Status>,
+    /// The newest members that each node knows.
+    known: BTreeMap<NodeId, Members>,
+    operator: Operator,
+    /// The checker of majorities, if the members change.
+    quorums: Option<Quorums>,
+    snapshot_after_bytes: u64,
     sim_actors: Vec<SimActor<P>>,
     ledger: P::Ledger,
     requests: BTreeMap<(NodeId, RequestId), Waiter>,
@@ -212,7 +233,7 @@ pub(super) fn record<P: Workload>(seed: u64, node: NodeId) -> SimDisk {
     let options = Options {
         faulty_ms: 4_000,
         calm_ms: 500,
-        snapshot_after_bytes: 24 << 10,
+        changes_members: Some(false),
         ..Options::default()
     };
     let mut world = World::<P>::new(seed);
@@ -241,6 +262,10 @@ impl<P: Workload> World<P> {
             drawn: faults,
             nodes: BTreeMap::new(),
             statuses: BTreeMap::new(),
+            known: BTreeMap::new(),
+            operator: Operator::default(),
+            quorums: None,
+            snapshot_after_bytes: 0,
             sim_actors: Vec::new(),
             ledger: P::ledger(&faults),
             requests: BTreeMap::new(),
@@ -286,30 +311,15 @@ impl<P: Workload> World<P> {
 
     fn begin(&mut self, options: Options) {
         self.trace = options.trace.then_some(0xcbf2_9ce4_8422_2325);
-        let members: Vec<Member> = (1..=3)
-            .map(|n| Member {
-                node: NodeId(n),
-                disk: DiskId(u128::from(n) << 64),
-            })
-            .collect();
-        for member in &members {
-            let disk = SimDisk::new();
-            Store::format(&disk, *member, CLUSTER, &members);
-            let mut node = SimNode {
-                id: member.node,
-                clock: self.clock(),
-                disk,
-                running: None,
-                incarnation: 0,
-                paused_until: 0,
-                clients_first: false,
-                snapshot_after_bytes: options.snapshot_after_bytes,
-                next: self.begins_next(),
-                ruined: None,
-            };
-            node.start(self.seed, 0);
-            self.nodes.insert(member.node, node);
-            self.turn(member.node);
+        self.snapshot_after_bytes = options.snapshot_after_bytes;
+        let changes_members = options
+            .changes_members
+            .unwrap_or(Operator::is_in_seed(self.seed));
+        self.quorums = changes_members.then(Quorums::default);
+        let members: Members = (1..=3).map(|n| members::node_with(n, n)).collect();
+        for member in &members.all {
+            let next = self.begins_next();
+            self.add_node(member, &members, next);
         }
         let newcomers = self.upgrade.is_some().then(P::actors_of_upgrades);
         for actor in P::actors()
@@ -320,6 +330,33 @@ impl<P: Workload> World<P> {
         }
         self.schedule_faults();
         self.at(options.faulty_ms * MS, Event::Calm);
+    }
+
+    /// Starts a node that has joined the cluster with these members, with the next version or the current one.
+    fn add_node(&mut self, member: &Member, members: &Members, next: bool) {
+        let disk = SimDisk::new();
+        Store::format(&disk, member, CLUSTER, members);
+        let mut node = SimNode {
+            id: member.node,
+            clock: self.clock(),
+            disk,
+            running: None,
+            incarnation: 0,
+            paused_until: 0,
+            clients_first: false,
+            snapshot_after_bytes: self.snapshot_after_bytes,
+            next,
+            ruined: None,
+        };
+        node.start(self.seed, self.now);
+        self.nodes.insert(member.node, node);
+        self.turn(member.node);
+    }
+
+    /// Returns a random node.
+    fn any_node(&mut self) -> NodeId {
+        let index = usize::try_from(self.rng.below(self.nodes.len() as u64)).unwrap_or(0);
+        self.nodes.keys().nth(index).copied().unwrap_or_default()
     }
 
     fn at(&mut self, at: SimTime, event: Event<P::Machine>) {
@@ -353,6 +390,9 @@ impl<P: Workload> World<P> {
         Self::note(&mut self.trace, format_args!("{}|{event:?}", self.now));
         match event {
             Event::Deliver { to, from, message } => {
+                if let Some(quorums) = &mut self.quorums {
+                    quorums.delivered(&message, self.now);
+                }
                 if let Some(sender) = self.nodes.get(&from) {
                     let report = PeerReport {
                         wall_ms: sender.clock.now(self.now).wall_ms,
@@ -430,13 +470,21 @@ impl<P: Workload> World<P> {
             Event::CutLeader => self.cut_leader(),
             Event::Upgrade => self.upgrade(),
             Event::Activate => self.activate(),
+            Event::Operate => self.operate(),
+            Event::LoseDisk => self.lose_disk(),
+            Event::SearchMembers => self.search_members(),
+            Event::Shutdown(node) => self.remove_node(node),
             Event::Calm => self.calm(),
         }
     }
 
     /// Returns whether every started operation is complete.
     fn is_settled(&self) -> bool {
-        let over = || self.is_upgraded() && self.leading().is_some_and(P::is_settled);
+        let over = || {
+            self.is_upgraded()
+                && self.has_all_members()
+                && self.leading().is_some_and(P::is_settled)
+        };
         !self.fatal.is_empty() || over()
     }
 
@@ -468,6 +516,10 @@ impl<P: Workload> World<P> {
         if !self.is_upgraded() {
             let what = "the next machine level is not active after all nodes were upgraded";
             ledger.report_violation("P13", what.to_owned());
+        }
+        if !self.has_all_members() {
+            let what = "the change of the members is not complete after all faults ended";
+            ledger.report_violation("P11", what.to_owned());
         }
         for fatal in std::mem::take(&mut self.fatal) {
             ledger.report_violation("P10", fatal);

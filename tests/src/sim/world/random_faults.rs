@@ -23,6 +23,7 @@ impl<P: Workload> World<P> {
             self.again(every, event);
         }
         self.schedule_upgrade();
+        self.schedule_operator();
     }
 
     pub(super) fn again(&mut self, every_ms: u64, event: Event<P::Machine>) {
@@ -39,7 +40,7 @@ impl<P: Workload> World<P> {
         {
             return leader;
         }
-        NodeId(self.rng.range(1, 3))
+        self.any_node()
     }
 
     /// Returns the node that considers itself the leader. If there are two, returns the one with the latest term.
@@ -111,7 +112,7 @@ impl<P: Workload> World<P> {
     }
 
     pub(super) fn disconnect_node(&mut self, victim: NodeId, outward: bool, inward: bool) {
-        for other in (1..=3).map(NodeId).filter(|other| *other != victim) {
+        for other in self.nodes.keys().copied().filter(|other| *other != victim) {
             if outward {
                 self.network.cut(victim, other);
             }

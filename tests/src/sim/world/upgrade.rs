@@ -58,7 +58,7 @@ impl<P: Workload> World<P> {
     /// Restarts a node with the other version, if this is allowed.
     pub(super) fn upgrade(&mut self) {
         self.again(UPGRADE_EVERY_MS, Event::Upgrade);
-        let id = NodeId(self.rng.range(1, 3));
+        let id = self.any_node();
         let may_return = self.may_return();
         let Some(node) = self.nodes.get_mut(&id) else {
             return;

@@ -10,7 +10,7 @@ impl Value for Endpoints {
     fn parse(text: &str) -> Result<Self, String> {
         let mut all = Vec::new();
         for item in text.split(',').map(str::trim).filter(|i| !i.is_empty()) {
-            all.push(endpoint(item)?);
+            all.push(endpoint(item, "http")?);
         }
         if all.is_empty() {
             return Err(
@@ -24,7 +24,30 @@ impl Value for Endpoints {
     }
 }
 
-fn endpoint(item: &str) -> Result<String, String> {
+/// The API addresses of members. Without a scheme, they use TLS if the API of this node does.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JoinAddresses(String);
+
+impl JoinAddresses {
+    /// Returns the addresses, with `scheme` for those that have none.
+    pub fn urls(&self, scheme: &str) -> Vec<String> {
+        let items = self.0.split(',').map(str::trim);
+        items
+            .filter_map(|item| endpoint(item, scheme).ok())
+            .collect()
+    }
+}
+
+impl Value for JoinAddresses {
+    fn parse(text: &str) -> Result<Self, String> {
+        Endpoints::parse(text).map(|_| Self(text.to_owned()))
+    }
+    fn show(text: &str) -> String {
+        Endpoints::show(text)
+    }
+}
+
+fn endpoint(item: &str, default_scheme: &str) -> Result<String, String> {
     let invalid = |why: &str| {
         format!(
             "{:?} {why}; write http://host:port or https://host:port",
@@ -34,7 +57,7 @@ fn endpoint(item: &str) -> Result<String, String> {
     let (scheme, rest) = match item.split_once("://") {
         Some((scheme @ ("http" | "https"), rest)) => (scheme, rest),
         Some(_) => return Err(invalid("has a scheme other than http and https")),
-        None => ("http", item),
+        None => (default_scheme, item),
     };
     if rest.contains('@') {
         return Err(invalid(

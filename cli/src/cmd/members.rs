@@ -1,0 +1,219 @@
+//! `quorate cluster add`, `remove`, `replace`, `promote` and `transfer`: change the members of a cluster or its leader.
+
+use crate::connect;
+use crate::context::Context;
+use crate::errors::{Exit, Failure, Outcome};
+use crate::view::MembersDocument;
+use clap::{Args, Subcommand};
+use quorate_core::client::Cluster;
+use quorate_core::error::Error;
+use quorate_core::runtime::settings::ClientFlags;
+use quorate_core::runtime::{Pattern, Settings};
+use quorate_core::service::ClusterService as _;
+use quorate_core::types::Principal;
+use quorate_proto::cluster::{ChangeRequest, GetResponse, Member, NewMember};
+use std::time::{Duration, Instant};
+
+/// The pause between two requests for the state of a change.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Members {
+    /// Add nodes that wait to be admitted; each becomes a voter when it has caught up
+    #[command(after_help = "Example:
+  quorate cluster add queue-4:7272 queue-5:7272
+
+First start each node with an empty data directory, and with QUORATE_JOIN set to the API addresses of members.")]
+    Add {
+        /// Address at which the other nodes reach the new one
+        #[arg(value_name = "HOST:PORT", required = true)]
+        peers: Vec<String>,
+        /// Let the nodes receive all data without voting, until `quorate cluster promote`
+        #[arg(long)]
+        learner: bool,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Remove members, or cancel the change of a member that is still joining
+    #[command(after_help = "Example:
+  quorate cluster remove 4 5
+
+Stop the nodes afterwards, and delete their data directories. A removal is refused if the remaining voters that respond are not
+a majority.")]
+    Remove {
+        /// ID or peer address of a member
+        #[arg(value_name = "MEMBER", required = true)]
+        members: Vec<String>,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Add a node that waits to be admitted, and remove a member when the new one has caught up
+    #[command(after_help = "Examples:
+  quorate cluster replace 2                  node 2 has lost its disk, and runs with an empty one
+  quorate cluster replace 2 queue-4:7272     another host takes the place of node 2
+
+First start the new node with an empty data directory, and with QUORATE_JOIN set to the API addresses of members.")]
+    Replace {
+        /// ID or peer address of the old member
+        member: String,
+        /// Address at which the other nodes reach the new one; by default that of the old member
+        #[arg(value_name = "HOST:PORT")]
+        peer: Option<String>,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Make learners that have caught up voters
+    Promote {
+        /// ID or peer address of a learner
+        #[arg(value_name = "MEMBER", required = true)]
+        members: Vec<String>,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Let another voter lead the cluster
+    Transfer {
+        /// ID or peer address of the next leader; by default the voter with the longest log
+        #[arg(long, value_name = "MEMBER")]
+        to: Option<String>,
+        #[command(flatten)]
+        client: ClientFlags,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Options {
+    /// Check the change and show the members that would result, without changing anything
+    #[arg(long)]
+    dry_run: bool,
+    /// Time limit for waiting until the change is complete; the change continues after it
+    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = crate::parse::time)]
+    timeout: Duration,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+impl Members {
+    pub(super) async fn run(self, context: Context) -> Outcome {
+        let (Self::Add {
+            options: Options { client, .. },
+            ..
+        }
+        | Self::Remove {
+            options: Options { client, .. },
+            ..
+        }
+        | Self::Replace {
+            options: Options { client, .. },
+            ..
+        }
+        | Self::Promote {
+            options: Options { client, .. },
+            ..
+        }
+        | Self::Transfer { client, .. }) = &self;
+        let cluster = connect::cluster(&Settings::load(Pattern::WorkQueue, &client.values)?)?;
+        let before = cluster.describe().await?;
+        let ids = |names: &[String]| -> Outcome<Vec<u64>> {
+            names
+                .iter()
+                .map(|name| Ok(find(&before, name)?.node_id))
+                .collect()
+        };
+        let mut request = ChangeRequest::default();
+        let options = match self {
+            Self::Add {
+                peers,
+                learner,
+                options,
+            } => {
+                let new = |peer| NewMember {
+                    peer,
+                    learner,
+                    ..NewMember::default()
+                };
+                request.add = peers.into_iter().map(new).collect();
+                options
+            }
+            Self::Remove { members, options } => {
+                request.remove = ids(&members)?;
+                options
+            }
+            Self::Replace {
+                member,
+                peer,
+                options,
+            } => {
+                let old = find(&before, &member)?;
+                request.add.push(NewMember {
+                    peer: peer.unwrap_or_else(|| old.peer.clone()),
+                    replaces: old.node_id,
+                    ..NewMember::default()
+                });
+                options
+            }
+            Self::Promote { members, options } => {
+                request.promote = ids(&members)?;
+                options
+            }
+            Self::Transfer { to, .. } => {
+                let to = ids(to.as_slice())?.pop().unwrap_or(0);
+                let after = cluster.transfer(&Principal::anonymous(), to).await?;
+                return context.output.print(&MembersDocument::from(&after));
+            }
+        };
+        request.dry_run = options.dry_run;
+        change(&cluster, request, options.timeout, context).await
+    }
+}
+
+/// Returns the member with this ID or peer address. During a replacement, an address names the new member.
+fn find<'a>(cluster: &'a GetResponse, name: &str) -> Result<&'a Member, Error> {
+    let named = cluster
+        .members
+        .iter()
+        .filter(|it| it.peer == name || it.node_id.to_string() == name);
+    named.min_by_key(|member| member.leaving).ok_or_else(|| {
+        let members = cluster
+            .members
+            .iter()
+            .map(|it| format!("{} at {:?}", it.node_id, it.peer));
+        Error::not_found(format!(
+            "{name} is not a member; the members are {}",
+            Vec::from_iter(members).join(", ")
+        ))
+    })
+}
+
+/// Makes a change, waits until it is complete, and prints the members.
+async fn change(
+    cluster: &Cluster,
+    request: ChangeRequest,
+    timeout: Duration,
+    context: Context,
+) -> Outcome {
+    let (begin, dry_run) = (Instant::now(), request.dry_run);
+    let mut state = cluster.change(&Principal::anonymous(), request).await?;
+    if dry_run {
+        context
+            .output
+            .note("Nothing was changed. These would be the members:");
+    } else if state.changing {
+        context.output.note(
+            "Waiting for the new members to catch up. The change continues if you press Ctrl-C.",
+        );
+    }
+    // A node that is behind may not know of the change yet.
+    let begun = state.config_index;
+    let is_pending = |state: &GetResponse| state.changing || state.config_index < begun;
+    while is_pending(&state) && begin.elapsed() < timeout {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        state = cluster.describe().await?;
+    }
+    context.output.print(&MembersDocument::from(&state))?;
+    if is_pending(&state) {
+        let problem = "the change is not complete yet, and continues; `quorate cluster status` shows its progress, and \
+                       `quorate cluster remove` with the joining node cancels it";
+        return Err(Failure::new(Exit::Temporary, problem));
+    }
+    Ok(())
+}

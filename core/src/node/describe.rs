@@ -1,0 +1,171 @@
+//! Describes the cluster for operators: what each member reports about itself, and what the leader knows about it.
+
+use super::Node;
+use super::peers::Answers;
+use crate::machine::StateMachine;
+use crate::replica::{Members, Progress, Request, Response, Role, is_much_slower};
+use crate::types::GroupId;
+use quorate_proto::cluster as pb;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The limit on the response time of the other nodes. It is much shorter than the timeouts of clients, so that they receive the
+/// state of the cluster even if a node does not respond.
+const HELLO_TIMEOUT: Duration = Duration::from_millis(400);
+
+/// The lag from which a member is called slow.
+const SLOW_LAG_MS: u64 = 1_000;
+
+impl<M: StateMachine> Node<M> {
+    /// Returns the recent states of the other members.
+    pub(super) async fn states(&self) -> Answers {
+        // Other callers need the responses even if this one is gone.
+        let peers = Arc::clone(&self.shared.peers);
+        let answers = tokio::spawn(async move { peers.recent_hello(HELLO_TIMEOUT).await });
+        answers.await.unwrap_or_default()
+    }
+
+    async fn progress(&self) -> Vec<Progress> {
+        if self.shared.status.borrow().replica.leader.is_none() {
+            return Vec::new();
+        }
+        match self
+            .request(Request::Progress, Duration::ZERO, HELLO_TIMEOUT)
+            .await
+        {
+            Ok(Response::Progress(progress)) => progress,
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns the cluster with these members.
+    pub(super) async fn describe_with(&self, members: &Members) -> pb::GetResponse {
+        let (answers, progress) = futures::join!(self.states(), self.progress());
+        let status = self.status().borrow().clone();
+        let peers = &self.shared.peers;
+        let membership = peers.membership().borrow();
+        let describe = |member: &crate::replica::Member| {
+            let (identity, state) = match answers.get(&member.node) {
+                _ if member.node == status.node => {
+                    (Some(membership.identity()), Some(membership.state(&status)))
+                }
+                Some(Ok(answer)) => (answer.identity.clone(), answer.state.clone()),
+                _ => (None, None),
+            };
+            // Another node can respond at the address of a member that has lost its disk.
+            let identity = identity.filter(|identity| membership.admits(identity));
+            pb::Member {
+                node_id: member.node.0,
+                peer: peers.address(member).to_owned(),
+                disk_id: member.disk.to_string(),
+                learner: !member.role.votes(),
+                joining: matches!(member.role, Role::Joining | Role::Incoming),
+                leaving: member.role.will_leave(),
+                state: state
+                    .filter(|_| identity.is_some())
+                    .map(|state| pb::NodeState {
+                        ready: state.ready,
+                        reason: state.reason,
+                        term: state.term,
+                        commit: state.commit,
+                        applied: state.applied,
+                        write_us: state.write_us,
+                    }),
+                levels: identity.as_ref().map(|identity| pb::Levels {
+                    min: identity.machine_level_min,
+                    max: identity.machine_level_max,
+                }),
+                version: identity.map(|it| it.version).unwrap_or_default(),
+                progress: progress.iter().find(|it| it.node == member.node).map(|it| {
+                    pb::Progress {
+                        matched: it.matched.0,
+                        lag_ms: it.lag_ms,
+                        last_contact_ms: it.last_contact_ms,
+                    }
+                }),
+            }
+        };
+        let mut described = Vec::from_iter(members.all.iter().map(describe));
+        name_slow_members(&mut described);
+        pb::GetResponse {
+            cluster_id: status.cluster.map(|id| id.to_string()).unwrap_or_default(),
+            group: GroupId(0).0,
+            term: status.replica.term.0,
+            leader: status.replica.leader.map_or(0, |leader| leader.0),
+            level: status.replica.level.into(),
+            members: described,
+            node_id: status.node.0,
+            changing: members.is_changing(),
+            joint: members.is_joint(),
+            config_index: members.index.0,
+        }
+    }
+}
+
+/// Gives a reason to each member that reports no problem itself, but has a much slower disk than another one or lags behind.
+fn name_slow_members(members: &mut [pb::Member]) {
+    let write_times = members
+        .iter()
+        .filter_map(|member| Some(member.state.as_ref()?.write_us));
+    let fastest = Duration::from_micros(write_times.filter(|us| *us > 0).min().unwrap_or(0));
+    for member in members {
+        let lag_ms = member.progress.map_or(0, |progress| progress.lag_ms);
+        let Some(state) = member
+            .state
+            .as_mut()
+            .filter(|state| state.reason.is_empty())
+        else {
+            continue;
+        };
+        let write_time = Duration::from_micros(state.write_us);
+        if is_much_slower(write_time, fastest) {
+            state.reason = format!(
+                "slow disk: a write takes {write_time:.0?}, and {fastest:.1?} on the fastest node; check the volume, or replace the node"
+            );
+        } else if lag_ms >= SLOW_LAG_MS {
+            state.reason = format!(
+                "slow member: {lag_ms} ms behind the leader; check its network and processors"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_disk_and_a_lagging_member_are_named() {
+        let member = |(write_us, lag_ms)| pb::Member {
+            state: Some(pb::NodeState {
+                write_us,
+                ..Default::default()
+            }),
+            progress: Some(pb::Progress {
+                lag_ms,
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        let mut members = [
+            (2_000, 0),
+            (0, 0),
+            (15_000, 900),
+            (80_000, 0),
+            (2_000, 3_000),
+        ]
+        .map(member);
+        name_slow_members(&mut members);
+        let reasons = members.map(|member| {
+            member
+                .state
+                .unwrap()
+                .reason
+                .split(':')
+                .next()
+                .unwrap()
+                .to_owned()
+        });
+        assert_eq!(reasons, ["", "", "", "slow disk", "slow member"]);
+    }
+}

@@ -1,0 +1,87 @@
+//! Finds the members of the cluster: for a new node, and for one that has missed changes.
+//!
+//! A node rejects a leader that it does not know, and a removed node receives no more entries. Without a leader, a node
+//! therefore asks others for their members. It asks only known members and configured addresses, so that the sender of a
+//! connection cannot admit itself.
+
+use super::hello::hello;
+use super::{Answers, Peers, members_of};
+use crate::machine::StateMachine;
+use crate::node::driver::DriverEvent;
+use crate::node::handle::Shared;
+use crate::replica::{Input, id_from_wire};
+use crate::standalone::JOIN;
+use crate::types::{ClusterId, NodeId};
+use futures::future::{join, join_all};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The pause between two searches of a member without a leader, and the limit on the response time of one node.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// Passes the members that other nodes know to the replica while it has no leader.
+pub(super) async fn run<M: StateMachine>(shared: Arc<Shared<M>>) {
+    while !shared.status.borrow().has_ended() {
+        tokio::time::sleep(INTERVAL).await;
+        if shared.status.borrow().replica.leader.is_some() {
+            continue;
+        }
+        let (known, (found, _)) =
+            join(shared.peers.hello(INTERVAL), shared.peers.search(INTERVAL)).await;
+        let cluster = shared.status.borrow().cluster;
+        let responses = known
+            .values()
+            .chain(found.values())
+            .flatten()
+            .filter(|response| {
+                let identity = response.identity.as_ref();
+                identity
+                    .and_then(|it| id_from_wire(&it.cluster_id))
+                    .map(ClusterId)
+                    == cluster
+            });
+        if let Some(members) = responses
+            .filter_map(members_of)
+            .max_by_key(|members| members.index)
+        {
+            let _ = shared
+                .mailbox
+                .offer(DriverEvent::Input(Input::Members(members)));
+        }
+    }
+}
+
+impl Peers {
+    /// Requests the states of the configured peers, and of the members that the configured APIs name. Also returns the reason
+    /// if one of these APIs cannot be used.
+    pub(in crate::node) async fn search(&self, limit: Duration) -> (Answers, Option<String>) {
+        let (mut dialers, mut problem) = (BTreeMap::new(), None);
+        for response in join_all(
+            self.servers
+                .iter()
+                .map(|server| server.describe_once(limit)),
+        )
+        .await
+        {
+            match response {
+                Ok(cluster) => dialers.extend(cluster.members.iter().filter_map(|member| {
+                    let node = NodeId(member.node_id);
+                    Some((node, self.dialer(node, None, &member.peer)?))
+                })),
+                Err(error) => {
+                    problem = Some(format!(
+                        "the members in {JOIN} cannot be asked: {}",
+                        error.detail
+                    ));
+                }
+            }
+        }
+        dialers.extend(
+            self.configured
+                .iter()
+                .map(|dialer| (dialer.peer, dialer.clone())),
+        );
+        (hello(dialers.into_values().collect(), limit).await, problem)
+    }
+}

@@ -1,0 +1,347 @@
+//! An operator's request to change the members, and its validation.
+
+use super::members::{MEMBERS_MAX, Member, Members, Role};
+use crate::error::{Code, Error};
+use crate::standalone::PEERS;
+use crate::types::NodeId;
+use serde::{Deserialize, Serialize};
+
+/// A node whose number was the ID of another member receives this much more, so that node 2 returns as node 102. The next
+/// free number would be that of a node that is added later.
+const ID_STEP: u64 = 100;
+
+/// A change of one or several members.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Change {
+    /// The new members with the role [`Role::Voter`] or [`Role::Learner`]. The leader chooses an ID that is zero.
+    pub add: Vec<Member>,
+    /// The members to remove. Removing a member that is still joining cancels the change in progress.
+    pub remove: Vec<NodeId>,
+    /// The learners that become voters.
+    pub promote: Vec<NodeId>,
+    /// The current addresses of members, which replace the recorded ones.
+    pub addresses: Vec<(NodeId, String)>,
+    /// Whether the result is only returned.
+    pub dry_run: bool,
+}
+
+impl Member {
+    /// Checks that this member has an address, at which a new member can reach it.
+    pub(crate) fn check_address(&self, address: &str) -> Result<(), Error> {
+        if !address.is_empty() {
+            return Ok(());
+        }
+        let node = self.node;
+        Err(Error::invalid(format!(
+            "node {node} has no address for other nodes; restart it with its own host:port in {PEERS} ({node}=host:port)"
+        )))
+    }
+}
+
+impl Members {
+    /// Returns the configuration that begins a change.
+    pub(super) fn begin(&self, change: &Change) -> Result<Self, Error> {
+        if change.add.is_empty() && change.remove.is_empty() && change.promote.is_empty() {
+            return Err(Error::invalid(
+                "name a member to add, to remove, or to promote",
+            ));
+        }
+        let mut next = self.without_change_in_progress(change)?;
+        for (node, peer) in &change.addresses {
+            if let Ok(member) = next.member(*node) {
+                member.peer.clone_from(peer);
+            }
+        }
+        for node in &change.remove {
+            let member = next.member(*node)?;
+            member.role = if member.role.votes() {
+                Role::Retiring
+            } else {
+                Role::Leaving
+            };
+        }
+        for node in &change.promote {
+            let member = next.member(*node)?;
+            if member.role != Role::Learner {
+                return Err(Error::invalid(format!(
+                    "node {node} is not a learner; `quorate cluster status` shows the roles"
+                )));
+            }
+            member.role = Role::Joining;
+        }
+        for member in &change.add {
+            next.add(member.clone())?;
+        }
+        if next.nodes(Role::will_vote).next().is_none() {
+            return Err(Error::invalid(
+                "a cluster needs at least one voter; add another voter first, or replace this one",
+            ));
+        }
+        Ok(next)
+    }
+
+    /// Returns the members to which a change applies. Only the removal of joining members can interrupt another change. The
+    /// other joining members then remain as learners.
+    fn without_change_in_progress(&self, change: &Change) -> Result<Self, Error> {
+        let is_joining = |node: &NodeId| self.has_role(*node, |role| role == Role::Joining);
+        let cancels = change.add.is_empty()
+            && change.promote.is_empty()
+            && change.remove.iter().all(is_joining);
+        if self.is_changing() && !cancels {
+            return Err(self.change_in_progress());
+        }
+        let mut members = self.clone();
+        for member in &mut members.all {
+            member.role = match member.role {
+                Role::Joining => Role::Learner,
+                Role::Retiring => Role::Voter,
+                role => role,
+            };
+        }
+        Ok(members)
+    }
+
+    /// Returns the error for a request that must wait for another change.
+    pub(super) fn change_in_progress(&self) -> Error {
+        let detail = match self.nodes(|role| role == Role::Joining).next() {
+            Some(node) => format!(
+                "node {node} is still joining; wait until it has caught up, or cancel that change with `quorate cluster remove {node}`"
+            ),
+            None => "the members are being changed; retry when `quorate cluster status` shows the result".to_owned(),
+        };
+        Error::new(Code::ChangeInProgress, detail).retry_after_ms(500)
+    }
+
+    fn member(&mut self, node: NodeId) -> Result<&mut Member, Error> {
+        let missing = self.no_such_member(node);
+        self.all
+            .iter_mut()
+            .find(|member| member.node == node)
+            .ok_or(missing)
+    }
+
+    /// Returns the error for a request that names a node which is not a member.
+    pub(crate) fn no_such_member(&self, node: NodeId) -> Error {
+        let state = if self.removed.contains(&node) {
+            "was already removed"
+        } else {
+            "is not a member"
+        };
+        Error::not_found(format!(
+            "node {node} {state}; `quorate cluster status` shows the members"
+        ))
+    }
+
+    fn add(&mut self, mut new: Member) -> Result<(), Error> {
+        self.all
+            .iter()
+            .try_for_each(|member| member.check_address(&member.peer))?;
+        let peer = &new.peer;
+        let problem = if let Some(same) = self.all.iter().find(|member| member.disk == new.disk) {
+            format!(
+                "the node at {peer} is already a member, as node {}",
+                same.node
+            )
+        } else if let Some(old) = self
+            .all
+            .iter()
+            .find(|member| member.peer == *peer && !member.role.will_leave())
+        {
+            let old = old.node;
+            format!(
+                "{peer} is the address of node {old}; to replace it, run `quorate cluster replace {old} {peer}`"
+            )
+        } else if self.is_used(new.node) {
+            format!(
+                "the ID {} belongs to a present or former member, and is never used again; omit it, and the cluster chooses one",
+                new.node
+            )
+        } else if self.all.len() >= MEMBERS_MAX {
+            format!("a cluster has at most {MEMBERS_MAX} members; remove one first")
+        } else {
+            if new.node.0 == 0 {
+                new.node = self.free_id(new.number);
+            }
+            if new.number.0 == 0 {
+                new.number = new.node;
+            }
+            new.role = if new.role.votes() {
+                Role::Joining
+            } else {
+                Role::Learner
+            };
+            self.all.push(new);
+            self.all.sort_by_key(|member| member.node);
+            return Ok(());
+        };
+        Err(Error::invalid(problem))
+    }
+
+    fn is_used(&self, node: NodeId) -> bool {
+        self.get(node).is_some() || self.removed.contains(&node)
+    }
+
+    /// Returns the ID for a node with this number, or for one without a number if it is zero.
+    fn free_id(&self, number: NodeId) -> NodeId {
+        let step = if number.0 == 0 { 1 } else { ID_STEP };
+        let mut node = number;
+        while node.0 == 0 || self.is_used(node) {
+            node.0 = node.0.wrapping_add(step);
+        }
+        node
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::DiskId;
+    use proptest::prelude::*;
+
+    /// Returns a node that asks to be admitted.
+    fn newcomer(number: u64, disk: u128) -> Member {
+        Member {
+            node: NodeId(0),
+            peer: format!("host-{number}:1"),
+            ..Member::voter(NodeId(number), DiskId(disk))
+        }
+    }
+
+    fn voters(count: u64) -> Members {
+        let voter = |node| Member {
+            node: NodeId(node),
+            ..newcomer(node, node.into())
+        };
+        (1..=count).map(voter).collect()
+    }
+
+    fn change(add: &[Member], remove: &[u64]) -> Change {
+        Change {
+            add: add.to_vec(),
+            remove: remove.iter().copied().map(NodeId).collect(),
+            ..Change::default()
+        }
+    }
+
+    fn roles(members: &Members) -> Vec<(u64, Role)> {
+        members.all.iter().map(|it| (it.node.0, it.role)).collect()
+    }
+
+    #[test]
+    fn a_node_that_lost_its_disk_returns_under_a_new_id_in_four_entries() {
+        use Role::*;
+        let mut members = voters(2).begin(&change(&[newcomer(2, 9)], &[2])).unwrap();
+        for (old, new) in [(Retiring, Joining), (Outgoing, Incoming), (Leaving, Voter)] {
+            assert_eq!(roles(&members), [(1, Voter), (2, old), (102, new)]);
+            members.step();
+        }
+        assert_eq!(roles(&members), [(1, Voter), (102, Voter)]);
+        let again = members.begin(&change(&[newcomer(2, 10), newcomer(0, 11)], &[102]));
+        assert_eq!(
+            roles(&again.unwrap().completed()),
+            [(1, Voter), (3, Voter), (202, Voter)]
+        );
+    }
+
+    #[test]
+    fn the_removal_of_a_joining_member_cancels_its_change() {
+        let replacing = voters(3).begin(&change(&[newcomer(4, 4)], &[3])).unwrap();
+        let cancelled = replacing.begin(&change(&[], &[4])).unwrap().completed();
+        assert_eq!(cancelled.all, voters(3).all);
+    }
+
+    #[test]
+    fn invalid_changes_are_rejected_with_a_remedy() {
+        let with_id = |node| Member {
+            node: NodeId(node),
+            ..newcomer(4, 4)
+        };
+        let shrunk = voters(3).begin(&change(&[], &[3])).unwrap().completed();
+        let growing = voters(3).begin(&change(&[newcomer(4, 4)], &[])).unwrap();
+        let without_address = Members::from_iter([Member::voter(NodeId(1), DiskId(1))]);
+        let promotion = Change {
+            promote: vec![NodeId(1)],
+            ..Change::default()
+        };
+        for (members, change, text) in [
+            (voters(3), Change::default(), "name a member"),
+            (voters(1), change(&[], &[1]), "at least one voter"),
+            (voters(3), change(&[], &[4]), "node 4 is not a member"),
+            (shrunk.clone(), change(&[], &[3]), "already removed"),
+            (
+                voters(3),
+                change(&[newcomer(4, 2)], &[]),
+                "already a member, as node 2",
+            ),
+            (
+                voters(3),
+                change(&[newcomer(4, 4), newcomer(4, 4)], &[]),
+                "already a member",
+            ),
+            (
+                voters(3),
+                change(&[newcomer(2, 9)], &[]),
+                "cluster replace 2 host-2:1",
+            ),
+            (voters(3), change(&[with_id(2)], &[2]), "never used again"),
+            (shrunk, change(&[with_id(3)], &[]), "never used again"),
+            (voters(3), promotion, "not a learner"),
+            (growing, change(&[], &[1]), "cluster remove 4"),
+            (
+                without_address,
+                change(&[newcomer(2, 2)], &[]),
+                "(1=host:port)",
+            ),
+            (voters(10), change(&[newcomer(11, 11)], &[]), "at most 10"),
+        ] {
+            let error = members.begin(&change).unwrap_err();
+            assert!(error.detail.contains(text), "{error}");
+        }
+    }
+
+    /// Whether two sets of nodes without a common member can decide, one in each configuration.
+    fn have_disjoint_quorums(a: &Members, b: &Members) -> bool {
+        let nodes: Vec<NodeId> = a.nodes(|_| true).collect();
+        (0..1_u32 << nodes.len()).any(|set| {
+            let contains = |node| {
+                nodes
+                    .iter()
+                    .position(|it| *it == node)
+                    .is_some_and(|at| set >> at & 1 == 1)
+            };
+            a.is_quorum(contains) && b.is_quorum(|node| !contains(node))
+        })
+    }
+
+    proptest! {
+        /// Raft is safe only if the majorities of neighboring configurations overlap.
+        #[test]
+        fn the_majorities_of_all_neighboring_configurations_overlap(
+            actions in prop::collection::vec(prop::option::of((0..3_u64, any::<bool>(), 0..64_u32, 0..64_u32)), 1..30),
+        ) {
+            let (mut members, mut disks) = (voters(3), 100..);
+            for action in actions {
+                let mut next = members.clone();
+                match action {
+                    None => next.step(),
+                    Some((count, votes, remove, promote)) => {
+                        let chosen = |set: u32| members.nodes(|_| true).enumerate().filter(move |(at, _)| set >> at & 1 == 1);
+                        let role = if votes { Role::Voter } else { Role::Learner };
+                        let add = (0..count).zip(&mut disks).map(|(_, disk)| Member { role, ..newcomer(disk, disk.into()) });
+                        let change = Change {
+                            add: add.collect(),
+                            remove: chosen(remove).map(|(_, node)| node).collect(),
+                            promote: chosen(promote).map(|(_, node)| node).filter(|node| !members.has_role(*node, Role::votes)).collect(),
+                            ..Change::default()
+                        };
+                        next = members.begin(&change).unwrap_or(next);
+                    }
+                }
+                prop_assert!(next.is_valid(), "{next:?}");
+                prop_assert!(!have_disjoint_quorums(&members, &next), "{members:?} {next:?}");
+                prop_assert!(members.nodes(Role::votes).all(|node| next.get(node).is_some()), "a voter leaves as a learner");
+                members = next;
+            }
+        }
+    }
+}

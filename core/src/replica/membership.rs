@@ -1,0 +1,218 @@
+//! Proposes and applies the entries that change the members. `members.rs` describes their steps.
+
+use super::change::Change;
+use super::members::{Bug, Members, Role};
+use super::output::Output;
+use super::replica::Replica;
+use super::request::{RequestId, Response};
+use super::step::busy;
+use super::wire;
+use crate::codec;
+use crate::error::{Code, Error};
+use crate::machine::StateMachine;
+use crate::planted;
+use crate::types::{ClockReading, LogIndex, NodeId};
+use quorate_proto::peer::RaftMessage;
+use raft::eraftpb::MessageType;
+
+/// Decodes the entry of a configuration.
+pub(super) fn decode(index: u64, data: &[u8]) -> Result<Members, String> {
+    match codec::decode::<Members>(data) {
+        Ok(members) if members.index.0 == index && members.is_valid() => Ok(members),
+        Ok(_) => Err(format!("entry {index} contains impossible members")),
+        Err(error) => Err(format!(
+            "the members in entry {index} cannot be read: {error}"
+        )),
+    }
+}
+
+impl<M: StateMachine> Replica<M> {
+    /// Begins a change. The caller receives the response when its first entry is applied.
+    pub(super) fn change_members(
+        &mut self,
+        now: ClockReading,
+        id: RequestId,
+        change: &Change,
+    ) -> Result<(), Error> {
+        let mut next = self.members.begin(change)?;
+        if self.raw.raft.has_pending_conf() {
+            return Err(self.members.change_in_progress());
+        }
+        self.check_availability(now, change, &next)?;
+        if change.dry_run {
+            self.respond(id, Ok(Response::Changed(next.completed())));
+            return Ok(());
+        }
+        if self.may_step(now, &next) {
+            next.step();
+        }
+        if !self.propose_members(next) {
+            return Err(busy("the leader cannot log the change now; retry it"));
+        }
+        self.changer = Some(id);
+        Ok(())
+    }
+
+    /// Rejects a change after which the cluster could not make decisions.
+    fn check_availability(
+        &self,
+        now: ClockReading,
+        change: &Change,
+        next: &Members,
+    ) -> Result<(), Error> {
+        let mut promoted = change.promote.iter();
+        if let Some(node) = promoted.find(|node| !self.has_caught_up(**node, now)) {
+            return Err(Error::invalid(format!(
+                "node {node} has not caught up with the leader; promote it when `quorate cluster status` shows it as ready"
+            )));
+        }
+        let is_available = |node| self.members.get(node).is_none() || self.is_active(node, now);
+        if change
+            .remove
+            .iter()
+            .all(|node| !self.members.has_role(*node, Role::votes))
+            || next.is_majority(Role::will_vote, is_available)
+        {
+            return Ok(());
+        }
+        let silent = next
+            .nodes(Role::will_vote)
+            .filter(|node| !is_available(*node));
+        let silent: Vec<String> = silent.map(|node| format!("node {node}")).collect();
+        Err(Error::invalid(format!(
+            "the remaining voters would have no majority without {}, which the leader cannot reach; first start, replace, or \
+             remove the nodes that do not respond",
+            silent.join(" and ")
+        )))
+    }
+
+    /// Whether the next step is safe for availability: the new voters have caught up, and most of the future voters respond.
+    fn may_step(&self, now: ClockReading, members: &Members) -> bool {
+        let mut joining = members.nodes(|role| role == Role::Joining);
+        let is_ready = joining.all(|node| self.has_caught_up(node, now))
+            && members.is_majority(Role::will_vote, |node| self.is_active(node, now));
+        !members.changes_voters_next() || is_ready
+    }
+
+    /// Proposes the next step of a change in progress. A leader that is being removed transfers its leadership instead.
+    pub(super) fn continue_change(&mut self, now: ClockReading) {
+        if !self.members.is_changing() || self.raw.raft.has_pending_conf() {
+            return;
+        }
+        if self
+            .members
+            .has_role(self.config.node, |role| role == Role::Outgoing)
+        {
+            self.transfer.get_or_insert_default();
+        } else if self.may_step(now, &self.members)
+            || planted::is_active(Bug::PromotionBeforeCatchUp)
+        {
+            let mut next = self.members.clone();
+            next.step();
+            self.propose_members(next);
+        }
+    }
+
+    /// Appends a configuration to the log, unless raft accepts no entry now. Raft's own method for this is unsuitable, because
+    /// it requires raft's encoding.
+    fn propose_members(&mut self, mut members: Members) -> bool {
+        let raft = &mut self.raw.raft;
+        members.index = LogIndex(raft.raft_log.last_index() + 1);
+        let entry = wire::raft_entry(0, 0, wire::KIND_MEMBERS, codec::encode(&members).into());
+        if raft.lead_transferee.is_some() || !raft.append_entry(&mut [entry]) {
+            return false;
+        }
+        raft.pending_conf_index = members.index.0;
+        raft.bcast_append();
+        true
+    }
+
+    /// Applies a committed configuration.
+    pub(super) fn apply_members(
+        &mut self,
+        now: ClockReading,
+        members: Members,
+    ) -> Result<(), String> {
+        if members.index <= self.members.index {
+            // This node has joined with a later configuration, and replays the log from before that.
+            return Ok(());
+        }
+        // If raft has accepted a snapshot, it already uses the members of that one.
+        if self.raw.snap().is_none() {
+            for change in wire::conf_changes(&self.members, &members) {
+                let applied = self.raw.apply_conf_change(&change);
+                applied.map_err(|error| {
+                    format!(
+                        "the members in entry {} are impossible: {error}",
+                        members.index
+                    )
+                })?;
+            }
+        }
+        if let Some(id) = self.changer.take() {
+            self.respond(id, Ok(Response::Changed(members.clone())));
+        }
+        self.members = members.clone();
+        self.learn_members(members);
+        if self.is_leader() && !self.raw.raft.promotable() {
+            // This node was elected while its own demotion was in its log.
+            self.step_down(now);
+        }
+        Ok(())
+    }
+
+    /// Records a committed configuration if it is the newest known one.
+    pub(super) fn learn_members(&mut self, members: Members) {
+        if members.index > self.newest.index && members.is_valid() {
+            self.reports.retain(|node, _| members.get(*node).is_some());
+            self.newest = members;
+            self.announce_members();
+        }
+    }
+
+    /// Outputs the newest configuration, and stops if it has removed this node.
+    pub(super) fn announce_members(&mut self) {
+        self.out.push(Output::Members(self.newest.clone()));
+        if self.newest.get(self.config.node).is_none() && !planted::is_active(Bug::RemovedNodeVotes)
+        {
+            self.halted = true;
+        }
+    }
+
+    /// Fails the request for a change whose entry this leader has not applied in its term.
+    pub(super) fn abandon_change(&mut self) {
+        if let Some(id) = self.changer.take() {
+            let detail = "the leader changed before the change was confirmed; `quorate cluster status` shows whether it has begun";
+            self.respond(id, Err(Error::new(Code::OutcomeUnknown, detail)));
+        }
+    }
+
+    /// Lets the message of a member that is being removed count for more than it should, if such a bug is planted.
+    pub(super) fn plant_old_quorum(
+        &mut self,
+        from: NodeId,
+        kind: MessageType,
+        message: &RaftMessage,
+    ) {
+        let is_old = || {
+            self.members
+                .has_role(from, |role| matches!(role, Role::Outgoing | Role::Leaving))
+        };
+        match kind {
+            MessageType::MsgRequestVoteResponse
+                if planted::is_active(Bug::OutgoingVoteDecides) && is_old() =>
+            {
+                for node in self.members.nodes(Role::votes) {
+                    self.raw.raft.mut_prs().record_vote(node.0, !message.reject);
+                }
+            }
+            MessageType::MsgHeartbeatResponse
+                if planted::is_active(Bug::RoundOfOldMembers) && is_old() =>
+            {
+                self.reads
+                    .confirm(&message.context, self.raw.raft.raft_log.committed);
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Transfers the leadership: on request, before a shutdown or a removal, and if the disk of the leader is full or slow.
+
+use super::input::PeerReport;
+use super::members::Role;
+use super::replica::Replica;
+use crate::error::Error;
+use crate::machine::StateMachine;
+use crate::types::{ClockReading, NodeId};
+use std::cmp::Reverse;
+use std::time::Duration;
+
+/// A disk is slow if its writes take at least this long, and this many times as long as those of another disk. A smaller
+/// difference could be noise, and the leadership would then move back and forth.
+const SLOW_WRITE_MIN: Duration = Duration::from_millis(20);
+const SLOW_FACTOR: u32 = 4;
+
+/// Whether a disk is much slower than another one, according to the typical durations of their writes. Zero means unknown.
+pub(crate) fn is_much_slower(write_time: Duration, other: Duration) -> bool {
+    !other.is_zero() && write_time >= SLOW_WRITE_MIN.max(other.saturating_mul(SLOW_FACTOR))
+}
+
+impl<M: StateMachine> Replica<M> {
+    /// Asks a voter to lead, or the most suitable one, and returns its ID. Raft gives up after an election timeout.
+    pub(super) fn transfer_to(
+        &mut self,
+        now: ClockReading,
+        to: Option<NodeId>,
+    ) -> Result<NodeId, Error> {
+        let best = || self.best_follower(now, |node, _| self.has_caught_up(node, now));
+        let Some(node) = to.or_else(best) else {
+            return Err(Error::invalid(
+                "no other voter has caught up with the leader; `quorate cluster status` shows the members",
+            ));
+        };
+        if self.members.get(node).is_none() {
+            return Err(self.members.no_such_member(node));
+        }
+        if node != self.config.node {
+            if !self.members.has_role(node, Role::is_new_voter) || !self.has_caught_up(node, now) {
+                return Err(Error::invalid(format!(
+                    "node {node} cannot lead; choose a voter that `quorate cluster status` shows as ready"
+                )));
+            }
+            self.raw.transfer_leader(node.0);
+        }
+        Ok(node)
+    }
+
+    /// Asks the most suitable follower to lead if this node must stop leading, or if another disk is better. Raft aborts a
+    /// transfer after an election timeout. If this node must stop leading, the next follower is then asked.
+    pub(super) fn transfer_leadership(&mut self, now: ClockReading) {
+        if !self.is_leader() || self.raw.raft.lead_transferee.is_some() {
+            return;
+        }
+        let best = match &self.transfer {
+            Some(asked) => self.best_follower(now, |node, _| !asked.contains(&node)),
+            None if self.disk_nearly_full => {
+                self.best_follower(now, |_, report| !report.disk_nearly_full)
+            }
+            None if self.has_slowest_disk(now) => self.best_follower(now, |node, report| {
+                !report.disk_nearly_full && self.has_caught_up(node, now)
+            }),
+            None => None,
+        };
+        match (best, &mut self.transfer) {
+            (Some(node), Some(asked)) => asked.push(node),
+            // All followers were asked, so the search starts again.
+            (None, Some(asked)) => asked.clear(),
+            (_, None) => {}
+        }
+        if let Some(node) = best {
+            // If the transfer fails, the disk is measured again before the next one, because each one delays all commands.
+            self.pending_writes.forget_write_times();
+            self.raw.transfer_leader(node.0);
+        }
+    }
+
+    /// Whether the disk of this leader is much slower than those of all active voters. The leader applies only entries that it
+    /// has stored itself, so its disk delays every command.
+    fn has_slowest_disk(&self, now: ClockReading) -> bool {
+        let own = self.write_time();
+        self.active_voters(now)
+            .all(|(_, report)| is_much_slower(own, report.write_time))
+    }
+
+    /// Returns the active voter with the longest log among those that `is_suitable` accepts.
+    fn best_follower(
+        &self,
+        now: ClockReading,
+        is_suitable: impl Fn(NodeId, &PeerReport) -> bool,
+    ) -> Option<NodeId> {
+        let suitable = self
+            .active_voters(now)
+            .filter(|(node, report)| is_suitable(*node, report));
+        let nodes = suitable.map(|(node, _)| node);
+        nodes.max_by_key(|node| (self.matched(*node), Reverse(*node)))
+    }
+
+    fn active_voters(&self, now: ClockReading) -> impl Iterator<Item = (NodeId, &PeerReport)> {
+        let voters = self.members.nodes(Role::is_new_voter);
+        let active = voters.filter(move |node| self.is_active(*node, now));
+        active.filter_map(|node| Some((node, &self.reports.get(&node)?.1)))
+    }
+}

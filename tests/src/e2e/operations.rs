@@ -1,0 +1,289 @@
+//! Runs the commands in docs/operations.md that change a cluster, as they are written, while clients use the cluster.
+//!
+//! The containers have the names and the settings of the pods in deploy/kubernetes. This module does what Kubernetes would do
+//! for each `kubectl` command.
+
+use super::Images;
+use super::docker::{self, Network, Run, docker, mounted};
+use crate::load::Load;
+use anyhow::{Context as _, bail, ensure};
+use quorate_core::client::{BearerToken, Cluster, Config};
+use quorate_core::runtime::healthcheck;
+use quorate_core::service::ClusterService as _;
+use quorate_core::tls::CertFiles;
+use quorate_core::tls::certs::CertificateAuthority;
+use quorate_core::types::{Name, NodeId};
+use quorate_work_queue::Queue;
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt as _;
+use std::time::{Duration, Instant};
+
+const PAGE: &str = include_str!("../../../docs/operations.md");
+const KUSTOMIZATION: &str =
+    include_str!("../../../deploy/kubernetes/base/work-queue/kustomization.yaml");
+
+/// The sections of the page in the order in which they run, with the voters after each one.
+const SECTIONS: [(&str, &[u64]); 3] = [
+    ("## A node's disk is gone", &[1, 3, 102]),
+    ("### Growing to five members", &[1, 3, 4, 5, 102]),
+    ("### Shrinking to three members", &[1, 3, 102]),
+];
+
+/// The name of the StatefulSet and of its Service, and the highest number of pods.
+const NAME: &str = "quorate-work-queue";
+const PODS: u8 = 5;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A StatefulSet. Dropping it removes its containers.
+struct Pods {
+    run: Run,
+    network: Network,
+    images: Images,
+    secrets: tempfile::TempDir,
+    running: BTreeSet<u8>,
+    /// The volumes that are deleted as soon as no pod uses them.
+    deleted: BTreeSet<u8>,
+}
+
+pub(super) async fn as_documented(images: Images) -> anyhow::Result<String> {
+    let mut pods = Pods::new(images)?;
+    pods.scale(3)?;
+    pods.wait(|reason| reason.is_none()).await?;
+    let config = pods.client_config()?;
+    let (cluster, load) = (
+        Cluster::new(&config)?,
+        Load::start(Queue::connect_with(&config)?, 4)?,
+    );
+    let mut count = 0;
+    for (section, voters) in SECTIONS {
+        for command in commands(section) {
+            pods.execute(&command)
+                .await
+                .with_context(|| command.clone())?;
+            count += 1;
+        }
+        pods.wait(|reason| reason.is_none()).await?;
+        let members = cluster.describe().await?.members;
+        let found = members
+            .iter()
+            .filter(|member| !member.learner && member.state.is_some());
+        ensure!(
+            found
+                .map(|member| member.node_id)
+                .eq(voters.iter().copied()),
+            "after {section:?}: {members:?}"
+        );
+    }
+    let outcome = load.finish(TIMEOUT, count).await?;
+    ensure!(outcome.is_good(), "{outcome}");
+    Ok(format!("{count} commands; {outcome}"))
+}
+
+/// Returns the commands in a section of the page.
+fn commands(heading: &str) -> Vec<String> {
+    let page = PAGE.replace("\\\n", "");
+    let lines = page.lines().skip_while(|line| *line != heading).skip(1);
+    let lines = lines.take_while(|line| !line.starts_with('#'));
+    lines
+        .filter_map(|line| line.trim_start().strip_prefix("$ "))
+        .map(str::to_owned)
+        .collect()
+}
+
+/// Returns the ordinal at the end of the name of a pod or a volume.
+fn ordinal(name: &str) -> anyhow::Result<u8> {
+    let (stem, ordinal) = name.rsplit_once('-').context("a name without an ordinal")?;
+    ensure!(
+        stem.trim_start_matches("data-") == NAME,
+        "{name} does not exist"
+    );
+    Ok(ordinal.parse()?)
+}
+
+impl Pods {
+    fn new(images: Images) -> anyhow::Result<Self> {
+        let run = Run::new("quorate-e2e-operations");
+        let (network, secrets) = (run.network("net")?, tempfile::tempdir()?);
+        // The containers run as a different user than this test.
+        std::fs::set_permissions(secrets.path(), std::fs::Permissions::from_mode(0o755))?;
+        let write = |name: &str, text: &str| std::fs::write(secrets.path().join(name), text);
+        let authority = CertificateAuthority::create(
+            &Name::new("orders").map_err(|error| anyhow::anyhow!(error))?,
+        )?;
+        write("ca.crt", &authority.issued().cert)?;
+        write("token", "e2e-0123456789abcdef0123456789abcdef")?;
+        let mut hosts = vec![NAME.to_owned()];
+        for pod in 0..PODS {
+            let issued = authority.peer(NodeId(u64::from(pod) + 1), 30)?;
+            write(&format!("{NAME}-{pod}.crt"), &issued.cert)?;
+            write(&format!("{NAME}-{pod}.key"), &issued.key)?;
+            hosts.push(network.address(10 + pod).to_string());
+        }
+        let api = authority.server(&hosts, 30)?;
+        write("tls.crt", &api.cert)?;
+        write("tls.key", &api.key)?;
+        let (running, deleted) = Default::default();
+        Ok(Self {
+            run,
+            network,
+            images,
+            secrets,
+            running,
+            deleted,
+        })
+    }
+
+    /// Returns the APIs of the pods that exist during the whole test.
+    fn servers(&self) -> String {
+        let servers = (0..3).map(|pod| format!("https://{}:7072", self.network.address(10 + pod)));
+        Vec::from_iter(servers).join(",")
+    }
+
+    fn client_config(&self) -> anyhow::Result<Config> {
+        let token = BearerToken::open(&self.secrets.path().join("token"))?;
+        let tls = CertFiles::default().with_ca(self.secrets.path().join("ca.crt"));
+        Ok(Config::servers(&self.servers())
+            .with_token(token)
+            .with_tls(tls))
+    }
+
+    async fn execute(&mut self, command: &str) -> anyhow::Result<()> {
+        let words = Vec::from_iter(
+            command
+                .trim_start_matches("kubectl -n quorate ")
+                .split_whitespace(),
+        );
+        match words[..] {
+            ["quorate", ref arguments @ ..] => {
+                let settings = [
+                    format!("--env=QUORATE_SERVERS={}", self.servers()),
+                    "--env=QUORATE_SERVERS_CA=/run/quorate/api/ca.crt".to_owned(),
+                    "--env=QUORATE_SERVERS_TOKEN_FILE=/run/quorate/api/token".to_owned(),
+                    "--rm".to_owned(),
+                    format!("quorate/quorate:{}", self.images.tag),
+                ];
+                self.docker_run(
+                    settings
+                        .into_iter()
+                        .chain(arguments.iter().map(|word| (*word).to_owned())),
+                )?;
+            }
+            ["scale", "statefulset", NAME, "--replicas", count] => self.scale(count.parse()?)?,
+            ["delete", "pvc", ref names @ ..] => {
+                let names = names.iter().filter(|name| !name.starts_with("--"));
+                self.deleted.extend(
+                    names
+                        .map(|name| ordinal(name))
+                        .collect::<Result<Vec<_>, _>>()?,
+                );
+            }
+            ["delete", "pod", name] => {
+                self.stop(ordinal(name)?)?;
+                self.start(ordinal(name)?)?;
+            }
+            // The operator waits until each new pod names the command that admits it.
+            ["logs", _] => {
+                self.wait(|reason| {
+                    reason.is_none_or(|reason| reason.contains("`quorate cluster "))
+                })
+                .await?;
+            }
+            _ => bail!("this test does not know the command"),
+        }
+        Ok(())
+    }
+
+    fn scale(&mut self, replicas: u8) -> anyhow::Result<()> {
+        (0..PODS).try_for_each(|pod| match (pod < replicas, self.running.contains(&pod)) {
+            (true, false) => self.start(pod),
+            (false, true) => self.stop(pod),
+            _ => Ok(()),
+        })
+    }
+
+    fn start(&mut self, pod: u8) -> anyhow::Result<()> {
+        let (name, volume) = (format!("{NAME}-{pod}"), format!("data-{pod}"));
+        if self.deleted.remove(&pod) {
+            docker(&["volume", "rm", &self.run.named(&volume)])?;
+        }
+        let variables = KUSTOMIZATION
+            .lines()
+            .filter_map(|line| line.trim().strip_prefix("- QUORATE_"));
+        let arguments = variables
+            .map(|variable| format!("--env=QUORATE_{variable}"))
+            .chain([
+                format!("--env=QUORATE_PEER_TLS_CERT=/run/quorate/peer/{name}.crt"),
+                format!("--env=QUORATE_PEER_TLS_KEY=/run/quorate/peer/{name}.key"),
+                format!(
+                    "--volume={}",
+                    mounted(self.secrets.path(), "/run/quorate/peer")
+                ),
+                format!(
+                    "--volume={}:/var/lib/quorate",
+                    self.run.volume(&volume, None)?
+                ),
+                format!("--name={}", self.run.named(&name)),
+                format!("--hostname={name}"),
+                format!("--network-alias={name}.{NAME}-peers"),
+                format!("--network-alias={NAME}"),
+                format!("--ip={}", self.network.address(10 + pod)),
+                "--detach".to_owned(),
+                self.images.work_queue().1,
+                "serve".to_owned(),
+            ]);
+        self.docker_run(arguments)?;
+        self.running.insert(pod);
+        Ok(())
+    }
+
+    fn stop(&mut self, pod: u8) -> anyhow::Result<()> {
+        let container = self.run.named(&format!("{NAME}-{pod}"));
+        docker(&["stop", "-t", "30", &container])?;
+        docker(&["rm", &container])?;
+        self.running.remove(&pod);
+        Ok(())
+    }
+
+    fn docker_run(&self, arguments: impl Iterator<Item = String>) -> anyhow::Result<String> {
+        let common = [
+            format!("--label={}", self.run.label()),
+            format!("--network={}", self.network.name),
+            format!(
+                "--volume={}",
+                mounted(self.secrets.path(), "/run/quorate/api")
+            ),
+        ];
+        let arguments = Vec::from_iter(common.into_iter().chain(arguments));
+        let arguments = arguments.iter().map(String::as_str);
+        docker(&Vec::from_iter(
+            ["run", "--read-only", "--cap-drop=ALL"]
+                .into_iter()
+                .chain(arguments),
+        ))
+    }
+
+    /// Waits until `accepts` accepts each pod. It receives the reason why the pod is not ready, or `None` if it is.
+    async fn wait(&self, accepts: fn(Option<&str>) -> bool) -> anyhow::Result<()> {
+        let begin = Instant::now();
+        for pod in &self.running {
+            let ops = SocketAddr::new(self.network.address(10 + pod), 7172);
+            let probe = || {
+                tokio::task::block_in_place(|| {
+                    healthcheck::get(ops, "/readyz", Duration::from_secs(1))
+                })
+            };
+            while !probe().is_ok_and(|(status, body)| accepts((status != 200).then_some(&*body))) {
+                let log = || docker::log_tail(&self.run.named(&format!("{NAME}-{pod}")));
+                ensure!(
+                    begin.elapsed() < TIMEOUT,
+                    "pod {pod} does not reach its state:\n{}",
+                    log()
+                );
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        }
+        Ok(())
+    }
+}
