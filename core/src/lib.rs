@@ -11,6 +11,7 @@ pub mod clock;
 pub mod codec;
 #[cfg(any(feature = "replica", feature = "server"))]
 mod connections;
+pub mod dns;
 pub mod error;
 mod files;
 pub mod greeting;

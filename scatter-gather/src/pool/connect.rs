@@ -1,9 +1,11 @@
 //! Connections to hosts.
 
 use super::address::{LeafUrl, refused_address};
+use quorate_core::dns::HostAddresses;
 #[cfg(feature = "tls")]
 pub(crate) use quorate_core::tls::upstream::Connector;
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio_util::either::Either;
@@ -15,6 +17,10 @@ pub(crate) enum Connector {}
 
 /// The longest time to connect, including name resolution and TLS. It leaves time for another replica.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The part of that time for which a call waits for the first address of a name. The lookup continues for later calls.
+const LOOKUP_WAIT: Duration = Duration::from_millis(1_800);
+/// The limit on the age of the result of a lookup. An older address may belong to another service.
+const ADDRESS_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// The versions of HTTP in the TLS handshake (ALPN).
 pub(super) const HTTP1: &[u8] = b"http/1.1";
@@ -32,14 +38,24 @@ pub(super) type Stream = Either<TcpStream, Secured>;
 #[derive(Clone, Debug)]
 pub(super) struct ConnectOptions {
     pub(super) url: LeafUrl,
-    pub(super) tls: Option<Connector>,
+    tls: Option<Connector>,
+    addresses: HostAddresses,
 }
 
 impl ConnectOptions {
+    pub(super) fn new(url: &LeafUrl, tls: Option<Connector>) -> Self {
+        Self {
+            url: url.clone(),
+            tls,
+            addresses: HostAddresses::new(url.host(), ADDRESS_AGE_MAX),
+        }
+    }
+
     /// Connects with one of these versions of HTTP. Returns whether the TLS handshake selected HTTP/2.
     pub(super) async fn connect(&self, versions: &[&[u8]]) -> io::Result<(Stream, bool)> {
         let connecting = async {
-            let stream = tcp(&self.url).await?;
+            let addresses = self.addresses.get(LOOKUP_WAIT).await?;
+            let stream = tcp(addresses, self.url.port()).await?;
             if self.url.is_secure() {
                 self.secure(stream, versions).await
             } else {
@@ -74,10 +90,11 @@ impl ConnectOptions {
     }
 }
 
-/// Connects to the first address that responds. Names are resolved each time, and the addresses are checked.
-async fn tcp(url: &LeafUrl) -> io::Result<TcpStream> {
+/// Connects to the first address that responds. Each address is checked, because a name can have any.
+async fn tcp(addresses: Vec<SocketAddr>, port: u16) -> io::Result<TcpStream> {
     let mut last = io::Error::new(io::ErrorKind::NotFound, "no address");
-    for address in tokio::net::lookup_host((url.host(), url.port())).await? {
+    for mut address in addresses {
+        address.set_port(port);
         if let Some(why) = refused_address(address.ip()) {
             let problem = format!("{} {why}", address.ip());
             last = io::Error::new(io::ErrorKind::PermissionDenied, problem);
@@ -93,4 +110,29 @@ async fn tcp(url: &LeafUrl) -> io::Result<TcpStream> {
         }
     }
     Err(last)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A lookup that is slower than an attempt serves later attempts, and its addresses are checked.
+    #[tokio::test(start_paused = true)]
+    async fn slow_dns_does_not_prevent_all_connections() {
+        const DNS_DELAY: Duration = Duration::from_secs(5);
+        let url = LeafUrl::parse("http://slow.invalid:8080").unwrap();
+        let mut options = ConnectOptions::new(&url, None);
+        options.addresses = options.addresses.with_resolver(|_| {
+            Box::pin(async {
+                tokio::time::sleep(DNS_DELAY).await;
+                Ok(vec![([169, 254, 169, 254], 0).into()])
+            })
+        });
+        let error = async || options.connect(&[HTTP1]).await.unwrap_err().to_string();
+        let first = error().await;
+        assert_eq!(first, "the DNS lookup of slow.invalid has not finished");
+        tokio::time::sleep(DNS_DELAY).await;
+        let second = error().await;
+        assert!(second.starts_with("169.254.169.254 is link-"), "{second}");
+    }
 }

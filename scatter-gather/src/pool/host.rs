@@ -158,10 +158,7 @@ impl fmt::Debug for Host {
 
 impl Host {
     fn new(url: &LeafUrl, protocol: Protocol, hosts: &Hosts, local: Option<Arc<dyn Leaf>>) -> Self {
-        let options = ConnectOptions {
-            url: url.clone(),
-            tls: hosts.tls.clone(),
-        };
+        let options = ConnectOptions::new(url, hosts.tls.clone());
         let authority = url.authority();
         let host_header = HeaderValue::from_str(&authority);
         Self {
