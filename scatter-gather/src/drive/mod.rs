@@ -16,6 +16,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use quorate_core::types::MonoInstant;
 use std::pin::pin;
 use std::time::Duration;
+use tokio::task::coop::{cooperative, unconstrained};
 
 /// A [`GatherHandler`] that also reads the results of the calls.
 pub(crate) trait CallHandler: GatherHandler {
@@ -74,9 +75,12 @@ where
             }
         }
         (now, input) = loop {
+            // A reply counts once toward the budget of the task. If the calls used the budget themselves, all those that
+            // are ready would be polled in vain each time that it runs out.
+            let next = cooperative(unconstrained(calls.next()));
             tokio::select! {
                 biased;
-                Some((attempt, reply)) = calls.next() => {
+                Some((attempt, reply)) = next => {
                     // A cancelled call has no reply, or one that came too late.
                     if let Some(reply) = reply && running[attempt.index()].take().is_some() {
                         let now = monotonic();

@@ -131,6 +131,28 @@ async fn a_thousand_leaves_are_summed() {
     assert_eq!(sum.sum, 500_500);
 }
 
+/// Many replies at once do not keep other tasks from running, and no call is polled in vain.
+#[tokio::test]
+async fn many_replies_share_the_thread() {
+    let mut sum = Sum {
+        replicas: 1,
+        ..Sum::default()
+    };
+    let other = tokio::spawn(async {});
+    let polls = &AtomicUsize::new(0);
+    let outcome = gather(plan(1_000, 1), &mut sum, |_, _| {
+        std::future::poll_fn(move |context| {
+            polls.fetch_add(1, Ordering::SeqCst);
+            // The channels of a connection use the budget in the same way.
+            std::task::ready!(tokio::task::coop::poll_proceed(context)).made_progress();
+            std::task::Poll::Ready(Ok(1))
+        })
+    })
+    .await;
+    assert!(outcome.complete() && other.is_finished());
+    assert_eq!(polls.load(Ordering::SeqCst), 1_000);
+}
+
 /// A replica that hangs is hedged. When the hedge has succeeded, the future of the slower call is dropped before the end.
 #[tokio::test]
 async fn calls_that_are_no_longer_needed_are_dropped() {

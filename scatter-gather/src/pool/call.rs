@@ -18,7 +18,7 @@ pub struct Call {
     pub method: Method,
     /// The path and query at the target.
     pub path: PathAndQuery,
-    /// The headers of HTTP without `Host` and `Content-Length`.
+    /// The headers of HTTP without `Host`. `Content-Length` is added if it is absent.
     pub headers: Arc<HeaderMap>,
     /// The body.
     pub body: Bytes,

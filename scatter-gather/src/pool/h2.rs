@@ -24,7 +24,7 @@ use std::time::Duration;
 
 /// The largest number of connections to one host.
 const CONNECTIONS_MAX: usize = 4;
-/// The number of calls on the least busy connection at which another one is opened.
+/// The number of calls at which a connection is busy.
 const CALLS_COMFORTABLE: u32 = 32;
 /// The number of resets after which a connection is retired: half of what `h2` tolerates, and enough that less than one
 /// per cent of the calls need a new connection.
@@ -123,7 +123,7 @@ impl H2 {
         self.open.lost.load(Ordering::Relaxed)
     }
 
-    /// Returns the least busy connection that accepts calls, and opens another one if it is busy.
+    /// Returns the first connection that is not busy. If all are busy, it returns the least busy one and opens another.
     fn pick(&self) -> Option<Arc<Connection>> {
         let all = self.open.connections.lock();
         let mut all = all.unwrap_or_else(PoisonError::into_inner);
@@ -135,8 +135,12 @@ impl H2 {
             !spent && !connection.sender.is_closed()
         });
         let calls = |connection: &Arc<Connection>| connection.calls.load(Ordering::Relaxed);
+        // Calls that share a connection share its system calls.
+        if let Some(first) = all.iter().find(|it| calls(it) < CALLS_COMFORTABLE) {
+            return Some(Arc::clone(first));
+        }
         let best = all.iter().min_by_key(|connection| calls(connection))?;
-        if calls(best) >= CALLS_COMFORTABLE && all.len() < CONNECTIONS_MAX {
+        if all.len() < CONNECTIONS_MAX {
             // The task connects for the calls to come.
             drop(self.connect());
         }

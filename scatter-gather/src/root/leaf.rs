@@ -15,7 +15,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::header::{
-    ACCEPT, ACCEPT_ENCODING, AUTHORIZATION, CONTENT_TYPE, COOKIE, HeaderName, HeaderValue, RANGE,
+    ACCEPT, ACCEPT_ENCODING, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HeaderName,
+    HeaderValue, RANGE,
 };
 use http::{HeaderMap, Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -53,6 +54,10 @@ impl<'a> Outgoing<'a> {
         let drops_body = !has_content && !request.body.is_empty() && spec.request.body.is_none();
         let mut headers = headers(fanout, request, drops_body);
         headers.insert(forward::VIA, via);
+        if has_content && spec.request.body.is_none() {
+            // Otherwise, hyper formats the length and enlarges the map for each call.
+            headers.insert(CONTENT_LENGTH, request.body.len().into());
+        }
         let limit = spec.limits.reply_bytes;
         Self {
             fanout,
@@ -90,13 +95,15 @@ impl<'a> Outgoing<'a> {
         // Over HTTP, the leaf does not receive the shard.
         let addressed = spec.leaves == LeafKind::Grpc || target.is_local();
         let mut call = Call {
+            method: self.method.clone(),
+            path: target.path().clone(),
             headers: self.headers(remaining, low_priority),
             body: self.body.clone(),
+            reply_bytes: self.reply_bytes,
             room: Some(Arc::clone(&self.room)),
             remaining: Some(remaining),
             low_priority,
             shard: addressed.then(|| Arc::clone(self.fanout.addressed(shard))),
-            ..Call::new(self.method.clone(), target.path().clone(), self.reply_bytes)
         };
         if spec.leaves == LeafKind::Nodes && !request.keys.is_empty() {
             self.add_keys(shard, &mut call);

@@ -51,7 +51,7 @@ impl Root {
         let replicas = fanout.replicas();
         let plan = plan(fanout, &request, &shards, &replicas, started, allowed);
         let (deadline, idempotent) = (plan.deadline, plan.idempotent);
-        let mut run = Run::new(fanout, &request, via, shards, replicas, started);
+        let mut run = Run::new(fanout, &request, via, shards, &replicas, started);
         let outcome = drive(plan, fanout.budgets(), &mut run, Run::send).await;
         drop(permit);
         fanout.metrics().count(&outcome);
@@ -119,6 +119,7 @@ fn plan(
 /// A request in progress.
 struct Run<'a> {
     outgoing: Outgoing<'a>,
+    replicas: &'a ReplicaMap,
     merger: Box<dyn MergeAccumulator>,
     /// The last successful answer, with the memory that it holds, until the engine merges it.
     answer: Option<(ShardAnswer, Reply)>,
@@ -131,17 +132,18 @@ impl<'a> Run<'a> {
         request: &'a ScatterRequest,
         via: HeaderValue,
         shards: Vec<usize>,
-        replicas: Arc<ReplicaMap>,
+        replicas: &'a Arc<ReplicaMap>,
         started: MonoInstant,
     ) -> Self {
         let merge_bytes = usize::try_from(fanout.spec().limits.merge_bytes).unwrap_or(usize::MAX);
         Self {
             outgoing: Outgoing::new(fanout, request, via),
+            replicas,
             merger: fanout.merger().init(merge_bytes),
             answer: None,
             record: RequestRecord {
                 fanout: Arc::clone(fanout),
-                replicas,
+                replicas: Arc::clone(replicas),
                 calls: Vec::with_capacity(shards.len()),
                 details: Vec::new(),
                 shards,
@@ -150,8 +152,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Returns the future of a call. It borrows nothing from the request.
-    fn send(&mut self, call: LeafCall) -> impl Future<Output = Result<Reply, CallError>> + use<> {
+    /// Returns the future of a call. It does not borrow `self`.
+    fn send(&mut self, call: LeafCall) -> impl Future<Output = Result<Reply, CallError>> + use<'a> {
         self.record.calls.push(CallRecord {
             shard: call.shard,
             replica: call.replica,
@@ -162,9 +164,7 @@ impl<'a> Run<'a> {
         });
         let target = self.target(call.shard, call.replica);
         let shard = self.record.shards[call.shard.index()];
-        let request = self
-            .outgoing
-            .call(shard, &target, call.kind, call.remaining);
+        let request = self.outgoing.call(shard, target, call.kind, call.remaining);
         async move {
             // By reference: a value that moves within a future takes its memory twice.
             match &request {
@@ -174,10 +174,9 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn target(&self, shard: ShardIndex, replica: Replica) -> Arc<Target> {
+    fn target(&self, shard: ShardIndex, replica: Replica) -> &'a Target {
         let shard = self.record.shards[shard.index()];
-        let targets = self.record.replicas.shards[shard].targets();
-        Arc::clone(&targets[usize::from(replica.0)])
+        &self.replicas.shards[shard].targets()[usize::from(replica.0)]
     }
 }
 
@@ -190,7 +189,7 @@ impl GatherHandler for Run<'_> {
         kind: CallKind,
     ) -> Option<ReplicaChoice> {
         let shard = self.record.shards[shard.index()];
-        self.record.replicas.shards[shard].choose(excluded, kind, now)
+        self.replicas.shards[shard].choose(excluded, kind, now)
     }
 
     fn merge(&mut self, attempt: AttemptId, shard: ShardIndex) -> Result<(), Reason> {
@@ -275,7 +274,7 @@ mod tests {
         let replicas = fanout.replicas();
         let target = Arc::clone(&replicas.shards[0].targets()[0]);
         let via = HeaderValue::from_static("");
-        let mut run = Run::new(&fanout, &request, via, vec![0], replicas, monotonic());
+        let mut run = Run::new(&fanout, &request, via, vec![0], &replicas, monotonic());
         let sent = run.send(LeafCall {
             attempt: AttemptId(0),
             shard: ShardIndex(0),
