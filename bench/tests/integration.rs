@@ -65,6 +65,7 @@ fn every_acknowledged_job_is_completed_once_by_each_client() {
     for args in [
         &["--jobs", "600"][..],
         &["--jobs", "300", "--http"],
+        &["--jobs", "300", "--nodes", "1", "--http", "--combined"],
         &["--jobs", "300", "--nodes", "1", "--backlog", "200"],
         &["--jobs", "50", "--nodes", "1", "--payload", "0", "--http"],
     ] {

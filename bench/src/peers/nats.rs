@@ -51,8 +51,8 @@ impl Nats {
             for confirm in [false, true] {
                 reports.push(crate::block_on(self.measure(confirm))?);
             }
-            for http in [false, true] {
-                self.load.http = http;
+            for client in [(false, false), (true, false), (true, true)] {
+                (self.load.http, self.load.combined) = client;
                 reports.push(crate::block_on(self.load.measure())?);
             }
         }

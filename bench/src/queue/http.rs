@@ -107,6 +107,13 @@ struct Leased<'a> {
     #[serde(borrow)]
     session: &'a RawValue,
     leases: Vec<Lease<'a>>,
+    #[serde(default)]
+    settled: Vec<Settled>,
+}
+
+#[derive(Deserialize)]
+struct Settled {
+    settled: bool,
 }
 
 #[derive(Deserialize)]
@@ -208,10 +215,18 @@ impl Transport for Http {
         let mut session = "null".to_owned();
         let worker = format!("bench-{}-{}", lane.connection, lane.slot);
         let path = format!("/v1/queues/{QUEUE}/leases");
-        while !stop.is_cancelled() {
+        // With --combined: the lease that the next request completes, and the number of its job.
+        let mut finished: Option<(String, u64)> = None;
+        while !stop.is_cancelled() || finished.is_some() {
+            // A request that waits for work would delay the confirmation of its completion.
+            let rest = match &finished {
+                Some((lease, _)) => format!(r#""complete":[{{"lease_id":"{lease}"}}]"#),
+                None => format!(r#""wait_ms":{LEASE_WAIT_MS}"#),
+            };
             let request = format!(
-                r#"{{"worker":"{worker}","session":{session},"max":1,"lease_ms":{LEASE_MS},"wait_ms":{LEASE_WAIT_MS}}}"#
+                r#"{{"worker":"{worker}","session":{session},"max":1,"lease_ms":{LEASE_MS},{rest}}}"#
             );
+            let start = Instant::now();
             let response = match self.post(lane, &path, "", request.as_bytes()).await {
                 Ok(response) => response,
                 // The session has expired. The next request opens another one.
@@ -224,9 +239,19 @@ impl Transport for Http {
             let leased: Leased<'_> = serde_json::from_slice(&response)
                 .map_err(|error| Failed::Rejected(format!("unexpected response: {error}")))?;
             leased.session.get().clone_into(&mut session);
+            if let Some((_, number)) = finished.take()
+                && leased.settled.iter().any(|outcome| outcome.settled)
+            {
+                latency.record(start.elapsed());
+                ledger.completed(number);
+            }
             for lease in leased.leases {
                 let number = body::number(lease.payload.get().as_bytes()).unwrap_or(u64::MAX);
                 ledger.leased(number);
+                if self.options.combined && !stop.is_cancelled() {
+                    finished = Some((lease.lease_id.to_owned(), number));
+                    continue;
+                }
                 let start = Instant::now();
                 let path = format!("/v1/leases/{}/complete", lease.lease_id);
                 // A repeated settlement returns the original response, so it is safe to retry.

@@ -79,6 +79,9 @@ pub(crate) struct WorkQueue {
     /// Let HTTP connections stay at any node, as behind a load balancer, instead of following the header Quorate-Leader
     #[arg(long)]
     any_node: bool,
+    /// Let HTTP workers send each completion with their next request for a lease, which halves their requests
+    #[arg(long)]
+    pub(crate) combined: bool,
     /// Use unary gRPC calls to the leader, one job per call, instead of the Rust client
     #[arg(long, conflicts_with_all = ["http", "kill_leader"])]
     grpc: bool,
@@ -209,6 +212,7 @@ impl WorkQueue {
     /// Returns the name of the client in reports.
     fn transport_name(&self) -> &'static str {
         match (self.http, self.grpc) {
+            (true, _) if self.combined => "http combined",
             (true, _) => "http",
             (_, true) => "grpc",
             _ => "stream",
