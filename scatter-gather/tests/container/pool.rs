@@ -13,7 +13,7 @@ use quorate_scatter_gather::pool::{
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 async fn serve(router: Router) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -64,22 +64,30 @@ async fn connections_are_retired_in_time() {
 /// the first one gets calls again after it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broken_replica_comes_back() {
+    const FIRST_REQUESTS: usize = 40;
     struct Leaf {
         works: AtomicBool,
         calls: AtomicUsize,
+        /// The calls of both leaves.
+        arrived: watch::Sender<usize>,
     }
     let answer = async |State(leaf): State<Arc<Leaf>>| {
         leaf.calls.fetch_add(1, Ordering::SeqCst);
+        leaf.arrived.send_modify(|calls| *calls += 1);
+        let mut arrived = leaf.arrived.subscribe();
+        drop(arrived.wait_for(|calls| *calls >= FIRST_REQUESTS).await);
         if leaf.works.load(Ordering::SeqCst) {
             Ok(([(CONTENT_TYPE, "application/json")], r#"{"value":1}"#))
         } else {
             Err(StatusCode::INTERNAL_SERVER_ERROR)
         }
     };
+    let arrived = watch::Sender::new(0);
     let leaf = |works| {
         Arc::new(Leaf {
             works: AtomicBool::new(works),
             calls: AtomicUsize::new(0),
+            arrived: arrived.clone(),
         })
     };
     let (good, broken) = (leaf(true), leaf(false));
@@ -106,8 +114,8 @@ async fn a_broken_replica_comes_back() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    // These requests start before the first failure. Later ones prefer the other replica.
-    let answers = futures::future::join_all((0..40).map(|_| scatter.query(""))).await;
+    // The leaves hold these requests until all have started, because those after a failure prefer the other replica.
+    let answers = futures::future::join_all((0..FIRST_REQUESTS).map(|_| scatter.query(""))).await;
     for answer in answers {
         assert!(answer.unwrap().complete);
     }
