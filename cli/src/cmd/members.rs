@@ -198,9 +198,9 @@ async fn change(
             .output
             .note("Nothing was changed. These would be the members:");
     } else if state.changing {
-        context.output.note(
-            "Waiting for the new members to catch up. The change continues if you press Ctrl-C.",
-        );
+        context
+            .output
+            .note("Waiting until the change is complete. It continues if you press Ctrl-C.");
     }
     // A node that is behind may not know of the change yet.
     let begun = state.config_index;
@@ -211,8 +211,7 @@ async fn change(
     }
     context.output.print(&MembersDocument::from(&state))?;
     if is_pending(&state) {
-        let problem = "the change is not complete yet, and continues; `quorate cluster status` shows its progress, and \
-                       `quorate cluster remove` with the joining node cancels it";
+        let problem = "the change is not complete yet, and continues; `quorate cluster status` shows the members that delay it";
         return Err(Failure::new(Exit::Temporary, problem));
     }
     Ok(())

@@ -143,7 +143,12 @@ impl LogError {
     /// Returns the error for the body of a valid frame that cannot be decoded.
     pub(super) fn undecodable(file: &str, offset: u64, error: CodecError) -> Self {
         match error {
-            CodecError::Malformed(_) => Self::corrupt(file, offset, error.to_string()),
+            CodecError::Malformed(_) => {
+                let what = format!(
+                    "{error}, although its checksum is correct; if another version wrote it, run that one"
+                );
+                Self::corrupt(file, offset, what)
+            }
             source => Self::Newer {
                 file: file.to_owned(),
                 source,

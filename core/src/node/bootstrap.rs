@@ -193,7 +193,8 @@ fn join(me: &Member, config: &Config, cluster: ClusterId, members: Members) -> B
         Some(old) => (
             format!(
                 "node {} of cluster {cluster} has another disk: its data directory was lost or replaced. If the old \
-                 directory still exists, start this node with it. Otherwise",
+                 directory still exists, start this node with it. If this is an additional node, give it another number and address. \
+                 Otherwise",
                 old.node
             ),
             format!("quorate cluster replace {} {address}", old.node),

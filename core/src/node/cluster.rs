@@ -107,7 +107,11 @@ impl<M: StateMachine> Node<M> {
         // A configured address may be out of date, so it is recorded only if its member responds there.
         let states = self.states().await;
         let responds = |member: &&Member| {
-            member.node == own || states.get(&member.node).is_some_and(Result::is_ok)
+            let identity = states
+                .get(&member.node)
+                .and_then(|state| state.as_ref().ok()?.identity.as_ref());
+            member.node == own
+                || identity.is_some_and(|it| id_from_wire(&it.disk_id) == Some(member.disk.0))
         };
         let addresses = members.all.iter().filter(responds);
         let replaced = request

@@ -174,6 +174,18 @@ impl Config {
         }
     }
 
+    /// Returns the configured address of a node, unless it names all interfaces, which other nodes cannot connect to.
+    pub(super) fn address(&self, node: NodeId) -> Option<&String> {
+        let is_any = |address: &str| {
+            address
+                .parse()
+                .is_ok_and(|at: SocketAddr| at.ip().is_unspecified())
+        };
+        self.peers
+            .get(&node)
+            .filter(|address| !address.is_empty() && !is_any(address))
+    }
+
     /// Checks that other nodes can connect to this one.
     pub(super) fn check_listens(&self) -> Result<(), StartError> {
         let problem = || format!("a node with peers needs an address for them; set {PEER_LISTEN}");

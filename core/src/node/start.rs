@@ -171,7 +171,7 @@ async fn start_on<M: StateMachine, D: Disk>(
     let mut membership = ClusterMembership {
         cluster: None,
         me: Member {
-            peer: config.peers.get(&number).cloned().unwrap_or_default(),
+            peer: config.address(number).cloned().unwrap_or_default(),
             ..Member::voter(number, opened.identity.disk)
         },
         members: replica::Members::default(),

@@ -13,6 +13,9 @@ use std::time::Duration;
 /// The limit on the lag of a member that has caught up. If it were needed for a majority, a commit would wait this long.
 const CAUGHT_UP_LAG_MAX: Duration = Duration::from_millis(200);
 
+/// The limit on the lag of a member that can be relied on for a majority. One whose disk hangs still answers heartbeats.
+const AVAILABLE_LAG_MAX: Duration = Duration::from_millis(500);
+
 /// The limit on the recorded commit times, which is a minute of ticks.
 const COMMIT_TIMES_MAX: usize = 1_200;
 
@@ -103,6 +106,11 @@ impl<M: StateMachine> Replica<M> {
         leader_term.map_or(Duration::MAX, |it| {
             it.commit_times.lag(self.matched(node), now.mono)
         })
+    }
+
+    /// Whether a member is active and stores entries.
+    pub(super) fn is_available(&self, node: NodeId, now: ClockReading) -> bool {
+        self.is_active(node, now) && self.lag(node, now) <= AVAILABLE_LAG_MAX
     }
 
     /// Whether a member is active, has the current configuration and an entry of this term, and keeps up with the log.

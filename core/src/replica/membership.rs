@@ -66,7 +66,7 @@ impl<M: StateMachine> Replica<M> {
                 "node {node} has not caught up with the leader; promote it when `quorate cluster status` shows it as ready"
             )));
         }
-        let is_available = |node| self.members.get(node).is_none() || self.is_active(node, now);
+        let is_available = |node| self.members.get(node).is_none() || self.is_available(node, now);
         if change
             .remove
             .iter()
@@ -80,17 +80,17 @@ impl<M: StateMachine> Replica<M> {
             .filter(|node| !is_available(*node));
         let silent: Vec<String> = silent.map(|node| format!("node {node}")).collect();
         Err(Error::invalid(format!(
-            "the remaining voters would have no majority without {}, which the leader cannot reach; first start, replace, or \
-             remove the nodes that do not respond",
+            "the remaining voters would have no majority without {}, which the leader cannot reach or which is far behind; first start, replace, or \
+             remove such nodes",
             silent.join(" and ")
         )))
     }
 
-    /// Whether the next step is safe for availability: the new voters have caught up, and most of the future voters respond.
+    /// Whether the next step is safe for availability: the new voters have caught up, and most of the future voters work.
     fn may_step(&self, now: ClockReading, members: &Members) -> bool {
         let mut joining = members.nodes(|role| role == Role::Joining);
         let is_ready = joining.all(|node| self.has_caught_up(node, now))
-            && members.is_majority(Role::will_vote, |node| self.is_active(node, now));
+            && members.is_majority(Role::will_vote, |node| self.is_available(node, now));
         !members.changes_voters_next() || is_ready
     }
 

@@ -65,12 +65,13 @@ impl PeerTls {
         Ok((TlsStream::Server(stream), name.node))
     }
 
-    /// Secures a connection to a node of this cluster. Its certificate must name `node`, if that is known.
+    /// Secures a connection to a node of this cluster. Its certificate must name `node`, if that is known. Also returns the
+    /// node that it names.
     pub(crate) async fn connect(
         &self,
         stream: TcpStream,
         node: Option<NodeId>,
-    ) -> Result<TlsStream<TcpStream>, TlsError> {
+    ) -> Result<(TlsStream<TcpStream>, NodeId), TlsError> {
         let loaded = self.0.get();
         let server_name =
             ServerName::try_from(SERVER_NAME).map_err(|error| TlsError::new(error.to_string()))?;
@@ -87,7 +88,7 @@ impl PeerTls {
                  that node"
             )));
         }
-        Ok(TlsStream::Client(stream))
+        Ok((TlsStream::Client(stream), name.node))
     }
 }
 

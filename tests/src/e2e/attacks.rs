@@ -70,10 +70,12 @@ pub(super) async fn on_memory(images: Images) -> anyhow::Result<String> {
     }
     while Instant::now() < end {
         for id in Cluster::ids() {
+            // Readiness is not required at each moment, because the attacks can take the processor time of a leader. The
+            // longest gap of the load limits the time without one.
+            let probe = cluster.probe(id, "/livez").await;
             let log = || log_tail(&cluster.container(id));
-            let probe = cluster.probe(id).await;
             probe.with_context(|| {
-                format!("node {id} is not ready during the attacks:\n{}", log())
+                format!("node {id} fails its probe during the attacks:\n{}", log())
             })?;
         }
         tokio::time::sleep(Duration::from_millis(500)).await;

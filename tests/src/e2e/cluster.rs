@@ -362,16 +362,16 @@ impl Cluster {
 
     /// Returns whether a node is ready, according to its probe.
     pub(super) async fn is_ready(&self, id: u64) -> bool {
-        self.probe(id).await.is_ok()
+        self.probe(id, "/readyz").await.is_ok()
     }
 
-    /// Requests the readiness of a node, as an orchestrator does.
+    /// Sends a probe to a node, as an orchestrator does.
     ///
     /// # Errors
-    /// The reason why the node is not ready, or why the request has failed.
-    pub(super) async fn probe(&self, id: u64) -> anyhow::Result<()> {
+    /// The reason that the node returns, or why the request has failed.
+    pub(super) async fn probe(&self, id: u64, path: &'static str) -> anyhow::Result<()> {
         let ops = self.ops(id);
-        let request = move || healthcheck::get(ops, "/readyz", Duration::from_secs(1));
+        let request = move || healthcheck::get(ops, path, Duration::from_secs(1));
         match tokio::task::spawn_blocking(request).await?? {
             (200, _) => Ok(()),
             (_, reason) => bail!("{reason}"),

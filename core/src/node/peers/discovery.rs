@@ -9,9 +9,9 @@ use super::{Answers, Peers, members_of};
 use crate::machine::StateMachine;
 use crate::node::driver::DriverEvent;
 use crate::node::handle::Shared;
-use crate::replica::{Input, id_from_wire};
+use crate::replica::Input;
 use crate::standalone::JOIN;
-use crate::types::{ClusterId, NodeId};
+use crate::types::NodeId;
 use futures::future::{join, join_all};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,18 +29,13 @@ pub(super) async fn run<M: StateMachine>(shared: Arc<Shared<M>>) {
         }
         let (known, (found, _)) =
             join(shared.peers.hello(INTERVAL), shared.peers.search(INTERVAL)).await;
-        let cluster = shared.status.borrow().cluster;
-        let responses = known
-            .values()
-            .chain(found.values())
-            .flatten()
-            .filter(|response| {
-                let identity = response.identity.as_ref();
-                identity
-                    .and_then(|it| id_from_wire(&it.cluster_id))
-                    .map(ClusterId)
-                    == cluster
-            });
+        let membership = shared.peers.membership().borrow().clone();
+        let responses = known.values().chain(found.values()).flatten();
+        let responses = responses.filter(|it| {
+            it.identity
+                .as_ref()
+                .is_some_and(|it| membership.believes(it))
+        });
         if let Some(members) = responses
             .filter_map(members_of)
             .max_by_key(|members| members.index)

@@ -1,7 +1,7 @@
 //! Opens connections to other nodes. Each one begins with the identities and versions of both sides.
 
 use super::link::Link;
-use super::{ClusterMembership, Peers};
+use super::{ClusterMembership, Peers, number_of};
 use crate::tcp::TcpConnector;
 use crate::tls::peer::PeerTls;
 use crate::types::NodeId;
@@ -49,13 +49,13 @@ impl Dialer {
             .connect()
             .await
             .map_err(|error| error.to_string())?;
-        let mut link = match &self.tls {
-            Some(tls) => Link::new(
-                Box::pin(tls.connect(stream, self.number))
-                    .await
-                    .map_err(|error| error.0)?,
-            ),
-            None => Link::new(stream),
+        let (mut link, certified) = match &self.tls {
+            Some(tls) => {
+                let secured = Box::pin(tls.connect(stream, self.number)).await;
+                let (stream, number) = secured.map_err(|error| error.0)?;
+                (Link::new(stream), Some(number))
+            }
+            None => (Link::new(stream), None),
         };
         let request = HelloRequest {
             from: Some(self.membership.borrow().identity()),
@@ -63,7 +63,14 @@ impl Dialer {
             purpose: purpose.into(),
         };
         link.writer.send(request).await?;
-        let response = link.reader.next().await?;
+        let response: HelloResponse = link.reader.next().await?;
+        if let (Some(number), Some(identity)) = (certified, &response.identity)
+            && number != number_of(identity)
+        {
+            return Err(format!(
+                "it responds as another node than node {number} in its certificate"
+            ));
+        }
         Ok((link, response))
     }
 }

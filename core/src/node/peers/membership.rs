@@ -69,6 +69,15 @@ impl ClusterMembership {
         })
     }
 
+    /// Whether to believe the members that this node of a configured address reports. It may be a member that is unknown here,
+    /// but its certificate must not be that of a removed member.
+    pub(super) fn believes(&self, node: &peer::Identity) -> bool {
+        let number = number_of(node);
+        let is_removed = self.members.removed.contains(&number)
+            && self.members.all.iter().all(|it| it.number != number);
+        !is_removed && id_from_wire(&node.cluster_id).map(ClusterId) == self.cluster
+    }
+
     pub(in crate::node) fn write_us(&self) -> u64 {
         u64::try_from(self.write_time.as_micros()).unwrap_or(u64::MAX)
     }
@@ -333,6 +342,16 @@ mod tests {
         );
         let refusal = me.authorize(&hello(formed(2).identity()), Some(NodeId(2)));
         assert!(refusal.unwrap_err().contains("was removed"));
+    }
+
+    #[test]
+    fn the_members_that_a_removed_node_or_another_cluster_reports_are_ignored() {
+        let mut me = formed(1);
+        me.members.all.pop();
+        me.members.removed.push(NodeId(3));
+        let believed =
+            [formed(2), formed(4), formed(3), unformed(2)].map(|it| me.believes(&it.identity()));
+        assert_eq!(believed, [true, true, false, false]);
     }
 
     #[test]

@@ -89,7 +89,9 @@ impl Peers {
         // Only in a new cluster is the ID of a node known to be the number in its certificate.
         let is_new = membership.cluster.is_none() && config.join.is_none();
         let mut addresses = config.peers.clone();
-        addresses.retain(|_, address| !address.is_empty());
+        addresses.retain(|node, address| {
+            !address.is_empty() && (*node != config.node || config.address(*node).is_some())
+        });
         let servers = config.join.iter().flat_map(|join| {
             join.servers.iter().map(|server| {
                 let servers = vec![server.clone()];

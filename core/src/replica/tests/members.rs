@@ -187,6 +187,18 @@ fn a_removal_that_leaves_no_majority_is_rejected_and_a_dry_run_changes_nothing()
 }
 
 #[test]
+fn a_removal_does_not_rely_on_a_member_whose_disk_hangs() {
+    let mut cluster = Cluster::new(3, 4);
+    let leader = cluster.elect();
+    cluster.run(200);
+    cluster.nodes[(leader + 1) % 3].disk_delay = 60_000 * MS;
+    cluster.add(1);
+    cluster.run(1_000);
+    let (_, detail) = cluster.rejection(Request::Change(change(&[], &[(leader + 2) % 3])));
+    assert!(detail.contains("no majority"), "{detail}");
+}
+
+#[test]
 fn a_node_that_missed_changes_follows_an_unknown_leader_after_it_has_learned_the_members() {
     let mut cluster = Cluster::new(3, 5);
     cluster.add(1);
