@@ -3,7 +3,7 @@
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use quorate_core::types::Name;
 use quorate_work_queue::machine::State;
-use serde::Deserialize as _;
+use serde::de::DeserializeOwned;
 use serde::de::value::{Error, StringDeserializer};
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,18 +66,26 @@ pub(crate) fn label(text: &str) -> Result<(Arc<str>, Arc<str>), String> {
     }
 }
 
+/// Parses one of these names, which an enum has in JSON.
+pub(crate) fn choice<T>(names: &'static [&'static str]) -> impl TypedValueParser<Value = T>
+where
+    T: DeserializeOwned + Clone + Send + Sync + 'static,
+{
+    PossibleValuesParser::new(names)
+        .try_map(|name| T::deserialize(StringDeserializer::<Error>::new(name)))
+}
+
 /// Parses the state of a job.
 pub(crate) fn state() -> impl TypedValueParser<Value = State> {
-    let names = [
+    choice(&[
         "ready",
         "delayed",
+        "blocked",
         "leased",
         "completed",
         "dead",
         "cancelled",
-    ];
-    PossibleValuesParser::new(names)
-        .try_map(|name| State::deserialize(StringDeserializer::<Error>::new(name)))
+    ])
 }
 
 #[cfg(test)]

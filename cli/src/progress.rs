@@ -3,25 +3,30 @@
 use crate::context::Context;
 use crate::errors::{Exit, Failure, Outcome};
 use crate::output::{Output, Render};
-use crate::view::{bar_line, title, total};
+use crate::view::{bar_line, details, title, total};
+use futures::{Stream, StreamExt as _};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use quorate_core::error::{Error, Kind};
 use quorate_core::output::Destination;
 use quorate_core::text::{on_one_line, printable};
 use quorate_work_queue::machine::{
-    BatchState, BatchView, Counts, JobId, JobView, QueueView, State,
+    BatchState, BatchView, Counts, JobId, JobView, QueueEvent, QueueView, State,
 };
 use quorate_work_queue::{Batch, Queue};
 use std::cell::RefCell;
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-/// Interval between two requests.
-const INTERVAL: Duration = Duration::from_millis(500);
+/// The time after which a request returns although nothing was logged, because progress and reasons also change without that.
+const REFRESH: Duration = Duration::from_millis(500);
+/// The same for a batch, which shows no progress of single jobs.
+const BATCH_REFRESH: Duration = Duration::from_secs(2);
+/// The minimum time between two requests.
+const PAUSE: Duration = Duration::from_millis(100);
 /// A command gives up if the cluster does not respond for this time.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
-/// Without a terminal, the reason for waiting is printed after this number of requests in a row have returned one.
-const WAITING_REQUESTS: u64 = 6;
+/// Without a terminal, the reason for waiting is printed once there has been one for this time.
+const WAITING_NOTE_AFTER: Duration = Duration::from_millis(2_500);
 /// Maximum number of dead jobs to describe.
 const DEAD_MAX: usize = 3;
 /// Maximum number of jobs of a batch among which they are searched.
@@ -44,11 +49,12 @@ struct Snapshot<T> {
 
 /// Shows a job, a batch or a queue until it is final. Fails if the result is negative.
 ///
-/// Terminals show a progress bar and then a table. Scripts receive a document for each `change`.
+/// Terminals show a progress bar and then a table. Scripts receive a document for each `change`. `get` receives the previous
+/// view, and waits for a change if there is one.
 async fn watch<T: Render, C: PartialEq>(
     output: Output,
     subject: String,
-    get: impl AsyncFn() -> Result<Snapshot<T>, Error>,
+    get: impl AsyncFn(Option<&T>) -> Result<Snapshot<T>, Error>,
     change: impl Fn(&T) -> C,
 ) -> Outcome {
     let target = if output.interactive() {
@@ -60,9 +66,10 @@ async fn watch<T: Render, C: PartialEq>(
     let bar = ProgressBar::with_draw_target(Some(0), target)
         .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
     let (mut printed, mut responded) = (None, Instant::now());
-    let (mut notice, mut waited) = (String::new(), 0);
+    let (mut notice, mut previous) = (String::new(), None);
+    let (mut moved, mut is_noted) = (Instant::now(), false);
     loop {
-        match get().await {
+        match get(previous.as_ref()).await {
             Ok(snapshot) => {
                 responded = Instant::now();
                 let changed = Some(change(&snapshot.view));
@@ -77,8 +84,13 @@ async fn watch<T: Render, C: PartialEq>(
                     true => &snapshot.waiting,
                     false => &snapshot.message,
                 });
-                waited = if is_waiting { waited + 1 } else { 0 };
-                if waited == WAITING_REQUESTS && !output.interactive() {
+                if !is_waiting {
+                    (moved, is_noted) = (responded, false);
+                } else if !is_noted
+                    && moved.elapsed() >= WAITING_NOTE_AFTER
+                    && !output.interactive()
+                {
+                    is_noted = true;
                     Destination::Stderr.line(format_args!("{subject} waits: {message}"));
                 }
                 bar.set_message(message);
@@ -96,6 +108,7 @@ async fn watch<T: Render, C: PartialEq>(
                     let failed = || Failure::silent(Exit::Refused);
                     return succeeded.then_some(()).ok_or_else(failed);
                 }
+                previous = Some(snapshot.view);
             }
             Err(error) if error.outcome == Kind::Rejected || responded.elapsed() > OUTAGE_MAX => {
                 return Err(error.into());
@@ -105,7 +118,7 @@ async fn watch<T: Render, C: PartialEq>(
                 bar.set_message(format!("waiting for the cluster: {reason}"));
             }
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(PAUSE).await;
     }
 }
 
@@ -130,8 +143,11 @@ async fn interruptible(
 pub(crate) async fn watch_batch(queue: &Queue, batch: &Batch, context: Context) -> Outcome {
     // The dead jobs, for the state in which they were read.
     let notice = RefCell::new((None, String::new()));
-    let get = async || {
-        let view = batch.view().await?;
+    let get = async |previous: Option<&BatchView>| {
+        let view = match previous {
+            Some(previous) => batch.next_change(previous, BATCH_REFRESH).await?,
+            None => batch.view().await?,
+        };
         let state = Some((view.state, view.counts.dead, view.skipped));
         if notice.borrow().0 != state {
             let text = dead_jobs(queue, batch, &view).await;
@@ -141,12 +157,14 @@ pub(crate) async fn watch_batch(queue: &Queue, batch: &Batch, context: Context) 
             Some(join) if view.state == BatchState::Joining => {
                 // The join job may be removed before its batch.
                 let join = queue.get(join).await;
-                join.map(|join| join.waiting).unwrap_or_default()
+                join.map(|join| details(&join.waiting)).unwrap_or_default()
             }
             None if view.counts.leased == 0 => {
                 // The jobs can be in other queues than that of the batch.
                 let queue = queue.inspect(view.queue.as_str()).await;
-                queue.map(|queue| queue.waiting).unwrap_or_default()
+                queue
+                    .map(|queue| details(&queue.waiting))
+                    .unwrap_or_default()
             }
             _ => String::new(),
         };
@@ -199,8 +217,10 @@ async fn dead_jobs(queue: &Queue, batch: &Batch, view: &BatchView) -> String {
 
 /// Watches a job. The bar shows the progress that its worker reports.
 pub(crate) async fn watch_job(queue: &Queue, job: JobId, context: Context) -> Outcome {
-    let get = async || {
-        let view = queue.get(job).await?;
+    let get = async |previous: Option<&JobView>| {
+        let view = queue
+            .wait_for(job, previous.map_or(Duration::ZERO, |_| REFRESH))
+            .await?;
         let progress = view.progress.clone().unwrap_or_default();
         #[allow(
             clippy::cast_possible_truncation,
@@ -216,7 +236,7 @@ pub(crate) async fn watch_job(queue: &Queue, job: JobId, context: Context) -> Ou
         Ok(Snapshot {
             units,
             message,
-            waiting: view.waiting.clone(),
+            waiting: details(&view.waiting),
             notice: String::new(),
             succeeded: match view.state {
                 State::Completed => Some(true),
@@ -231,13 +251,19 @@ pub(crate) async fn watch_job(queue: &Queue, job: JobId, context: Context) -> Ou
     interruptible(watching, "jobs", job).await
 }
 
-/// Watches a queue until none of its jobs waits or runs.
-pub(crate) async fn watch_queue(queue: &Queue, name: &str, context: Context) -> Outcome {
-    let get = async || {
+/// Watches a queue until none of its jobs waits or runs, or with `drains` until its drain has ended.
+pub(crate) async fn watch_queue(
+    queue: &Queue,
+    name: &str,
+    drains: bool,
+    context: Context,
+) -> Outcome {
+    let get = async |previous: Option<&QueueView>| {
+        if previous.is_some() {
+            tokio::time::sleep(REFRESH - PAUSE).await;
+        }
         let view = queue.inspect(name).await?;
         let Counts {
-            ready,
-            delayed,
             leased,
             completed,
             dead,
@@ -245,16 +271,27 @@ pub(crate) async fn watch_queue(queue: &Queue, name: &str, context: Context) -> 
             ..
         } = view.counts;
         let done = completed + dead + cancelled;
-        let left = ready + delayed + leased;
+        let left = view.counts.unfinished();
         Ok(Snapshot {
             units: (done, done + left),
             message: format!("{leased} running, {dead} dead"),
-            waiting: view.waiting.clone(),
+            waiting: details(&view.waiting),
             notice: String::new(),
-            succeeded: (left == 0).then_some(dead == 0),
+            succeeded: (left == 0 || drains && !view.draining).then_some(dead == 0),
             view,
         })
     };
     let change = |view: &QueueView| (view.counts, view.waiting.is_empty());
     watch(context.output, format!("queue {name}"), get, change).await
+}
+
+/// Prints events until their stream ends.
+pub(crate) async fn print_events(
+    mut events: impl Stream<Item = Result<QueueEvent, Error>> + Unpin,
+    output: Output,
+) -> Outcome {
+    while let Some(event) = events.next().await {
+        output.print_next(&event?)?;
+    }
+    Ok(())
 }

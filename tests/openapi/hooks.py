@@ -54,6 +54,9 @@ def before_call(context, case, kwargs):
         else:
             call("POST", f"/v1/queues/{new}/jobs", {"payload": 1})
         parameters["queue"] = new
+    if is_valid("schedule", NAME):
+        call("PUT", f"/v1/schedules/{new}", {"cron": "@yearly", "queue": new, "job": {"payload": 1}})
+        parameters["schedule"] = new
     if is_valid("session", ID):
         parameters["session"] = call("POST", "/v1/sessions", {"ttl_ms": 60_000})["session"]
     if is_valid("election", NAME):

@@ -6,9 +6,11 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 use crate::machine::{
-    Blob, Command, LeaseRequest, NewJob, Progress, Query, Renewal, Settings, Settlement, limits,
+    Blob, Command, Dedupe, JobRules, LeaseRequest, NewJob, Progress, Query, Redrive, Renewal,
+    Schedule, Settings, Settlement, State, limits,
 };
 use quorate_core::error::Error;
+use quorate_core::types::Name;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -41,7 +43,8 @@ pub(crate) fn within(place: impl Display, mut error: Error) -> Error {
 pub fn command(command: &mut Command) -> Result<(), Error> {
     match command {
         Command::Configure { settings, .. } => self::settings(settings),
-        Command::Redrive { max: Some(max), .. } => range("max", *max, 1..=i32::MAX as u64),
+        Command::Redrive { queue, redrive, .. } => self::redrive(queue, redrive),
+        Command::PutSchedule { schedule, .. } => self::schedule(schedule),
         Command::Enqueue { jobs, .. } => {
             ensure!(
                 !jobs.is_empty(),
@@ -76,6 +79,11 @@ pub fn command(command: &mut Command) -> Result<(), Error> {
                     InvalidArgument,
                     "join.batch, join.dedupe_key: leave them out; a batch enqueues its join once"
                 );
+                ensure!(
+                    job.rules().depends_on.is_empty(),
+                    InvalidArgument,
+                    "join.depends_on: leave it out; let a job of the batch have these dependencies"
+                );
                 new_job(job).map_err(|e| within("join", e))?;
             }
             optional("key", key.as_ref())
@@ -86,11 +94,13 @@ pub fn command(command: &mut Command) -> Result<(), Error> {
         Command::ExpireLeases { .. }
         | Command::RevokeLeases { .. }
         | Command::ForgetSessions { .. }
+        | Command::Tick { .. }
         | Command::Evict { .. } => bail!(
             Forbidden,
             "only the leader proposes this command; settle the lease, cancel the job or close the session"
         ),
-        Command::Redrive { max: None, .. }
+        Command::Drain { .. }
+        | Command::DeleteSchedule { .. }
         | Command::DeleteQueue { .. }
         | Command::Pause { .. }
         | Command::Resume { .. }
@@ -108,16 +118,22 @@ pub fn command(command: &mut Command) -> Result<(), Error> {
 /// Checks a query.
 ///
 /// # Errors
-/// Fails if the page is too large.
+/// Fails if the page is too large or the wait too long.
 pub fn query(query: &Query) -> Result<(), Error> {
     match query {
         Query::Queues { limit, .. }
         | Query::Jobs { limit, .. }
+        | Query::Schedules { limit, .. }
         | Query::Batches { limit, .. }
         | Query::BatchResults { limit, .. } => {
             range("page_size", *limit, 0..=limits::PAGE_MAX.into())
         }
-        Query::Queue { .. } | Query::Job { .. } | Query::Batch { .. } => Ok(()),
+        Query::WaitJob { wait_ms, .. }
+        | Query::WaitBatch { wait_ms, .. }
+        | Query::Events { wait_ms, .. } => self::wait_ms(*wait_ms),
+        Query::Queue { .. } | Query::Job { .. } | Query::Batch { .. } | Query::Schedule { .. } => {
+            Ok(())
+        }
     }
 }
 
@@ -136,8 +152,7 @@ pub fn renewal(renewal: &mut Renewal) -> Result<(), Error> {
     })
 }
 
-/// Checks the time that a caller waits for work.
-#[cfg(feature = "server")]
+/// Checks the time that a caller waits for work or for a change.
 pub(crate) fn wait_ms(wait_ms: u64) -> Result<(), Error> {
     range("wait_ms", wait_ms, 0..=limits::WAIT_MS_MAX)
 }
@@ -157,6 +172,11 @@ pub(crate) fn settlement(settlement: &mut Settlement) -> Result<(), Error> {
         Settlement::Fail(failure) => {
             truncate(&mut failure.error, limits::ERROR_BYTES_MAX);
             truncate_start(&mut failure.log_tail, limits::LOG_TAIL_BYTES_MAX);
+            failure
+                .log
+                .as_deref()
+                .map_or(Ok(()), blob)
+                .map_err(|e| within("log", e))?;
             let delay_ms = failure.delay_ms.unwrap_or(0);
             range("delay_ms", delay_ms, 0..=limits::DELAY_MS_MAX)
         }
@@ -183,13 +203,17 @@ fn settings(settings: &Settings) -> Result<(), Error> {
     attempts(settings.max_attempts)?;
     for (field, ms) in [
         ("stall_ms", settings.stall_ms),
+        ("ageing_ms", settings.ageing_ms),
         ("backoff.initial_ms", backoff.initial_ms),
         ("backoff.max_ms", backoff.max_ms),
     ] {
         range(field, ms, 0..=limits::DELAY_MS_MAX)?;
     }
     range("backoff.initial_ms", backoff.initial_ms, 0..=backoff.max_ms)?;
-    range("retention_ms", settings.retention_ms, limits::RETENTION_MS)?;
+    let retention = settings.retention_ms;
+    for ms in [retention.completed, retention.dead, retention.cancelled] {
+        range("retention_ms", ms, limits::RETENTION_MS)?;
+    }
     // The minimum is 1, because a pause is the way to stop a queue.
     range("max_jobs", settings.max_jobs, 1..=COUNT_MAX)?;
     range("max_bytes", settings.max_bytes, 1..=COUNT_MAX)
@@ -211,7 +235,108 @@ pub(crate) fn new_job(job: &mut NewJob) -> Result<(), Error> {
     }
     optional("dedupe_key", job.dedupe_key.as_ref())?;
     optional("traceparent", job.traceparent.as_ref())?;
+    job.rules.take_if(|rules| **rules == *JobRules::NONE);
+    rules(job)?;
     labels(&mut job.labels)
+}
+
+fn rules(job: &NewJob) -> Result<(), Error> {
+    let Some(rules) = &job.rules else {
+        return Ok(());
+    };
+    ensure!(
+        rules.deadline.is_none() || rules.deadline > job.not_before,
+        InvalidArgument,
+        "deadline: the time is not after not_before, so that the job could never begin; choose a later one"
+    );
+    ensure!(
+        rules.dedupe.is_none() || job.dedupe_key.is_some(),
+        InvalidArgument,
+        "dedupe: the job has no dedupe_key; add one, or leave the field out"
+    );
+    if let Some(Dedupe::WindowMs(ms)) = rules.dedupe {
+        range("dedupe.window_ms", ms, 1..=limits::DELAY_MS_MAX)?;
+    }
+    let all = &rules.depends_on;
+    at_most("depends_on", all.len(), limits::DEPENDENCIES_MAX)?;
+    for (place, dependency) in all.iter().enumerate() {
+        ensure!(
+            all[..place].iter().all(|other| other.id != dependency.id),
+            InvalidArgument,
+            "depends_on: {} occurs more than once; name it once",
+            dependency.id
+        );
+    }
+    Ok(())
+}
+
+/// Checks the options of a redrive of this queue.
+pub(crate) fn redrive(queue: &Name, redrive: &Redrive) -> Result<(), Error> {
+    for (field, value) in [("max", redrive.max), ("rate", redrive.rate)] {
+        range(field, value.unwrap_or(1), 1..=i32::MAX as u64)?;
+    }
+    optional("error_contains", redrive.error_contains.as_ref())?;
+    if let Some((key, _)) = &redrive.label {
+        text("label", key)?;
+    }
+    ensure!(
+        redrive.to.as_ref() != Some(queue),
+        InvalidArgument,
+        "to: the jobs are already in queue {queue}; leave the field out to run its dead jobs again, or name another queue"
+    );
+    match (redrive.state.unwrap_or(State::Dead), &redrive.to) {
+        (State::Dead, _) | (State::Ready | State::Delayed, Some(_)) => Ok(()),
+        (state @ (State::Ready | State::Delayed), None) => {
+            bail!(
+                InvalidArgument,
+                "to: the field is missing; name the queue to which the {state} jobs move"
+            )
+        }
+        (state, _) => bail!(
+            InvalidArgument,
+            "state: {state} jobs cannot be redriven; use dead, ready or delayed"
+        ),
+    }
+}
+
+fn schedule(schedule: &mut Schedule) -> Result<(), Error> {
+    text("cron", &schedule.cron)?;
+    if schedule.timezone.is_empty() {
+        schedule.timezone = "UTC".into();
+    }
+    text("timezone", &schedule.timezone)?;
+    let job = &mut schedule.job;
+    new_job(job).map_err(|e| within("job", e))?;
+    ensure!(
+        job.batch.is_none()
+            && job.dedupe_key.is_none()
+            && job.not_before.is_none()
+            && job.rules.is_none(),
+        InvalidArgument,
+        "job: leave out batch, dedupe_key, not_before, deadline and depends_on, because all ticks would have the same"
+    );
+    let own = Schedule::LABELS;
+    at_most(
+        "job.labels",
+        job.labels.len(),
+        limits::LABELS_MAX - own.len(),
+    )?;
+    ensure!(
+        job.labels.iter().all(|(key, _)| !own.contains(&&**key)),
+        InvalidArgument,
+        "job.labels: each tick sets the labels schedule and tick; use other keys"
+    );
+    // A client without time zone data leaves this to the server.
+    if cfg!(feature = "node") {
+        // The calendar repeats itself, so that an expression with one tick has others after each time.
+        let first = crate::machine::calendar::Calendar::of(schedule)?.after(Default::default());
+        ensure!(
+            first.is_some(),
+            InvalidArgument,
+            "cron: no date matches the expression; check its day and month"
+        );
+    }
+    Ok(())
 }
 
 fn labels(labels: &mut [(Arc<str>, Arc<str>)]) -> Result<(), Error> {
@@ -235,17 +360,19 @@ fn labels(labels: &mut [(Arc<str>, Arc<str>)]) -> Result<(), Error> {
 
 fn blobs(field: &str, blobs: &[Blob]) -> Result<(), Error> {
     at_most(field, blobs.len(), limits::INPUTS_MAX)?;
-    each(field, blobs, |blob| {
-        text("uri", &blob.uri)?;
-        let is_hex = |b: u8| matches!(b, b'0'..=b'9' | b'a'..=b'f');
-        let is_hash = blob.sha256.len() == 64 && blob.sha256.bytes().all(is_hex);
-        ensure!(
-            blob.sha256.is_empty() || is_hash,
-            InvalidArgument,
-            "sha256: the value does not have 64 lower-case hexadecimal digits; leave it out if it is unknown"
-        );
-        Ok(())
-    })
+    each(field, blobs, blob)
+}
+
+fn blob(blob: &Blob) -> Result<(), Error> {
+    text("uri", &blob.uri)?;
+    let is_hex = |b: u8| matches!(b, b'0'..=b'9' | b'a'..=b'f');
+    let is_hash = blob.sha256.len() == 64 && blob.sha256.bytes().all(is_hex);
+    ensure!(
+        blob.sha256.is_empty() || is_hash,
+        InvalidArgument,
+        "sha256: the value does not have 64 lower-case hexadecimal digits; leave it out if it is unknown"
+    );
+    Ok(())
 }
 
 fn lease_request(request: &LeaseRequest) -> Result<(), Error> {
@@ -344,7 +471,6 @@ mod tests {
     use super::*;
     use crate::machine::{BackoffSettings, BatchId, SessionId};
     use quorate_core::error::Code;
-    use quorate_core::types::Name;
 
     fn code(mut command: Command) -> Option<Code> {
         self::command(&mut command).err().map(|error| error.code)
@@ -446,11 +572,11 @@ mod tests {
             },
             Settings { backoff, ..good() },
             Settings {
-                retention_ms: 9_999,
+                retention_ms: 9_999.into(),
                 ..good()
             },
             Settings {
-                retention_ms: limits::DELAY_MS_MAX + 1,
+                retention_ms: (limits::DELAY_MS_MAX + 1).into(),
                 ..good()
             },
             Settings {

@@ -25,6 +25,7 @@ mod blobs;
     allow(dead_code, reason = "the blob store uses only a part")
 )]
 mod dir;
+mod follow;
 mod methods;
 mod queue;
 #[cfg(feature = "testing")]
@@ -59,7 +60,10 @@ pub mod wire;
 pub use blobs::{BlobError, Blobs};
 pub use machine::types::{
     Attempt, AttemptOutcome, BackoffSettings, BatchId, BatchState, BatchView, Blob, ChildView,
-    Counts, JobId, JobView, LeaseId, NewJob, OnDead, Progress, QueueView, Settings, State, limits,
+    Counts, Dedupe, DedupeUntil, Dependency, DependencyId, EventKind, JobChange, JobId, JobRules,
+    JobView, LeaseId, Missed, NewJob, OnDead, OnDeadDependency, Order, Origin, Overlap, Position,
+    Progress, QueueEvent, QueueView, Redrive, Retention, Rule, Schedule, ScheduleView, Settings,
+    State, Tick, Waiting, limits,
 };
 #[doc(hidden)]
 pub use queue::requests;

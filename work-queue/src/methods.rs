@@ -15,7 +15,8 @@ macro_rules! methods {
                 pause_queue PauseQueueRequest Done = Pause { queue };
                 resume_queue ResumeQueueRequest Done = Resume { queue };
                 purge_queue PurgeQueueRequest CountResponse = Purge { queue };
-                redrive_queue RedriveQueueRequest CountResponse = Redrive { queue, max };
+                drain_queue DrainQueueRequest Done = Drain { queue };
+                redrive_queue RedriveQueueRequest RedriveQueueResponse = Redrive { queue, redrive, after = page_token };
                 enqueue EnqueueRequest EnqueueResponse = Enqueue { queue, jobs };
                 extend ExtendRequest KeptResponse = Extend { lease, session, lease_ms };
                 checkpoint CheckpointRequest KeptResponse = Checkpoint { lease, session, number, data };
@@ -27,6 +28,8 @@ macro_rules! methods {
                 create_batch CreateBatchRequest CreateBatchResponse = CreateBatch { queue, join, on_dead, key };
                 seal_batch SealBatchRequest Done = SealBatch { batch, expected };
                 cancel_batch CancelBatchRequest Done = CancelBatch { batch };
+                put_schedule PutScheduleRequest Done = PutSchedule { name, schedule };
+                delete_schedule DeleteScheduleRequest Done = DeleteSchedule { name };
             }
             queries {
                 get_queue GetQueueRequest Queue = Queue { queue };
@@ -40,6 +43,11 @@ macro_rules! methods {
                 batch_results BatchResultsRequest BatchResultsResponse = BatchResults {
                     batch, from = page_token, limit = page_size
                 };
+                wait_job WaitJobRequest Job = WaitJob { job, wait_ms };
+                wait_batch WaitBatchRequest Batch = WaitBatch { batch, counts, wait_ms };
+                list_events ListEventsRequest ListEventsResponse = Events { subject, after, wait_ms };
+                get_schedule GetScheduleRequest ScheduleStatus = Schedule { name };
+                list_schedules ListSchedulesRequest ListSchedulesResponse = Schedules { after = page_token, limit = page_size };
             }
         }
     };

@@ -54,7 +54,8 @@ impl QueueService for QueueNode {
 
     async fn query(&self, caller: &RequestContext, query: Query) -> Result<Answer, Error> {
         check::query(&query)?;
-        Self::query(self, query, caller.timeout).await
+        let wait = query.wait();
+        self.watch(query, wait, caller.timeout).await
     }
 
     async fn renew(&self, caller: &RequestContext, mut renewal: Renewal) -> Result<Renewed, Error> {

@@ -27,7 +27,7 @@ pub trait QueueService: Send + Sync + 'static {
     /// Logs a command. Returns once it is applied, which implies that a majority of replicas has synced it to disk.
     async fn execute(&self, caller: &RequestContext, command: Command) -> Result<Reply, Error>;
 
-    /// Executes a query. The result is linearizable.
+    /// Executes a query. The result is linearizable. The wait of the query is added to the timeout.
     async fn query(&self, caller: &RequestContext, query: Query) -> Result<Answer, Error>;
 
     /// Renews the leases that a heartbeat lists.

@@ -8,9 +8,11 @@
 use crate::check::within;
 use crate::machine::{
     Answer, Attempt, AttemptOutcome, BatchId, BatchState, BatchView, Blob, ChildView, Command,
-    Completion, Counts, Failure, JobId, JobView, Lease, LeaseId, LeaseRequest, NewJob, OnDead,
-    Progress, Query, QueueView, Renewal, Renewed, Reply, SessionId, Settings, Settle, Settled,
-    Settlement, State, unexpected_reply,
+    Completion, Counts, Dedupe, DedupeUntil, Dependency, DependencyId, EventKind, Failure,
+    JobChange, JobId, JobRules, JobView, Lease, LeaseId, LeaseRequest, Missed, NewJob, OnDead,
+    OnDeadDependency, Order, Origin, Overlap, Position, Progress, Query, QueueEvent, QueueView,
+    Redrive, Renewal, Renewed, Reply, Rule, Schedule, ScheduleView, SessionId, Settings, Settle,
+    Settled, Settlement, State, Subject, Tick, Waiting, unexpected_reply,
 };
 use crate::methods::methods;
 use crate::service::ClusterInfo;
@@ -19,6 +21,8 @@ use quorate_core::error::Error;
 use quorate_core::types::{LogTime, Name};
 use quorate_proto::queue as pb;
 use quorate_proto::queue::settlement::Outcome;
+use serde::Deserialize as _;
+use serde::de::value::{Error as ValueError, StrDeserializer};
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -75,6 +79,45 @@ values! {
     Option<JobId> = String, |next| page_token(next), |pb| page_start(&pb);
     Option<BatchId> = String, |next| page_token(next), |pb| page_start(&pb);
     Option<u32> = String, |next| page_token(next), |pb| page_start(&pb);
+    Position = String, |position| position.to_string(), |pb| pb.parse();
+    Option<Position> = String, |after| page_token(after), |pb| (!pb.is_empty()).then(|| pb.parse()).transpose();
+    Rule = String, |rule| rule.to_string(), |pb| {
+        Ok(Self::deserialize(StrDeserializer::<ValueError>::new(&pb)).unwrap_or(Self::Other))
+    };
+    Box<Blob> = Box<pb::Blob>, |blob| Box::new((*blob).into_pb()), |pb| Blob::from_pb(*pb).map(Self::new);
+    Box<JobRules> = Box<pb::JobRules>, |rules| Box::new((*rules).into_pb()), |pb| JobRules::from_pb(*pb).map(Self::new);
+    Box<Schedule> = Option<pb::Schedule>, |schedule| (*schedule).into_pb(), |pb| Schedule::from_pb(pb).map(Self::new);
+    Redrive = Option<pb::Redrive>, |redrive| Some(redrive.into_pb()), |pb| Self::from_pb(pb.unwrap_or_default());
+    Dedupe = pb::job_rules::Dedupe, |dedupe| match dedupe {
+        Self::Until(until) => pb::job_rules::Dedupe::DedupeUntil(until.into_pb()),
+        Self::WindowMs(ms) => pb::job_rules::Dedupe::DedupeWindowMs(ms),
+    }, |pb| match pb {
+        pb::job_rules::Dedupe::DedupeUntil(until) => DedupeUntil::from_pb(until).map(Self::Until),
+        pb::job_rules::Dedupe::DedupeWindowMs(ms) => Ok(Self::WindowMs(ms)),
+    };
+    DependencyId = Option<pb::dependency::Id>, |id| Some(match id {
+        Self::Job(job) => pb::dependency::Id::Job(job.0),
+        Self::Batch(batch) => pb::dependency::Id::Batch(batch.0),
+    }), |pb| match pb.ok_or_else(missing)? {
+        pb::dependency::Id::Job(job) => JobId::from_pb(job).map(Self::Job),
+        pb::dependency::Id::Batch(batch) => BatchId::from_pb(batch).map(Self::Batch),
+    };
+    Subject = Option<pb::Subject>, |subject| Some(pb::Subject { subject: Some(match subject {
+        Self::Queue(queue) => pb::subject::Subject::Queue(queue.into()),
+        Self::Job(job) => pb::subject::Subject::Job(job.0),
+    }) }), |pb| match pb.and_then(|pb| pb.subject).ok_or_else(missing)? {
+        pb::subject::Subject::Queue(queue) => Name::from_pb(queue).map(Self::Queue),
+        pb::subject::Subject::Job(job) => JobId::from_pb(job).map(Self::Job),
+    };
+    EventKind = Option<pb::event::Kind>, |kind| Some(match kind {
+        Self::Start => pb::event::Kind::Start(pb::Done {}),
+        Self::Reset => pb::event::Kind::Reset(pb::Done {}),
+        Self::Job(change) => pb::event::Kind::Job(change.into_pb()),
+    }), |pb| Ok(match pb.ok_or_else(missing)? {
+        pb::event::Kind::Start(_) => Self::Start,
+        pb::event::Kind::Reset(_) => Self::Reset,
+        pb::event::Kind::Job(change) => Self::Job(Wire::from_pb(change)?),
+    });
     // The priority of a job. If absent, the default applies.
     u8 = Option<u32>, |priority| Some(priority.into()), |pb| {
         let priority = pb.unwrap_or(NewJob::PRIORITY_DEFAULT.into());
@@ -89,6 +132,7 @@ values! {
         signal: failure.signal,
         log_tail: failure.log_tail.into_pb(),
         uncounted: failure.uncounted,
+        log: failure.log.into_pb(),
     }, |pb| Ok(Self {
         error: pb.error.into(),
         retry: !pb.dead,
@@ -97,6 +141,7 @@ values! {
         signal: pb.signal,
         log_tail: pb.log_tail.into(),
         uncounted: pb.uncounted,
+        log: read("log", pb.log)?,
     });
     Settlement = Option<Outcome>, |settlement| Some(match settlement {
         Self::Complete(completion) => Outcome::Complete(completion.into_pb()),
@@ -201,10 +246,15 @@ macro_rules! enums {
 }
 
 enums! {
-    State = JobState { Ready Delayed Leased Completed Dead Cancelled }
+    State = JobState { Ready Delayed Leased Completed Dead Cancelled Blocked }
     AttemptOutcome = AttemptOutcome { Completed Failed Lost Released Unclaimed Stalled Cancelled }
     OnDead = OnDead { Hold Join Cancel } + Hold
     BatchState = BatchState { Open Running Held Joining Completed Dead Cancelled }
+    Order = Order { Fifo Deadline } + Fifo
+    DedupeUntil = DedupeUntil { Begun Final }
+    OnDeadDependency = OnDeadDependency { Wait Fail Run } + Wait
+    Missed = Missed { One Skip All } + One
+    Overlap = Overlap { Allow Hold Skip } + Allow
 }
 
 /// Fields of the same name, then those that protobuf names differently. `+` adds a field that only protobuf has.
@@ -231,19 +281,29 @@ macro_rules! messages {
 messages! {
     Blob = Blob { uri sha256 size }
     NewJob = NewJob {
-        payload payload_is_json inputs priority dedupe_key max_attempts batch labels traceparent,
+        payload payload_is_json inputs priority dedupe_key max_attempts batch labels traceparent rules,
         not_before = not_before_ms
     }
-    Counts = Counts { ready delayed leased completed dead cancelled }
-    QueueView = Queue { name settings paused counts bytes oldest_age_ms waiting }
+    Counts = Counts { ready delayed leased completed dead cancelled blocked }
+    QueueView = Queue { name settings paused counts bytes oldest_age_ms waiting draining }
+    Waiting = Waiting { rule detail, since = since_ms }
+    JobRules = JobRules { dedupe depends_on, deadline = deadline_ms }
+    Dependency = Dependency { id on_dead }
+    Origin = Origin { job queue error }
+    Redrive = Redrive { state label error_contains older_than_ms max rate to dry_run }
+    QueueEvent = Event { position kind }
+    JobChange = JobChange { job state attempts, at = at_ms }
+    Schedule = Schedule { cron timezone queue job missed overlap paused }
+    Tick = Tick { job, at = at_ms }
+    ScheduleView = ScheduleStatus { name schedule last waiting, next = next_ms }
     Attempt = Attempt {
-        number lease worker outcome error exit_code signal log_tail,
+        number lease worker outcome error exit_code signal log_tail log,
         started = started_ms, ended = ended_ms
     } + fencing_token |attempt| { attempt.lease.token().0 }
     Progress = ProgressReport { done total unit message }
     JobView = Job {
         id queue state job failures losses releases attempts progress result result_is_json outputs waiting
-        dead_reason cancel_requested,
+        dead_reason cancel_requested origin moved_to,
         enqueued = enqueued_ms, finished = finished_ms, ready_at = ready_at_ms
     }
     BatchView = Batch {
@@ -277,18 +337,24 @@ macro_rules! required {
     )*};
 }
 
-required! { NewJob = NewJob Counts = Counts Progress = ProgressReport }
+required! { NewJob = NewJob Counts = Counts Progress = ProgressReport Schedule = Schedule }
 
 /// Absent settings are the defaults.
 macro_rules! settings {
     ($($as:ident = $($field:ident).+;)*) => {
         impl Wire<Option<pb::Settings>> for Settings {
             fn into_pb(self) -> Option<pb::Settings> {
-                Some(pb::Settings { $($as: Some(self.$($field).+),)* })
+                Some(pb::Settings {
+                    $($as: Some(self.$($field).+),)*
+                    order: self.order.into_pb(),
+                    dead_letter: self.dead_letter.into_pb(),
+                })
             }
             fn from_pb(pb: Option<pb::Settings>) -> Result<Self, Error> {
                 let (pb, mut settings) = (pb.unwrap_or_default(), Self::default());
                 $(settings.$($field).+ = pb.$as.unwrap_or(settings.$($field).+);)*
+                settings.order = read("order", pb.order)?;
+                settings.dead_letter = read("dead_letter", pb.dead_letter)?;
                 Ok(settings)
             }
         }
@@ -303,7 +369,10 @@ settings! {
     backoff_max_ms = backoff.max_ms;
     max_jobs = max_jobs;
     max_bytes = max_bytes;
-    retention_ms = retention_ms;
+    retention_completed_ms = retention_ms.completed;
+    retention_dead_ms = retention_ms.dead;
+    retention_cancelled_ms = retention_ms.cancelled;
+    ageing_ms = ageing_ms;
 }
 
 macro_rules! pairs {
@@ -402,6 +471,11 @@ responses! {
         Reply |r| Self::Batch(read("batch", r.batch)?, r.existing);
     KeptResponse Reply::LeaseUpdated { cancel_requested, lease_ms } => pb::KeptResponse { cancel_requested, lease_ms },
         Reply |r| Self::LeaseUpdated { cancel_requested: r.cancel_requested, lease_ms: r.lease_ms };
+    RedriveQueueResponse Reply::Redriven(count, next) => pb::RedriveQueueResponse { count, next_page_token: next.into_pb() },
+        Reply |r| Self::Redriven(r.count, read("next_page_token", r.next_page_token)?);
+    ListEventsResponse Answer::Events(items, next) => pb::ListEventsResponse { items: items.into_pb(), position: next.into_pb() },
+        Answer |r| Self::Events(read("items", r.items)?, read("position", r.position)?);
+    ScheduleStatus Answer::Schedule(view) => (*view).into_pb(), Answer |r| Self::Schedule(Box::new(Wire::from_pb(r)?));
     Queue Answer::Queue(queue) => (*queue).into_pb(), Answer |r| Self::Queue(Box::new(Wire::from_pb(r)?));
     Job Answer::Job(job) => (*job).into_pb(), Answer |r| Self::Job(Box::new(Wire::from_pb(r)?));
     Batch Answer::Batch(batch) => (*batch).into_pb(), Answer |r| Self::Batch(Box::new(Wire::from_pb(r)?));
@@ -414,7 +488,10 @@ macro_rules! pages {
     )*} };
 }
 
-pages! { Queues ListQueuesResponse Jobs ListJobsResponse Batches ListBatchesResponse BatchResults BatchResultsResponse }
+pages! {
+    Queues ListQueuesResponse Jobs ListJobsResponse Batches ListBatchesResponse BatchResults BatchResultsResponse
+    Schedules ListSchedulesResponse
+}
 
 fn enqueued_into_pb(jobs: Vec<(JobId, bool)>) -> pb::EnqueueResponse {
     let duplicates = (0..).zip(&jobs).filter(|(_, (_, duplicate))| *duplicate);

@@ -239,6 +239,13 @@ async fn exit_codes_determine_the_outcome_and_the_log_tail_is_stored() {
     assert!(ends[2].error.contains("code 3"), "{}", ends[2].error);
     assert!(ends[2].log_tail.contains("to-stdout") && ends[2].log_tail.contains("to-stderr"));
     assert_eq!(ends[4].log_tail.len(), 4096);
+    let log = std::fs::read_to_string(
+        bench
+            .path("blobs")
+            .join(&*ends[4].log.as_ref().unwrap().uri),
+    )
+    .unwrap();
+    assert!(log.starts_with("to-stdout") && log.len() > 9_000);
 }
 
 /// Proves that the standard output of a command can be its result: JSON, or text, but not more than fits.

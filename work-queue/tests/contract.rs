@@ -50,6 +50,11 @@ fn fail(lease: LeaseId, retry: bool, delay_ms: Option<u64>) -> Settle {
             signal: None,
             log_tail: "last words".into(),
             uncounted: false,
+            log: Some(Box::new(Blob {
+                uri: "attempt.log".into(),
+                sha256: "".into(),
+                size: 7,
+            })),
         }),
     }
 }
@@ -204,7 +209,9 @@ async fn seen(wire: &Wire) -> Vec<Answer> {
             }
             Answer::Jobs(jobs, _) => {
                 for job in jobs {
-                    job.waiting.truncate(1);
+                    job.waiting
+                        .iter_mut()
+                        .for_each(|waiting| waiting.detail.clear());
                 }
             }
             Answer::Batches(batches, _) => batches.iter_mut().for_each(|b| b.eta_ms = None),
@@ -446,8 +453,8 @@ scenarios! {
         assert_eq!(wire.run(Command::RetryJob { job: id }).await, Ok(Reply::Done));
         assert_eq!(wire.settle_one(fail(wire.one().await.id, false, None)).await, Ok(()));
         assert_eq!(wire.job(id).await.state, State::Dead);
-        let redrive = Command::Redrive { queue: queue(), max: Some(10) };
-        assert_eq!(wire.run(redrive).await, Ok(Reply::Count(1)));
+        let redrive = Command::Redrive { queue: queue(), redrive: Redrive::default(), after: None };
+        assert_eq!(wire.run(redrive).await, Ok(Reply::Redriven(1, None)));
         assert_eq!(wire.job(id).await.state, State::Ready);
     }
 
@@ -595,6 +602,43 @@ scenarios! {
         assert_eq!(names, ["a", "b", "q"]);
     }
 
+    /// A dead job moves to the dead-letter queue and back, and the jobs that depend on it do what they chose.
+    dependencies_and_dead_letters(wire) {
+        let letters = Name::new("letters").unwrap();
+        let mut settings = Settings::default();
+        settings.dead_letter = Some(letters.clone());
+        assert_eq!(wire.run(Command::Configure { queue: queue(), settings }).await, Ok(Reply::Done));
+        let first = wire.enqueue(vec![job("1")]).await[0].0;
+        let dependent = |on_dead, key: &str, dedupe| {
+            let (mut job, mut rules) = (job("2"), JobRules::default());
+            rules.depends_on = vec![Dependency { id: first.into(), on_dead }];
+            (rules.deadline, rules.dedupe) = (Some(LogTime(4_000_000_000_000)), Some(dedupe));
+            (job.rules, job.dedupe_key) = (rules.boxed(), Some(key.into()));
+            job
+        };
+        let runs = dependent(OnDeadDependency::Run, "a", Dedupe::WindowMs(60_000));
+        let waits = dependent(OnDeadDependency::Wait, "b", Dedupe::Until(DedupeUntil::Begun));
+        let ids = wire.enqueue(vec![runs.clone(), waits]).await;
+        let blocked = wire.job(ids[0].0).await;
+        assert_eq!((blocked.state, blocked.job, blocked.waiting[0].rule), (State::Blocked, runs, Rule::Dependency));
+
+        let outcome = wire.ask(Query::WaitJob { job: first, wait_ms: 30_000 });
+        let work = async { wire.settle_one(fail(wire.one().await.id, false, None)).await };
+        let dead = tokio::join!(outcome, work).0.unwrap().job().unwrap();
+        assert_eq!((dead.state, dead.attempts[0].log.as_ref().unwrap().size), (State::Dead, 7));
+        assert_eq!(wire.job(dead.moved_to.unwrap()).await.origin.unwrap().job, first);
+        assert_eq!(wire.one().await.job, ids[0].0);
+        assert!(wire.job(ids[1].0).await.dead_reason.contains("dependency"));
+
+        let mut redrive = Redrive::default();
+        (redrive.state, redrive.to, redrive.error_contains) = (Some(State::Ready), Some(queue()), Some("no".into()));
+        let back = Command::Redrive { queue: letters, redrive: redrive.clone(), after: None };
+        assert_eq!(wire.run(back).await, Ok(Reply::Redriven(1, None)));
+        assert_eq!(wire.code(Command::Redrive { queue: queue(), redrive, after: None }).await, Code::InvalidArgument);
+        assert_eq!(wire.run(Command::Drain { queue: queue() }).await, Ok(Reply::Done));
+        assert_eq!(wire.code(Command::Enqueue { queue: queue(), jobs: vec![job("3")] }).await, Code::OverQuota);
+    }
+
     /// The settings of a queue apply to its jobs, and the administrative commands take effect.
     control(wire) {
         let settings = literal!(Settings {
@@ -604,7 +648,9 @@ scenarios! {
             backoff: literal!(BackoffSettings { initial_ms: 8, max_ms: 9 }),
             max_jobs: 3,
             max_bytes: 11_000,
-            retention_ms: 12_000,
+            retention_ms: literal!(Retention { completed: 12_000, dead: 13_000, cancelled: 14_000 }),
+            order: Order::Deadline,
+            ageing_ms: 15,
             #[cfg(feature = "next-level")]
             added: Default::default(),
         });
@@ -625,7 +671,7 @@ scenarios! {
             panic!()
         };
         assert_eq!(view.settings, settings);
-        let counts = literal!(Counts { ready: 1, delayed: 1, leased: 1, completed: 0, dead: 0, cancelled: 0 });
+        let counts = literal!(Counts { ready: 1, delayed: 1, leased: 1, completed: 0, dead: 0, cancelled: 0, blocked: 0 });
         assert_eq!((view.counts, view.paused), (counts, false));
         let busy = wire.run(Command::DeleteQueue { queue: queue() }).await;
         assert!(busy.is_err(), "{busy:?}");

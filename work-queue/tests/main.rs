@@ -21,6 +21,7 @@ mod agent;
 mod client;
 mod container;
 mod contract;
+mod events;
 mod handlers;
 mod library;
 mod malformed;

@@ -35,6 +35,13 @@ const ROUTES: &[&str] = &[
     "POST /v1/queues/{queue}/pause",
     "POST /v1/queues/{queue}/resume",
     "POST /v1/queues/{queue}/purge",
+    "POST /v1/queues/{queue}/drain",
+    "GET /v1/queues/{queue}/events",
+    "GET /v1/jobs/{job}/events",
+    "GET /v1/schedules",
+    "PUT /v1/schedules/{schedule}",
+    "GET /v1/schedules/{schedule}",
+    "DELETE /v1/schedules/{schedule}",
     "POST /v1/queues/{queue}/redrive",
     "GET /v1/queues/{queue}/scaling",
     "POST /v1/queues/{queue}/jobs",
@@ -82,7 +89,9 @@ async fn openapi_and_handlers_agree() {
     for route in &described {
         let (method, path) = route.split_once(' ').unwrap();
         let body = Bytes::from_static(b"{}");
-        let answer = http.send(method, &example(path), &[JSON], body).await;
+        // The stream of an existing queue would not end.
+        let path = example(path).replace("/q/events", "/none/events");
+        let answer = http.send(method, &path, &[JSON], body).await;
         let text = answer.text();
         assert!(!matches!(answer.status, 405 | 500..), "{route}: {text}");
         assert!(!text.contains("there is no GET"), "{route}: {text}");
@@ -96,6 +105,7 @@ fn example(path: &str) -> String {
         .replace("{lease}", "l10000000000000001")
         .replace("{job}", "j10000000000000001")
         .replace("{batch}", "b10000000000000001")
+        .replace("{schedule}", "s")
         .replace("{worker}", "w")
         .replace("{name}", "n")
 }
@@ -140,20 +150,19 @@ async fn integral_floats_are_integers() {
 #[tokio::test]
 async fn openapi_does_not_promise_what_is_not_built() {
     let container = Container::start(false).await;
-    let openapi = container.http().get("/openapi.json").await.ok();
+    let mut openapi = container.http().get("/openapi.json").await.ok();
+    // Its `rate` is not the setting of a queue.
+    openapi["components"]["schemas"]["Redrive"].take();
     let mut properties = BTreeSet::new();
     collect(&openapi["components"]["schemas"], &mut properties);
     assert!(properties.contains("payload") && properties.contains("dedupe_key"));
     for field in [
-        "deadline",
-        "depends_on",
         "weight",
         "requires",
         "concurrency_key",
         "fairness_key",
         "rate",
         "concurrency",
-        "dead_letter",
         "provides",
     ] {
         assert!(!properties.contains(field), "{field}");

@@ -144,7 +144,7 @@ async fn rates(load: &Load, jobs: u64) -> Result<Rates> {
 /// Checks that the queue contains as many jobs as the load has left in it, and returns their number.
 async fn check_waiting(nodes: &Nodes, load: &Load) -> Result<u64> {
     let counts = connect(nodes)?.inspect(QUEUE).await?.counts;
-    let waiting = counts.ready + counts.delayed + counts.leased;
+    let waiting = counts.unfinished();
     let mut jobs = load.ledger.accounting();
     let accounted = jobs.completed + waiting;
     jobs.lost = jobs.acknowledged.saturating_sub(accounted);

@@ -5,12 +5,12 @@ use crate::connect;
 use crate::context::Context;
 use crate::errors::{Failure, Outcome};
 use crate::parse;
-use crate::progress::watch_job;
+use crate::progress::{print_events, watch_job};
 use crate::view::List;
 use clap::{Args, Subcommand};
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::runtime::{Pattern, Settings};
-use quorate_work_queue::machine::{JobId, State};
+use quorate_work_queue::machine::{JobId, Position, State};
 use quorate_work_queue::{JobFilter, Queue};
 use std::sync::Arc;
 
@@ -65,6 +65,15 @@ Existing files are not replaced. The command fails if a job is not completed, af
         /// The job
         job: JobId,
     },
+    /// Print each change of the state of a job, until it is completed or cancelled
+    #[command(after_help = "Example:\n  quorate jobs events j10000000000000007 -o json")]
+    Events {
+        /// The job
+        job: JobId,
+        /// Continue after the event with this ID
+        #[arg(long, value_name = "ID")]
+        after: Option<Position>,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -98,6 +107,9 @@ impl Command {
                 // Without this request, a wrong address would be retried like an outage.
                 client.get(*job).await?;
                 return watch_job(client, *job, context).await;
+            }
+            Self::Events { job, after } => {
+                return print_events(client.job_events(*job, *after).await?, output).await;
             }
             Self::List {
                 queue,

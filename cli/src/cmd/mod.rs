@@ -16,7 +16,9 @@ mod outputs;
 mod queue;
 mod run;
 mod scatter;
+mod schedule;
 mod submit;
+mod why;
 mod work;
 
 use crate::context::Context;
@@ -35,6 +37,8 @@ pub(crate) enum Command {
     Queue(queue::Queue),
     Jobs(jobs::Jobs),
     Batch(batch::Batch),
+    Schedule(schedule::Schedules),
+    Why(why::Diagnosis),
     Election(election::Election),
     Cluster(cluster::Cluster),
     Scatter(scatter::Scatter),
@@ -42,8 +46,6 @@ pub(crate) enum Command {
     Healthcheck(healthcheck::Healthcheck),
     Config(config::Config),
     Completions(completions::Completions),
-    #[command(hide = true)]
-    Schedule(NotBuilt),
     #[command(hide = true)]
     Doctor(NotBuilt),
 }
@@ -84,10 +86,8 @@ impl Command {
             Self::Healthcheck(healthcheck) => healthcheck.run(context),
             Self::Config(config) => config.run(context),
             Self::Completions(completions) => completions.run(),
-            Self::Schedule(_) => NotBuilt::refuse(
-                "a schedule",
-                "call `quorate submit --dedupe` from cron with the time in the key, so that no time counts twice",
-            ),
+            Self::Schedule(schedule) => schedule.run(context),
+            Self::Why(why) => why.run(context),
             Self::Doctor(_) => NotBuilt::refuse(
                 "the doctor",
                 "use `quorate cluster status` and `quorate config show`",

@@ -5,20 +5,22 @@ use crate::connect;
 use crate::context::Context;
 use crate::errors::Outcome;
 use crate::parse;
-use crate::progress::watch_queue;
-use crate::view::List;
+use crate::progress::{print_events, watch_queue};
+use crate::view::{List, Redriven};
 use clap::{Args, Subcommand};
 use quorate_core::error::{Code, Error};
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::text;
+use quorate_core::types::Name;
 use quorate_work_queue::Queue as Client;
-use quorate_work_queue::machine::{Settings, limits};
+use quorate_work_queue::machine::{Order, Position, Redrive, Settings, State};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum time to find out whether a queue exists.
 const QUEUE_CHECK_MAX: Duration = Duration::from_secs(1);
 
-/// Show and configure queues, pause, purge, redrive
+/// Show and configure queues, pause, drain, purge, redrive, follow their events
 #[derive(Debug, Args)]
 pub(crate) struct Queue {
     #[command(subcommand)]
@@ -49,20 +51,34 @@ enum Command {
     /// Stop leasing jobs; current leases continue
     #[command(after_help = "Example:\n  quorate queue pause transcode")]
     Pause(One),
-    /// Lease jobs of a paused queue again
+    /// End a pause or a drain
     #[command(after_help = "Example:\n  quorate queue resume transcode")]
     Resume(One),
     /// Cancel all waiting jobs
     #[command(after_help = "Example:\n  quorate queue purge transcode --yes")]
     Purge(Confirmed),
-    /// Make dead jobs ready again
-    #[command(after_help = "Example:\n  quorate queue redrive transcode --max 10")]
-    Redrive {
+    /// Reject new jobs until no job waits or runs
+    #[command(after_help = "Example:\n  quorate queue drain transcode --watch")]
+    Drain {
         #[command(flatten)]
         one: One,
-        /// Maximum number of jobs
-        #[arg(long, value_name = "N", default_value_t = limits::REDRIVE_MAX, value_parser = clap::value_parser!(u32).range(1..=i64::from(limits::REDRIVE_MAX)))]
-        max: u32,
+        /// Watch the queue until the drain ends; exits 0 only if no job is dead
+        #[arg(long)]
+        watch: bool,
+    },
+    /// Make dead jobs ready again, or move jobs to another queue
+    #[command(after_help = "Examples:
+  quorate queue redrive transcode --error-contains timeout --rate 10
+  quorate queue redrive dead-letters --state ready --to transcode --dry-run")]
+    Redrive(Box<RedriveOptions>),
+    /// Print each change of the state of a job, until Ctrl-C
+    #[command(after_help = "Example:\n  quorate queue events transcode -o json")]
+    Events {
+        #[command(flatten)]
+        one: One,
+        /// Continue after the event with this ID
+        #[arg(long, value_name = "ID")]
+        after: Option<Position>,
     },
     /// Delete a queue without waiting or leased jobs
     #[command(after_help = "Example:\n  quorate queue delete transcode --yes")]
@@ -82,6 +98,36 @@ struct Confirmed {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
+}
+
+#[derive(Debug, Args)]
+struct RedriveOptions {
+    /// The queue
+    queue: String,
+    /// Only jobs in this state; ready and delayed need --to
+    #[arg(long, default_value = "dead", value_parser = parse::choice::<State>(&["dead", "ready", "delayed"]))]
+    state: State,
+    /// Only jobs with this label
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::label)]
+    label: Option<(Arc<str>, Arc<str>)>,
+    /// Only jobs whose last error contains this text
+    #[arg(long, value_name = "TEXT")]
+    error_contains: Option<String>,
+    /// Only jobs that died or, in other states, were enqueued at least this long ago
+    #[arg(long, value_name = "TIME", value_parser = parse::millis)]
+    older_than: Option<u64>,
+    /// Maximum number of jobs
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    max: Option<u32>,
+    /// Jobs that become ready in each second; by default all at once
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    rate: Option<u32>,
+    /// Move the jobs to this queue, where they get new IDs
+    #[arg(long, value_name = "QUEUE", value_parser = parse::name)]
+    to: Option<Name>,
+    /// Only count the jobs
+    #[arg(long)]
+    dry_run: bool,
 }
 
 #[derive(Debug, Args)]
@@ -109,9 +155,30 @@ struct Set {
     /// Maximum size of their payloads
     #[arg(long, value_name = "BYTES", value_parser = parse::bytes)]
     max_bytes: Option<u64>,
-    /// How long completed and cancelled jobs are kept
+    /// How long final jobs are kept
     #[arg(long, value_name = "TIME", value_parser = parse::millis)]
     retention: Option<u64>,
+    /// How long completed jobs are kept
+    #[arg(long, value_name = "TIME", value_parser = parse::millis)]
+    retention_completed: Option<u64>,
+    /// How long dead jobs are kept
+    #[arg(long, value_name = "TIME", value_parser = parse::millis)]
+    retention_dead: Option<u64>,
+    /// How long cancelled jobs are kept
+    #[arg(long, value_name = "TIME", value_parser = parse::millis)]
+    retention_cancelled: Option<u64>,
+    /// Order within a priority: as enqueued, or the earliest deadline first
+    #[arg(long, value_parser = parse::choice::<Order>(&["fifo", "deadline"]))]
+    order: Option<Order>,
+    /// A job gains one priority for each such period since it was enqueued; 0 makes priorities strict
+    #[arg(long, value_name = "TIME", value_parser = parse::millis)]
+    ageing: Option<u64>,
+    /// Move dead jobs to this queue
+    #[arg(long, value_name = "QUEUE", value_parser = parse::name)]
+    dead_letter: Option<Name>,
+    /// Keep dead jobs in their queue
+    #[arg(long, conflicts_with = "dead_letter")]
+    no_dead_letter: bool,
 }
 
 impl Queue {
@@ -135,7 +202,7 @@ impl Command {
                 return output.print(&List(queues));
             }
             Self::Get { one, watch: true } => {
-                return watch_queue(client, &one.queue, context).await;
+                return watch_queue(client, &one.queue, false, context).await;
             }
             Self::Get { one, .. } => return output.print(&client.inspect(&one.queue).await?),
             Self::Set(set) => {
@@ -152,18 +219,30 @@ impl Command {
             }
             Self::Purge(Confirmed { queue, yes }) => {
                 let counts = client.inspect(&queue).await?.counts;
-                let waiting = counts.ready + counts.delayed;
-                let waiting = text::count(waiting, "waiting job");
+                let waiting = text::count(counts.waiting(), "waiting job");
                 let question = format!("Cancel {waiting} of {queue}?");
                 confirm(context, yes, &question)?;
                 let count = client.purge(&queue).await?;
                 output.note(format!("cancelled {}", text::count(count, "job")));
                 queue
             }
-            Self::Redrive { one, max } => {
-                let count = client.redrive(&one.queue, max).await?;
-                output.note(format!("{} ready again", text::count(count, "job")));
+            Self::Drain { one, watch } => {
+                client.drain(&one.queue).await?;
+                if watch {
+                    return watch_queue(client, &one.queue, true, context).await;
+                }
                 one.queue
+            }
+            Self::Redrive(options) => {
+                let is_default = options.state == State::Dead;
+                let redriven = options.apply(client).await?;
+                if redriven.count == 0 && is_default {
+                    output.note("The jobs in a dead-letter queue are ready; `--state ready --to QUEUE` moves them.");
+                }
+                return output.print(&redriven);
+            }
+            Self::Events { one, after } => {
+                return print_events(client.events(&one.queue, after).await?, output).await;
             }
             Self::Delete(Confirmed { queue, yes }) => {
                 let question = format!("Delete the queue {queue} and its finished jobs?");
@@ -175,6 +254,22 @@ impl Command {
         };
         let view = client.inspect(&queue).await;
         output.print(&view.map_err(Error::after_execution)?)
+    }
+}
+
+impl RedriveOptions {
+    async fn apply(self, client: &Client) -> Outcome<Redriven> {
+        let mut redrive = Redrive::default();
+        redrive.state = Some(self.state);
+        redrive.label = self.label;
+        redrive.error_contains = self.error_contains.map(Arc::from);
+        redrive.older_than_ms = self.older_than.unwrap_or(0);
+        redrive.max = self.max;
+        redrive.rate = self.rate;
+        redrive.to = self.to;
+        redrive.dry_run = self.dry_run;
+        let count = client.redrive(&self.queue, redrive.clone()).await?;
+        Ok(Redriven { count, redrive })
     }
 }
 
@@ -193,7 +288,21 @@ impl Set {
         set(&mut settings.backoff.max_ms, self.backoff_max);
         set(&mut settings.max_jobs, self.max_jobs);
         set(&mut settings.max_bytes, self.max_bytes);
-        set(&mut settings.retention_ms, self.retention);
+        set(&mut settings.retention_ms, self.retention.map(Into::into));
+        set(
+            &mut settings.retention_ms.completed,
+            self.retention_completed,
+        );
+        set(&mut settings.retention_ms.dead, self.retention_dead);
+        set(
+            &mut settings.retention_ms.cancelled,
+            self.retention_cancelled,
+        );
+        set(&mut settings.order, self.order);
+        set(&mut settings.ageing_ms, self.ageing);
+        if self.dead_letter.is_some() || self.no_dead_letter {
+            settings.dead_letter.clone_from(&self.dead_letter);
+        }
         Ok(client.configure(&self.queue, settings).await?)
     }
 }

@@ -22,7 +22,9 @@ use quorate_core::runtime::{Pattern, Settings};
 use quorate_core::text;
 use quorate_core::types::{LogTime, Name};
 use quorate_work_queue::Blobs;
-use quorate_work_queue::machine::NewJob;
+use quorate_work_queue::machine::{
+    Dedupe, DedupeUntil, Dependency, DependencyId, JobRules, NewJob, OnDeadDependency,
+};
 use quorate_work_queue::{Batch, Queue, requests};
 use serde::Serialize;
 use std::sync::Arc;
@@ -75,12 +77,27 @@ pub(crate) struct Submit {
     /// Time before the jobs become ready
     #[arg(long, value_name = "TIME", value_parser = parse::millis)]
     delay: Option<u64>,
+    /// A job is dead unless it begins within this time
+    #[arg(long, value_name = "TIME", value_parser = parse::millis)]
+    deadline: Option<u64>,
+    /// Block the jobs until this job or batch is completed; can be repeated
+    #[arg(long, value_name = "ID")]
+    depends_on: Vec<DependencyId>,
+    /// Action if a dependency is dead or cancelled [default: wait]
+    #[arg(long, value_name = "ACTION", requires = "depends_on", value_parser = parse::choice::<OnDeadDependency>(&["wait", "fail", "run"]))]
+    on_dead_dependency: Option<OnDeadDependency>,
     /// Failed attempts before a job is dead; by default the setting of the queue
     #[arg(long, value_name = "N")]
     max_attempts: Option<u32>,
     /// A second job with the same key is the first one; with placeholders
     #[arg(long, value_name = "TEMPLATE")]
     dedupe: Option<String>,
+    /// Free the key when the job has begun or is final; by default it applies while the job is stored
+    #[arg(long, value_name = "EVENT", requires = "dedupe", value_parser = parse::choice::<DedupeUntil>(&["begun", "final"]))]
+    dedupe_until: Option<DedupeUntil>,
+    /// Free the key after this time
+    #[arg(long, value_name = "TIME", requires = "dedupe", conflicts_with = "dedupe_until", value_parser = parse::millis)]
+    dedupe_window: Option<u64>,
     /// Label of each job; can be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::label)]
     label: Vec<(Arc<str>, Arc<str>)>,
@@ -153,9 +170,21 @@ impl Submit {
         let dedupe = self.dedupe.as_deref().map(Text::parse).transpose();
         let mut common = NewJob::default();
         common.priority = self.priority;
-        common.not_before = self
-            .delay
-            .map(|ms| LogTime(clock::wall_ms()).saturating_add_ms(ms));
+        let from_now = |ms| LogTime(clock::wall_ms()).saturating_add_ms(ms);
+        common.not_before = self.delay.map(from_now);
+        let mut rules = JobRules::default();
+        rules.deadline = self.deadline.map(from_now);
+        rules.dedupe = self
+            .dedupe_until
+            .map(Dedupe::Until)
+            .or(self.dedupe_window.map(Dedupe::WindowMs));
+        let on_dead = self.on_dead_dependency.unwrap_or_default();
+        rules.depends_on = self
+            .depends_on
+            .iter()
+            .map(|&id| Dependency { id, on_dead })
+            .collect();
+        common.rules = rules.boxed();
         common.max_attempts = self.max_attempts;
         common.labels = labels;
         Ok(Jobs {

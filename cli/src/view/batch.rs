@@ -11,8 +11,7 @@ use serde::Serialize;
 /// Returns the number of jobs in a batch.
 pub(crate) fn total(batch: &BatchView) -> u64 {
     let counts = batch.counts;
-    let waiting = counts.ready + counts.delayed + counts.leased;
-    let all = waiting + counts.completed + counts.dead + counts.cancelled;
+    let all = counts.unfinished() + counts.completed + counts.dead + counts.cancelled;
     batch.expected.map_or(all, u64::from)
 }
 
@@ -60,6 +59,7 @@ impl Render for BatchView {
             )
             .field("ready", &counts.ready)
             .field("delayed", &counts.delayed)
+            .field("blocked", &counts.blocked)
             .field("leased", &counts.leased)
             .field("dead", &dead)
             .field("cancelled", &counts.cancelled)

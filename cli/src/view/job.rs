@@ -1,11 +1,11 @@
 //! Jobs and their attempts.
 
 use super::text::{age, blob, duration, excerpt, file_name, instant, word};
-use super::{Item, rest};
+use super::{Item, details, rest};
 use crate::output::{Document, Render};
 use crate::table::Table;
 use quorate_work_queue::api::rest as api;
-use quorate_work_queue::machine::{Attempt, JobView, Progress};
+use quorate_work_queue::machine::{Attempt, EventKind, JobView, Progress, QueueEvent};
 use serde::Serialize;
 
 /// Returns what users know a job by: its first file, or the beginning of its payload.
@@ -36,7 +36,23 @@ impl Render for JobView {
             .field("enqueued", &instant(self.enqueued))
             .field_if("ready at", self.ready_at.map(instant))
             .field_if("finished", self.finished.map(instant))
-            .field_if("waiting", given(&self.waiting))
+            .field_if("deadline", self.job.rules().deadline.map(instant));
+        for waiting in &self.waiting {
+            table.field("waiting", &waiting.detail);
+        }
+        for dependency in &self.job.rules().depends_on {
+            table.field(
+                "depends on",
+                &format!("{} (on dead: {})", dependency.id, word(dependency.on_dead)),
+            );
+        }
+        if let Some(origin) = &self.origin {
+            table
+                .field("origin", &format!("{} in {}", origin.job, origin.queue))
+                .field_if("origin error", given(&origin.error));
+        }
+        table
+            .field_if("moved to", self.moved_to)
             .field_if("dead because", given(&self.dead_reason))
             .field_if("cancel", self.cancel_requested.then_some("requested"))
             .field_if("dedupe key", self.job.dedupe_key.as_ref());
@@ -58,7 +74,9 @@ impl Render for JobView {
         if let Some(last) = self.attempts.last() {
             // The table below shortens it on a narrow terminal.
             let error = given(&last.error).filter(|_| self.dead_reason.is_empty());
-            table.field_if("last error", error);
+            table
+                .field_if("last error", error)
+                .field_if("last log", last.log.as_ref().map(blob));
             table.then(&attempts(&self.attempts));
             if !last.log_tail.is_empty() {
                 table.below("").below("last output:").below(&last.log_tail);
@@ -81,7 +99,7 @@ impl Item for JobView {
     fn row(&self, table: &mut Table) {
         let note = match &self.progress {
             Some(running) => progress(running),
-            None if !self.waiting.is_empty() => self.waiting.clone(),
+            None if !self.waiting.is_empty() => details(&self.waiting),
             None if !self.dead_reason.is_empty() => self.dead_reason.to_string(),
             None => "-".to_owned(),
         };
@@ -93,6 +111,32 @@ impl Item for JobView {
             &note,
             &excerpt(&self.job.payload),
         ]);
+    }
+}
+
+impl Document for QueueEvent {
+    fn document(&self) -> impl Serialize {
+        rest::<api::Event, _>(self)
+    }
+}
+
+impl Render for QueueEvent {
+    fn table(&self) -> Table {
+        let text = match self.kind {
+            EventKind::Job(job) => {
+                let attempt = Some(job.attempts).filter(|attempts| *attempts > 0);
+                let attempt =
+                    attempt.map_or_else(String::new, |attempt| format!(" (attempt {attempt})"));
+                format!("{}  {}  {}{attempt}", instant(job.at), job.job, job.state)
+            }
+            EventKind::Reset => {
+                "some events are missing, because they are no longer stored".to_owned()
+            }
+            _ => "waiting for events".to_owned(),
+        };
+        let mut table = Table::fields();
+        table.row([&self.position, &text]);
+        table
     }
 }
 

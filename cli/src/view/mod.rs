@@ -5,11 +5,15 @@ mod cluster;
 mod election;
 mod job;
 mod queue;
+mod reason;
+mod schedule;
 mod text;
 
 pub(crate) use batch::{bar_line, total};
 pub(crate) use cluster::{ClusterDocument, LevelDocument, MembersDocument, NodeRow};
 pub(crate) use job::title;
+pub(crate) use queue::Redriven;
+pub(crate) use reason::{Reason, details};
 
 use crate::output::{Document, Render};
 use crate::table::Table;

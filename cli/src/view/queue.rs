@@ -1,11 +1,12 @@
 //! Queues.
 
-use super::text::{duration, size};
+use super::text::{duration, size, word};
 use super::{Item, rest};
 use crate::output::{Document, Render};
 use crate::table::Table;
+use quorate_core::text::count;
 use quorate_work_queue::api::rest as api;
-use quorate_work_queue::machine::QueueView;
+use quorate_work_queue::machine::{QueueView, Redrive};
 use serde::Serialize;
 
 /// Returns the age of the oldest ready job.
@@ -25,9 +26,16 @@ impl Document for QueueView {
 impl Render for QueueView {
     fn table(&self) -> Table {
         let (counts, settings) = (self.counts, &self.settings);
-        let stall = match settings.stall_ms {
+        let or_off = |ms| match ms {
             0 => "off".to_owned(),
             ms => duration(ms),
+        };
+        let kept = settings.retention_ms;
+        let [completed, dead, cancelled] =
+            [kept.completed, kept.dead, kept.cancelled].map(duration);
+        let retention = match kept == kept.completed.into() {
+            true => completed,
+            false => format!("completed {completed}, dead {dead}, cancelled {cancelled}"),
         };
         let payloads = format!("{} of {}", size(self.bytes), size(settings.max_bytes));
         let backoff = format!(
@@ -39,12 +47,14 @@ impl Render for QueueView {
         table
             .field("queue", &self.name)
             .field("paused", &self.paused)
-            .field_if(
-                "waiting",
-                Some(&self.waiting).filter(|reason| !reason.is_empty()),
-            )
+            .field_if("draining", self.draining.then_some(true));
+        for waiting in &self.waiting {
+            table.field("waiting", &waiting.detail);
+        }
+        table
             .field("ready", &counts.ready)
             .field("delayed", &counts.delayed)
+            .field("blocked", &counts.blocked)
             .field("leased", &counts.leased)
             .field("completed", &counts.completed)
             .field("dead", &counts.dead)
@@ -52,11 +62,14 @@ impl Render for QueueView {
             .field("payloads", &payloads)
             .field("oldest ready", &oldest(self))
             .field("lease", &duration(settings.lease_ms))
-            .field("stall", &stall)
+            .field("stall", &or_off(settings.stall_ms))
             .field("attempts", &settings.max_attempts)
             .field("backoff", &backoff)
             .field("job limit", &settings.max_jobs)
-            .field("retention", &duration(settings.retention_ms));
+            .field("retention", &retention)
+            .field("order", &word(settings.order))
+            .field("ageing", &or_off(settings.ageing_ms))
+            .field_if("dead letters", settings.dead_letter.as_ref());
         table
     }
 }
@@ -68,6 +81,7 @@ impl Item for QueueView {
         ">LEASED",
         ">DEAD",
         ">DELAYED",
+        ">BLOCKED",
         ">COMPLETED",
         ">OLDEST",
         "STATE",
@@ -81,10 +95,41 @@ impl Item for QueueView {
             &counts.leased,
             &counts.dead,
             &counts.delayed,
+            &counts.blocked,
             &counts.completed,
             &oldest(self),
-            &if self.paused { "paused" } else { "running" },
+            &match (self.paused, self.draining) {
+                (true, _) => "paused",
+                (false, true) => "draining",
+                (false, false) => "running",
+            },
         ]);
+    }
+}
+
+/// The outcome of a redrive.
+pub(crate) struct Redriven {
+    pub(crate) count: u64,
+    pub(crate) redrive: Redrive,
+}
+
+impl Document for Redriven {
+    fn document(&self) -> impl Serialize {
+        serde_json::json!({ "count": self.count })
+    }
+}
+
+impl Render for Redriven {
+    fn table(&self) -> Table {
+        let action = match (&self.redrive.to, self.redrive.dry_run) {
+            (Some(to), true) => format!("would move to {to}"),
+            (Some(to), false) => format!("moved to {to}"),
+            (None, true) => "would run again".to_owned(),
+            (None, false) => "will run again".to_owned(),
+        };
+        let mut table = Table::fields();
+        table.row([&format!("{} {action}", count(self.count, "job"))]);
+        table
     }
 }
 

@@ -305,6 +305,56 @@ fn repeated_lines_of_stdin_enqueue_no_duplicates() {
 }
 
 #[test]
+fn why_explains_dependencies_and_schedules() {
+    let dev = Dev::start();
+    let id = |submitted: serde_json::Value| submitted["jobs"][0]["id"].as_str().unwrap().to_owned();
+    let first = id(dev.json(&["submit", "q", "x", "--delay", "1h"]));
+    let second = id(dev.json(&[
+        "submit",
+        "q",
+        "y",
+        "--depends-on",
+        &first,
+        "--deadline",
+        "2h",
+    ]));
+    let set = dev.json(&[
+        "schedule",
+        "set",
+        "s",
+        "--cron",
+        "0 6 1 1 *",
+        "--timezone",
+        "Asia/Tokyo",
+        "--queue",
+        "q",
+    ]);
+    assert!(
+        set["next"][0]
+            .as_str()
+            .unwrap()
+            .ends_with("-12-31T21:00:00.000Z"),
+        "{set}"
+    );
+    dev.json(&["schedule", "pause", "s"]);
+    let rules = |args: &[&str]| -> Vec<_> {
+        dev.json(args)["items"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|item| item["rule"].clone())
+            .collect()
+    };
+    assert_eq!(rules(&["why"]), ["delayed", "dependency", "paused"]);
+    assert_eq!(rules(&["why", &second]), ["dependency"]);
+    assert_eq!(dev.json(&["queue", "drain", "q"])["draining"], json!(true));
+    dev.json(&["jobs", "cancel", &first]);
+    dev.ends(1, &["jobs", "watch", &second]);
+    assert_eq!(dev.json(&["queue", "get", "q"])["draining"], json!(false));
+    assert!(text(&dev.ends(0, &["jobs", "events", &first]).stdout).contains("cancelled"));
+}
+
+#[test]
 fn an_operator_pauses_redrives_purges_and_deletes() {
     let dev = Dev::start();
     let set = dev.json(&[
@@ -343,9 +393,10 @@ fn an_operator_pauses_redrives_purges_and_deletes() {
 
     assert_eq!(dev.json(&["queue", "pause", "q"])["paused"], json!(true));
     assert_eq!(
-        dev.json(&["queue", "redrive", "q"])["counts"]["ready"],
+        dev.json(&["queue", "redrive", "q", "--error-contains", "code 1"])["count"],
         json!(1)
     );
+    assert_eq!(dev.json(&["why", "q"])["items"][0]["rule"], json!("paused"));
     let asked = text(&dev.ends(2, &["queue", "purge", "q"]).stderr);
     assert!(
         asked.contains("--yes"),

@@ -40,6 +40,9 @@ fn generate(include: &Path, out: &Path) -> anyhow::Result<()> {
     tonic_prost_build::configure()
         .build_transport(false)
         .bytes(".")
+        // Few jobs have them.
+        .boxed(".quorate.queue.v1.NewJob.rules")
+        .boxed(".quorate.queue.v1.Fail.log")
         .out_dir(out)
         .compile_fds(descriptors)?;
     Ok(())

@@ -64,7 +64,7 @@ pub struct OpenStreamResponse {
     pub stream: u64,
 }
 /// Absent fields mean the default.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Settings {
     #[prost(uint64, optional, tag = "1")]
     pub lease_ms: ::core::option::Option<u64>,
@@ -84,9 +84,36 @@ pub struct Settings {
     /// Maximum payload bytes of jobs that are not final.
     #[prost(uint64, optional, tag = "7")]
     pub max_bytes: ::core::option::Option<u64>,
-    /// How long final jobs are stored.
+    /// How long jobs are stored in each final state.
     #[prost(uint64, optional, tag = "8")]
-    pub retention_ms: ::core::option::Option<u64>,
+    pub retention_completed_ms: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "9")]
+    pub retention_dead_ms: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "10")]
+    pub retention_cancelled_ms: ::core::option::Option<u64>,
+    /// The order within a priority.
+    #[prost(enumeration = "Order", tag = "11")]
+    pub order: i32,
+    /// A job gains one priority for each such period since it was enqueued. 0 means strict priorities.
+    #[prost(uint64, optional, tag = "12")]
+    pub ageing_ms: ::core::option::Option<u64>,
+    /// The queue to which dead jobs move.
+    #[prost(string, optional, tag = "13")]
+    pub dead_letter: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// A rule that holds back a job, a queue or a schedule.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Waiting {
+    /// `paused`, `delayed`, `dependency`, `position`, `no_worker`, `batch`, `cancelling`, `overlap` or `quota`. Later versions
+    /// add rules.
+    #[prost(string, tag = "1")]
+    pub rule: ::prost::alloc::string::String,
+    /// Human-readable explanation.
+    #[prost(string, tag = "2")]
+    pub detail: ::prost::alloc::string::String,
+    /// Milliseconds since the Unix epoch.
+    #[prost(uint64, tag = "3")]
+    pub since_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Counts {
@@ -102,8 +129,10 @@ pub struct Counts {
     pub dead: u64,
     #[prost(uint64, tag = "6")]
     pub cancelled: u64,
+    #[prost(uint64, tag = "7")]
+    pub blocked: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Queue {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
@@ -118,9 +147,11 @@ pub struct Queue {
     /// Age of the oldest ready job.
     #[prost(uint64, tag = "6")]
     pub oldest_age_ms: u64,
-    /// Human-readable reason why no job runs although jobs wait.
-    #[prost(string, tag = "7")]
-    pub waiting: ::prost::alloc::string::String,
+    /// The reasons why no job starts although jobs wait.
+    #[prost(message, repeated, tag = "7")]
+    pub waiting: ::prost::alloc::vec::Vec<Waiting>,
+    #[prost(bool, tag = "8")]
+    pub draining: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfigureQueueRequest {
@@ -172,12 +203,54 @@ pub struct PurgeQueueRequest {
     pub queue: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DrainQueueRequest {
+    #[prost(string, tag = "1")]
+    pub queue: ::prost::alloc::string::String,
+}
+/// Selects jobs, which must match all filters, and states what happens to them.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Redrive {
+    /// Dead, which is the default, ready or delayed. The last two need `to`.
+    #[prost(enumeration = "JobState", tag = "1")]
+    pub state: i32,
+    #[prost(message, optional, tag = "2")]
+    pub label: ::core::option::Option<Label>,
+    /// A part of the last error.
+    #[prost(string, optional, tag = "3")]
+    pub error_contains: ::core::option::Option<::prost::alloc::string::String>,
+    /// The minimum time since the job died or, in other states, was enqueued.
+    #[prost(uint64, tag = "4")]
+    pub older_than_ms: u64,
+    /// Maximum number of jobs.
+    #[prost(uint32, optional, tag = "5")]
+    pub max: ::core::option::Option<u32>,
+    /// Jobs that become ready in each second. If absent, all do at once.
+    #[prost(uint32, optional, tag = "6")]
+    pub rate: ::core::option::Option<u32>,
+    /// Another queue, in which the jobs get new IDs.
+    #[prost(string, optional, tag = "7")]
+    pub to: ::core::option::Option<::prost::alloc::string::String>,
+    /// Only counts the jobs.
+    #[prost(bool, tag = "8")]
+    pub dry_run: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RedriveQueueRequest {
     #[prost(string, tag = "1")]
     pub queue: ::prost::alloc::string::String,
-    /// Maximum number of jobs. If absent, the limit of one request applies.
-    #[prost(uint32, optional, tag = "2")]
-    pub max: ::core::option::Option<u32>,
+    #[prost(message, optional, tag = "2")]
+    pub redrive: ::core::option::Option<Redrive>,
+    /// Continues an earlier request.
+    #[prost(string, tag = "3")]
+    pub page_token: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RedriveQueueResponse {
+    #[prost(uint64, tag = "1")]
+    pub count: u64,
+    /// Empty if all jobs were examined. One request examines at most 10,000.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
 }
 /// A file outside the queue.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -221,7 +294,7 @@ pub struct NewJob {
     /// Milliseconds since the Unix epoch.
     #[prost(uint64, optional, tag = "5")]
     pub not_before_ms: ::core::option::Option<u64>,
-    /// A second job of the queue with the same key returns the ID of the first, as long as the first is stored.
+    /// A second job of the queue with the same key returns the ID of the first, see `JobRules.dedupe`.
     #[prost(string, optional, tag = "6")]
     pub dedupe_key: ::core::option::Option<::prost::alloc::string::String>,
     /// The queue's setting when absent.
@@ -234,6 +307,50 @@ pub struct NewJob {
     /// W3C trace context.
     #[prost(string, optional, tag = "10")]
     pub traceparent: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(message, optional, boxed, tag = "11")]
+    pub rules: ::core::option::Option<::prost::alloc::boxed::Box<JobRules>>,
+}
+/// The options that few jobs have.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct JobRules {
+    /// The job is dead unless its first attempt begins before this time, in milliseconds since the Unix epoch.
+    #[prost(uint64, optional, tag = "1")]
+    pub deadline_ms: ::core::option::Option<u64>,
+    /// The job is blocked until all of these are completed.
+    #[prost(message, repeated, tag = "4")]
+    pub depends_on: ::prost::alloc::vec::Vec<Dependency>,
+    /// How long `dedupe_key` applies. If absent, it applies while the job is stored.
+    #[prost(oneof = "job_rules::Dedupe", tags = "2, 3")]
+    pub dedupe: ::core::option::Option<job_rules::Dedupe>,
+}
+/// Nested message and enum types in `JobRules`.
+pub mod job_rules {
+    /// How long `dedupe_key` applies. If absent, it applies while the job is stored.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Dedupe {
+        #[prost(enumeration = "super::DedupeUntil", tag = "2")]
+        DedupeUntil(i32),
+        /// Counted from the enqueue, even if the job is removed earlier.
+        #[prost(uint64, tag = "3")]
+        DedupeWindowMs(u64),
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Dependency {
+    #[prost(enumeration = "OnDeadDependency", tag = "3")]
+    pub on_dead: i32,
+    #[prost(oneof = "dependency::Id", tags = "1, 2")]
+    pub id: ::core::option::Option<dependency::Id>,
+}
+/// Nested message and enum types in `Dependency`.
+pub mod dependency {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Id {
+        #[prost(fixed64, tag = "1")]
+        Job(u64),
+        #[prost(fixed64, tag = "2")]
+        Batch(u64),
+    }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EnqueueRequest {
@@ -320,6 +437,9 @@ pub struct Attempt {
     /// As in `Lease`.
     #[prost(uint64, tag = "11")]
     pub fencing_token: u64,
+    /// As in `Fail`.
+    #[prost(message, optional, tag = "12")]
+    pub log: ::core::option::Option<Blob>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProgressReport {
@@ -370,13 +490,38 @@ pub struct Job {
     pub result_is_json: bool,
     #[prost(message, repeated, tag = "15")]
     pub outputs: ::prost::alloc::vec::Vec<Blob>,
-    /// Human-readable reason why the job is not running.
-    #[prost(string, tag = "16")]
-    pub waiting: ::prost::alloc::string::String,
+    /// Each rule that holds the job back.
+    #[prost(message, repeated, tag = "16")]
+    pub waiting: ::prost::alloc::vec::Vec<Waiting>,
     #[prost(string, tag = "17")]
     pub dead_reason: ::prost::alloc::string::String,
     #[prost(bool, tag = "18")]
     pub cancel_requested: bool,
+    /// Set if the job came from another queue.
+    #[prost(message, optional, tag = "19")]
+    pub origin: ::core::option::Option<Origin>,
+    /// The ID of the job in the queue to which it has moved.
+    #[prost(fixed64, optional, tag = "20")]
+    pub moved_to: ::core::option::Option<u64>,
+}
+/// A job before it moved to another queue.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Origin {
+    #[prost(fixed64, tag = "1")]
+    pub job: u64,
+    #[prost(string, tag = "2")]
+    pub queue: ::prost::alloc::string::String,
+    /// The error of its last failed attempt; empty if there was none.
+    #[prost(string, tag = "3")]
+    pub error: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WaitJobRequest {
+    #[prost(fixed64, tag = "1")]
+    pub job: u64,
+    /// Up to 60000.
+    #[prost(uint64, tag = "2")]
+    pub wait_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetJobRequest {
@@ -522,6 +667,9 @@ pub struct Fail {
     /// The attempt counts as a release and not as a failed attempt, because it was not the fault of the job.
     #[prost(bool, tag = "7")]
     pub uncounted: bool,
+    /// More of the output, in the blob store.
+    #[prost(message, optional, boxed, tag = "8")]
+    pub log: ::core::option::Option<::prost::alloc::boxed::Box<Blob>>,
 }
 /// Returns the job to the queue without counting an attempt.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -791,6 +939,17 @@ pub struct GetBatchRequest {
     #[prost(fixed64, tag = "1")]
     pub batch: u64,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WaitBatchRequest {
+    #[prost(fixed64, tag = "1")]
+    pub batch: u64,
+    /// Up to 60000.
+    #[prost(uint64, tag = "2")]
+    pub wait_ms: u64,
+    /// If set, the call also returns once the batch has other counts than these.
+    #[prost(message, optional, tag = "3")]
+    pub counts: ::core::option::Option<Counts>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Batch {
     #[prost(fixed64, tag = "1")]
@@ -869,6 +1028,257 @@ pub struct BatchResultsResponse {
     #[prost(string, tag = "2")]
     pub next_page_token: ::prost::alloc::string::String,
 }
+/// A queue or a job.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Subject {
+    #[prost(oneof = "subject::Subject", tags = "1, 2")]
+    pub subject: ::core::option::Option<subject::Subject>,
+}
+/// Nested message and enum types in `Subject`.
+pub mod subject {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Subject {
+        #[prost(string, tag = "1")]
+        Queue(::prost::alloc::string::String),
+        #[prost(fixed64, tag = "2")]
+        Job(u64),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchEventsRequest {
+    #[prost(message, optional, tag = "1")]
+    pub subject: ::core::option::Option<Subject>,
+    /// The position of the last event that was received. If it is empty, the events begin now.
+    #[prost(string, tag = "2")]
+    pub after: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListEventsRequest {
+    #[prost(message, optional, tag = "1")]
+    pub subject: ::core::option::Option<Subject>,
+    /// The position of the last response. If it is empty, the events begin now.
+    #[prost(string, tag = "2")]
+    pub after: ::prost::alloc::string::String,
+    /// How long to wait for the first event, up to 60000.
+    #[prost(uint64, tag = "3")]
+    pub wait_ms: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListEventsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub items: ::prost::alloc::vec::Vec<Event>,
+    /// The `after` of the next request.
+    #[prost(string, tag = "2")]
+    pub position: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Event {
+    /// An opaque string, which is valid for the same subject.
+    #[prost(string, tag = "1")]
+    pub position: ::prost::alloc::string::String,
+    #[prost(oneof = "event::Kind", tags = "2, 3, 4")]
+    pub kind: ::core::option::Option<event::Kind>,
+}
+/// Nested message and enum types in `Event`.
+pub mod event {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        /// The first event of a queue if `after` is empty.
+        #[prost(message, tag = "2")]
+        Start(super::Done),
+        /// Events are missing, because the history does not reach back to `after`. Read the present state.
+        #[prost(message, tag = "3")]
+        Reset(super::Done),
+        #[prost(message, tag = "4")]
+        Job(super::JobChange),
+    }
+}
+/// A job has entered a state.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct JobChange {
+    #[prost(fixed64, tag = "1")]
+    pub job: u64,
+    #[prost(enumeration = "JobState", tag = "2")]
+    pub state: i32,
+    /// The number of attempts that have begun.
+    #[prost(uint32, tag = "3")]
+    pub attempts: u32,
+    /// Milliseconds since the Unix epoch.
+    #[prost(uint64, tag = "4")]
+    pub at_ms: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Schedule {
+    /// Five fields, or six with the seconds first, or a name such as `@daily`.
+    #[prost(string, tag = "1")]
+    pub cron: ::prost::alloc::string::String,
+    /// A name of the IANA database, such as `Europe/Berlin`. Empty means UTC.
+    #[prost(string, tag = "2")]
+    pub timezone: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub queue: ::prost::alloc::string::String,
+    /// Each tick enqueues this job with the labels `schedule` and `tick`.
+    #[prost(message, optional, tag = "4")]
+    pub job: ::core::option::Option<NewJob>,
+    #[prost(enumeration = "Missed", tag = "5")]
+    pub missed: i32,
+    #[prost(enumeration = "Overlap", tag = "6")]
+    pub overlap: i32,
+    /// There are no ticks while the schedule is paused.
+    #[prost(bool, tag = "7")]
+    pub paused: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Tick {
+    /// Milliseconds since the Unix epoch.
+    #[prost(uint64, tag = "1")]
+    pub at_ms: u64,
+    /// Absent if the tick was skipped.
+    #[prost(fixed64, optional, tag = "2")]
+    pub job: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ScheduleStatus {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub schedule: ::core::option::Option<Schedule>,
+    /// The next ticks, in milliseconds since the Unix epoch.
+    #[prost(uint64, repeated, tag = "3")]
+    pub next_ms: ::prost::alloc::vec::Vec<u64>,
+    /// The last ticks, oldest first.
+    #[prost(message, repeated, tag = "4")]
+    pub last: ::prost::alloc::vec::Vec<Tick>,
+    /// The reasons why a tick that is due has no job yet.
+    #[prost(message, repeated, tag = "5")]
+    pub waiting: ::prost::alloc::vec::Vec<Waiting>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PutScheduleRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub schedule: ::core::option::Option<Schedule>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetScheduleRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteScheduleRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListSchedulesRequest {
+    #[prost(uint32, tag = "1")]
+    pub page_size: u32,
+    #[prost(string, tag = "2")]
+    pub page_token: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListSchedulesResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub items: ::prost::alloc::vec::Vec<ScheduleStatus>,
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Order {
+    /// As FIFO.
+    Unspecified = 0,
+    Fifo = 1,
+    /// The earliest deadline first, then the jobs without one.
+    Deadline = 2,
+}
+impl Order {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "ORDER_UNSPECIFIED",
+            Self::Fifo => "ORDER_FIFO",
+            Self::Deadline => "ORDER_DEADLINE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ORDER_UNSPECIFIED" => Some(Self::Unspecified),
+            "ORDER_FIFO" => Some(Self::Fifo),
+            "ORDER_DEADLINE" => Some(Self::Deadline),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum DedupeUntil {
+    Unspecified = 0,
+    Begun = 1,
+    Final = 2,
+}
+impl DedupeUntil {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "DEDUPE_UNTIL_UNSPECIFIED",
+            Self::Begun => "DEDUPE_UNTIL_BEGUN",
+            Self::Final => "DEDUPE_UNTIL_FINAL",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "DEDUPE_UNTIL_UNSPECIFIED" => Some(Self::Unspecified),
+            "DEDUPE_UNTIL_BEGUN" => Some(Self::Begun),
+            "DEDUPE_UNTIL_FINAL" => Some(Self::Final),
+            _ => None,
+        }
+    }
+}
+/// What a job does if a dependency is dead or cancelled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum OnDeadDependency {
+    /// As WAIT.
+    Unspecified = 0,
+    /// It waits for a retry of the dependency. It is dead once that is impossible.
+    Wait = 1,
+    Fail = 2,
+    Run = 3,
+}
+impl OnDeadDependency {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "ON_DEAD_DEPENDENCY_UNSPECIFIED",
+            Self::Wait => "ON_DEAD_DEPENDENCY_WAIT",
+            Self::Fail => "ON_DEAD_DEPENDENCY_FAIL",
+            Self::Run => "ON_DEAD_DEPENDENCY_RUN",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ON_DEAD_DEPENDENCY_UNSPECIFIED" => Some(Self::Unspecified),
+            "ON_DEAD_DEPENDENCY_WAIT" => Some(Self::Wait),
+            "ON_DEAD_DEPENDENCY_FAIL" => Some(Self::Fail),
+            "ON_DEAD_DEPENDENCY_RUN" => Some(Self::Run),
+            _ => None,
+        }
+    }
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum JobState {
@@ -879,6 +1289,8 @@ pub enum JobState {
     Completed = 4,
     Dead = 5,
     Cancelled = 6,
+    /// Waits for its dependencies.
+    Blocked = 7,
 }
 impl JobState {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -894,6 +1306,7 @@ impl JobState {
             Self::Completed => "JOB_STATE_COMPLETED",
             Self::Dead => "JOB_STATE_DEAD",
             Self::Cancelled => "JOB_STATE_CANCELLED",
+            Self::Blocked => "JOB_STATE_BLOCKED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -906,6 +1319,7 @@ impl JobState {
             "JOB_STATE_COMPLETED" => Some(Self::Completed),
             "JOB_STATE_DEAD" => Some(Self::Dead),
             "JOB_STATE_CANCELLED" => Some(Self::Cancelled),
+            "JOB_STATE_BLOCKED" => Some(Self::Blocked),
             _ => None,
         }
     }
@@ -1038,6 +1452,77 @@ impl BatchState {
             "BATCH_STATE_COMPLETED" => Some(Self::Completed),
             "BATCH_STATE_DEAD" => Some(Self::Dead),
             "BATCH_STATE_CANCELLED" => Some(Self::Cancelled),
+            _ => None,
+        }
+    }
+}
+/// Which ticks run if they are more than a minute late.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Missed {
+    /// As ONE.
+    Unspecified = 0,
+    /// Only the last of them.
+    One = 1,
+    Skip = 2,
+    All = 3,
+}
+impl Missed {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "MISSED_UNSPECIFIED",
+            Self::One => "MISSED_ONE",
+            Self::Skip => "MISSED_SKIP",
+            Self::All => "MISSED_ALL",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "MISSED_UNSPECIFIED" => Some(Self::Unspecified),
+            "MISSED_ONE" => Some(Self::One),
+            "MISSED_SKIP" => Some(Self::Skip),
+            "MISSED_ALL" => Some(Self::All),
+            _ => None,
+        }
+    }
+}
+/// What a tick does while the previous job of its schedule is not final.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Overlap {
+    /// As ALLOW.
+    Unspecified = 0,
+    Allow = 1,
+    /// It waits.
+    Hold = 2,
+    /// It creates no job.
+    Skip = 3,
+}
+impl Overlap {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "OVERLAP_UNSPECIFIED",
+            Self::Allow => "OVERLAP_ALLOW",
+            Self::Hold => "OVERLAP_HOLD",
+            Self::Skip => "OVERLAP_SKIP",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "OVERLAP_UNSPECIFIED" => Some(Self::Unspecified),
+            "OVERLAP_ALLOW" => Some(Self::Allow),
+            "OVERLAP_HOLD" => Some(Self::Hold),
+            "OVERLAP_SKIP" => Some(Self::Skip),
             _ => None,
         }
     }
@@ -1301,7 +1786,29 @@ pub mod queues_client {
                 .insert(GrpcMethod::new("quorate.queue.v1.Queues", "ResumeQueue"));
             self.inner.unary(req, path, codec).await
         }
-        /// Cancels all ready and delayed jobs.
+        /// Rejects new jobs until no job waits or runs, or until ResumeQueue is called.
+        pub async fn drain_queue(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DrainQueueRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/DrainQueue",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "DrainQueue"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Cancels all jobs that are ready, delayed or blocked.
         pub async fn purge_queue(
             &mut self,
             request: impl tonic::IntoRequest<super::PurgeQueueRequest>,
@@ -1323,11 +1830,14 @@ pub mod queues_client {
                 .insert(GrpcMethod::new("quorate.queue.v1.Queues", "PurgeQueue"));
             self.inner.unary(req, path, codec).await
         }
-        /// Makes dead jobs ready again.
+        /// Makes dead jobs ready again, or moves jobs to another queue.
         pub async fn redrive_queue(
             &mut self,
             request: impl tonic::IntoRequest<super::RedriveQueueRequest>,
-        ) -> std::result::Result<tonic::Response<super::CountResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::RedriveQueueResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
@@ -1604,6 +2114,28 @@ pub mod queues_client {
                 .insert(GrpcMethod::new("quorate.queue.v1.Queues", "GetJob"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns a job when it is final or when the time is up.
+        pub async fn wait_job(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WaitJobRequest>,
+        ) -> std::result::Result<tonic::Response<super::Job>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/WaitJob",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "WaitJob"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn list_jobs(
             &mut self,
             request: impl tonic::IntoRequest<super::ListJobsRequest>,
@@ -1784,6 +2316,28 @@ pub mod queues_client {
                 .insert(GrpcMethod::new("quorate.queue.v1.Queues", "GetBatch"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns a batch when it is final or when the time is up.
+        pub async fn wait_batch(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WaitBatchRequest>,
+        ) -> std::result::Result<tonic::Response<super::Batch>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/WaitBatch",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "WaitBatch"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn list_batches(
             &mut self,
             request: impl tonic::IntoRequest<super::ListBatchesRequest>,
@@ -1831,6 +2385,146 @@ pub mod queues_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.queue.v1.Queues", "BatchResults"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the changes of the state of a job, or of all jobs of a queue, without gaps. The stream of a job begins with its
+        /// present state unless `after` is set, and ends when the job is completed or cancelled.
+        pub async fn watch_events(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WatchEventsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::Event>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/WatchEvents",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "WatchEvents"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Returns the next of these changes as a long poll.
+        pub async fn list_events(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListEventsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListEventsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/ListEvents",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "ListEvents"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Creates a schedule or replaces it.
+        pub async fn put_schedule(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PutScheduleRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/PutSchedule",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "PutSchedule"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn get_schedule(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetScheduleRequest>,
+        ) -> std::result::Result<tonic::Response<super::ScheduleStatus>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/GetSchedule",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "GetSchedule"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn list_schedules(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListSchedulesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListSchedulesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/ListSchedules",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "ListSchedules"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Deletes a schedule. Its jobs are not affected.
+        pub async fn delete_schedule(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteScheduleRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/DeleteSchedule",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "DeleteSchedule"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -1891,16 +2585,24 @@ pub mod queues_server {
             &self,
             request: tonic::Request<super::ResumeQueueRequest>,
         ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
-        /// Cancels all ready and delayed jobs.
+        /// Rejects new jobs until no job waits or runs, or until ResumeQueue is called.
+        async fn drain_queue(
+            &self,
+            request: tonic::Request<super::DrainQueueRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
+        /// Cancels all jobs that are ready, delayed or blocked.
         async fn purge_queue(
             &self,
             request: tonic::Request<super::PurgeQueueRequest>,
         ) -> std::result::Result<tonic::Response<super::CountResponse>, tonic::Status>;
-        /// Makes dead jobs ready again.
+        /// Makes dead jobs ready again, or moves jobs to another queue.
         async fn redrive_queue(
             &self,
             request: tonic::Request<super::RedriveQueueRequest>,
-        ) -> std::result::Result<tonic::Response<super::CountResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::RedriveQueueResponse>,
+            tonic::Status,
+        >;
         /// Enqueues all jobs or none.
         async fn enqueue(
             &self,
@@ -1977,6 +2679,11 @@ pub mod queues_server {
             &self,
             request: tonic::Request<super::GetJobRequest>,
         ) -> std::result::Result<tonic::Response<super::Job>, tonic::Status>;
+        /// Returns a job when it is final or when the time is up.
+        async fn wait_job(
+            &self,
+            request: tonic::Request<super::WaitJobRequest>,
+        ) -> std::result::Result<tonic::Response<super::Job>, tonic::Status>;
         async fn list_jobs(
             &self,
             request: tonic::Request<super::ListJobsRequest>,
@@ -2021,6 +2728,11 @@ pub mod queues_server {
             &self,
             request: tonic::Request<super::GetBatchRequest>,
         ) -> std::result::Result<tonic::Response<super::Batch>, tonic::Status>;
+        /// Returns a batch when it is final or when the time is up.
+        async fn wait_batch(
+            &self,
+            request: tonic::Request<super::WaitBatchRequest>,
+        ) -> std::result::Result<tonic::Response<super::Batch>, tonic::Status>;
         async fn list_batches(
             &self,
             request: tonic::Request<super::ListBatchesRequest>,
@@ -2036,6 +2748,50 @@ pub mod queues_server {
             tonic::Response<super::BatchResultsResponse>,
             tonic::Status,
         >;
+        /// Server streaming response type for the WatchEvents method.
+        type WatchEventsStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::Event, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Returns the changes of the state of a job, or of all jobs of a queue, without gaps. The stream of a job begins with its
+        /// present state unless `after` is set, and ends when the job is completed or cancelled.
+        async fn watch_events(
+            &self,
+            request: tonic::Request<super::WatchEventsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<Self::WatchEventsStream>,
+            tonic::Status,
+        >;
+        /// Returns the next of these changes as a long poll.
+        async fn list_events(
+            &self,
+            request: tonic::Request<super::ListEventsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListEventsResponse>,
+            tonic::Status,
+        >;
+        /// Creates a schedule or replaces it.
+        async fn put_schedule(
+            &self,
+            request: tonic::Request<super::PutScheduleRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
+        async fn get_schedule(
+            &self,
+            request: tonic::Request<super::GetScheduleRequest>,
+        ) -> std::result::Result<tonic::Response<super::ScheduleStatus>, tonic::Status>;
+        async fn list_schedules(
+            &self,
+            request: tonic::Request<super::ListSchedulesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListSchedulesResponse>,
+            tonic::Status,
+        >;
+        /// Deletes a schedule. Its jobs are not affected.
+        async fn delete_schedule(
+            &self,
+            request: tonic::Request<super::DeleteScheduleRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct QueuesServer<T> {
@@ -2463,6 +3219,49 @@ pub mod queues_server {
                     };
                     Box::pin(fut)
                 }
+                "/quorate.queue.v1.Queues/DrainQueue" => {
+                    #[allow(non_camel_case_types)]
+                    struct DrainQueueSvc<T: Queues>(pub Arc<T>);
+                    impl<T: Queues> tonic::server::UnaryService<super::DrainQueueRequest>
+                    for DrainQueueSvc<T> {
+                        type Response = super::Done;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DrainQueueRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::drain_queue(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DrainQueueSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/quorate.queue.v1.Queues/PurgeQueue" => {
                     #[allow(non_camel_case_types)]
                     struct PurgeQueueSvc<T: Queues>(pub Arc<T>);
@@ -2513,7 +3312,7 @@ pub mod queues_server {
                         T: Queues,
                     > tonic::server::UnaryService<super::RedriveQueueRequest>
                     for RedriveQueueSvc<T> {
-                        type Response = super::CountResponse;
+                        type Response = super::RedriveQueueResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -3034,6 +3833,49 @@ pub mod queues_server {
                     };
                     Box::pin(fut)
                 }
+                "/quorate.queue.v1.Queues/WaitJob" => {
+                    #[allow(non_camel_case_types)]
+                    struct WaitJobSvc<T: Queues>(pub Arc<T>);
+                    impl<T: Queues> tonic::server::UnaryService<super::WaitJobRequest>
+                    for WaitJobSvc<T> {
+                        type Response = super::Job;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WaitJobRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::wait_job(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WaitJobSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/quorate.queue.v1.Queues/ListJobs" => {
                     #[allow(non_camel_case_types)]
                     struct ListJobsSvc<T: Queues>(pub Arc<T>);
@@ -3382,6 +4224,49 @@ pub mod queues_server {
                     };
                     Box::pin(fut)
                 }
+                "/quorate.queue.v1.Queues/WaitBatch" => {
+                    #[allow(non_camel_case_types)]
+                    struct WaitBatchSvc<T: Queues>(pub Arc<T>);
+                    impl<T: Queues> tonic::server::UnaryService<super::WaitBatchRequest>
+                    for WaitBatchSvc<T> {
+                        type Response = super::Batch;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WaitBatchRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::wait_batch(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WaitBatchSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/quorate.queue.v1.Queues/ListBatches" => {
                     #[allow(non_camel_case_types)]
                     struct ListBatchesSvc<T: Queues>(pub Arc<T>);
@@ -3457,6 +4342,275 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = BatchResultsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/WatchEvents" => {
+                    #[allow(non_camel_case_types)]
+                    struct WatchEventsSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::ServerStreamingService<super::WatchEventsRequest>
+                    for WatchEventsSvc<T> {
+                        type Response = super::Event;
+                        type ResponseStream = T::WatchEventsStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WatchEventsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::watch_events(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WatchEventsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/ListEvents" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListEventsSvc<T: Queues>(pub Arc<T>);
+                    impl<T: Queues> tonic::server::UnaryService<super::ListEventsRequest>
+                    for ListEventsSvc<T> {
+                        type Response = super::ListEventsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListEventsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::list_events(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListEventsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/PutSchedule" => {
+                    #[allow(non_camel_case_types)]
+                    struct PutScheduleSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::PutScheduleRequest>
+                    for PutScheduleSvc<T> {
+                        type Response = super::Done;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PutScheduleRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::put_schedule(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PutScheduleSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/GetSchedule" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetScheduleSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::GetScheduleRequest>
+                    for GetScheduleSvc<T> {
+                        type Response = super::ScheduleStatus;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetScheduleRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::get_schedule(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetScheduleSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/ListSchedules" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListSchedulesSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::ListSchedulesRequest>
+                    for ListSchedulesSvc<T> {
+                        type Response = super::ListSchedulesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListSchedulesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::list_schedules(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListSchedulesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/DeleteSchedule" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeleteScheduleSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::DeleteScheduleRequest>
+                    for DeleteScheduleSvc<T> {
+                        type Response = super::Done;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeleteScheduleRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::delete_schedule(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeleteScheduleSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

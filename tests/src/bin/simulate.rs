@@ -38,6 +38,10 @@ struct Arguments {
     #[cfg(feature = "planted-bugs")]
     #[arg(long)]
     planted: bool,
+    /// Activate only the planted bugs with these names
+    #[cfg(feature = "planted-bugs")]
+    #[arg(long, value_name = "BUG", num_args = 1.., requires = "planted")]
+    only: Vec<String>,
 }
 
 /// A pattern.
@@ -235,7 +239,13 @@ fn known(pattern: Pattern) -> Vec<Known> {
 #[cfg(feature = "planted-bugs")]
 fn planted(arguments: &Arguments, options: Options) -> ExitCode {
     use std::sync::atomic::{AtomicUsize, Ordering};
-    let known = known(arguments.pattern);
+    let mut known = known(arguments.pattern);
+    let only = &arguments.only;
+    known.retain(|(name, _)| only.is_empty() || only.contains(name));
+    if known.len() < only.len() {
+        println!("--only names a bug that this pattern does not have");
+        return ExitCode::FAILURE;
+    }
     let run = arguments.pattern.run();
     let (next, missed) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let hunt = || {

@@ -159,7 +159,19 @@ pub const TARGETS: &[Target] = &[
                     queue: queue.clone(),
                     settings: Settings::default(),
                 },
-                QueueCommand::Redrive { queue, max: None },
+                QueueCommand::PutSchedule {
+                    name: queue.clone(),
+                    schedule: Box::new(queue::Schedule::new(
+                        "*/5 1-3 L * *",
+                        queue.clone(),
+                        NewJob::default(),
+                    )),
+                },
+                QueueCommand::Redrive {
+                    queue,
+                    redrive: Default::default(),
+                    after: None,
+                },
                 QueueCommand::lease(request),
             ];
             peers::leader_seeds(&QUEUE, commands, query, renewal)

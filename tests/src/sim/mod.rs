@@ -9,6 +9,7 @@
 //! operation must complete by its end (P11).
 
 mod actors;
+mod audit;
 pub mod corpus;
 pub mod election;
 mod faults;

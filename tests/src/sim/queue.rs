@@ -1,16 +1,20 @@
-//! The simulation of the work queue. It has producers, workers, a client that builds batches, a reader, and a ledger
+//! The simulation of the work queue. It has producers, workers, a client that builds batches, a planner, a reader, and a ledger
 //! that checks the promises.
 
-use super::actors::{self, Actor, Batcher, Janitor, Marked, Marker, Producer, Reader, Worker};
+use super::actors::planner;
+use super::actors::{
+    self, Actor, Batcher, Janitor, Marked, Marker, Planner, Producer, Reader, Worker,
+};
+use super::audit::audit;
 use super::ledger::{FinalJob, Ledger, SimTime};
 use super::node::Clock;
-use super::workload::{Effects, Signal, Workload};
+use super::workload::{Effects, Record as _, Signal, Workload};
 use quorate_core::machine::{LeaderState, StateMachine};
 use quorate_core::next_level::Added;
 use quorate_core::types::{LogTime, MonoInstant, Name};
 use quorate_work_queue::machine::{
-    Answer, BatchId, BatchState, Command, Query, QueueLeaderState, QueueStateMachine, Reply,
-    Settings,
+    Answer, BatchId, BatchState, Command, JobView, Query, QueueLeaderState, QueueStateMachine,
+    Reply, Settings,
 };
 use std::collections::BTreeMap;
 
@@ -34,6 +38,7 @@ impl Workload for Queue {
         }
         actors.push(Actor::Batcher(Batcher::new(21)));
         actors.push(Actor::Reader(Reader::new()));
+        actors.push(Actor::Planner(Planner::default()));
         actors
     }
 
@@ -76,6 +81,17 @@ impl Workload for Queue {
     fn check_final_state(ledger: &mut Ledger, machine: &QueueStateMachine) {
         let state = FinalState::of(machine);
         ledger.settle(&state.jobs, &state.joined);
+        let leader_state = QueueLeaderState::new(machine, MonoInstant(0));
+        let queues = [planner::PLANS, planner::LETTERS, planner::TICKS]
+            .map(|queue| jobs(machine, &leader_state, &planner::name(queue)));
+        let query = Query::Queue {
+            queue: planner::name(planner::PLANS),
+        };
+        if let Ok(Answer::Queue(plans)) = machine.query(&leader_state, LogTime(0), 1, query) {
+            for (promise, what) in audit(&queues.concat(), &queues[0], &plans.settings) {
+                ledger.report_violation(promise, what);
+            }
+        }
     }
 }
 
@@ -116,6 +132,33 @@ impl Marked for Queue {
     }
 }
 
+/// Returns all jobs of a queue, oldest first.
+fn jobs(
+    machine: &QueueStateMachine,
+    leader_state: &QueueLeaderState,
+    queue: &Name,
+) -> Vec<JobView> {
+    let (mut jobs, mut after) = (Vec::new(), None);
+    loop {
+        let query = Query::Jobs {
+            queue: queue.clone(),
+            state: None,
+            label: None,
+            after,
+            limit: 1_000,
+        };
+        let (page, next) = machine
+            .query(leader_state, LogTime(0), 1, query)
+            .and_then(Answer::jobs)
+            .unwrap_or_default();
+        jobs.extend(page);
+        after = next;
+        if after.is_none() {
+            return jobs;
+        }
+    }
+}
+
 /// The final state of the cluster.
 pub(crate) struct FinalState {
     pub(crate) jobs: Vec<FinalJob>,
@@ -128,25 +171,13 @@ impl FinalState {
     pub(crate) fn of(machine: &QueueStateMachine) -> Self {
         let leader_state = QueueLeaderState::new(machine, MonoInstant(0));
         let ask = |query| machine.query(&leader_state, LogTime(0), 1, query);
-        let mut jobs = Vec::new();
-        let mut after = None;
-        while let Ok(Answer::Jobs(page, next)) = ask(Query::Jobs {
-            queue: actors::queue(),
-            state: None,
-            label: None,
-            after,
-            limit: 1_000,
-        }) {
-            jobs.extend(page.into_iter().map(|job| FinalJob {
-                id: job.id,
-                state: job.state,
-                result: job.result.map(|result| result.to_vec()),
-            }));
-            after = next;
-            if after.is_none() {
-                break;
-            }
-        }
+        let jobs = jobs(machine, &leader_state, &actors::queue()).into_iter();
+        let jobs = jobs.map(|job| FinalJob {
+            id: job.id,
+            state: job.state,
+            result: job.result.map(|result| result.to_vec()),
+        });
+        let jobs = jobs.collect();
         let mut joined = BTreeMap::new();
         let mut after = None;
         while let Ok(Answer::Batches(page, next)) = ask(Query::Batches {

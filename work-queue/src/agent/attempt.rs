@@ -8,8 +8,9 @@ use super::process::Process;
 use super::progress::parse::Parser;
 use super::progress::tail::Tail;
 use super::workdir::{AttemptDir, PROGRESS};
+use crate::blobs::BlobError;
 use crate::dir::blocking;
-use crate::machine::{Failure, Lease, Settlement};
+use crate::machine::{Blob, Failure, Lease, Settlement};
 use crate::queue::Queue;
 use crate::worker::{Context, StopReason};
 use quorate_core::supervisor::Exit;
@@ -91,7 +92,6 @@ impl Attempt<'_> {
             self.save(&mut checkpoints, true).await;
             return Ok(Settlement::Release);
         };
-        let log_tail = process.log_tail();
         if exit == Exit::Code(0) {
             let blobs = self.setup.blobs.as_ref();
             let stored = files::store_outputs(blobs, &dir.dir, &prefix).await;
@@ -107,7 +107,18 @@ impl Attempt<'_> {
         if self.context.is_cancelled() {
             return Ok(Settlement::Release);
         }
-        Err(failed(exit, &log_tail))
+        Err(Failure {
+            log: self.store_log(process.log(), &prefix).await,
+            ..failed(exit, &process.log_tail())
+        })
+    }
+
+    /// Stores the output of a failed command, if there is a blob store. Without the log, the attempt is still reported.
+    async fn store_log(&self, log: Vec<u8>, prefix: &str) -> Option<Box<Blob>> {
+        let blobs = self.setup.blobs.as_ref().filter(|_| !log.is_empty())?;
+        let stored = blobs.put(&format!("{prefix}.log"), log.into()).await;
+        let warn = |error: BlobError| tracing::warn!(queue = %self.lease.queue, job = %self.lease.job, %error, "the log was not stored");
+        stored.map(Box::new).map_err(warn).ok()
     }
 
     async fn prepare(&self, dir: &AttemptDir) -> Result<(), Failure> {

@@ -21,6 +21,9 @@ use tokio_util::task::AbortOnDropHandle;
 /// that was started with sudo, can keep the pipe open.
 const OUTPUT_END_MAX: Duration = Duration::from_millis(500);
 
+/// The end of the output that is kept for the log of a failed attempt.
+const LOG_BYTES_MAX: usize = 1 << 20;
+
 /// A running command. All its processes are killed on drop.
 #[derive(Debug)]
 pub(crate) struct Process {
@@ -56,7 +59,7 @@ impl Process {
             readers.push(AbortOnDropHandle::new(reader));
             Ok::<_, io::Error>(input)
         };
-        let log = Log::new(limits::LOG_TAIL_BYTES_MAX);
+        let log = Log::new(LOG_BYTES_MAX);
         // One more byte shows that the result is too large.
         let result =
             (stdout == Some(StdoutUse::Result)).then(|| Log::new(limits::RESULT_BYTES_MAX + 1));
@@ -111,14 +114,17 @@ impl Process {
 
     /// Returns the end of the output.
     pub(crate) fn log_tail(&self) -> String {
-        self.log.tail()
+        self.log.tail(limits::LOG_TAIL_BYTES_MAX)
+    }
+
+    /// Returns all of the output that is kept.
+    pub(crate) fn log(&self) -> Vec<u8> {
+        self.log.bytes()
     }
 
     /// Returns the standard output, if it is the result of the job.
     pub(crate) fn result(&self) -> Option<Vec<u8>> {
-        let result = self.result.as_ref()?.tail.lock();
-        let result = result.unwrap_or_else(PoisonError::into_inner);
-        Some(result.iter().copied().collect())
+        self.result.as_ref().map(Log::bytes)
     }
 }
 
@@ -148,10 +154,16 @@ impl Log {
         }
     }
 
-    /// Returns the text. It starts with a complete character.
-    fn tail(&self) -> String {
+    fn bytes(&self) -> Vec<u8> {
+        let tail = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
+        tail.iter().copied().collect()
+    }
+
+    /// Returns the text of the last bytes. It starts with a complete character.
+    fn tail(&self, bytes_max: usize) -> String {
         let mut tail = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
         let bytes = tail.make_contiguous();
+        let bytes = &bytes[bytes.len().saturating_sub(bytes_max)..];
         // If the first character is cut, up to three of its continuation bytes remain.
         let start = bytes
             .iter()

@@ -188,6 +188,13 @@ impl AttemptDir {
         if let Some(traceparent) = &lease.traceparent {
             env.push(("TRACEPARENT", text(traceparent)));
         }
+        for (key, name) in crate::Schedule::LABELS
+            .into_iter()
+            .zip(["WORK_SCHEDULE", "WORK_TICK"])
+        {
+            let label = lease.labels.iter().find(|label| *label.0 == *key);
+            env.extend(label.map(|(_, value)| (name, text(value))));
+        }
         if let Some((batch, index)) = lease.batch {
             env.push(("WORK_BATCH_ID", text(&batch)));
             env.push(("WORK_BATCH_INDEX", text(&index)));

@@ -7,17 +7,16 @@
 pub mod grpc;
 pub mod rest;
 
+mod items;
 mod poll;
 
-use crate::machine::{Command, NewJob, Reply, Settle, Settlement};
+use crate::machine::{Command, NewJob, Reply};
 use crate::service::{QueueService, RequestContext};
+use items::{ITEM_BYTES, Items as _};
 use quorate_core::error::Error;
 use quorate_core::runtime::budget;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
-
-/// The memory of a decoded item of a list, such as a job or a label, in addition to its data. Its encoding can have two bytes.
-const ITEM_BYTES: usize = 200;
 
 /// State that all handlers share.
 #[derive(Clone)]
@@ -64,19 +63,7 @@ impl Api {
 
     /// Executes the command of a request. Its lists count toward the memory of the connection until there is a response.
     async fn execute(&self, caller: &RequestContext, command: Command) -> Result<Reply, Error> {
-        let outputs = |settle: &Settle| match &settle.settlement {
-            Settlement::Complete(completion) => completion.outputs.len(),
-            Settlement::Fail(_) | Settlement::Release => 0,
-        };
-        let items = match &command {
-            Command::Enqueue { jobs, .. } => jobs
-                .iter()
-                .map(|job| 1 + job.labels.len() + job.inputs.len())
-                .sum(),
-            Command::Settle { settle, .. } => settle.iter().map(|settle| 1 + outputs(settle)).sum(),
-            _ => 0,
-        };
-        budget::keep(items * ITEM_BYTES)?;
+        budget::keep(command.items() * ITEM_BYTES)?;
         self.service.execute(caller, command).await
     }
 
@@ -89,7 +76,8 @@ impl Api {
 
 /// Stores the W3C trace context of a request with its jobs that have none.
 fn trace(command: &mut Command, context: Option<&Arc<str>>) {
-    let Some(context) = context else {
+    // The ticks of a schedule are not a part of the request that stored it.
+    let Some(context) = context.filter(|_| !matches!(command, Command::PutSchedule { .. })) else {
         return;
     };
     for job in new_jobs(command) {
@@ -105,6 +93,7 @@ fn new_jobs(command: &mut Command) -> &mut [NewJob] {
             join: Some((_, job)),
             ..
         } => std::slice::from_mut(job),
+        Command::PutSchedule { schedule, .. } => std::slice::from_mut(&mut schedule.job),
         _ => &mut [],
     }
 }

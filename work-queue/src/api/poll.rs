@@ -1,16 +1,22 @@
-//! Long polls for work, for REST and gRPC.
+//! Long polls for work and for changes, for REST and gRPC.
 //!
-//! A long poll consists of several short ones. Each waits for at most [`WORK_WAIT_MAX`]. A container can
+//! A long poll for work consists of several short ones. Each waits for at most [`WORK_WAIT_MAX`]. A container can
 //! therefore stop quickly, without interrupting a request whose lease may already be granted. A short poll that finds
 //! no work is not logged.
 
 use super::Api;
 use crate::check;
-use crate::machine::{Command, LeaseRequest, Leased, SessionId, Settle, Settled};
+use crate::machine::{
+    Answer, Command, LeaseRequest, Leased, Position, Query, QueueEvent, SessionId, Settle, Settled,
+    Subject,
+};
 use crate::service::RequestContext;
 use crate::worker::work_stream::WORK_WAIT_MAX;
-use quorate_core::error::Error;
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use quorate_core::error::{Code, Error};
 use quorate_core::machine::OpKey;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -18,7 +24,53 @@ use tokio::time::Instant;
 /// receives the jobs that are ready. A request without a wait would be logged.
 const FIRST_WAIT: Duration = Duration::from_millis(5);
 
+/// A query may wait longer than requested if it is retried. It is ended after this additional time.
+const OVERTIME_MAX: Duration = Duration::from_secs(1);
+
 impl Api {
+    /// Executes a query. One that waits returns the present state when the container stops or the client may be gone.
+    pub(super) async fn query(
+        &self,
+        caller: &RequestContext,
+        query: Query,
+    ) -> Result<Answer, Error> {
+        let wait = query.wait();
+        if !wait.is_zero() {
+            check::query(&query)?;
+            tokio::select! {
+                answer = self.service.query(caller, query.clone()) => return answer,
+                () = self.drain.cancelled() => {}
+                () = caller.client_closed.cancelled() => {}
+                () = tokio::time::sleep(wait + OVERTIME_MAX) => {}
+            }
+        }
+        self.service.query(caller, query.at_once()).await
+    }
+
+    /// Returns the events after a position, until the container stops or the client may be gone.
+    pub(super) async fn events(
+        &self,
+        caller: RequestContext,
+        subject: Subject,
+        after: Option<Position>,
+    ) -> Result<BoxStream<'static, Result<QueueEvent, Error>>, Error> {
+        let closed = caller.client_closed.clone();
+        let (service, drain) = (Arc::clone(&self.service), self.drain.clone());
+        let ask = move |query| {
+            let (service, caller, drain) = (Arc::clone(&service), caller.clone(), drain.clone());
+            async move {
+                let answer = drain
+                    .run_until_cancelled(service.query(&caller, query))
+                    .await;
+                let detail =
+                    "server is shutting down; continue after the last event on another server";
+                answer.unwrap_or_else(|| Err(Error::new(Code::NoQuorum, detail).retry_after_ms(0)))
+            }
+        };
+        let events = crate::follow::events(subject, after, ask).await?;
+        Ok(events.take_until(closed.cancelled_owned()).boxed())
+    }
+
     /// Settles leases, then requests work if `then` is given, and waits for it for up to `wait_ms`.
     pub(super) async fn settle(
         &self,

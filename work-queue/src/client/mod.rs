@@ -153,7 +153,8 @@ impl QueueService for Client {
 
     async fn query(&self, caller: &RequestContext, query: Query) -> Result<Answer, Error> {
         let attempt = |grpc, most| call::query(&self.servers, grpc, query.clone(), most);
-        let (timeout, wait) = (caller.timeout, Duration::ZERO);
+        let wait = query.wait();
+        let timeout = caller.timeout.saturating_add(wait);
         self.servers
             .call_with_retry(timeout, wait, RetryPolicy::Always, attempt)
             .await

@@ -5,6 +5,7 @@
 //! *closed* when its children are no longer needed, because the join job is final or the batch was cancelled. Only then
 //! does the retention of its children start.
 
+use super::dependency::Resolution;
 use super::enqueue;
 use super::index::{IndexedFields, step};
 use super::planted::{self, Bug};
@@ -240,6 +241,7 @@ impl QueueStateMachine {
     }
 
     pub(super) fn batch_mut(&mut self, id: BatchId) -> &mut Batch {
+        self.history.batch_changed(id);
         self.batches
             .get_mut(&id)
             .expect("a batch is looked up before it is changed, and outlives its children")
@@ -324,7 +326,7 @@ impl QueueStateMachine {
         let join = JobId(ctx.next_id(self.index(queue).slot));
         self.batch_mut(id).fired = Some(join);
         self.release_join(queue, &job);
-        let row = enqueue::new_row(queue, job, ctx, Some(id));
+        let row = enqueue::new_row(queue, job, ctx, Some(id), None);
         let ready = row.state == State::Ready;
         self.batch_mut(id).state = BatchState::Joining;
         self.add(ctx, join, row);
@@ -348,11 +350,13 @@ impl QueueStateMachine {
             State::Dead => {
                 self.batch_mut(id).finished = Some(now);
                 self.batch_mut(id).state = BatchState::Dead;
+                self.resolve(id.into(), Some(Resolution::Dead));
             }
-            State::Ready | State::Delayed | State::Leased => {
+            State::Ready | State::Delayed | State::Blocked | State::Leased => {
                 if batch.state == BatchState::Dead {
                     self.batch_mut(id).finished = None;
                     self.batch_mut(id).state = BatchState::Joining;
+                    self.resolve(id.into(), None);
                 }
             }
         }
@@ -390,7 +394,14 @@ impl QueueStateMachine {
             self.add(ctx, id, again);
         }
         step(&mut self.index_mut(queue).open_batches, 1, false);
-        let due = now.saturating_add_ms(self.queue(queue).settings.retention_ms);
+        let retention = self.queue(queue).settings.retention_ms;
+        let (retention_ms, resolution) = match state {
+            BatchState::Completed => (retention.completed, Resolution::Completed),
+            BatchState::Dead => (retention.dead, Resolution::Abandoned),
+            _ => (retention.cancelled, Resolution::Abandoned),
+        };
+        self.resolve(id.into(), Some(resolution));
+        let due = now.saturating_add_ms(retention_ms);
         self.batch_mut(id).due = Some(due);
         self.batch_due.insert((due, id));
         self.sweeps.insert(Sweep::Batch(id));

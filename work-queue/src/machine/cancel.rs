@@ -24,10 +24,12 @@ impl QueueStateMachine {
         let now = ctx.time;
         match self.job(id).state {
             State::Completed | State::Cancelled => {}
-            State::Ready | State::Delayed | State::Dead => self.change(ctx, id, |job| {
-                job.state = State::Cancelled;
-                job.at = now;
-            }),
+            State::Ready | State::Delayed | State::Blocked | State::Dead => {
+                self.change(ctx, id, |job| {
+                    job.state = State::Cancelled;
+                    job.at = now;
+                });
+            }
             State::Leased => self.revoke(ctx, id, RevokeCause::Cancelled),
         }
     }

@@ -1,4 +1,4 @@
-//! Administrative commands of a queue: configure, pause, purge, redrive and delete.
+//! Administrative commands of a queue: configure, pause, drain, purge and delete.
 //!
 //! Purges and deletions take effect immediately, regardless of the size of the queue. A purge flips the epoch of the
 //! queue, and waiting jobs of the old epoch are no longer leased. A deletion frees the name. The rows follow in bounded
@@ -7,7 +7,7 @@
 use super::index::WAITING_END;
 use super::rows::{QueueId, QueueSweep};
 use super::store::{Ctx, QueueStateMachine, Sweep};
-use super::types::{Reply, Settings, limits};
+use super::types::{Reply, Settings};
 use quorate_core::error::{Code, Error};
 use quorate_core::types::Name;
 
@@ -16,6 +16,10 @@ const PURGE_RETRY_AFTER_MS: u64 = 100;
 
 impl QueueStateMachine {
     pub(super) fn configure(&mut self, name: &Name, settings: Settings) -> Result<Reply, Error> {
+        if let Some(dead_letter) = &settings.dead_letter {
+            self.check_dead_letter(name, dead_letter)?;
+            self.queue_or_new(dead_letter)?;
+        }
         let id = self.queue_or_new(name)?;
         self.queue_mut(id).settings = settings;
         self.update_timer(id);
@@ -29,11 +33,30 @@ impl QueueStateMachine {
         paused: bool,
     ) -> Result<Reply, Error> {
         let id = self.queue_id(name)?;
-        self.queue_mut(id).paused = paused;
+        let queue = self.queue_mut(id);
+        if !queue.paused {
+            queue.paused_at = ctx.time;
+        }
+        queue.paused = paused;
+        queue.draining &= paused;
         if self.index(id).first_ready().is_some() {
             self.emit_ready(ctx, id);
         }
         Ok(Reply::Done)
+    }
+
+    pub(super) fn drain(&mut self, name: &Name) -> Result<Reply, Error> {
+        let id = self.queue_id(name)?;
+        self.queue_mut(id).draining = true;
+        self.end_drain(id);
+        Ok(Reply::Done)
+    }
+
+    /// Ends the drain of a queue in which no job waits or runs.
+    pub(super) fn end_drain(&mut self, id: QueueId) {
+        if self.queue(id).draining && self.index(id).counts.unfinished() == 0 {
+            self.queue_mut(id).draining = false;
+        }
     }
 
     pub(super) fn purge(&mut self, ctx: &mut Ctx<'_>, name: &Name) -> Result<Reply, Error> {
@@ -47,48 +70,13 @@ impl QueueStateMachine {
         queue.epoch = !queue.epoch;
         queue.sweep = Some(QueueSweep::Purge { from: 0 });
         self.begin_sweep(ctx, id);
-        Ok(Reply::Count(counts.ready + counts.delayed))
-    }
-
-    pub(super) fn redrive(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        name: &Name,
-        max: Option<u32>,
-    ) -> Result<Reply, Error> {
-        let id = self.queue_id(name)?;
-        self.claim_steps(0)?;
-        let max = max.unwrap_or(limits::REDRIVE_MAX).min(limits::REDRIVE_MAX);
-        let mut last = self.queue(id).redriven;
-        let mut revived = 0;
-        while revived < max
-            && let Some((key, job)) = self.index(id).next_dead(last)
-        {
-            if self.steps_left == 0 {
-                // Dead jobs of finished batches stay dead, and any number of them can precede the others. The next redrive
-                // therefore continues here.
-                self.queue_mut(id).redriven = last;
-                if revived == 0 {
-                    self.claim_steps(0)?;
-                }
-                return Ok(Reply::Count(revived.into()));
-            }
-            self.steps_left -= 1;
-            last = key;
-            if self.can_retry(job) {
-                self.requeue(ctx, job);
-                revived += 1;
-            }
-        }
-        self.queue_mut(id).redriven = 0;
-        Ok(Reply::Count(revived.into()))
+        Ok(Reply::Count(counts.waiting()))
     }
 
     pub(super) fn delete_queue(&mut self, ctx: &mut Ctx<'_>, name: &Name) -> Result<Reply, Error> {
         let id = self.queue_id(name)?;
         let index = self.index(id);
-        let counts = index.counts;
-        let busy = counts.ready + counts.delayed + counts.leased;
+        let busy = index.counts.unfinished();
         ensure!(
             busy == 0,
             NotEmpty,
@@ -160,6 +148,7 @@ impl QueueStateMachine {
                     self.timers.remove(&(due, id));
                 }
                 self.index.remove(&id);
+                self.history.forget_queue(id);
                 self.queues.remove(&id);
                 self.sweeps.remove(&Sweep::Queue(id));
                 return taken;

@@ -1,13 +1,13 @@
 //! `Enqueue`: adds all jobs of a request, or none.
 
 use super::planted::{self, Bug};
-use super::rows::{Job, JobFlags, JobOptions, QueueId};
+use super::rows::{Job, JobFlags, JobLinks, JobOptions, QueueId};
 use super::store::{Ctx, QueueStateMachine};
-use super::types::{BatchId, BatchState, JobId, NewJob, Reply, State};
+use super::types::{BatchId, BatchState, Dedupe, JobId, NewJob, Reply, State};
 use bytes::Bytes;
 use quorate_core::error::{Code, Error};
 use quorate_core::text::count;
-use quorate_core::types::Name;
+use quorate_core::types::{LogTime, Name};
 use std::collections::BTreeSet;
 
 /// Retry hint for an enqueue to a full queue.
@@ -20,19 +20,29 @@ impl QueueStateMachine {
         name: &Name,
         jobs: Vec<NewJob>,
     ) -> Result<Reply, Error> {
-        self.check_enqueue(name, &jobs)?;
+        self.check_enqueue(name, &jobs, ctx.time)?;
         let queue = self.queue_or_new(name)?;
         let slot = self.index(queue).slot;
         let last = jobs.len().saturating_sub(1);
         let mut enqueued: Vec<(JobId, bool)> = Vec::with_capacity(jobs.len());
         let mut any_ready = false;
+        let mut dead_dependencies = Vec::new();
         for (place, job) in jobs.into_iter().enumerate() {
-            if let Some(id) = self.known(Some(queue), &job) {
+            if let Some(id) = self.known(Some(queue), &job, ctx.time) {
                 enqueued.push((id, true));
                 continue;
             }
             let id = JobId(ctx.next_id(slot));
-            let row = new_row(queue, job, ctx, None);
+            let mut links = None;
+            if job.rules.is_some() {
+                self.open_window(queue, id, &job, ctx.time);
+                let unmet = self.unmet(id, &job, &mut dead_dependencies);
+                links = (unmet != 0).then(|| JobLinks {
+                    unmet,
+                    ..JobLinks::default()
+                });
+            }
+            let row = new_row(queue, job, ctx, None, links);
             any_ready |= row.state == State::Ready;
             if !(planted::is_active(Bug::LastJobDropped) && last > 0 && place == last) {
                 self.add(ctx, id, row);
@@ -42,39 +52,96 @@ impl QueueStateMachine {
         if any_ready {
             self.emit_ready(ctx, queue);
         }
+        for (job, dependency, resolution) in dead_dependencies {
+            self.update_dependent(ctx, job, dependency, resolution);
+        }
         Ok(Reply::Enqueued(enqueued))
     }
 
+    /// Adds a job that the queue itself creates, and returns its ID.
+    pub(super) fn enqueue_own(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        queue: QueueId,
+        job: NewJob,
+        links: JobLinks,
+    ) -> JobId {
+        let id = JobId(ctx.next_id(self.index(queue).slot));
+        let row = new_row(queue, job, ctx, None, Some(links));
+        if row.state == State::Ready {
+            self.emit_ready(ctx, queue);
+        }
+        self.add(ctx, id, row);
+        id
+    }
+
+    fn open_window(&mut self, queue: QueueId, id: JobId, job: &NewJob, now: LogTime) {
+        if let (Some(key), Some(Dedupe::WindowMs(ms))) = (&job.dedupe_key, job.rules().dedupe) {
+            let ms = if planted::is_active(Bug::WindowTooShort) {
+                ms / 8
+            } else {
+                ms
+            };
+            self.windows
+                .insert((queue, key.clone()), (id, now.saturating_add_ms(ms)));
+        }
+    }
+
     /// Returns the job with the same place in a batch or the same dedupe key.
-    fn known(&self, queue: Option<QueueId>, job: &NewJob) -> Option<JobId> {
+    fn known(&self, queue: Option<QueueId>, job: &NewJob, now: LogTime) -> Option<JobId> {
         match (&job.batch, &job.dedupe_key) {
             (Some(place), _) => self.children.get(place).copied(),
-            (None, Some(key)) => self.index(queue?).dedupe.get(key).copied(),
+            (None, Some(key)) => {
+                let queue = queue?;
+                let held = self.index(queue).dedupe.get(key).copied();
+                held.or_else(|| self.windows.get(&(queue, key.clone()), now))
+            }
             (None, None) => None,
         }
     }
 
-    /// Rejects jobs whose batch is not open, and those that do not fit into the queue.
-    fn check_enqueue(&self, name: &Name, jobs: &[NewJob]) -> Result<(), Error> {
+    /// Rejects jobs whose batch is not open, whose dependencies are invalid, or that do not fit into the queue.
+    fn check_enqueue(&mut self, name: &Name, jobs: &[NewJob], now: LogTime) -> Result<(), Error> {
         let queue = self.names.get(name).copied();
         let mut seen = BTreeSet::new();
         let (mut new_jobs, mut new_bytes) = (0, 0);
+        let mut dependent = Vec::new();
         for job in jobs {
             let is_unique = job.batch.is_some() || job.dedupe_key.is_some();
             let is_repeated = is_unique && !seen.insert((job.batch, &job.dedupe_key));
-            if is_repeated || self.known(queue, job).is_some() {
+            if is_repeated || self.known(queue, job, now).is_some() {
                 continue;
             }
             if let Some((batch, index)) = job.batch {
                 self.check_open(batch, index)?;
             }
+            if !job.rules().depends_on.is_empty() {
+                dependent.push(job);
+            }
             new_jobs += 1;
             new_bytes += job.bytes() as u64;
         }
-        let Some(queue) = queue.filter(|_| new_jobs > 0) else {
-            return Ok(());
-        };
-        let (settings, index) = (&self.queue(queue).settings, self.index(queue));
+        self.check_dependencies(&dependent)?;
+        let queue = queue.filter(|_| new_jobs > 0);
+        queue.map_or(Ok(()), |queue| self.check_room(queue, new_jobs, new_bytes))
+    }
+
+    /// Fails if a queue is draining, or has no room for this number of jobs and bytes.
+    pub(super) fn check_room(
+        &self,
+        queue: QueueId,
+        new_jobs: u64,
+        new_bytes: u64,
+    ) -> Result<(), Error> {
+        let (row, index) = (self.queue(queue), self.index(queue));
+        let (name, settings) = (&row.name, &row.settings);
+        if row.draining && !planted::is_active(Bug::DrainAcceptsJobs) {
+            let left = count(index.counts.unfinished(), "unfinished job");
+            let detail = format!(
+                "queue {name} is draining and has {left}; wait until it is empty, or resume it"
+            );
+            return Err(Error::new(Code::OverQuota, detail).retry_after_ms(FULL_RETRY_AFTER_MS));
+        }
         for (what, new, held, max) in [
             ("jobs", new_jobs, index.held_jobs, settings.max_jobs),
             ("bytes", new_bytes, index.held_bytes, settings.max_bytes),
@@ -85,7 +152,7 @@ impl QueueStateMachine {
                 "the request adds {new} {what}, but the limit of queue {name} is {max}; raise max_{what}, split the request, or \
                  store large payloads as blobs"
             );
-            let (needed, dead) = (held + new, index.counts.dead);
+            let (needed, dead) = (held + new, index.held_dead());
             if needed > max {
                 let remove_dead = format!("retry or cancel its {}", count(dead, "dead job"));
                 let remedy = match dead {
@@ -120,11 +187,14 @@ impl QueueStateMachine {
 }
 
 /// Returns the row of a new job.
-pub(super) fn new_row(queue: QueueId, job: NewJob, ctx: &Ctx<'_>, joins: Option<BatchId>) -> Job {
-    let (state, at) = match job.not_before {
-        Some(at) if at > ctx.time => (State::Delayed, at),
-        _ => (State::Ready, ctx.time),
-    };
+pub(super) fn new_row(
+    queue: QueueId,
+    job: NewJob,
+    ctx: &Ctx<'_>,
+    joins: Option<BatchId>,
+    links: Option<JobLinks>,
+) -> Job {
+    let not_before = job.not_before;
     let mut flags = JobFlags::default();
     flags.set(JobFlags::JSON, job.payload_is_json);
     let (payload, priority) = (job.payload, job.priority.min(NewJob::PRIORITY_MAX));
@@ -134,17 +204,24 @@ pub(super) fn new_row(queue: QueueId, job: NewJob, ctx: &Ctx<'_>, joins: Option<
         priority: NewJob::PRIORITY_DEFAULT,
         ..job
     };
-    let extra = JobOptions { options, joins };
+    let extra = JobOptions {
+        options,
+        joins,
+        links: links.map(Box::new),
+    };
     let is_plain = extra == JobOptions::default();
-    Job {
+    let mut row = Job {
         payload,
         enqueued: ctx.time,
-        at,
+        at: ctx.time,
         extra: (!is_plain).then(|| Box::new(extra)),
         run: None,
         queue,
-        state,
+        state: State::Ready,
         priority,
         flags,
-    }
+        changes: 0,
+    };
+    row.start_waiting(ctx.time, not_before);
+    row
 }

@@ -4,8 +4,10 @@
 //! construction. The first ready key is the next job to lease (by priority, then in the order of enqueueing), and lists
 //! by state are ranges.
 
+use super::dependency::Resolution;
+use super::planted::{self, Bug};
 use super::rows::{Job, JobFlags, count_mut};
-use super::types::{Counts, JobId, State};
+use super::types::{Counts, JobId, Retention, State};
 use quorate_core::hash;
 use quorate_core::table::DenseTable;
 use quorate_core::types::{LogTime, NUMBER_BITS, Slot, number_of};
@@ -13,22 +15,37 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Classes of keys: one for each priority of ready jobs, then one for each other state.
-const CLASSES: std::ops::Range<u8> = 0..21;
+const CLASSES: std::ops::Range<u8> = 0..22;
 
 /// End of the classes of ready jobs.
 pub(super) const READY_END: u64 = 16 << NUMBER_BITS;
 
-/// End of the classes of waiting jobs, which are ready or delayed.
-pub(super) const WAITING_END: u64 = 17 << NUMBER_BITS;
+/// End of the classes of waiting jobs, which are ready, delayed or blocked.
+pub(super) const WAITING_END: u64 = 18 << NUMBER_BITS;
 
 fn class(state: State, priority: u8) -> u8 {
     match state {
         State::Ready => priority,
         State::Delayed => 16,
-        State::Leased => 17,
-        State::Completed => 18,
-        State::Dead => 19,
-        State::Cancelled => 20,
+        State::Blocked => 17,
+        State::Leased => 18,
+        State::Completed => 19,
+        State::Dead => 20,
+        State::Cancelled => 21,
+    }
+}
+
+/// The final states, in the order of their classes.
+const FINAL: [State; 3] = [State::Completed, State::Dead, State::Cancelled];
+
+/// Jobs by a time.
+type Timeline = BTreeSet<(LogTime, JobId)>;
+
+fn toggle<T: Ord>(set: &mut BTreeSet<T>, item: T, add: bool) {
+    if add {
+        set.insert(item);
+    } else {
+        set.remove(&item);
     }
 }
 
@@ -51,12 +68,18 @@ pub(super) struct IndexedFields {
     pub(super) skipped: bool,
     /// Whether the job may be removed before its retention ends if too many are stored.
     evictable: bool,
+    deadline: Option<LogTime>,
+    has_begun: bool,
+    has_moved: bool,
+    /// See [`Job::unmet`].
+    pub(super) unmet: u64,
 }
 
 impl IndexedFields {
     pub(super) fn of(id: JobId, job: &Job) -> Self {
         let retired = job.flags.has(JobFlags::RETIRED);
         let weight = job.weight();
+        let has_moved = job.moved_to().is_some();
         Self {
             id,
             state: job.state,
@@ -66,8 +89,30 @@ impl IndexedFields {
             memory: weight + job.overhead(),
             retired,
             skipped: job.flags.has(JobFlags::SKIPPED),
-            evictable: retired && job.state != State::Dead && job.batch().is_none(),
+            evictable: retired && (job.state != State::Dead || has_moved) && job.batch().is_none(),
+            deadline: job.deadline(),
+            has_begun: job.run.is_some(),
+            has_moved,
+            unmet: job.unmet(),
         }
+    }
+
+    /// Returns what the job means for those that depend on it.
+    pub(super) fn resolution(&self) -> Option<Resolution> {
+        match self.state {
+            State::Completed => Some(Resolution::Completed),
+            State::Leased if planted::is_active(Bug::DependencyMetEarly) => {
+                Some(Resolution::Completed)
+            }
+            State::Dead if !self.has_moved => Some(Resolution::Dead),
+            State::Dead | State::Cancelled => Some(Resolution::Abandoned),
+            State::Ready | State::Delayed | State::Blocked | State::Leased => None,
+        }
+    }
+
+    /// Whether the job can determine the timer of its queue.
+    pub(super) fn is_timed(&self) -> bool {
+        self.state == State::Delayed || self.retired || self.deadline.is_some()
     }
 
     fn key(&self) -> u64 {
@@ -77,10 +122,17 @@ impl IndexedFields {
     /// Returns a hash for the digest of the state.
     pub(super) fn mix(&self) -> u64 {
         let state = u64::from(class(self.state, self.priority));
-        let flags = u64::from(self.retired) | u64::from(self.skipped) << 1;
-        [self.id.0, state, self.at.0, self.weight, flags]
-            .into_iter()
-            .fold(0, hash::fold)
+        let flags =
+            u64::from(self.retired) | u64::from(self.skipped) << 1 | u64::from(self.has_moved) << 2;
+        [
+            self.id.0,
+            state,
+            self.at.0,
+            self.weight,
+            flags ^ self.unmet.rotate_left(3),
+        ]
+        .into_iter()
+        .fold(0, hash::fold)
     }
 }
 
@@ -92,11 +144,15 @@ pub(super) struct QueueIndex {
     /// Every job of the queue, by class and number.
     jobs: DenseTable<u64, ()>,
     /// Delayed jobs by the time they become ready.
-    delayed: BTreeSet<(LogTime, JobId)>,
-    /// Retired jobs that are removed only after their retention, by the time at which they became final.
-    retired: BTreeSet<(LogTime, JobId)>,
-    /// Retired jobs that are removed earlier if too many are stored.
-    kept: BTreeSet<(LogTime, JobId)>,
+    delayed: Timeline,
+    /// Jobs that wait for their first attempt, by their deadline.
+    expiring: Timeline,
+    /// Ready jobs that have a deadline, by priority and deadline.
+    urgent: BTreeSet<(u8, LogTime, JobId)>,
+    /// For each final state: retired jobs that are removed only after their retention, by the time at which they became final.
+    retired: [Timeline; 3],
+    /// For each final state: retired jobs that are removed earlier if too many are stored.
+    kept: [Timeline; 3],
     pub(super) counts: Counts,
     /// Number of jobs that count towards `max_jobs`: all except those in `kept`.
     pub(super) held_jobs: u64,
@@ -149,25 +205,49 @@ impl QueueIndex {
             step(&mut self.held_jobs, 1, add);
             step(&mut self.held_bytes, fields.weight, add);
         }
+        if let Some(deadline) = fields.deadline {
+            if !fields.has_begun {
+                toggle(&mut self.expiring, (deadline, fields.id), add);
+            }
+            if fields.state == State::Ready {
+                toggle(
+                    &mut self.urgent,
+                    (fields.priority, deadline, fields.id),
+                    add,
+                );
+            }
+        }
+        let finals = || usize::from(class(fields.state, 0) - class(FINAL[0], 0));
         let timed = if fields.state == State::Delayed {
             &mut self.delayed
         } else if fields.evictable {
-            &mut self.kept
+            &mut self.kept[finals()]
         } else if fields.retired {
-            &mut self.retired
+            &mut self.retired[finals()]
         } else {
             return;
         };
-        if add {
-            timed.insert((fields.at, fields.id));
-        } else {
-            timed.remove(&(fields.at, fields.id));
-        }
+        toggle(timed, (fields.at, fields.id), add);
     }
 
-    /// Returns the next job to lease.
+    /// Returns the oldest ready job of the highest priority.
     pub(super) fn first_ready(&self) -> Option<JobId> {
         self.first_from(0, READY_END).map(|key| self.job_of(key))
+    }
+
+    /// Returns the jobs in a state, oldest first. The priority applies only to ready jobs.
+    pub(super) fn in_state(&self, state: State, priority: u8) -> impl Iterator<Item = JobId> {
+        let class = class(state, priority);
+        self.keys(key(class, 0), key(class + 1, 0))
+            .map(|key| self.job_of(key))
+    }
+
+    /// Returns the ready jobs of a priority that have a deadline, earliest first.
+    pub(super) fn urgent(&self, priority: u8) -> impl Iterator<Item = JobId> {
+        let jobs = self
+            .urgent
+            .range((priority, LogTime(0), JobId(0))..(priority + 1, LogTime(0), JobId(0)));
+        jobs.map(|(_, _, id)| *id)
     }
 
     /// Returns the first key in `from..end`.
@@ -180,14 +260,6 @@ impl QueueIndex {
         keys.take_while(move |key| *key < end)
     }
 
-    /// Returns the first dead job after this key, with its key.
-    pub(super) fn next_dead(&self, after: u64) -> Option<(u64, JobId)> {
-        let dead = class(State::Dead, 0);
-        let from = key(dead, 0).max(after.saturating_add(1));
-        self.first_from(from, key(dead + 1, 0).max(from))
-            .map(|key| (key, self.job_of(key)))
-    }
-
     /// Returns any job.
     pub(super) fn any(&self) -> Option<JobId> {
         self.first_from(0, u64::MAX).map(|key| self.job_of(key))
@@ -197,45 +269,59 @@ impl QueueIndex {
     pub(super) fn needed_jobs(&self) -> u64 {
         let c = &self.counts;
         let finals = c.completed + c.dead + c.cancelled;
-        finals - self.retired.len() as u64 - self.kept_jobs()
+        finals - self.retired.iter().map(Timeline::len).sum::<usize>() as u64 - self.kept_jobs()
     }
 
     /// Returns the number of jobs that may be removed before their retention ends.
     pub(super) fn kept_jobs(&self) -> u64 {
-        self.kept.len() as u64
+        self.kept.iter().map(Timeline::len).sum::<usize>() as u64
+    }
+
+    /// Returns the number of dead jobs that count towards `max_jobs`, because they have not moved.
+    pub(super) fn held_dead(&self) -> u64 {
+        self.counts.dead - self.kept[1].len() as u64
     }
 
     /// Returns the job to remove first if too many are stored, if it has been final for this time.
     pub(super) fn evictable(&self, now: LogTime, kept_ms: u64) -> Option<JobId> {
-        let (at, id) = self.kept.first()?;
+        let (at, id) = self.kept.iter().filter_map(Timeline::first).min()?;
         (now.saturating_ms_since(*at) >= kept_ms).then_some(*id)
     }
 
-    /// Returns a delayed job that is due.
-    pub(super) fn due_delayed(&self, now: LogTime) -> Option<JobId> {
-        let (at, id) = self.delayed.first()?;
-        (*at <= now).then_some(*id)
+    /// Returns the delayed job that becomes ready next, and when.
+    pub(super) fn next_delayed(&self) -> Option<(LogTime, JobId)> {
+        self.delayed.first().copied()
     }
 
-    /// Returns the next job that becomes ready or whose retention ends, and when.
-    pub(super) fn next_due(&self, retention_ms: u64) -> Option<(LogTime, JobId)> {
-        let finals = [self.retired.first(), self.kept.first()];
-        let finals = finals.into_iter().flatten();
-        let removed = finals.map(|(at, id)| (at.saturating_add_ms(retention_ms), *id));
+    /// Returns the next job that becomes ready or whose deadline passes, and when.
+    pub(super) fn next_waiting(&self) -> Option<(LogTime, JobId)> {
+        let expiring = self
+            .expiring
+            .first()
+            .filter(|_| !planted::is_active(Bug::DeadlineIgnored));
         self.delayed
             .first()
-            .copied()
             .into_iter()
-            .chain(removed)
+            .chain(expiring)
             .min()
+            .copied()
+    }
+
+    /// Returns the next job that becomes ready, whose deadline passes or whose retention ends, and when.
+    pub(super) fn next_due(&self, retention: Retention) -> Option<(LogTime, JobId)> {
+        let mut next = self.next_waiting();
+        for (state, (retired, kept)) in FINAL.iter().zip(self.retired.iter().zip(&self.kept)) {
+            for (at, id) in retired.first().into_iter().chain(kept.first()) {
+                let due = (at.saturating_add_ms(retention.of(*state)), *id);
+                next = Some(next.map_or(due, |next| next.min(due)));
+            }
+        }
+        next
     }
 
     /// Returns the first ready job of each priority. The oldest ready job is among them.
     pub(super) fn ready_heads(&self) -> impl Iterator<Item = JobId> {
-        (0..16).filter_map(|priority| {
-            self.first_from(key(priority, 0), key(priority + 1, 0))
-                .map(|key| self.job_of(key))
-        })
+        (0..16).filter_map(|priority| self.in_state(State::Ready, priority).next())
     }
 
     /// Returns the first `max` jobs after `after`, by number, in this state or in all states.

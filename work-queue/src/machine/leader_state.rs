@@ -1,5 +1,5 @@
-//! State that only the leader has: the timers of leases and sessions, and the progress of attempts. The next leader starts
-//! all timers again.
+//! State that only the leader has: the timers of leases and sessions, the progress of attempts, and the
+//! schedules that are due. The next leader starts all timers again.
 //!
 //! The leader follows the lease rule of `quorate_core::lease`. A timer starts when the lease is granted, and restarts
 //! when a renewal is received that is then acknowledged. No renewal is acknowledged after the end of the lease was
@@ -20,11 +20,14 @@ use super::types::{
 use quorate_core::error::Error;
 use quorate_core::lease::{LeaseParams, LeaseTimers};
 use quorate_core::machine::LeaderState;
-use quorate_core::types::MonoInstant;
+use quorate_core::types::{MonoInstant, Name};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Leases or sessions in one proposal. An entry that ends them takes a few milliseconds.
 const DUE_MAX: usize = 1_000;
+
+/// Schedules whose ticks are computed at a time, which takes a few milliseconds.
+const TICKS_MAX: usize = 100;
 
 /// Consecutive heartbeats that do not list a lease before it counts as unclaimed.
 const UNLISTED_MAX: u32 = 2;
@@ -49,6 +52,10 @@ pub struct QueueLeaderState {
     unclaimed: BTreeSet<LeaseId>,
     /// The last numbered heartbeat of each session that holds leases.
     numbers: BTreeMap<SessionId, u64>,
+    /// Schedules whose next tick is to be proposed.
+    schedules: BTreeSet<Name>,
+    /// Whether a tick was proposed in this term. Only planted bugs depend on it.
+    has_ticked: bool,
 }
 
 /// The leader's state of a live lease.
@@ -214,6 +221,8 @@ impl LeaderState<QueueStateMachine> for QueueLeaderState {
         for lease in machine.holds.values().flatten() {
             leader.watch(machine, *lease, now);
         }
+        let due = machine.schedules.iter().filter(|(_, row)| row.is_due());
+        leader.schedules = due.map(|(name, _)| name.clone()).collect();
         leader
     }
 
@@ -283,6 +292,9 @@ impl LeaderState<QueueStateMachine> for QueueLeaderState {
                 self.sessions.stop(*session);
                 self.numbers.remove(session);
             }
+            Event::Schedule(name) => {
+                self.schedules.insert(name.clone());
+            }
             Event::Ready { .. } => {}
         }
     }
@@ -333,10 +345,20 @@ impl LeaderState<QueueStateMachine> for QueueLeaderState {
         if !sessions.is_empty() {
             out.push(Command::ForgetSessions { sessions });
         }
+
+        for name in std::iter::from_fn(|| self.schedules.pop_first()).take(TICKS_MAX) {
+            let is_first = !std::mem::replace(&mut self.has_ticked, true);
+            out.extend(
+                machine
+                    .schedules
+                    .get(&name)
+                    .and_then(|row| row.command(name, is_first)),
+            );
+        }
     }
 
     fn next_due(&self) -> Option<MonoInstant> {
-        if !self.unclaimed.is_empty() {
+        if !self.unclaimed.is_empty() || !self.schedules.is_empty() {
             return Some(MonoInstant(0));
         }
         let leases = self.leases.next_due();

@@ -38,7 +38,8 @@ impl QueueStateMachine {
         (queue, session): (QueueId, SessionId),
     ) -> Vec<Lease> {
         let row = self.queue(queue);
-        let is_paused = row.paused;
+        let (is_paused, order, ageing_ms) =
+            (row.paused, row.settings.order, row.settings.ageing_ms);
         let lease_ms = request.lease_ms.unwrap_or(row.settings.lease_ms);
         if row.asked != Some(ctx.time) {
             self.queue_mut(queue).asked = Some(ctx.time);
@@ -56,7 +57,7 @@ impl QueueStateMachine {
             && self.steps_left > 0
         {
             self.steps_left -= 1;
-            let Some(id) = self.index(queue).first_ready() else {
+            let Some(id) = self.next_ready(queue, order, ageing_ms) else {
                 let leased = || {
                     self.index(queue)
                         .page(Some(State::Leased), JobId(0), 1)
@@ -75,7 +76,12 @@ impl QueueStateMachine {
                 self.cancel(ctx, id);
                 continue;
             }
-            bytes += usize::try_from(job.weight()).unwrap_or(usize::MAX);
+            let weight = usize::try_from(job.weight()).unwrap_or(usize::MAX);
+            // The timers may be behind if many deadlines pass together.
+            if job.deadline().is_some() && self.expire_if_overdue(ctx, id) {
+                continue;
+            }
+            bytes += weight;
             let grant = LiveLease {
                 lease: LeaseId(ctx.next_id(slot)),
                 session,
@@ -135,7 +141,7 @@ impl QueueStateMachine {
             id: lease,
             job: id,
             queue: self.queue(job.queue).name.clone(),
-            attempt: run.map_or(0, |run| run.deliveries),
+            attempt: job.attempts(),
             lease_ms,
             payload: new.payload,
             payload_is_json: new.payload_is_json,

@@ -11,20 +11,27 @@
 mod advance;
 mod backoff;
 mod batch;
+pub(crate) mod calendar;
 mod cancel;
 mod check;
 mod control;
+mod dedupe;
+mod dependency;
 mod enqueue;
 mod evict;
+mod history;
 mod index;
 mod leader_state;
 mod lease;
 #[cfg(feature = "next-level")]
 mod next_level;
+mod order;
 pub mod planted;
 mod query;
+mod redrive;
 mod retry;
 mod rows;
+mod schedule;
 mod session;
 mod settle;
 mod snapshot;
@@ -32,6 +39,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 pub mod types;
+mod waiting;
 
 pub use leader_state::QueueLeaderState;
 pub use store::QueueStateMachine;
@@ -67,7 +75,7 @@ impl StateMachine for QueueStateMachine {
 
     fn memory_bytes(&self) -> u64 {
         let rows = self.queues.len() * QUEUE_MEMORY + self.sessions.len() * SESSION_MEMORY;
-        self.memory + rows as u64
+        self.memory + self.windows.memory + rows as u64
     }
 
     fn start_no_work(command: &mut Command) {
@@ -105,7 +113,12 @@ impl StateMachine for QueueStateMachine {
             Command::Pause { queue } => self.pause(ctx, &queue, true),
             Command::Resume { queue } => self.pause(ctx, &queue, false),
             Command::Purge { queue } => self.purge(ctx, &queue),
-            Command::Redrive { queue, max } => self.redrive(ctx, &queue, max),
+            Command::Drain { queue } => self.drain(&queue),
+            Command::Redrive {
+                queue,
+                redrive,
+                after,
+            } => self.redrive(ctx, &queue, &redrive, after),
             Command::Enqueue { queue, jobs } => self.enqueue(ctx, &queue, jobs),
             Command::Settle { settle, then } => self.settle(ctx, settle, then.as_ref()),
             Command::Extend {
@@ -139,6 +152,14 @@ impl StateMachine for QueueStateMachine {
             Command::RevokeLeases { leases, cause } => Ok(self.revoke_leases(ctx, &leases, cause)),
             Command::ForgetSessions { sessions } => Ok(self.forget_sessions(ctx, &sessions)),
             Command::Evict { queue, max } => Ok(self.evict_jobs(ctx, &queue, max)),
+            Command::PutSchedule { name, schedule } => self.put_schedule(ctx, name, *schedule),
+            Command::DeleteSchedule { name } => self.delete_schedule(&name),
+            Command::Tick {
+                name,
+                version,
+                due,
+                next,
+            } => Ok(self.tick(ctx, name, version, due, next)),
             #[cfg(feature = "next-level")]
             Command::Mark { mark } => Ok(Reply::Count(self.header.next_level.mark(mark))),
         }
@@ -189,6 +210,14 @@ impl StateMachine for QueueStateMachine {
             outcomes: Vec::new(),
             leased: Some((session.unwrap_or(SessionId::NONE), Vec::new())),
         }
+    }
+
+    fn watch_key(&self, query: &Query) -> Option<u64> {
+        self.awaited(query)
+    }
+
+    fn changed_keys(&self) -> impl Iterator<Item = u64> {
+        self.history.changed_keys()
     }
 
     fn snapshot_begin(&mut self) {

@@ -29,5 +29,25 @@ quorate_core::planted_bugs! {
         LastJobDropped,
         /// P5: a delayed copy of an old checkpoint replaces a newer one.
         CheckpointGoesBack,
+        /// P7: priorities are strict although the queue has `ageing_ms`.
+        AgeingIgnored,
+        /// P15: a job can begin after its deadline.
+        DeadlineIgnored,
+        /// P15: a dependency counts as completed when it is leased.
+        DependencyMetEarly,
+        /// P16: the first tick that a leader computes is the last one of its predecessor.
+        TickRepeatedByNewLeader,
+        /// P16: a new leader ignores the ticks that are due.
+        TickLostByNewLeader,
+        /// P16: a tick does not wait for the previous job.
+        OverlapIgnored,
+        /// P17: a dead job arrives twice in the dead-letter queue.
+        DeadLetterTwice,
+        /// P18: the end of a delay causes no event.
+        EventLost,
+        /// P14: a dedupe key is free before its window has ended.
+        WindowTooShort,
+        /// A draining queue accepts jobs.
+        DrainAcceptsJobs,
     }
 }

@@ -1,25 +1,25 @@
 //! Executes queries on the tables and, for progress, on the state of the leader.
 
-use super::index::{QueueIndex, WAITING_END};
+use super::index::QueueIndex;
 use super::leader_state::QueueLeaderState;
-use super::rows::{AttemptRow, Batch, ExecutionState, Job, JobFlags, Queue, QueueId};
+use super::rows::{AttemptRow, Batch, ExecutionState, Job, QueueId};
 use super::store::QueueStateMachine;
 use super::types::{
-    Answer, AttemptOutcome, BatchId, BatchState, BatchView, ChildView, JobId, JobView, Query,
-    QueueView, State, limits,
+    Answer, AttemptOutcome, BatchId, BatchView, ChildView, JobId, JobView, Query, QueueView,
+    ScheduleView, State, limits,
 };
 use quorate_core::error::Error;
 use quorate_core::text::count;
 use quorate_core::types::{LogTime, Name};
 use std::ops::Bound;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Maximum number of jobs that a query with a filter examines. This takes a few milliseconds.
 const SCAN_MAX: usize = 5_000;
 
-/// Time within which a worker that waits for work leases a ready job.
-const LEASE_DELAY_MS: u64 = 1_000;
+/// The number of jobs before a ready job that are counted for one job, and for each job of a list.
+const AHEAD_MAX: usize = 10_000;
+const AHEAD_IN_LIST_MAX: usize = 20;
 
 /// Size of a page if the query sets no limit.
 const PAGE_DEFAULT: u32 = 100;
@@ -62,9 +62,9 @@ impl QueueStateMachine {
                 let (queues, next) = page(self.names.range(from), limit, view);
                 Answer::Queues(queues, next.map(|(name, _)| name.clone()))
             }
-            Query::Job { job } => {
+            Query::Job { job } | Query::WaitJob { job, .. } => {
                 let row = self.existing_job(job)?;
-                Answer::Job(Box::new(self.job_view(leader, job, row, now)))
+                Answer::Job(Box::new(self.job_view(leader, job, row, now, AHEAD_MAX)))
             }
             Query::Jobs {
                 queue,
@@ -77,7 +77,7 @@ impl QueueStateMachine {
                 let after = after.unwrap_or_default();
                 self.jobs_page(leader, id, state, label.as_ref(), after, limit, now)
             }
-            Query::Batch { batch } => {
+            Query::Batch { batch } | Query::WaitBatch { batch, .. } => {
                 Answer::Batch(Box::new(batch_view(batch, self.batch(batch)?, now)))
             }
             Query::Batches { after, limit } => {
@@ -90,6 +90,16 @@ impl QueueStateMachine {
                 Answer::Batches(batches, next.map(|(id, _)| *id))
             }
             Query::BatchResults { batch, from, limit } => self.results_page(batch, from, limit)?,
+            Query::Events { subject, after, .. } => {
+                let (events, next) = self.events(&subject, after)?;
+                Answer::Events(events, next)
+            }
+            Query::Schedule { name } => Answer::Schedule(Box::new(self.schedule_view(
+                &name,
+                self.schedule(&name)?,
+                now,
+            ))),
+            Query::Schedules { after, limit } => self.schedules_page(after, limit, now),
         })
     }
 
@@ -118,13 +128,9 @@ impl QueueStateMachine {
                 return Answer::Jobs(page, last);
             }
             let job = self.job(*id);
-            let labels = job
-                .extra
-                .as_ref()
-                .map_or(&[][..], |extra| &extra.options.labels);
-            if label.is_none_or(|label| labels.contains(label)) {
+            if label.is_none_or(|label| job.has_label(label)) {
                 bytes += usize::try_from(job.weight()).unwrap_or(usize::MAX);
-                page.push(self.job_view(leader, *id, job, now));
+                page.push(self.job_view(leader, *id, job, now, AHEAD_IN_LIST_MAX));
             }
         }
         Answer::Jobs(page, None)
@@ -148,6 +154,23 @@ impl QueueStateMachine {
         Ok(Answer::BatchResults(page, None))
     }
 
+    fn schedules_page(&self, after: Option<Name>, limit: u32, now: LogTime) -> Answer {
+        let from = (
+            after.map_or(Bound::Unbounded, Bound::Excluded),
+            Bound::Unbounded,
+        );
+        let (mut page, mut bytes) = (Vec::<ScheduleView>::new(), 0);
+        for (name, row) in self.schedules.range(from) {
+            if page.len() == page_len(limit) || bytes >= limits::ANSWER_BYTES_MAX as u64 {
+                let last = page.last().map(|view| view.name.clone());
+                return Answer::Schedules(page, last);
+            }
+            bytes += row.memory();
+            page.push(self.schedule_view(name, row, now));
+        }
+        Answer::Schedules(page, None)
+    }
+
     fn queue_view(&self, id: QueueId, now: LogTime) -> QueueView {
         let (row, index) = (self.queue(id), self.index(id));
         QueueView {
@@ -157,38 +180,8 @@ impl QueueStateMachine {
             counts: index.counts,
             bytes: index.held_bytes,
             oldest_age_ms: self.oldest_age_ms(index, now),
-            waiting: self.queue_waiting(row, index, now),
-        }
-    }
-
-    /// Returns a human-readable reason why no job of a queue runs although jobs wait.
-    fn queue_waiting(&self, queue: &Queue, index: &QueueIndex, now: LogTime) -> String {
-        if index.counts.leased > 0 {
-            return String::new();
-        }
-        if queue.paused && index.first_from(0, WAITING_END).is_some() {
-            return "the queue is paused; resume it".to_owned();
-        }
-        let Some(ready) = index.first_ready() else {
-            let next = index.due_delayed(LogTime(u64::MAX));
-            let left = |job| ago(self.job(job).at.saturating_ms_since(now));
-            return next.map_or_else(String::new, |job| {
-                format!(
-                    "all jobs are delayed; the next one is ready in {}",
-                    left(job)
-                )
-            });
-        };
-        let is_recent = |time| now.saturating_ms_since(time) < LEASE_DELAY_MS;
-        match queue.asked {
-            // A worker is about to lease the job.
-            _ if is_recent(self.job(ready).at) => String::new(),
-            Some(asked) if is_recent(asked) => String::new(),
-            None => "no worker has ever requested work; start one".to_owned(),
-            Some(asked) => {
-                let since = ago(now.saturating_ms_since(asked));
-                format!("no worker has requested work for {since}; start one")
-            }
+            waiting: self.queue_waiting(id, now),
+            draining: row.draining,
         }
     }
 
@@ -200,7 +193,14 @@ impl QueueStateMachine {
             .unwrap_or(0)
     }
 
-    fn job_view(&self, leader: &QueueLeaderState, id: JobId, job: &Job, now: LogTime) -> JobView {
+    fn job_view(
+        &self,
+        leader: &QueueLeaderState,
+        id: JobId,
+        job: &Job,
+        now: LogTime,
+        ahead_max: usize,
+    ) -> JobView {
         let none = ExecutionState::default();
         let run = job.run.as_deref().unwrap_or(&none);
         let outcome = run.outcome.as_deref();
@@ -222,69 +222,26 @@ impl QueueStateMachine {
             result: outcome.map(|outcome| outcome.result.clone()),
             result_is_json: outcome.is_some_and(|outcome| outcome.result_is_json),
             outputs: outcome.map_or_else(Vec::new, |outcome| outcome.outputs.clone()),
-            waiting: self.waiting(job, run, now),
+            waiting: self.job_waiting(id, job, now, ahead_max),
             dead_reason: dead_reason(job, run).into(),
             cancel_requested: job.state == State::Leased && self.is_cancelled(job),
+            origin: job.links().and_then(|links| links.origin.clone()),
+            moved_to: job.moved_to(),
         }
     }
-
-    /// Returns a human-readable reason why a job is not running.
-    fn waiting(&self, job: &Job, run: &ExecutionState, now: LogTime) -> String {
-        let queue = self.queue(job.queue);
-        let name = &queue.name;
-        match job.state {
-            State::Leased | State::Completed | State::Cancelled => String::new(),
-            State::Dead => match job.batch().and_then(|(id, _)| self.batches.get(&id)) {
-                Some(batch)
-                    if batch.state == BatchState::Held && !job.flags.has(JobFlags::SKIPPED) =>
-                {
-                    "dead, and its batch waits until it is retried or skipped".to_owned()
-                }
-                _ => String::new(),
-            },
-            State::Ready | State::Delayed if self.has_pending_cancel(job) => {
-                "about to be cancelled, with its queue or batch".to_owned()
-            }
-            State::Delayed => {
-                let left = ago(job.at.saturating_ms_since(now));
-                match run.tried.last().map(|tried| (tried.number, tried.ended)) {
-                    None => format!("scheduled to be ready in {left}"),
-                    Some((number, Some((_, AttemptOutcome::Released)))) => {
-                        format!(
-                            "attempt {number} returned the job to the queue; retrying in {left}"
-                        )
-                    }
-                    Some((number, _)) => format!("attempt {number} failed; retrying in {left}"),
-                }
-            }
-            State::Ready if queue.paused => format!("queue {name} is paused; resume it"),
-            State::Ready => {
-                let since = ago(now.saturating_ms_since(job.at));
-                match queue.asked {
-                    None => format!(
-                        "ready for {since}: no worker has ever requested work from queue {name}"
-                    ),
-                    Some(asked) => format!(
-                        "ready for {since}: queue {name} has {}, and a worker last requested work {} ago",
-                        count(self.index(job.queue).counts.ready, "ready job"),
-                        ago(now.saturating_ms_since(asked))
-                    ),
-                }
-            }
-        }
-    }
-}
-
-fn ago(ms: u64) -> String {
-    let whole = if ms < 1_000 { ms } else { ms / 1_000 * 1_000 };
-    humantime::format_duration(Duration::from_millis(whole)).to_string()
 }
 
 /// Returns the reason why a job is dead. It follows from the last attempt and is not stored, so that versions may use
 /// different texts.
 fn dead_reason(job: &Job, run: &ExecutionState) -> String {
-    let Some(last) = run.tried.last().filter(|_| job.state == State::Dead) else {
+    if job.state != State::Dead {
         return String::new();
+    }
+    let Some(last) = run.tried.last() else {
+        return match job.links().and_then(|links| links.failed) {
+            Some(dependency) => format!("its dependency {dependency} is dead or cancelled"),
+            None => "it had not begun by its deadline".to_owned(),
+        };
     };
     let error = last.error();
     if last.failure.as_ref().is_some_and(|failure| !failure.retry) {
@@ -310,7 +267,7 @@ fn finished(job: &Job, run: &ExecutionState) -> Option<LogTime> {
     match job.state {
         State::Completed | State::Dead => Some(last.map_or(job.at, |(at, _)| at)),
         State::Cancelled => Some(job.at),
-        State::Ready | State::Delayed | State::Leased => None,
+        State::Ready | State::Delayed | State::Blocked | State::Leased => None,
     }
 }
 
@@ -321,7 +278,7 @@ fn child_view(index: u32, id: JobId, job: &Job) -> ChildView {
         index,
         job: id,
         state: job.state,
-        attempts: run.map_or(0, |run| run.deliveries),
+        attempts: job.attempts(),
         result: outcome.map(|outcome| outcome.result.clone()),
         result_is_json: outcome.is_some_and(|outcome| outcome.result_is_json),
         outputs: outcome.map_or_else(Vec::new, |outcome| outcome.outputs.clone()),

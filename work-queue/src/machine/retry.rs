@@ -1,8 +1,11 @@
-//! `RetryJob`: makes a dead or delayed job ready now. Its counts are reset, and its history is kept.
+//! `RetryJob`: makes a dead or delayed job ready now. Its counts are reset, and its history is kept. A job with
+//! unmet dependencies becomes blocked instead.
 
+use super::rows::JobFlags;
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{BatchState, JobId, Reply, State};
 use quorate_core::error::Error;
+use quorate_core::types::LogTime;
 
 impl QueueStateMachine {
     pub(super) fn retry_job(&mut self, ctx: &mut Ctx<'_>, id: JobId) -> Result<Reply, Error> {
@@ -13,6 +16,12 @@ impl QueueStateMachine {
             "job {id} is {}; only a dead or delayed job can be retried",
             job.state
         );
+        if let Some(moved) = job.moved_to() {
+            bail!(
+                InvalidArgument,
+                "job {id} has moved to another queue as {moved}; redrive it from there"
+            );
+        }
         ensure!(
             self.can_retry(id),
             BatchSealed,
@@ -23,7 +32,7 @@ impl QueueStateMachine {
             InvalidArgument,
             "job {id} is about to be cancelled with its queue; enqueue a new job"
         );
-        self.requeue(ctx, id);
+        self.requeue(ctx, id, None);
         Ok(Reply::Done)
     }
 
@@ -40,12 +49,17 @@ impl QueueStateMachine {
             })
     }
 
-    /// Makes a dead or delayed job ready and resets its counts.
-    pub(super) fn requeue(&mut self, ctx: &mut Ctx<'_>, id: JobId) {
+    /// Makes a dead or delayed job ready, now or at the time `from`, and resets its counts.
+    pub(super) fn requeue(&mut self, ctx: &mut Ctx<'_>, id: JobId, from: Option<LogTime>) {
         let now = ctx.time;
         self.change(ctx, id, |job| {
-            job.state = State::Ready;
-            job.at = now;
+            job.start_waiting(now, from);
+            if job.is_overdue(from.unwrap_or(now)) {
+                job.flags.set(JobFlags::DEADLINE_WAIVED, true);
+            }
+            if job.links().is_some() {
+                job.links_mut().failed = None;
+            }
             if let Some(run) = &mut job.run {
                 run.failures = 0;
                 run.losses = 0;

@@ -7,8 +7,9 @@
 //! `snapshot.rs`), and enums grow at the end.
 
 use super::types::{
-    Attempt, AttemptOutcome, BatchId, BatchState, Completion, Counts, Failure, JobId, LeaseId,
-    NewJob, OnDead, RevokeCause, SessionId, Settings, State,
+    Attempt, AttemptOutcome, BatchId, BatchState, Completion, Counts, Dedupe, DedupeUntil,
+    DependencyId, Failure, JobId, JobRules, LeaseId, NewJob, OnDead, Origin, RevokeCause,
+    SessionId, Settings, State,
 };
 use bytes::Bytes;
 use quorate_core::types::{LogTime, Name};
@@ -22,10 +23,11 @@ pub(super) const SESSION_MEMORY: usize = 256;
 pub(super) const BATCH_MEMORY: usize = 512;
 const JOB_MEMORY: usize = 256;
 const OPTIONS_MEMORY: usize = 384;
+const LINKS_MEMORY: usize = 192;
 const EXECUTION_MEMORY: usize = 256;
 const ATTEMPT_MEMORY: usize = 256;
 
-/// The approximate memory of a label or of a reference to a file, in addition to its texts.
+/// The approximate memory of a label, a dependency or a reference to a file, in addition to its texts.
 const PAIR_MEMORY: usize = 128;
 
 /// Number of a queue. A job row contains it instead of the queue's name.
@@ -44,8 +46,11 @@ pub(super) struct Queue {
     pub(super) sweep: Option<QueueSweep>,
     /// When a worker last requested work.
     pub(super) asked: Option<LogTime>,
-    /// The last key of the index that an unfinished redrive examined. The next one continues there.
-    pub(super) redriven: u64,
+    /// The time in microseconds at which the next job of the last paced redrive becomes ready.
+    pub(super) paced_us: u64,
+    /// When the queue was last paused.
+    pub(super) paused_at: LogTime,
+    pub(super) draining: bool,
 }
 
 /// Work on all jobs of a queue that is spread over many log entries.
@@ -78,9 +83,11 @@ pub(super) struct Job {
     pub(super) state: State,
     pub(super) priority: u8,
     pub(super) flags: JobFlags,
+    /// How often the state has changed, up to 255. It shows whether a client has missed events of the job.
+    pub(super) changes: u8,
 }
 
-/// Four booleans in a byte.
+/// Several booleans in a byte.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct JobFlags(u8);
 
@@ -93,6 +100,10 @@ impl JobFlags {
     pub(super) const RETIRED: u8 = 4;
     /// A dead child that counts as final.
     pub(super) const SKIPPED: u8 = 8;
+    /// The dedupe key no longer applies.
+    pub(super) const KEY_FREED: u8 = 16;
+    /// The job was retried after its deadline, which no longer applies.
+    pub(super) const DEADLINE_WAIVED: u8 = 32;
 
     pub(super) fn has(self, mark: u8) -> bool {
         self.0 & mark != 0
@@ -114,6 +125,19 @@ pub(super) struct JobOptions {
     pub(super) options: NewJob,
     /// For a join job: its batch.
     pub(super) joins: Option<BatchId>,
+    pub(super) links: Option<Box<JobLinks>>,
+}
+
+/// The relations of a job to other jobs and to its schedule.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct JobLinks {
+    /// One bit for each dependency that the job waits for, or would wait for after a retry.
+    pub(super) unmet: u64,
+    /// The dependency because of which the job is dead.
+    pub(super) failed: Option<DependencyId>,
+    pub(super) origin: Option<Origin>,
+    pub(super) moved_to: Option<JobId>,
+    pub(super) schedule: Option<Name>,
 }
 
 /// The state of a job that was leased at least once.
@@ -194,6 +218,100 @@ impl Job {
         option(&self.extra.as_ref()?.options)
     }
 
+    pub(super) fn rules(&self) -> &JobRules {
+        self.extra
+            .as_ref()
+            .map_or(JobRules::NONE, |extra| extra.options.rules())
+    }
+
+    pub(super) fn links(&self) -> Option<&JobLinks> {
+        self.extra.as_ref()?.links.as_deref()
+    }
+
+    pub(super) fn links_mut(&mut self) -> &mut JobLinks {
+        self.extra
+            .get_or_insert_default()
+            .links
+            .get_or_insert_default()
+    }
+
+    pub(super) fn moved_to(&self) -> Option<JobId> {
+        self.links()?.moved_to
+    }
+
+    /// Returns one bit for each dependency that holds the job back.
+    pub(super) fn unmet(&self) -> u64 {
+        let can_run = !matches!(self.state, State::Completed | State::Cancelled);
+        let links = self
+            .links()
+            .filter(|links| can_run && links.moved_to.is_none());
+        links.map_or(0, |links| links.unmet)
+    }
+
+    /// Returns the deadline of a waiting job, which also determines its order after the first attempt.
+    pub(super) fn deadline(&self) -> Option<LogTime> {
+        let applies = |_: &LogTime| self.waits() && !self.flags.has(JobFlags::DEADLINE_WAIVED);
+        self.rules().deadline.filter(applies)
+    }
+
+    /// Whether the job waits for its first attempt although its deadline has passed.
+    pub(super) fn is_overdue(&self, now: LogTime) -> bool {
+        self.deadline()
+            .is_some_and(|deadline| deadline <= now && self.run.is_none())
+    }
+
+    pub(super) fn has_label(&self, label: &(Arc<str>, Arc<str>)) -> bool {
+        self.extra
+            .as_ref()
+            .is_some_and(|extra| extra.options.labels.contains(label))
+    }
+
+    /// Returns the last error that a worker has reported, in this queue or before the job moved.
+    pub(super) fn last_error(&self) -> Option<&Arc<str>> {
+        let mut attempts = self.run.iter().flat_map(|run| &run.tried).rev();
+        let own = attempts.find_map(|tried| Some(&tried.failure.as_ref()?.error));
+        own.or_else(|| Some(&self.links()?.origin.as_ref()?.error))
+    }
+
+    /// Returns the dedupe key that lasts as long as the job holds it. A key with a window has its own row.
+    pub(super) fn held_key(&self) -> Option<&Arc<str>> {
+        let key = self.extra.as_ref()?.options.dedupe_key.as_ref()?;
+        let has_window = matches!(self.rules().dedupe, Some(Dedupe::WindowMs(_)));
+        (!has_window && !self.flags.has(JobFlags::KEY_FREED)).then_some(key)
+    }
+
+    /// Frees the dedupe key if the state of the job ends it, and returns it. A retry does not take it again.
+    pub(super) fn free_key(&mut self) -> Option<Arc<str>> {
+        let has_ended = match self.rules().dedupe? {
+            Dedupe::Until(DedupeUntil::Begun) => !self.waits(),
+            Dedupe::Until(DedupeUntil::Final) => self.state.is_final(),
+            Dedupe::WindowMs(_) => false,
+        };
+        let key = self.held_key().filter(|_| has_ended)?.clone();
+        self.flags.set(JobFlags::KEY_FREED, true);
+        Some(key)
+    }
+
+    /// Makes the job blocked if it has unmet dependencies, and otherwise ready at the time `from`.
+    pub(super) fn start_waiting(&mut self, now: LogTime, from: Option<LogTime>) {
+        (self.state, self.at) = match from {
+            _ if self.unmet() != 0 => (State::Blocked, now),
+            Some(from) if from > now => (State::Delayed, from),
+            _ => (State::Ready, now),
+        };
+    }
+
+    /// Returns the end of the last attempt of a delayed job, or the time of its enqueue.
+    pub(super) fn delayed_since(&self) -> LogTime {
+        let ended = self.run.as_ref().and_then(|run| run.tried.last()?.ended);
+        ended.map_or(self.enqueued, |(at, _)| at)
+    }
+
+    /// Returns the number of leases granted so far.
+    pub(super) fn attempts(&self) -> u32 {
+        self.run.as_ref().map_or(0, |run| run.deliveries)
+    }
+
     /// Returns the job as it was enqueued.
     pub(super) fn as_enqueued(&self) -> NewJob {
         let options = self.option(|options| Some(options.clone()));
@@ -229,22 +347,27 @@ impl Job {
             .and_then(|run| run.tried.iter().rev().find(|tried| tried.lease == lease))
     }
 
-    /// Whether the job is ready or delayed.
+    /// Whether the job is ready, delayed or blocked.
     pub(super) fn waits(&self) -> bool {
-        matches!(self.state, State::Ready | State::Delayed)
+        self.state.is_waiting()
     }
 
     /// Returns the size of the payload and texts, which counts towards the limits of the queue. All of them come from
     /// enqueuers and workers. Texts that the queue generates must not count, because they may differ between versions.
     pub(super) fn weight(&self) -> u64 {
-        let options = self.option(|options| Some(options.bytes()));
+        let options = self.option(|options| {
+            let origin = self.links().and_then(|links| links.origin.as_ref());
+            Some(options.bytes() + origin.map_or(0, |origin| origin.error.len()))
+        });
         let run = self.run.as_ref().map_or(0, |run| run.weight());
         (self.payload.len() + options.unwrap_or(0) + run) as u64
     }
 
     /// Returns the approximate memory of the job in addition to its [`Job::weight`], in bytes.
     pub(super) fn overhead(&self) -> u64 {
-        let options = self.option(|options| Some(options_overhead(options)));
+        let options = self.option(|options| {
+            Some(options_overhead(options) + self.links().map_or(0, |_| LINKS_MEMORY))
+        });
         let run = self.run.as_ref().map_or(0, |run| run.overhead());
         (JOB_MEMORY + options.unwrap_or(0) + run) as u64
     }
@@ -252,10 +375,15 @@ impl Job {
 
 /// Returns the approximate memory of a job's options in addition to their texts, in bytes.
 fn options_overhead(options: &NewJob) -> usize {
-    OPTIONS_MEMORY + PAIR_MEMORY * (options.labels.len() + options.inputs.len())
+    // A deadline has entries in two indexes.
+    let rules = options
+        .rules
+        .as_ref()
+        .map_or(0, |rules| 2 + rules.depends_on.len());
+    OPTIONS_MEMORY + PAIR_MEMORY * (options.labels.len() + options.inputs.len() + rules)
 }
 
-/// Returns the approximate memory of a join job that is not enqueued yet, in bytes.
+/// Returns the approximate memory of a job that is not enqueued yet, such as a join job, in bytes.
 pub(super) fn join_memory(join: &NewJob) -> u64 {
     (join.bytes() + options_overhead(join)) as u64
 }
@@ -303,6 +431,7 @@ impl AttemptRow {
             exit_code: failure.and_then(|failure| failure.exit_code),
             signal: failure.and_then(|failure| failure.signal),
             log_tail: failure.map_or_else(|| Arc::from(""), |failure| failure.log_tail.clone()),
+            log: failure.and_then(|failure| failure.log.as_deref().cloned()),
         }
     }
 }
@@ -326,7 +455,7 @@ impl Batch {
     /// Returns the number of children.
     pub(super) fn children(&self) -> u64 {
         let c = &self.counts;
-        c.ready + c.delayed + c.leased + c.completed + c.dead + c.cancelled
+        c.unfinished() + c.completed + c.dead + c.cancelled
     }
 }
 
@@ -339,6 +468,7 @@ pub(super) fn count_mut(counts: &mut Counts, state: State) -> &mut u64 {
         State::Completed => &mut counts.completed,
         State::Dead => &mut counts.dead,
         State::Cancelled => &mut counts.cancelled,
+        State::Blocked => &mut counts.blocked,
     }
 }
 

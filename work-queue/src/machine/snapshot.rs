@@ -4,11 +4,16 @@
 //! key. Derived data is rebuilt. **Format rule**: new records and enum variants are added only at the end. A row with
 //! other fields is a new record, and both remain readable.
 
+use super::dedupe::WindowKey;
+use super::dependency::Resolution;
+use super::history::History;
 use super::rows::{Batch, Job, Queue, QueueId, Session};
+use super::schedule::ScheduleRow;
 use super::store::{Header, QueueStateMachine};
-use super::types::{BatchId, JobId, SessionId};
+use super::types::{BatchId, DependencyId, JobId, SessionId};
 use quorate_core::codec::{self, CodecError};
 use quorate_core::hash;
+use quorate_core::types::{LogTime, Name};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
@@ -21,6 +26,9 @@ enum Record<'a> {
     Session(SessionId, Cow<'a, Session>),
     Job(JobId, Cow<'a, Job>),
     Batch(BatchId, Cow<'a, Batch>),
+    Window(WindowKey, Cow<'a, (JobId, LogTime)>),
+    Resolution(DependencyId, Cow<'a, (Resolution, JobId)>),
+    Schedule(Name, Cow<'a, ScheduleRow>),
 }
 
 impl QueueStateMachine {
@@ -29,6 +37,9 @@ impl QueueStateMachine {
         self.sessions.snapshot_begin();
         self.jobs.snapshot_begin();
         self.batches.snapshot_begin();
+        self.windows.rows.snapshot_begin();
+        self.resolutions.snapshot_begin();
+        self.schedules.snapshot_begin();
         self.snapshot = Some((self.header, self.fold()));
     }
 
@@ -39,17 +50,20 @@ impl QueueStateMachine {
         }
         // Writes rows of a table until the slice is full. Returns whether all are written.
         macro_rules! rows {
-            ($table:ident $record:ident) => {
-                self.$table.snapshot_rows(|id, row| {
-                    codec::encode_into(&Record::$record(*id, Cow::Borrowed(row)), &mut out);
+            ($($table:ident).+, $record:ident) => {
+                self.$($table).+.snapshot_rows(|id, row| {
+                    codec::encode_into(&Record::$record(Clone::clone(id), Cow::Borrowed(row)), &mut out);
                     out.len() < bytes_max
                 })
             };
         }
-        let _is_complete = rows!(queues Queue)
-            && rows!(sessions Session)
-            && rows!(jobs Job)
-            && rows!(batches Batch);
+        let _is_complete = rows!(queues, Queue)
+            && rows!(sessions, Session)
+            && rows!(jobs, Job)
+            && rows!(batches, Batch)
+            && rows!(windows.rows, Window)
+            && rows!(resolutions, Resolution)
+            && rows!(schedules, Schedule);
         (!out.is_empty()).then_some(out)
     }
 
@@ -63,6 +77,9 @@ impl QueueStateMachine {
                 Record::Session(id, row) => self.link_session(id, row.into_owned()),
                 Record::Job(id, row) => self.link(id, row.into_owned()),
                 Record::Batch(id, row) => self.link_batch(id, row.into_owned()),
+                Record::Window(key, row) => self.windows.insert(key, *row),
+                Record::Resolution(id, row) => self.resolutions.insert(id, *row).is_none(),
+                Record::Schedule(name, row) => self.link_schedule(name, row.into_owned()),
             };
             if !is_valid {
                 return Err(malformed("a row contradicts the rows before it"));
@@ -76,6 +93,7 @@ impl QueueStateMachine {
         let header = self.snapshot.take();
         let (header, digest) = header.ok_or_else(|| malformed("the snapshot has no header"))?;
         self.header = header;
+        self.history = History::after(header.revision);
         let children = self.batches.iter().map(|(_, batch)| batch.children());
         if self.fold() != digest || children.sum::<u64>() != self.children.len() as u64 {
             return Err(malformed("the snapshot is not complete"));
@@ -95,6 +113,10 @@ impl QueueStateMachine {
             self.leases.len() as u64,
             self.holds.len() as u64,
             self.children.len() as u64,
+            self.windows.rows.len() as u64,
+            self.resolutions.len() as u64,
+            self.schedules.len() as u64,
+            self.header.revision,
         ]
         .into_iter()
         .fold(0, hash::fold)

@@ -4,10 +4,16 @@
 //! compare the row before and after the change, and update all derived data: index, counts, timers, and the batch of the
 //! job. Snapshots are restored through the same `link` functions that add new rows.
 
+use super::dedupe::Windows;
+use super::dependency::{self, Resolution};
+use super::history::History;
 use super::index::{IndexedFields, QueueIndex};
 use super::planted::{self, Bug};
 use super::rows::{Batch, Job, JobFlags, Queue, QueueId, QueueSweep, Session};
-use super::types::{BatchId, Event, JobId, LeaseId, NewJob, SessionId, Settings, State, limits};
+use super::schedule::ScheduleRow;
+use super::types::{
+    BatchId, DependencyId, Event, JobId, LeaseId, NewJob, SessionId, Settings, State, limits,
+};
 use quorate_core::error::{Code, Error};
 use quorate_core::machine::ApplyContext;
 use quorate_core::table::{DenseTable, Table};
@@ -60,6 +66,8 @@ impl Default for Capacity {
 pub(super) struct Header {
     /// The last number that was assigned to a queue.
     pub(super) queue_last: u32,
+    /// The number of the last change of a job, see `history`.
+    pub(super) revision: u64,
     #[cfg(feature = "next-level")]
     pub(super) next_level: quorate_core::next_level::Row,
 }
@@ -82,6 +90,10 @@ pub struct QueueStateMachine {
     pub(super) sessions: Table<SessionId, Session>,
     pub(super) jobs: DenseTable<JobId, Job>,
     pub(super) batches: Table<BatchId, Batch>,
+    pub(super) windows: Windows,
+    /// Jobs and batches that have ended, with the last job that depends on them and was updated.
+    pub(super) resolutions: Table<DependencyId, (Resolution, JobId)>,
+    pub(super) schedules: Table<Name, ScheduleRow>,
 
     // Data derived from the above.
     pub(super) names: BTreeMap<Name, QueueId>,
@@ -102,13 +114,19 @@ pub struct QueueStateMachine {
     /// Queues by the time at which their next job is due.
     pub(super) timers: BTreeSet<(LogTime, QueueId)>,
     pub(super) sweeps: BTreeSet<Sweep>,
+    /// Each unmet dependency with its job.
+    pub(super) dependents: BTreeSet<(DependencyId, JobId)>,
+    /// Schedules by the time of their next tick.
+    pub(super) schedule_timers: BTreeSet<(LogTime, Name)>,
     /// Remaining [`Capacity::operation_steps`] of the log entry that is being applied.
     pub(super) steps_left: usize,
     /// XOR of the hashes of all jobs.
     pub(super) mix: u64,
-    /// Approximate memory of the jobs and batches, and of the texts of the sessions, in bytes.
+    /// Approximate memory of the jobs, batches and schedules, and of the texts of the sessions, in bytes.
     pub(super) memory: u64,
 
+    /// The last changes of jobs. Snapshots do not contain them.
+    pub(super) history: History,
     /// The header and the digest of a snapshot that is being written or restored.
     pub(super) snapshot: Option<(Header, u64)>,
 }
@@ -161,7 +179,9 @@ impl QueueStateMachine {
             epoch: false,
             sweep: None,
             asked: None,
-            redriven: 0,
+            paced_us: 0,
+            paused_at: LogTime(0),
+            draining: false,
         };
         let is_new = self.link_queue(id, queue);
         assert!(is_new, "a new queue has a new name: {name}");
@@ -216,6 +236,8 @@ impl QueueStateMachine {
         job.flags.set(JobFlags::EPOCH, self.queue(job.queue).epoch);
         let fields = IndexedFields::of(id, &job);
         let batch = job.batch();
+        self.history
+            .record(&mut self.header.revision, ctx.time, id, &job);
         assert!(self.link(id, job), "a new job has a new ID: {id}");
         if let Some((batch, _)) = batch {
             self.child_changed(ctx, batch, None, Some(fields));
@@ -237,14 +259,16 @@ impl QueueStateMachine {
             || !is_held
             || is_leased != job.grant().is_some()
             || job.priority > NewJob::PRIORITY_MAX
+            || (job.flags.has(JobFlags::RETIRED) && !job.state.is_final())
         {
             return false;
         }
-        if let Some(key) = job.option(|options| options.dedupe_key.clone())
+        if let Some(key) = job.held_key()
             && !planted::is_active(Bug::DedupeLost)
         {
-            index.dedupe.insert(key, id);
+            index.dedupe.insert(key.clone(), id);
         }
+        dependency::relink(&mut self.dependents, id, &job, 0, job.unmet());
         self.reindex(job.queue, None, Some(IndexedFields::of(id, &job)));
         if let Some(grant) = job.grant() {
             self.hold(grant.session, grant.lease);
@@ -266,7 +290,7 @@ impl QueueStateMachine {
         let before = IndexedFields::of(id, job);
         edit(job);
         let queue = job.queue;
-        if job.waits() && !matches!(before.state, State::Ready | State::Delayed) {
+        if job.waits() && !before.state.is_waiting() {
             let epoch = self.queues.get(&queue).is_some_and(|queue| queue.epoch);
             job.flags.set(JobFlags::EPOCH, epoch);
         }
@@ -281,8 +305,23 @@ impl QueueStateMachine {
         }
         let after = IndexedFields::of(id, job);
         let (batch, joins) = (job.batch(), job.joins());
+        let is_new_state = before.state != after.state;
+        if is_new_state {
+            job.changes = job.changes.saturating_add(1);
+            if !(planted::is_active(Bug::EventLost) && before.state == State::Delayed) {
+                self.history
+                    .record(&mut self.header.revision, ctx.time, id, job);
+            }
+        }
+        dependency::relink(&mut self.dependents, id, job, before.unmet, after.unmet);
+        if let Some(key) = job.free_key() {
+            self.index_mut(queue).dedupe.remove(&key);
+        }
         self.reindex(queue, Some(before), Some(after));
-        if before.state != after.state && after.state == State::Ready {
+        if before.resolution() != after.resolution() {
+            self.resolve(id.into(), after.resolution());
+        }
+        if is_new_state && after.state == State::Ready {
             self.emit_ready(ctx, queue);
         }
         if let Some((batch, _)) = batch
@@ -291,9 +330,16 @@ impl QueueStateMachine {
             self.child_changed(ctx, batch, Some(before), Some(after));
         }
         if let Some(batch) = joins
-            && before.state != after.state
+            && is_new_state
         {
             self.join_changed(ctx, batch, after.state);
+        }
+        if is_new_state && after.state.is_final() {
+            self.wake_schedule(ctx, id);
+            if after.state == State::Dead {
+                self.move_dead_letter(ctx, id);
+            }
+            self.end_drain(queue);
         }
         self.evict(ctx, queue);
     }
@@ -310,8 +356,12 @@ impl QueueStateMachine {
         for tried in job.run.iter().flat_map(|run| &run.tried) {
             self.leases.remove(&tried.lease);
         }
-        if let Some(key) = job.option(|options| options.dedupe_key.clone()) {
-            self.index_mut(job.queue).dedupe.remove(&key);
+        if let Some(key) = job.held_key() {
+            self.index_mut(job.queue).dedupe.remove(key);
+        }
+        dependency::relink(&mut self.dependents, id, &job, fields.unmet, 0);
+        if fields.resolution() == Some(Resolution::Dead) {
+            self.resolve(id.into(), Some(Resolution::Abandoned));
         }
         if let Some(place) = job.batch() {
             self.children.remove(&place);
@@ -348,7 +398,7 @@ impl QueueStateMachine {
         job.cancel_requested() || self.is_batch_cancelled(job)
     }
 
-    /// Returns the next job of a queue that becomes ready or whose retention ends, and when.
+    /// Returns the next job of a queue that is due, and when.
     pub(super) fn next_due(&self, queue: QueueId) -> Option<(LogTime, JobId)> {
         let retention_ms = self.queue(queue).settings.retention_ms;
         self.index(queue).next_due(retention_ms)
@@ -381,7 +431,9 @@ impl QueueStateMachine {
         }
         self.memory += after.map_or(0, |fields| fields.memory);
         self.memory -= before.map_or(0, |fields| fields.memory);
-        self.update_timer(queue);
+        if before.iter().chain(&after).any(IndexedFields::is_timed) {
+            self.update_timer(queue);
+        }
     }
 
     fn evict(&mut self, ctx: &mut Ctx<'_>, queue: QueueId) {
@@ -389,8 +441,8 @@ impl QueueStateMachine {
             let index = self.index(queue);
             let over = index.kept_jobs() > self.capacity.kept_jobs
                 || index.kept_bytes > self.capacity.kept_bytes;
-            match index.evictable(ctx.time, 0) {
-                Some(oldest) if over => self.remove(ctx, oldest),
+            match over.then(|| index.evictable(ctx.time, 0)) {
+                Some(Some(oldest)) => self.remove(ctx, oldest),
                 _ => break,
             }
         }

@@ -1,10 +1,13 @@
 //! Administrative operations and lists.
 
 use super::{Batch, Queue};
+use crate::check::within;
 use crate::machine::{
-    Answer, BatchId, BatchView, ChildView, Command, JobId, JobView, Query, QueueView, State, limits,
+    Answer, BatchId, BatchView, ChildView, Command, JobId, JobView, Query, QueueView, Redrive,
+    State, limits,
 };
 use quorate_core::error::Error;
+use quorate_core::text;
 use quorate_core::types::Name;
 use std::sync::Arc;
 
@@ -28,7 +31,7 @@ impl Queue {
         self.done(Command::Pause { queue }).await
     }
 
-    /// Leases jobs of a paused queue again.
+    /// Ends the pause and the drain of a queue.
     pub async fn resume(&self, queue: &str) -> Result<(), Error> {
         let queue = Name::new(queue)?;
         self.done(Command::Resume { queue }).await
@@ -37,13 +40,42 @@ impl Queue {
     /// Cancels all waiting jobs of a queue. Returns their number.
     pub async fn purge(&self, queue: &str) -> Result<u64, Error> {
         let queue = Name::new(queue)?;
-        self.count(Command::Purge { queue }).await
+        self.execute(Command::Purge { queue }).await?.count()
     }
 
-    /// Makes up to `max` dead jobs of a queue ready again. Returns their number.
-    pub async fn redrive(&self, queue: &str, max: u32) -> Result<u64, Error> {
-        let (queue, max) = (Name::new(queue)?, Some(max));
-        self.count(Command::Redrive { queue, max }).await
+    /// Lets a queue reject new jobs with [`OverQuota`](crate::Code::OverQuota) until no job waits or runs. This returns at once.
+    pub async fn drain(&self, queue: &str) -> Result<(), Error> {
+        let queue = Name::new(queue)?;
+        self.done(Command::Drain { queue }).await
+    }
+
+    /// Makes dead jobs of a queue ready again, or moves jobs to another queue. Returns their number. Each request examines
+    /// 10,000 jobs, so that an error or a dropped future may leave the redrive incomplete.
+    pub async fn redrive(&self, queue: &str, mut redrive: Redrive) -> Result<u64, Error> {
+        let (queue, mut after, mut total) = (Name::new(queue)?, None, 0);
+        loop {
+            let command = Command::Redrive {
+                queue: queue.clone(),
+                redrive: redrive.clone(),
+                after,
+            };
+            let (count, next) = match self.execute(command).await {
+                Err(error) if total > 0 => {
+                    let done = format!(
+                        "the redrive has stopped after {}",
+                        text::count(total, "job")
+                    );
+                    return Err(within(done, error));
+                }
+                reply => reply?.redriven()?,
+            };
+            (total, after) = (total + count, next);
+            let count = u32::try_from(count).unwrap_or(u32::MAX);
+            redrive.max = redrive.max.map(|max| max.saturating_sub(count));
+            if after.is_none() || redrive.max == Some(0) {
+                return Ok(total);
+            }
+        }
     }
 
     /// Deletes a queue without waiting or leased jobs.
@@ -87,12 +119,8 @@ impl Queue {
         self.list(limit, query, Answer::batches).await
     }
 
-    async fn count(&self, command: Command) -> Result<u64, Error> {
-        self.execute(command).await?.count()
-    }
-
     /// Reads the pages of a list until it ends or has `limit` items.
-    async fn list<T, C>(
+    pub(super) async fn list<T, C>(
         &self,
         limit: usize,
         query: impl Fn(Option<C>, u32) -> Query,

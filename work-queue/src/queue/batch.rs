@@ -1,9 +1,8 @@
 //! Batches: child jobs with indexes, and a join job that runs once when all children are final.
 
 use super::{Enqueued, Queue, jobs};
-use crate::machine::{
-    BatchId, BatchState, BatchView, Command, NewJob, OnDead, Query, unexpected_reply,
-};
+use crate::follow::POLL_MS;
+use crate::machine::{BatchId, BatchView, Command, NewJob, OnDead, Query, unexpected_reply};
 use quorate_core::error::Error;
 use quorate_core::types::Name;
 use serde::Serialize;
@@ -182,12 +181,16 @@ impl Batch {
     /// Waits until the batch is completed, dead or cancelled. If a dead child holds the join, this waits until the
     /// child is retried or skipped. Pass [`BatchView::join`] to [`Queue::wait`] for the result of the join job.
     pub async fn wait(&self) -> Result<BatchView, Error> {
-        let is_final = |view: &BatchView| {
-            matches!(
-                view.state,
-                BatchState::Completed | BatchState::Dead | BatchState::Cancelled
-            )
-        };
-        self.queue.poll_until(|| self.view(), is_final).await
+        loop {
+            let query = Query::WaitBatch {
+                batch: self.id,
+                counts: None,
+                wait_ms: POLL_MS,
+            };
+            let view = self.queue.query_through_outages(query).await?.batch()?;
+            if view.state.is_final() {
+                return Ok(view);
+            }
+        }
     }
 }

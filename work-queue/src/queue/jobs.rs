@@ -1,7 +1,10 @@
 //! Creates jobs and enqueues them.
 
 use super::Queue;
-use crate::machine::{Blob, JobId, NewJob, limits, unexpected_reply};
+use crate::machine::{
+    Blob, Dedupe, Dependency, DependencyId, JobId, NewJob, OnDeadDependency, limits,
+    unexpected_reply,
+};
 use bytes::Bytes;
 use quorate_core::clock;
 use quorate_core::error::Error;
@@ -29,6 +32,10 @@ pub(super) fn encode<T: Serialize + ?Sized>(payload: &T) -> Result<NewJob, Error
         payload_is_json: true,
         ..NewJob::default()
     })
+}
+
+fn from_now(time: Duration) -> LogTime {
+    LogTime(clock::wall_ms()).saturating_add_ms(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
 }
 
 /// Splits jobs into requests that the cluster accepts. Each is atomic.
@@ -87,8 +94,31 @@ impl JobBuilder {
 
     /// Delays the job by this time, measured by the wall clock of this host.
     pub fn delay(self, delay: Duration) -> Self {
-        let ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
-        self.with(|job| job.not_before = Some(LogTime(clock::wall_ms()).saturating_add_ms(ms)))
+        self.with(|job| job.not_before = Some(from_now(delay)))
+    }
+
+    /// Makes the job dead unless its first attempt begins within this time, measured by the wall clock of this host.
+    pub fn deadline(self, within: Duration) -> Self {
+        self.with(|job| job.rules.get_or_insert_default().deadline = Some(from_now(within)))
+    }
+
+    /// Blocks the job until another job or a batch is completed. `on_dead` applies if that one is dead or cancelled instead.
+    pub fn depends_on(self, id: impl Into<DependencyId>, on_dead: OnDeadDependency) -> Self {
+        let dependency = Dependency {
+            id: id.into(),
+            on_dead,
+        };
+        self.with(|job| {
+            job.rules
+                .get_or_insert_default()
+                .depends_on
+                .push(dependency);
+        })
+    }
+
+    /// Sets how long the dedupe key applies. By default, it applies while the job is stored.
+    pub fn dedupe(self, dedupe: Dedupe) -> Self {
+        self.with(|job| job.rules.get_or_insert_default().dedupe = Some(dedupe))
     }
 
     /// Sets the dedupe key. Enqueuing another job with the same key returns this one.

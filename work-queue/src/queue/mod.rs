@@ -3,10 +3,12 @@
 
 mod admin;
 mod batch;
+mod events;
 mod jobs;
 mod large;
 mod producer;
 mod results;
+mod schedules;
 
 pub use admin::JobFilter;
 pub use batch::{Batch, BatchBuilder};
@@ -216,7 +218,7 @@ impl Queue {
         self.query(Query::Queue { queue }).await?.queue()
     }
 
-    /// Returns the complete state of a job.
+    /// Returns the complete state of a job, with each rule that holds it back.
     pub async fn get(&self, job: JobId) -> Result<JobView, Error> {
         self.query(Query::Job { job }).await?.job()
     }

@@ -1,17 +1,11 @@
 //! Waits for jobs and decodes their results.
 
 use super::{Batch, Queue};
-use crate::machine::{Blob, JobId, State};
+use crate::follow::POLL_MS;
+use crate::machine::{Blob, JobId, Query, State};
 use bytes::Bytes;
-use quorate_core::error::{Error, Kind};
-use quorate_core::retry::Backoff;
+use quorate_core::error::Error;
 use serde::de::DeserializeOwned;
-use std::time::Duration;
-
-/// First interval between two polls of a job or batch.
-const POLL_MIN: Duration = Duration::from_millis(50);
-/// Maximum interval between two polls.
-const POLL_MAX: Duration = Duration::from_secs(1);
 
 /// The reason why [`Queue::wait`] has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -55,8 +49,16 @@ impl Queue {
     /// This has no time limit, and continues through outages of the cluster. Dropping the future, for example with
     /// `tokio::time::timeout`, does not affect the job.
     pub async fn wait<R: DeserializeOwned>(&self, job: JobId) -> Result<R, JobFailed> {
-        let view = self.poll_until(|| self.get(job), |view| view.state.is_final());
-        let view = view.await?;
+        let view = loop {
+            let query = Query::WaitJob {
+                job,
+                wait_ms: POLL_MS,
+            };
+            let view = self.query_through_outages(query).await?.job()?;
+            if view.state.is_final() {
+                break view;
+            }
+        };
         match view.state {
             State::Completed => self.decode(job, view.result, view.outputs).await,
             State::Cancelled => Err(JobFailed::Cancelled { job }),
@@ -80,32 +82,6 @@ impl Queue {
             job,
             reason: error.to_string(),
         })
-    }
-
-    /// Polls with growing pauses until the view is `done`. Temporary failures, for example a change of leader, do not end
-    /// it.
-    pub(super) async fn poll_until<T, F>(
-        &self,
-        view: impl Fn() -> F,
-        done: impl Fn(&T) -> bool,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<T, Error>>,
-    {
-        let mut interval = POLL_MIN;
-        let mut backoff = Backoff::default();
-        loop {
-            let pause = match view().await {
-                Ok(view) if done(&view) => return Ok(view),
-                Ok(_) => interval,
-                Err(error) if error.outcome == Kind::Rejected => return Err(error),
-                Err(error) => backoff.failed(&error, "cannot read the state of a job or batch"),
-            };
-            self.stopped
-                .run_until_cancelled(tokio::time::sleep(pause))
-                .await;
-            interval = (interval * 2).min(POLL_MAX);
-        }
     }
 }
 

@@ -67,16 +67,76 @@ fn place() -> impl Strategy<Value = (BatchId, u32)> {
     (batch_id(), any::<u32>())
 }
 
+fn rules() -> impl Strategy<Value = Box<JobRules>> {
+    let until = select(vec![DedupeUntil::Begun, DedupeUntil::Final]).prop_map(Dedupe::Until);
+    let dedupe = prop_oneof![until, any::<u64>().prop_map(Dedupe::WindowMs)];
+    let id = prop_oneof![
+        job_id().prop_map(DependencyId::Job),
+        batch_id().prop_map(DependencyId::Batch)
+    ];
+    let on_dead = select(vec![
+        OnDeadDependency::Wait,
+        OnDeadDependency::Fail,
+        OnDeadDependency::Run,
+    ]);
+    let dependency = (id, on_dead).prop_map(|(id, on_dead)| Dependency { id, on_dead });
+    let rules = (of(time()), of(dedupe), vec(dependency, 0..3));
+    rules
+        .prop_map(|(deadline, dedupe, depends_on)| {
+            Box::new(JobRules {
+                deadline,
+                dedupe,
+                depends_on,
+            })
+        })
+        .boxed()
+}
+
+fn waiting() -> impl Strategy<Value = Vec<Waiting>> {
+    let waiting = (
+        select(vec![Rule::Paused, Rule::NoWorker]),
+        "\\PC{0,8}",
+        time(),
+    );
+    vec(
+        waiting.prop_map(|(rule, detail, since)| Waiting {
+            rule,
+            detail,
+            since,
+        }),
+        0..3,
+    )
+}
+
+prop_compose! {
+    fn schedule()(
+        (cron, timezone, queue, job) in (text(), text(), name(), new_job()),
+        missed in select(vec![Missed::Skip, Missed::One, Missed::All]),
+        overlap in select(vec![Overlap::Allow, Overlap::Hold, Overlap::Skip]), paused in any::<bool>(),
+    ) -> Schedule {
+        Schedule { cron, timezone, queue, job, missed, overlap, paused }
+    }
+}
+
+prop_compose! {
+    fn redrive()(
+        (state, label, error_contains, to) in (of(state()), of((text(), text())), of(text()), of(name())),
+        (older_than_ms, max, rate, dry_run) in any::<(u64, Option<u32>, Option<u32>, bool)>(),
+    ) -> Redrive {
+        Redrive { state, label, error_contains, older_than_ms, max, rate, to, dry_run }
+    }
+}
+
 prop_compose! {
     fn new_job()(
         (payload, payload_is_json, inputs, priority) in (data(), any::<bool>(), blobs(), any::<u8>()),
         (not_before, dedupe_key, max_attempts) in (of(time()), of(text()), of(any::<u32>())),
         batch in of(place()),
-        (labels, traceparent) in (labels(), of(text())),
+        (labels, traceparent, rules) in (labels(), of(text()), of(rules())),
     ) -> NewJob {
         NewJob {
             payload, payload_is_json, inputs, priority, not_before, dedupe_key, max_attempts, batch,
-            labels, traceparent,
+            labels, traceparent, rules,
         }
     }
 }
@@ -85,11 +145,12 @@ prop_compose! {
     fn settings()(
         (lease_ms, stall_ms, max_attempts) in any::<(u64, u64, u32)>(),
         (initial_ms, max_ms) in any::<(u64, u64)>(),
-        (max_jobs, max_bytes, retention_ms) in any::<(u64, u64, u64)>(),
+        (max_jobs, max_bytes, ageing_ms, completed, dead, cancelled) in any::<(u64, u64, u64, u64, u64, u64)>(),
+        order in select(vec![Order::Fifo, Order::Deadline]), dead_letter in of(name()),
     ) -> Settings {
         Settings {
             lease_ms, stall_ms, max_attempts, backoff: BackoffSettings { initial_ms, max_ms }, max_jobs,
-            max_bytes, retention_ms,
+            max_bytes, retention_ms: Retention { completed, dead, cancelled }, order, ageing_ms, dead_letter,
             #[cfg(feature = "next-level")]
             added: Default::default(),
         }
@@ -109,8 +170,10 @@ prop_compose! {
     fn failure()(
         (error, retry, delay_ms) in (text(), any::<bool>(), of(any::<u64>())),
         (exit_code, signal, log_tail) in (of(any::<i32>()), of(any::<i32>()), text()), uncounted in any::<bool>(),
+        mut logs in blobs(),
     ) -> Settlement {
-        Settlement::Fail(Failure { error, retry, delay_ms, exit_code, signal, log_tail, uncounted })
+        let log = logs.pop().map(Box::new);
+        Settlement::Fail(Failure { error, retry, delay_ms, exit_code, signal, log_tail, uncounted, log })
     }
 }
 
@@ -139,7 +202,15 @@ fn queue_command() -> impl Strategy<Value = Command> {
         name().prop_map(|queue| Command::Pause { queue }),
         name().prop_map(|queue| Command::Resume { queue }),
         name().prop_map(|queue| Command::Purge { queue }),
-        (name(), of(any::<u32>())).prop_map(|(queue, max)| Command::Redrive { queue, max }),
+        name().prop_map(|queue| Command::Drain { queue }),
+        (name(), redrive(), of(job_id())).prop_map(|(queue, redrive, after)| Command::Redrive {
+            queue,
+            redrive,
+            after
+        }),
+        (name(), schedule().prop_map(Box::new))
+            .prop_map(|(name, schedule)| Command::PutSchedule { name, schedule }),
+        name().prop_map(|name| Command::DeleteSchedule { name }),
         (name(), vec(new_job(), 0..3)).prop_map(|(queue, jobs)| Command::Enqueue { queue, jobs }),
     ]
 }
@@ -193,6 +264,7 @@ fn state() -> impl Strategy<Value = State> {
     select(vec![
         State::Ready,
         State::Delayed,
+        State::Blocked,
         State::Leased,
         State::Completed,
         State::Dead,
@@ -224,6 +296,29 @@ fn query() -> impl Strategy<Value = Query> {
         (of(batch_id()), limit()).prop_map(|(after, limit)| Query::Batches { after, limit }),
         (batch_id(), of(any::<u32>()), limit())
             .prop_map(|(batch, from, limit)| Query::BatchResults { batch, from, limit }),
+        (job_id(), number()).prop_map(|(job, wait_ms)| Query::WaitJob { job, wait_ms }),
+        (batch_id(), of(counts()), number()).prop_map(|(batch, counts, wait_ms)| {
+            Query::WaitBatch {
+                batch,
+                counts,
+                wait_ms,
+            }
+        }),
+        (
+            prop_oneof![
+                name().prop_map(Subject::Queue),
+                job_id().prop_map(Subject::Job)
+            ],
+            of(number().prop_map(Position)),
+            number()
+        )
+            .prop_map(|(subject, after, wait_ms)| Query::Events {
+                subject,
+                after,
+                wait_ms
+            }),
+        name().prop_map(|name| Query::Schedule { name }),
+        (of(name()), limit()).prop_map(|(after, limit)| Query::Schedules { after, limit }),
     ]
 }
 
@@ -270,9 +365,9 @@ prop_compose! {
     fn attempt()(
         (number, lease, worker, started) in (any::<u32>(), lease_id(), text(), time()),
         (ended, outcome, error) in (of(time()), of(outcome()), text()),
-        (exit_code, signal, log_tail) in (of(any::<i32>()), of(any::<i32>()), text()),
+        (exit_code, signal, log_tail) in (of(any::<i32>()), of(any::<i32>()), text()), mut logs in blobs(),
     ) -> Attempt {
-        Attempt { number, lease, worker, started, ended, outcome, error, exit_code, signal, log_tail }
+        Attempt { number, lease, worker, started, ended, outcome, error, exit_code, signal, log_tail, log: logs.pop() }
     }
 }
 
@@ -288,26 +383,28 @@ prop_compose! {
         (failures, losses, releases) in any::<(u32, u32, u32)>(),
         (attempts, progress) in (vec(attempt(), 0..3), of(progress())),
         (result, result_is_json, outputs) in (of(data()), any::<bool>(), blobs()),
-        (waiting, dead_reason, cancel_requested) in ("\\PC{0,8}", text(), any::<bool>()),
+        (waiting, dead_reason, cancel_requested) in (waiting(), text(), any::<bool>()),
+        origin in of((job_id(), name(), text())), moved_to in of(job_id()),
     ) -> JobView {
         JobView {
             id, queue, state, job, enqueued, finished, ready_at, failures, losses, releases, attempts,
-            progress, result, result_is_json, outputs, waiting, dead_reason, cancel_requested,
+            progress, result, result_is_json, outputs, waiting, dead_reason, cancel_requested, moved_to,
+            origin: origin.map(|(job, queue, error)| Origin { job, queue, error }),
         }
     }
 }
 
 prop_compose! {
     fn counts()((ready, delayed, leased) in any::<(u64, u64, u64)>(),
-        (completed, dead, cancelled) in any::<(u64, u64, u64)>()) -> Counts {
-        Counts { ready, delayed, leased, completed, dead, cancelled }
+        (completed, dead, cancelled, blocked) in any::<(u64, u64, u64, u64)>()) -> Counts {
+        Counts { ready, delayed, leased, completed, dead, cancelled, blocked }
     }
 }
 
 prop_compose! {
-    fn queue_view()(name in name(), settings in settings(), paused in any::<bool>(),
-        counts in counts(), (bytes, oldest_age_ms) in any::<(u64, u64)>(), waiting in "\\PC{0,8}") -> QueueView {
-        QueueView { name, settings, paused, counts, bytes, oldest_age_ms, waiting }
+    fn queue_view()(name in name(), settings in settings(), (paused, draining) in any::<(bool, bool)>(),
+        counts in counts(), (bytes, oldest_age_ms) in any::<(u64, u64)>(), waiting in waiting()) -> QueueView {
+        QueueView { name, settings, paused, counts, bytes, oldest_age_ms, waiting, draining }
     }
 }
 
@@ -394,6 +491,9 @@ fn check_command(command: Command) {
         Command::CreateBatch { .. } => check_method::<_, pb::CreateBatchRequest>(command),
         Command::SealBatch { .. } => check_method::<_, pb::SealBatchRequest>(command),
         Command::CancelBatch { .. } => check_method::<_, pb::CancelBatchRequest>(command),
+        Command::Drain { .. } => check_method::<_, pb::DrainQueueRequest>(command),
+        Command::PutSchedule { .. } => check_method::<_, pb::PutScheduleRequest>(command),
+        Command::DeleteSchedule { .. } => check_method::<_, pb::DeleteScheduleRequest>(command),
         other => panic!("{other:?}"),
     }
 }
@@ -407,6 +507,11 @@ fn check_query(query: Query) {
         Query::Batch { .. } => check_method::<_, pb::GetBatchRequest>(query),
         Query::Batches { .. } => check_method::<_, pb::ListBatchesRequest>(query),
         Query::BatchResults { .. } => check_method::<_, pb::BatchResultsRequest>(query),
+        Query::WaitJob { .. } => check_method::<_, pb::WaitJobRequest>(query),
+        Query::WaitBatch { .. } => check_method::<_, pb::WaitBatchRequest>(query),
+        Query::Events { .. } => check_method::<_, pb::ListEventsRequest>(query),
+        Query::Schedule { .. } => check_method::<_, pb::GetScheduleRequest>(query),
+        Query::Schedules { .. } => check_method::<_, pb::ListSchedulesRequest>(query),
     }
 }
 
@@ -443,6 +548,7 @@ proptest! {
         check_method::<_, pb::OpenSessionResponse>(Reply::Session(SessionId(id)));
         check_method::<_, pb::CreateBatchResponse>(Reply::Batch(BatchId(id), flag));
         check_method::<_, pb::CountResponse>(Reply::Count(count));
+        check_method::<_, pb::RedriveQueueResponse>(Reply::Redriven(count, Some(JobId(id))));
         let kept = Reply::LeaseUpdated { cancel_requested: flag, lease_ms: count };
         check_method::<_, pb::KeptResponse>(kept);
     }
@@ -460,6 +566,20 @@ proptest! {
         check_method::<_, pb::ListJobsResponse>(Answer::Jobs(vec![job], id.map(JobId)));
         check_method::<_, pb::ListBatchesResponse>(Answer::Batches(vec![batch], id.map(BatchId)));
         check_method::<_, pb::BatchResultsResponse>(Answer::BatchResults(children, from));
+    }
+
+    #[test]
+    fn events_and_schedules(
+        (name, schedule, waiting) in (name(), schedule(), waiting()),
+        (position, job, state, attempts, at) in (number().prop_map(Position), job_id(), state(), any::<u32>(), time()),
+    ) {
+        let kinds = [EventKind::Start, EventKind::Reset, EventKind::Job(JobChange { job, state, attempts, at })];
+        let events = kinds.map(|kind| QueueEvent { position, kind });
+        check_method::<_, pb::ListEventsResponse>(Answer::Events(events.into(), position));
+        let last = vec![Tick { at, job: Some(job) }, Tick { at, job: None }];
+        let view = ScheduleView { name: name.clone(), schedule, next: vec![at], last, waiting };
+        check_method::<_, pb::ScheduleStatus>(Answer::Schedule(Box::new(view.clone())));
+        check_method::<_, pb::ListSchedulesResponse>(Answer::Schedules(vec![view], Some(name)));
     }
 }
 

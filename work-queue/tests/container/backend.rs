@@ -232,6 +232,10 @@ impl QueueService for Backend {
 
     async fn query(&self, caller: &RequestContext, query: Query) -> Result<Answer, Error> {
         check::query(&query)?;
+        let until = Instant::now() + query.wait();
+        while Instant::now() < until && self.0.lock().unwrap().machine.watch_key(&query).is_some() {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
         let mut inner = self.0.lock().unwrap();
         if inner.fails_queries {
             return Err(Error::new(Code::NoQuorum, "there is no majority"));

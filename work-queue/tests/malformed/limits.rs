@@ -11,14 +11,7 @@ use serde_json::json;
 async fn features_that_are_not_implemented_are_rejected_by_name() {
     let container = Container::start(false).await;
     let mut cases = Vec::new();
-    for field in [
-        "deadline",
-        "depends_on",
-        "weight",
-        "requires",
-        "concurrency_key",
-        "fairness_key",
-    ] {
+    for field in ["weight", "requires", "concurrency_key", "fairness_key"] {
         for (path, body) in [
             ("/v1/queues/q/jobs", json!({ field: 1 })),
             (
@@ -33,7 +26,7 @@ async fn features_that_are_not_implemented_are_rejected_by_name() {
             cases.push(("POST", path, body.to_string(), field));
         }
     }
-    for field in ["rate", "concurrency", "dead_letter"] {
+    for field in ["rate", "concurrency"] {
         cases.push((
             "PUT",
             "/v1/queues/q",

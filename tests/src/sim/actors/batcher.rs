@@ -75,7 +75,7 @@ impl Batcher {
         match self.stage {
             Stage::Configuring => {
                 let mut settings = Settings::default();
-                settings.retention_ms = BATCH_RETENTION_MS;
+                settings.retention_ms = BATCH_RETENTION_MS.into();
                 self.insist(
                     Command::Configure {
                         queue: batch_queue(),

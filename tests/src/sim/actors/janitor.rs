@@ -44,7 +44,8 @@ impl Janitor {
             1 => Command::Purge { queue },
             2 => Command::Redrive {
                 queue,
-                max: Some(3),
+                redrive: Default::default(),
+                after: None,
             },
             3 => Command::DeleteQueue { queue },
             4 => Command::CancelJob { job },

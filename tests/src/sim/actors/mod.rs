@@ -1,5 +1,5 @@
 //! The simulated clients of the queue: producers that retry with a key, workers with leases and heartbeats, a client
-//! that builds batches, and a reader that looks for stale responses.
+//! that builds batches, a planner with schedules and dependencies, and a reader that looks for stale responses.
 //!
 //! Each is a small state machine that receives a signal and returns [`Effects`]. It sees only its own clock. The faults
 //! of the run can crash it or lose its responses.
@@ -7,6 +7,7 @@
 mod batcher;
 mod janitor;
 mod marker;
+pub(crate) mod planner;
 mod producer;
 mod reader;
 mod worker;
@@ -14,6 +15,7 @@ mod worker;
 pub(crate) use batcher::Batcher;
 pub(crate) use janitor::Janitor;
 pub(crate) use marker::{Marked, Marker};
+pub(crate) use planner::Planner;
 pub(crate) use producer::Producer;
 pub(crate) use reader::Reader;
 pub(crate) use worker::Worker;
@@ -74,6 +76,7 @@ pub(crate) enum Actor {
     Reader(Reader),
     Marker(Marker<Queue>),
     Janitor(Janitor),
+    Planner(Planner),
 }
 
 impl Actor {
@@ -86,6 +89,7 @@ impl Actor {
             Self::Reader(reader) => reader.signal(signal, effects),
             Self::Marker(marker) => marker.signal(signal, effects),
             Self::Janitor(janitor) => janitor.signal(&signal, effects),
+            Self::Planner(planner) => planner.signal(signal, effects),
         }
     }
 }

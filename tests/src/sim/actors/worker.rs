@@ -281,6 +281,7 @@ impl Worker {
                 signal: None,
                 log_tail: Arc::from(""),
                 uncounted,
+                log: None,
             });
             effects.calls.push((number, self.settle(lease, settlement)));
             return;

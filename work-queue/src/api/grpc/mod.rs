@@ -1,12 +1,13 @@
 //! gRPC: `quorate.queue.v1.Queues` over the same service as REST.
 //!
-//! A unary call is one operation. The two streams have several operations in flight. Their connection drives them, so that a
+//! A unary call is one operation. The two streams from clients have several operations in flight. Their connection drives them, so that a
 //! client that does not read causes no work.
 
 mod enqueue;
 mod unary;
 
-use super::{Api, ITEM_BYTES};
+use super::Api;
+use super::items::{ITEM_BYTES, Items};
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use quorate_core::error::{Code, Error};
@@ -34,12 +35,11 @@ pub(super) fn router(api: &Api) -> Result<axum::Router, Error> {
     )
 }
 
-/// Returns the messages of a client, each of which counts toward its memory. `items` returns the number of items in the lists
-/// of one. When the container stops or has no memory, an error ends them.
-fn requests<T: prost::Message + 'static>(
+/// Returns the messages of a client, each of which counts toward its memory. When the container stops or has no memory,
+/// an error ends them.
+fn requests<T: prost::Message + Items + 'static>(
     api: &Api,
     request: Request<Streaming<T>>,
-    items: fn(&T) -> usize,
 ) -> BoxStream<'static, Result<(T, CountedMessage), Error>> {
     let budget = StreamBudget::new(request.extensions());
     let start = (request.into_inner(), api.drain.clone(), budget);
@@ -55,7 +55,7 @@ fn requests<T: prost::Message + 'static>(
         let Some(message) = message.map_err(|status| Error::from_status(&status))? else {
             return Ok(None);
         };
-        let bytes = message.encoded_len() + items(&message) * ITEM_BYTES;
+        let bytes = message.encoded_len() + message.items() * ITEM_BYTES;
         let counted = budget.admit(bytes).await?;
         Ok(Some(((message, counted), (messages, drain, budget))))
     });

@@ -5,7 +5,8 @@ use crate::api::{Api, trace};
 use crate::check::within;
 use crate::machine::{Answer, Command, LeaseRequest, Query, Renewal, Reply, unexpected_reply};
 use crate::methods::methods;
-use crate::wire::{Wire as _, read};
+use crate::service::RequestContext;
+use crate::wire::{Wire, read};
 use crate::worker::work_stream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use prost::Message;
@@ -44,7 +45,7 @@ impl Queues {
     {
         let caller = grpc_caller(&request)?;
         let query = Query::try_from(request.into_inner())?;
-        let answer = self.0.service.query(&caller, query).await?;
+        let answer = self.0.query(&caller, query).await?;
         Ok(Response::new(answer.try_into()?))
     }
 }
@@ -133,11 +134,19 @@ macro_rules! server {
             ) -> Answered<Self::EnqueueStreamStream> {
                 let caller = grpc_caller(&request)?;
                 let context = header(request.metadata().as_ref(), "traceparent")?.map(Arc::from);
-                let requests = requests(&self.0, request, |message| {
-                    message.jobs.iter().map(|job| 1 + job.labels.len() + job.inputs.len()).sum()
-                });
+                let requests = requests(&self.0, request);
                 let responses = enqueue::stream(self.0.clone(), caller, context, requests);
                 Ok(Response::new(responses))
+            }
+
+            type WatchEventsStream = Answers<pb::Event>;
+
+            async fn watch_events(&self, request: Request<pb::WatchEventsRequest>) -> Answered<Self::WatchEventsStream> {
+                // The timeout of the call is that of the whole stream.
+                let caller = RequestContext { timeout: RequestContext::default().timeout, ..grpc_caller(&request)? };
+                let pb::WatchEventsRequest { subject, after } = request.into_inner();
+                let events = self.0.events(caller, read("subject", subject)?, read("after", after)?).await?;
+                Ok(Response::new(events.map_ok(Wire::into_pb).map_err(Status::from).boxed()))
             }
 
             type WorkStream = Answers<pb::WorkResponse>;
@@ -147,9 +156,7 @@ macro_rules! server {
                 request: Request<Streaming<pb::WorkRequest>>,
             ) -> Answered<Self::WorkStream> {
                 let caller = grpc_caller(&request)?;
-                let requests = requests(&self.0, request, |message| {
-                    message.settle.as_ref().map_or(0, |settle| settle.settle.len())
-                });
+                let requests = requests(&self.0, request);
                 let responses = work_stream::serve(Arc::clone(&self.0.service), caller, requests);
                 Ok(Response::new(responses.map_err(Status::from).boxed()))
             }

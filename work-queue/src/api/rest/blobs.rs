@@ -6,7 +6,7 @@
 
 use crate::api::Api;
 use crate::blobs::{BlobError, Blobs, Content};
-use crate::machine::{Answer, Blob, Command, Settle, Settlement};
+use crate::machine::{Answer, Blob, Command, Failure, JobView, Settle, Settlement};
 use axum::body::{Body, BodyDataStream};
 use axum::extract::{Request, State};
 use axum::response::Response;
@@ -49,12 +49,18 @@ impl From<Blobs> for BlobStore {
 }
 
 impl BlobStore {
-    /// Replaces the names of the outputs in an answer by URLs.
+    /// Replaces the names of the outputs and logs in an answer by URLs.
     pub(super) fn show_outputs(&self, answer: &mut Answer) {
         let show = |outputs: &mut [Blob]| self.blobs.make_absolute(outputs);
+        let show_job = |job: &mut JobView| {
+            show(&mut job.outputs);
+            job.attempts
+                .iter_mut()
+                .for_each(|attempt| show(attempt.log.as_mut_slice()));
+        };
         match answer {
-            Answer::Job(job) => show(&mut job.outputs),
-            Answer::Jobs(jobs, _) => jobs.iter_mut().for_each(|job| show(&mut job.outputs)),
+            Answer::Job(job) => show_job(job),
+            Answer::Jobs(jobs, _) => jobs.iter_mut().for_each(show_job),
             Answer::BatchResults(jobs, _) => jobs.iter_mut().for_each(|job| show(&mut job.outputs)),
             _ => {}
         }
@@ -67,11 +73,15 @@ impl BlobStore {
         }
     }
 
-    /// Replaces the URLs of this store among the outputs of settlements by names.
+    /// Replaces the URLs of this store among the outputs and logs of settlements by names.
     pub(super) fn accept_outputs(&self, settlements: &mut [Settle]) {
         for settle in settlements {
-            if let Settlement::Complete(done) = &mut settle.settlement {
-                self.blobs.make_relative(&mut done.outputs);
+            match &mut settle.settlement {
+                Settlement::Complete(done) => self.blobs.make_relative(&mut done.outputs),
+                Settlement::Fail(Failure { log: Some(log), .. }) => {
+                    self.blobs.make_relative(std::slice::from_mut(&mut **log));
+                }
+                Settlement::Fail(_) | Settlement::Release => {}
             }
         }
     }

@@ -4,8 +4,9 @@ use super::instant::Instant;
 use super::json::{Base64, shown};
 use crate::check::within;
 use crate::machine::{
-    BatchId, Blob, Command, Completion, Failure, JobId, LeaseId, NewJob, OnDead, SessionId, Settle,
-    Settlement, State,
+    BatchId, Blob, Command, Completion, Dedupe, Dependency, Failure, JobId, JobRules, LeaseId,
+    Missed, NewJob, OnDead, OnDeadDependency, Overlap, Schedule, SessionId, Settle, Settlement,
+    State,
 };
 use crate::wire::{Wire, read};
 use bytes::Bytes;
@@ -48,6 +49,36 @@ fn present<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     T::deserialize(deserializer).map(Some)
 }
 
+/// A job or batch that must be completed first.
+#[derive(Deserialize, Serialize, ToSchema)]
+#[serde(
+    untagged,
+    deny_unknown_fields,
+    expecting = r#"write a dependency as an ID, or as {"id":ID,"on_dead":"wait|fail|run"}"#
+)]
+#[schema(as = Dependency)]
+enum DependencyIn {
+    /// The ID of the job or batch.
+    Id(String),
+    /// The ID, and what happens if the dependency is dead or cancelled. Default `wait`.
+    WithPolicy {
+        id: String,
+        #[serde(default)]
+        on_dead: OnDeadDependency,
+    },
+}
+
+impl DependencyIn {
+    fn read(self) -> Result<Dependency, Error> {
+        let (id, on_dead) = match self {
+            Self::Id(id) => (id, OnDeadDependency::default()),
+            Self::WithPolicy { id, on_dead } => (id, on_dead),
+        };
+        let id = id.parse().map_err(|e| within("depends_on", e))?;
+        Ok(Dependency { id, on_dead })
+    }
+}
+
 /// Declares a struct with the fields of a job and additional ones. Serde cannot combine `flatten` with
 /// `deny_unknown_fields`.
 macro_rules! jobs {
@@ -69,7 +100,13 @@ macro_rules! jobs {
             #[serde(default, deserialize_with = "integer")] #[schema(maximum = 15)] priority: Option<u8>,
             /// Earliest time at which the job can be leased.
             not_before: Option<Instant>,
-            /// While a job with this key is stored, enqueuing another one returns the ID of the first.
+            /// The job is dead unless its first attempt begins before this time.
+            deadline: Option<Instant>,
+            /// The job is blocked until all of these jobs and batches are completed.
+            #[serde(default)] #[schema(max_items = 64)] depends_on: Vec<DependencyIn>,
+            /// How long `dedupe_key` applies. By default, it applies while the job is stored.
+            dedupe: Option<Dedupe>,
+            /// Enqueuing another job with this key returns the ID of the first.
             #[schema(value_type = Option<String>, min_length = 1, max_length = 1024)] dedupe_key: Option<Arc<str>>,
             /// Number of failed attempts after which the job is dead. Defaults to the queue's setting.
             #[serde(default, deserialize_with = "integer")] #[schema(minimum = 1, maximum = 1000)]
@@ -91,6 +128,11 @@ macro_rules! jobs {
                     (batch, index) => batch.zip(index),
                 };
                 let (payload, payload_is_json) = given("payload", self.payload, self.payload_base64)?;
+                let rules = JobRules {
+                    deadline: self.deadline.map(|instant| instant.0),
+                    dedupe: self.dedupe,
+                    depends_on: self.depends_on.into_iter().map(DependencyIn::read).collect::<Result<_, _>>()?,
+                };
                 Ok(NewJob {
                     payload,
                     payload_is_json,
@@ -102,6 +144,7 @@ macro_rules! jobs {
                     batch,
                     labels: self.labels.into_iter().collect(),
                     traceparent: None,
+                    rules: rules.boxed(),
                 })
             }
         }
@@ -132,7 +175,15 @@ impl From<NewJob> for JobIn {
     fn from(job: NewJob) -> Self {
         let (payload, payload_base64) = shown(Some(job.payload), job.payload_is_json);
         let (batch, index) = job.batch.unzip();
+        let rules = *job.rules.unwrap_or_default();
+        let show = |Dependency { id, on_dead }| DependencyIn::WithPolicy {
+            id: id.to_string(),
+            on_dead,
+        };
         Self {
+            deadline: rules.deadline.map(Instant),
+            depends_on: rules.depends_on.into_iter().map(show).collect(),
+            dedupe: rules.dedupe,
             payload,
             payload_base64,
             inputs: job.inputs,
@@ -186,11 +237,45 @@ bodies! {
     #[derive(Default)]
     Empty {}
 
-    /// Options of a redrive.
+    /// Selects jobs, which must match all filters, and states what happens to them.
     #[derive(Default)]
     Redrive {
-        /// Maximum number of jobs. Defaults to the limit of one request.
+        /// `dead`, which is the default, `ready` or `delayed`. The last two need `to`.
+        state: Option<State>,
+        /// Only jobs with this label, as `key=value`.
+        #[schema(pattern = "^[^=]+=")] label: Option<String>,
+        /// Only jobs whose last error from a worker contains this text.
+        #[schema(value_type = Option<String>, min_length = 1, max_length = 1024)] error_contains: Option<Arc<str>>,
+        /// The minimum time since the job died or, in other states, was enqueued.
+        #[serde(default, deserialize_with = "integer")] older_than_ms: u64,
+        /// Maximum number of jobs. One request examines at most 10,000.
         #[serde(default, deserialize_with = "integer")] #[schema(minimum = 1)] max: Option<u32>,
+        /// Jobs that become ready in each second. Until then, they are delayed.
+        #[serde(default, deserialize_with = "integer")] #[schema(minimum = 1)] rate: Option<u32>,
+        /// Another queue, in which the jobs get new IDs.
+        to: Option<Name>,
+        /// Only counts the jobs.
+        #[serde(default)] dry_run: bool,
+        /// An opaque string: the `next_page_token` of the previous response.
+        #[serde(default)] page_token: String,
+    }
+
+    /// The definition of a schedule.
+    #[schema(as = NewSchedule)]
+    ScheduleIn {
+        /// Five fields, or six with the seconds first, or a name such as `@daily`.
+        #[schema(min_length = 1, max_length = 1024)] cron: String,
+        /// A name of the IANA database, such as `Europe/Berlin`. Default `UTC`.
+        #[serde(default)] timezone: String,
+        queue: Name,
+        /// Each tick enqueues this job with the labels `schedule` and `tick`.
+        job: JobIn,
+        /// Which ticks run if they are more than a minute late. Default `one`.
+        #[serde(default)] missed: Missed,
+        /// The action of a tick while the previous job is not final. Default `allow`.
+        #[serde(default)] overlap: Overlap,
+        /// There are no ticks while the schedule is paused.
+        #[serde(default)] paused: bool,
     }
 
     /// A batch to create.
@@ -283,6 +368,41 @@ bodies! {
     }
 }
 
+impl Redrive {
+    pub(super) fn into_command(self, queue: Name) -> Result<Command, Error> {
+        let redrive = crate::machine::Redrive {
+            state: self.state,
+            label: self.label.as_deref().map(label).transpose()?,
+            error_contains: self.error_contains,
+            older_than_ms: self.older_than_ms,
+            max: self.max,
+            rate: self.rate,
+            to: self.to,
+            dry_run: self.dry_run,
+        };
+        Ok(Command::Redrive {
+            queue,
+            redrive,
+            after: start(self.page_token)?,
+        })
+    }
+}
+
+impl ScheduleIn {
+    pub(super) fn into_command(self, name: Name) -> Result<Command, Error> {
+        let schedule = Box::new(Schedule {
+            cron: self.cron.into(),
+            timezone: self.timezone.into(),
+            queue: self.queue,
+            job: self.job.into_job().map_err(|e| within("job", e))?,
+            missed: self.missed,
+            overlap: self.overlap,
+            paused: self.paused,
+        });
+        Ok(Command::PutSchedule { name, schedule })
+    }
+}
+
 impl NewBatch {
     pub(super) fn into_command(self) -> Result<Command, Error> {
         let join = self.join.map(|mut join| {
@@ -362,6 +482,8 @@ settlements! {
         log_tail: String,
         /// Whether the attempt counts as a release and not as a failed attempt, because it was not the fault of the job.
         uncounted: bool,
+        /// More of the output, in the blob store.
+        log: Option<Blob>,
     } |value| Settlement::Fail(Failure {
         error: value.error.into(),
         retry: value.retry.unwrap_or(true),
@@ -370,6 +492,7 @@ settlements! {
         signal: value.signal,
         log_tail: value.log_tail.into(),
         uncounted: value.uncounted,
+        log: value.log.map(Box::new),
     });
 
     /// Returns a job to the queue without charging an attempt.
@@ -410,6 +533,12 @@ queries! {
         page_token: String,
     }
 
+    /// The time to wait for the end of a job or batch.
+    WaitQuery {
+        /// How long to wait until it is final, up to 60000. Default 0.
+        #[param(maximum = 60_000)] wait_ms: u64,
+    }
+
     /// Capacity of a worker.
     ScalingQuery {
         /// Number of leases that one worker holds at a time. Default 1.
@@ -425,19 +554,23 @@ where
     read("page_token", page_token)
 }
 
+/// Reads a label in the form `key=value`.
+fn label(text: &str) -> Result<(Arc<str>, Arc<str>), Error> {
+    match text.split_once('=') {
+        Some((key, value)) if !key.is_empty() => Ok((key.into(), value.into())),
+        _ => bail!(
+            InvalidArgument,
+            "label: the value has the wrong form; write key=value"
+        ),
+    }
+}
+
 impl JobsQuery {
     pub(super) fn query(self, queue: Name) -> Result<crate::machine::Query, Error> {
-        let label = self.label.as_deref().map(|label| {
-            let pair = label.split_once('=').filter(|(key, _)| !key.is_empty());
-            pair.map(|(key, value)| (key.into(), value.into()))
-                .ok_or_else(|| {
-                    Error::invalid("label: the value has the wrong form; write key=value")
-                })
-        });
         Ok(crate::machine::Query::Jobs {
             queue,
             state: self.state,
-            label: label.transpose()?,
+            label: self.label.as_deref().map(label).transpose()?,
             after: start::<JobId>(self.page_token)?,
             limit: self.page_size,
         })

@@ -12,12 +12,9 @@ use serde::Serialize;
 use std::sync::Arc;
 
 /// Fields that are specified but not implemented. The error for them states this.
-const UNIMPLEMENTED: [&str; 10] = [
+const UNIMPLEMENTED: [&str; 7] = [
     "concurrency",
     "concurrency_key",
-    "dead_letter",
-    "deadline",
-    "depends_on",
     "fairness_key",
     "provides",
     "rate",
@@ -108,7 +105,7 @@ impl Call {
         query: Query,
         content: fn(Answer) -> Result<V, Error>,
     ) -> Result<Shown<T>, Error> {
-        let mut answer = self.api.service.query(&self.caller, query).await?;
+        let mut answer = self.api.query(&self.caller, query).await?;
         if let Some(store) = &self.api.blobs {
             store.show_outputs(&mut answer);
         }

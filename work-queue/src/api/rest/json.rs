@@ -3,8 +3,9 @@
 use super::bodies::JobIn;
 use super::instant::Instant;
 use crate::machine::{
-    AttemptOutcome, BatchId, BatchState, BatchView, Blob, ChildView, Counts, JobId, JobView,
-    LeaseId, OnDead, Progress, QueueView, Settings, State,
+    AttemptOutcome, BatchId, BatchState, BatchView, Blob, ChildView, Counts, EventKind, JobId,
+    JobView, LeaseId, Missed, OnDead, Overlap, Position, Progress, QueueEvent, QueueView, Rule,
+    ScheduleView, Settings, State,
 };
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -85,14 +86,88 @@ shows! {
     pub Queue of QueueView: |queue| {
         name: Name,
         paused: bool,
+        /// Whether the queue rejects new jobs until it is empty.
+        draining: bool,
         #[serde(flatten)] settings: Settings,
         counts: Counts,
         /// Size of the jobs that count towards `max_bytes`.
         bytes: u64,
         /// Age of the oldest ready job; 0 if there is none.
         oldest_age_ms: u64,
-        /// Reason why no job runs although jobs wait. Empty otherwise.
-        waiting: String,
+        /// The reasons why no job starts although jobs wait.
+        waiting: Vec<Waiting> = all(queue.waiting),
+    }
+
+    /// A rule that holds back a job, a queue or a schedule. Later versions add rules.
+    pub Waiting of crate::machine::Waiting: |waiting| {
+        rule: Rule,
+        /// Human-readable explanation.
+        detail: String,
+        since: Instant = Instant(waiting.since),
+    }
+
+    /// A job before it moved to another queue.
+    Origin of crate::machine::Origin: |origin| {
+        job_id: JobId = origin.job,
+        queue: Name,
+        /// The error of its last failed attempt; empty if there was none.
+        #[schema(value_type = String)] error: Arc<str>,
+    }
+
+    /// An event of a queue or a job.
+    pub Event of QueueEvent: |event| {
+        /// `start`, `reset` or `job`.
+        event: &'static str = super::events::name(event.kind),
+        /// An opaque string from which a stream can continue.
+        id: Position = event.position,
+        /// For an event `job`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        job: Option<JobChange> = match event.kind {
+            EventKind::Job(change) => Some(change.into()),
+            EventKind::Start | EventKind::Reset => None,
+        },
+    }
+
+    /// The new state of a job.
+    JobChange of crate::machine::JobChange: |change| {
+        id: JobId = change.job,
+        state: State,
+        /// The number of attempts that have begun.
+        attempts: u32,
+        at: Instant = Instant(change.at),
+    }
+
+    /// A schedule with its ticks.
+    pub Schedule of ScheduleView: |view| {
+        name: Name,
+        #[schema(value_type = String)] cron: Arc<str> = view.schedule.cron,
+        #[schema(value_type = String)] timezone: Arc<str> = view.schedule.timezone,
+        queue: Name = view.schedule.queue,
+        job: JobIn = view.schedule.job.into(),
+        missed: Missed = view.schedule.missed,
+        overlap: Overlap = view.schedule.overlap,
+        paused: bool = view.schedule.paused,
+        /// The next ticks. They begin in the past if a tick waits.
+        next: Vec<Instant> = view.next.into_iter().map(Instant).collect(),
+        /// The last ticks, oldest first.
+        last: Vec<Tick> = all(view.last),
+        /// The reasons why a tick that is due has no job yet.
+        waiting: Vec<Waiting> = all(view.waiting),
+    }
+
+    /// A past tick of a schedule.
+    Tick of crate::machine::Tick: |tick| {
+        at: Instant = Instant(tick.at),
+        /// Null if the tick was skipped.
+        job_id: Option<JobId> = tick.job,
+    }
+
+    /// The outcome of a redrive.
+    pub(super) Redriven of (u64, Option<JobId>): |redriven| {
+        /// Number of affected jobs.
+        count: u64 = redriven.0,
+        /// An opaque string, which is the `page_token` of the request that continues; null if all jobs were examined.
+        next_page_token: Option<String> = redriven.1.map(|next| next.to_string()),
     }
 
     /// A job.
@@ -113,16 +188,20 @@ shows! {
         /// Number of times that it was returned to the queue.
         releases: u32,
         /// The last attempts, oldest first.
-        attempts: Vec<Attempt> = view.attempts.into_iter().map(Attempt::from).collect(),
+        attempts: Vec<Attempt> = all(view.attempts),
         progress: Option<Progress>,
         #[serde(flatten)] result: JobResult = shown(view.result, view.result_is_json).into(),
         /// The output files. If this container has a blob store, each `uri` is a `file:` URL.
         outputs: Vec<Blob>,
-        /// Reason why the job is not running. Empty if it is running or final.
-        waiting: String,
+        /// Each rule that holds the job back. Empty if it is running or final.
+        waiting: Vec<Waiting> = all(view.waiting),
         #[schema(value_type = String)] dead_reason: Arc<str>,
         /// Whether the job was cancelled while its lease has not ended.
         cancel_requested: bool,
+        /// Set if the job came from another queue.
+        origin: Option<Origin> = view.origin.map(Origin::from),
+        /// The ID of the job in the queue to which it has moved.
+        moved_to: Option<JobId>,
     }
 
     /// An attempt of a job.
@@ -140,6 +219,8 @@ shows! {
         exit_code: Option<i32>,
         signal: Option<i32>,
         #[schema(value_type = String)] log_tail: Arc<str>,
+        /// More of the output of a failed attempt, in the blob store.
+        log: Option<Blob>,
     }
 
     /// A leased job.
@@ -236,7 +317,7 @@ shows! {
     /// The enqueued jobs.
     pub(super) Enqueued of Vec<(JobId, bool)>: |enqueued| {
         /// The jobs in the order of the request.
-        jobs: Vec<EnqueuedJob> = enqueued.into_iter().map(EnqueuedJob::from).collect(),
+        jobs: Vec<EnqueuedJob> = all(enqueued),
     }
 
     /// An enqueued job.
@@ -279,6 +360,10 @@ shows! {
     }
 }
 
+fn all<V, T: From<V>>(items: Vec<V>) -> Vec<T> {
+    items.into_iter().map(T::from).collect()
+}
+
 fn desired_workers(queue: &QueueView, slots: u64) -> u64 {
     let ready = if queue.paused { 0 } else { queue.counts.ready };
     ready.saturating_add(queue.counts.leased).div_ceil(slots)
@@ -296,7 +381,7 @@ pub(super) struct Page<T> {
 impl<T: From<V>, V, N: ToString> From<(Vec<V>, Option<N>)> for Page<T> {
     fn from((items, next): (Vec<V>, Option<N>)) -> Self {
         Self {
-            items: items.into_iter().map(T::from).collect(),
+            items: all(items),
             next_page_token: next.map(|next| next.to_string()),
         }
     }

@@ -5,17 +5,17 @@
 mod blobs;
 mod bodies;
 mod call;
+mod events;
 mod instant;
 mod json;
 mod leases;
 mod routes;
 
 pub use blobs::BlobStore;
-pub use json::{Attempt, Batch, BatchResult, Job, Queue};
+pub use json::{Attempt, Batch, BatchResult, Event, Job, Queue, Schedule, Waiting};
 
 use super::Api;
 use axum::Router;
-use axum::routing::any;
 use quorate_core::error::Error;
 use quorate_core::runtime::api::openapi_json;
 use utoipa::openapi::path::{ParameterBuilder, ParameterIn};
@@ -32,12 +32,14 @@ use utoipa::{OpenApi as _, PartialSchema as _};
                        `application/problem+json`; mutations take `Idempotency-Key`; `traceparent` \
                        is stored with jobs."
     ),
-    paths(blobs::get, blobs::put),
+    paths(blobs::get, blobs::put, events::queue_events, events::job_events),
+    components(schemas(Event)),
     tags(
         (name = "queues", description = "Settings, counts and control"),
         (name = "jobs", description = "Adding jobs and looking at them"),
         (name = "leases", description = "Taking, keeping and settling work"),
         (name = "batches", description = "Fan-out and join"),
+        (name = "schedules", description = "Jobs at the ticks of a cron expression"),
         (name = "blobs", description = "Files"),
     )
 )]
@@ -112,24 +114,10 @@ pub(super) fn router(api: Api) -> Result<Router, Error> {
     #[cfg(feature = "next-level")]
     let routes = routes.route("/v1/next-level", axum::routing::post(next_level));
     Ok(routes
-        .merge(unimplemented())
+        .merge(events::routes())
         .merge(blobs::routes())
         .route("/openapi.json", openapi_json(openapi())?)
         .with_state(api))
-}
-
-/// Returns routes that are specified but not implemented. They are not part of the OpenAPI document.
-fn unimplemented() -> Router<Api> {
-    let route = |what: &'static str| any(async move || Error::unimplemented(what));
-    Router::new()
-        .route("/v1/schedules", route("the resource /v1/schedules"))
-        .route(
-            "/v1/schedules/{schedule}",
-            route("the resource /v1/schedules"),
-        )
-        .route("/v1/queues/{queue}/events", route("the stream of events"))
-        .route("/v1/jobs/{job}/events", route("the stream of events"))
-        .route("/v1/queues/{queue}/drain", route("draining a queue"))
 }
 
 /// Stores a number at the next machine level and returns the previous one, for tests of mixed versions.

@@ -2,7 +2,10 @@
 
 use super::bodies::*;
 use super::call::{Received, Shown};
-use super::json::{Batch, BatchResult, Count, Enqueued, Job, Kept, Page, Queue, Renewed, Scaling};
+use super::json::{
+    Batch, BatchResult, Count, Enqueued, Job, Kept, Page, Queue, Redriven, Renewed, Scaling,
+    Schedule,
+};
 use super::leases::{Leased, SettledMany, kept};
 use crate::api::Api;
 use crate::check::{range, within};
@@ -87,15 +90,18 @@ routes! {
         /// Stops granting leases until the queue is resumed.
         post "/v1/queues/{queue}/pause" pause_queue (queue: Name) -> 200 Queue: |call|
             call.change(Command::Pause { queue: queue.clone() }, Query::Queue { queue }, Answer::queue).await;
-        /// Resumes a paused queue.
+        /// Ends a pause and a drain.
         post "/v1/queues/{queue}/resume" resume_queue (queue: Name) -> 200 Queue: |call|
             call.change(Command::Resume { queue: queue.clone() }, Query::Queue { queue }, Answer::queue).await;
-        /// Cancels all ready and delayed jobs.
+        /// Rejects new jobs until no job waits or runs.
+        post "/v1/queues/{queue}/drain" drain_queue (queue: Name) -> 200 Queue: |call|
+            call.change(Command::Drain { queue: queue.clone() }, Query::Queue { queue }, Answer::queue).await;
+        /// Cancels all jobs that are ready, delayed or blocked.
         post "/v1/queues/{queue}/purge" purge_queue (queue: Name) -> 200 Count: |call|
             call.reply(Command::Purge { queue }, Reply::count).await;
-        /// Makes dead jobs ready again.
-        post "/v1/queues/{queue}/redrive" redrive_queue (queue: Name) {body: Json<Redrive>} -> 200 Count: |call|
-            call.reply(Command::Redrive { queue, max: body.max }, Reply::count).await;
+        /// Makes dead jobs ready again, or moves jobs to another queue.
+        post "/v1/queues/{queue}/redrive" redrive_queue (queue: Name) {body: Json<Redrive>} -> 200 Redriven: |call|
+            call.reply(body.into_command(queue)?, Reply::redriven).await;
         /// Returns metrics for an autoscaler. Leased jobs count, so that busy workers are not removed. A queue that does not
         /// exist yet has no jobs.
         get "/v1/queues/{queue}/scaling" queue_scaling (queue: Name) [query: ScalingQuery] -> 200 Scaling: |call| {
@@ -118,8 +124,9 @@ routes! {
         /// Lists the jobs of a queue in the order of their IDs.
         get "/v1/queues/{queue}/jobs" list_jobs (queue: Name) [query: JobsQuery] -> 200 Page<Job>: |call|
             call.show(query.query(queue)?, Answer::jobs).await;
-        /// Returns a job with its state, attempts, progress and result, and the reason why it is waiting.
-        get "/v1/jobs/{job}" get_job (job: JobId) -> 200 Job: |call| call.show(Query::Job { job }, Answer::job).await;
+        /// Returns a job with its state, attempts, progress and result, and the reasons why it is waiting.
+        get "/v1/jobs/{job}" get_job (job: JobId) [query: WaitQuery] -> 200 Job: |call|
+            call.show(Query::WaitJob { job, wait_ms: query.wait_ms }, Answer::job).await;
         /// Cancels a job. The next heartbeat notifies the worker of a running job, and its lease ends.
         post "/v1/jobs/{job}/cancel" cancel_job (job: JobId) -> 200 Job: |call|
             call.change(Command::CancelJob { job }, Query::Job { job }, Answer::job).await;
@@ -181,8 +188,8 @@ routes! {
         get "/v1/batches" list_batches [page: PageQuery] -> 200 Page<Batch>: |call|
             call.show(Query::Batches { after: start(page.page_token)?, limit: page.page_size }, Answer::batches).await;
         /// Returns a batch with its state, counts and estimated remaining time.
-        get "/v1/batches/{batch}" get_batch (batch: BatchId) -> 200 Batch: |call|
-            call.show(Query::Batch { batch }, Answer::batch).await;
+        get "/v1/batches/{batch}" get_batch (batch: BatchId) [query: WaitQuery] -> 200 Batch: |call|
+            call.show(Query::WaitBatch { batch, counts: None, wait_ms: query.wait_ms }, Answer::batch).await;
         /// Seals a batch: it accepts no more jobs, and its join job runs once all its jobs are final.
         post "/v1/batches/{batch}/seal" seal_batch (batch: BatchId) {body: Json<Seal>} -> 200 Batch: |call| {
             let command = Command::SealBatch { batch, expected: body.expected };
@@ -195,6 +202,22 @@ routes! {
         get "/v1/batches/{batch}/results" batch_results (batch: BatchId) [page: PageQuery] -> 200 Page<BatchResult>: |call| {
             let from = start(page.page_token)?;
             call.show(Query::BatchResults { batch, from, limit: page.page_size }, Answer::results).await
+        };
+    }
+    "schedules" {
+        /// Lists schedules by name.
+        get "/v1/schedules" list_schedules [page: PageQuery] -> 200 Page<Schedule>: |call|
+            call.show(Query::Schedules { after: start(page.page_token)?, limit: page.page_size }, Answer::schedules).await;
+        /// Returns a schedule with its next and last ticks.
+        get "/v1/schedules/{schedule}" get_schedule (schedule: Name) -> 200 Schedule: |call|
+            call.show(Query::Schedule { name: schedule }, Answer::schedule).await;
+        /// Creates a schedule or replaces it.
+        put "/v1/schedules/{schedule}" put_schedule (schedule: Name) {body: Json<ScheduleIn>} -> 200 Schedule: |call|
+            call.change(body.into_command(schedule.clone())?, Query::Schedule { name: schedule }, Answer::schedule).await;
+        /// Deletes a schedule. Its jobs are not affected.
+        delete "/v1/schedules/{schedule}" delete_schedule (schedule: Name) -> 204 (): |call| {
+            call.execute(Command::DeleteSchedule { name: schedule }).await?.done()?;
+            Ok(Shown(StatusCode::NO_CONTENT, ()))
         };
     }
 }

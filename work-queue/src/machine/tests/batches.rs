@@ -158,10 +158,10 @@ fn a_dead_child_holds_the_join_until_it_is_retried_or_skipped() {
         let job = dead(&mut rig);
         assert_eq!(rig.batch(batch).state, BatchState::Held);
         assert_eq!(
-            rig.view(job).waiting,
-            "dead, and its batch waits until it is retried or skipped"
+            details(&rig.view(job).waiting),
+            ["dead, and its batch waits until it is retried or skipped"]
         );
-        rig.pass(10 * Settings::default().retention_ms);
+        rig.pass(10 * Settings::default().retention_ms.completed);
         assert_eq!(
             rig.view(job).state,
             State::Dead,
@@ -234,7 +234,7 @@ fn a_cancelled_batch_revokes_its_leases_and_releases_its_key() {
 #[test]
 fn the_retention_of_children_starts_after_the_join_is_final() {
     let mut rig = Rig::new();
-    let retention = Settings::default().retention_ms;
+    let retention = Settings::default().retention_ms.completed;
     let batch = create(&mut rig, OnDead::Hold);
     let id = rig.enqueue(vec![child(batch, 0)])[0];
     seal(&mut rig, batch, 1).unwrap();
@@ -287,7 +287,7 @@ fn a_dead_join_can_be_retried_and_otherwise_ends_the_batch() {
     rig.run(Command::RetryJob { job: join }).unwrap();
     assert_eq!(rig.batch(batch).state, BatchState::Joining);
     assert_eq!(kill(&mut rig), join);
-    rig.pass(Settings::default().retention_ms);
+    rig.pass(Settings::default().retention_ms.completed);
     rig.drain();
     assert_eq!(code(rig.ask(Query::Job { job: join })), Code::NotFound);
     assert_eq!(rig.batch(batch).state, BatchState::Dead);
@@ -295,7 +295,7 @@ fn a_dead_join_can_be_retried_and_otherwise_ends_the_batch() {
         code(rig.run(Command::CancelBatch { batch })),
         Code::AlreadySettled
     );
-    rig.pass(Settings::default().retention_ms);
+    rig.pass(Settings::default().retention_ms.completed);
     rig.drain();
     assert_eq!(code(rig.ask(Query::Batch { batch })), Code::NotFound);
 }

@@ -103,7 +103,7 @@ fn a_dedupe_key_can_be_reused_after_its_job_is_removed() {
     let id = rig.enqueue(vec![keyed.clone()])[0];
     let lease = rig.lease_one();
     rig.settle(lease.id, complete("x")).unwrap();
-    rig.pass(Settings::default().retention_ms);
+    rig.pass(Settings::default().retention_ms.completed);
     assert_ne!(rig.enqueue(vec![keyed])[0], id);
 }
 
@@ -161,7 +161,14 @@ fn the_operations_of_one_entry_have_a_limited_number_of_steps_together() {
         };
         let granted = [ask(), ask(), ask()];
         let queue = name("q");
-        let redrive = machine.apply(ctx, Command::Redrive { queue, max: None });
+        let redrive = machine.apply(
+            ctx,
+            Command::Redrive {
+                queue,
+                redrive: Redrive::default(),
+                after: None,
+            },
+        );
         assert_eq!(code(redrive), Code::OverQuota);
         granted
     });
@@ -230,11 +237,8 @@ fn the_oldest_completed_jobs_above_the_limit_are_removed_and_dead_ones_stay() {
         Code::NotFound
     );
     assert_eq!(
-        rig.run(Command::Redrive {
-            queue: name("q"),
-            max: None
-        }),
-        Ok(Reply::Count(1))
+        rig.run(redrive(Redrive::default(), None)),
+        Ok(Reply::Redriven(1, None))
     );
     assert_eq!(rig.lease_one().job, ids[0]);
 }
@@ -374,14 +378,13 @@ fn a_redrive_skips_any_number_of_dead_jobs_of_finished_batches() {
         rig.settle(lease.id, dead).unwrap();
     }
     rig.machine.capacity.operation_steps = 2;
-    let mut redrive = || {
-        let queue = name("q");
-        let reply = rig.run(Command::Redrive { queue, max: None });
-        reply.and_then(Reply::count).map_err(|error| error.code)
-    };
-    assert_eq!(redrive(), Err(Code::OverQuota));
-    assert_eq!(redrive(), Err(Code::OverQuota));
-    assert_eq!(redrive(), Ok(1));
+    let mut after = None;
+    for expected in [(0, true), (0, true), (1, false)] {
+        let reply = rig.run(redrive(Redrive::default(), after));
+        let (count, next) = reply.and_then(Reply::redriven).unwrap();
+        assert_eq!((count, next.is_some()), expected);
+        after = next;
+    }
 }
 
 #[test]

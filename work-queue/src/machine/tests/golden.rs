@@ -41,6 +41,7 @@ fn new_job() -> NewJob {
         batch: Some((BatchId(7), 1)),
         labels: vec![(text("a"), text("b"))],
         traceparent: Some(text("t")),
+        rules: None,
     }
 }
 
@@ -60,6 +61,18 @@ fn full_request() -> LeaseRequest {
     }
 }
 
+fn put_schedule() -> Command {
+    let schedule = Box::new(Schedule {
+        missed: Missed::All,
+        overlap: Overlap::Hold,
+        ..Schedule::new("@daily", name("q"), job("s"))
+    });
+    Command::PutSchedule {
+        name: name("s"),
+        schedule,
+    }
+}
+
 fn commands() -> Vec<(&'static str, Command)> {
     let (queue, lease, session) = (name("q"), LeaseId(300), Some(SessionId(5)));
     let settle = |settlement| Settle {
@@ -75,6 +88,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         signal: Some(9),
         log_tail: text("l"),
         uncounted: false,
+        log: None,
     });
     let completed = Settlement::Complete(Completion {
         result: Bytes::from_static(b"r"),
@@ -117,7 +131,17 @@ fn commands() -> Vec<(&'static str, Command)> {
             "redrive",
             Command::Redrive {
                 queue: queue.clone(),
-                max: Some(3),
+                redrive: Redrive {
+                    state: Some(State::Ready),
+                    label: Some((text("a"), text("b"))),
+                    error_contains: Some(text("e")),
+                    older_than_ms: 9,
+                    max: Some(3),
+                    rate: Some(2),
+                    to: Some(name("t")),
+                    dry_run: true,
+                },
+                after: Some(JobId(6)),
             },
         ),
         (
@@ -236,6 +260,21 @@ fn commands() -> Vec<(&'static str, Command)> {
                 max: 300,
             },
         ),
+        ("drain", Command::Drain { queue: name("q") }),
+        ("put_schedule", put_schedule()),
+        (
+            "delete_schedule",
+            Command::DeleteSchedule { name: name("s") },
+        ),
+        (
+            "tick",
+            Command::Tick {
+                name: name("s"),
+                version: 300,
+                due: Some(LogTime(8)),
+                next: LogTime(9),
+            },
+        ),
     ]
 }
 
@@ -274,6 +313,7 @@ fn replies() -> Vec<(&'static str, Reply)> {
         ("session", Reply::Session(SessionId(5))),
         ("batch", Reply::Batch(BatchId(7), true)),
         ("count", Reply::Count(300)),
+        ("redriven", Reply::Redriven(300, Some(JobId(6)))),
         (
             "kept",
             Reply::LeaseUpdated {
@@ -324,6 +364,7 @@ fn inhabited() -> Rig {
         signal: None,
         log_tail: text("tail"),
         uncounted: false,
+        log: None,
     });
     rig.settle(leases[1].id, dead).unwrap();
     rig.run(Command::CancelJob { job: leases[2].job }).unwrap();
@@ -332,6 +373,20 @@ fn inhabited() -> Rig {
         job: JobId(leases[3].job.0 + 1),
     })
     .unwrap();
+    rig.run(put_schedule()).unwrap();
+    let rules = JobRules {
+        deadline: Some(rig.now.saturating_add_ms(8)),
+        dedupe: Some(Dedupe::WindowMs(7)),
+        depends_on: vec![Dependency {
+            id: batch.into(),
+            on_dead: OnDeadDependency::Run,
+        }],
+    };
+    rig.enqueue(vec![NewJob {
+        dedupe_key: Some(text("w")),
+        rules: rules.boxed(),
+        ..job("blocked")
+    }]);
     rig
 }
 

@@ -442,19 +442,29 @@ fn at_the_limit_the_least_recently_used_session_without_leases_is_closed() {
 }
 
 #[test]
-fn a_job_has_the_reason_why_it_waits() {
+fn a_job_has_each_reason_why_it_waits() {
     let mut rig = Rig::new();
     let mut later = job("b");
     later.not_before = Some(rig.now.saturating_add_ms(90_000));
-    let ids = rig.enqueue(vec![job("a"), later]);
+    let ids = rig.enqueue(vec![job("a"), later, job("c")]);
     rig.pass(3_400);
+    let no_worker = "no worker has ever requested work from queue q; start one";
+    let delayed = "scheduled to be ready in 1m 26s";
+    assert_eq!(details(&rig.view(ids[0]).waiting), [no_worker]);
+    assert_eq!(details(&rig.view(ids[1]).waiting), [delayed]);
     assert_eq!(
-        rig.view(ids[0]).waiting,
-        "ready for 3s: no worker has ever requested work from queue q"
+        details(&rig.view(ids[2]).waiting),
+        ["behind 1 ready job", no_worker]
     );
-    assert_eq!(rig.view(ids[1]).waiting, "scheduled to be ready in 1m 26s");
+    rig.lease_one();
+    assert_eq!(
+        details(&rig.view(ids[2]).waiting),
+        ["the workers of queue q are busy with 1 job"]
+    );
     rig.run(Command::Pause { queue: name("q") }).unwrap();
-    assert_eq!(rig.view(ids[0]).waiting, "queue q is paused; resume it");
+    let waiting = rig.view(ids[1]).waiting;
+    assert_eq!(details(&waiting), ["queue q is paused; resume it", delayed]);
+    assert_eq!(waiting[0].since, rig.now);
 }
 
 #[test]
@@ -463,21 +473,24 @@ fn a_queue_has_the_reason_why_none_of_its_jobs_runs() {
     let mut later = job("b");
     later.not_before = Some(rig.now.saturating_add_ms(90_000));
     rig.enqueue(vec![job("a"), later]);
-    assert_eq!(rig.queue().waiting, "", "a worker may be about to lease it");
+    assert_eq!(rig.queue().waiting, [], "a worker may be about to lease it");
     rig.pass(3_400);
     assert_eq!(
-        rig.queue().waiting,
-        "no worker has ever requested work; start one"
+        details(&rig.queue().waiting),
+        ["no worker has ever requested work from queue q; start one"]
     );
     rig.run(Command::Pause { queue: name("q") }).unwrap();
-    assert_eq!(rig.queue().waiting, "the queue is paused; resume it");
+    assert_eq!(
+        details(&rig.queue().waiting),
+        ["queue q is paused; resume it"]
+    );
     rig.run(Command::Resume { queue: name("q") }).unwrap();
     let lease = rig.lease_one();
-    assert_eq!(rig.queue().waiting, "");
+    assert_eq!(rig.queue().waiting, []);
     rig.settle(lease.id, complete("x")).unwrap();
     assert_eq!(
-        rig.queue().waiting,
-        "all jobs are delayed; the next one is ready in 1m 26s"
+        details(&rig.queue().waiting),
+        ["1 delayed job; the next one is ready in 1m 26s"]
     );
 }
 

@@ -7,10 +7,13 @@
 
 mod batches;
 mod control;
+mod events;
 mod golden;
 mod leader_state;
 mod leases;
 mod model;
+mod rules;
+mod schedules;
 mod snapshots;
 
 use super::*;
@@ -151,6 +154,27 @@ impl Rig {
         self.machine.query(&leader, self.now, 1, query)
     }
 
+    /// Applies the ticks that a new leader proposes, until none is due.
+    pub(super) fn tick(&mut self) {
+        self.drain();
+        let mut leader = QueueLeaderState::new(&self.machine, MonoInstant(0));
+        loop {
+            let mut due = Vec::new();
+            leader.take_due_commands(&self.machine, MonoInstant(0), &mut due);
+            if due.is_empty() {
+                return;
+            }
+            self.events.clear();
+            for command in due {
+                self.run(command).unwrap();
+            }
+            self.drain();
+            for event in &self.events {
+                leader.event_applied(&self.machine, event, MonoInstant(0));
+            }
+        }
+    }
+
     /// Returns a second machine, restored from a snapshot of this one.
     pub(super) fn restored(&mut self, slice_bytes: usize) -> QueueStateMachine {
         self.machine.snapshot_begin();
@@ -215,9 +239,22 @@ pub(super) fn fail(error: &str) -> Settlement {
         signal: None,
         log_tail: text("log"),
         uncounted: false,
+        log: None,
     })
 }
 
 pub(super) fn code<T: std::fmt::Debug>(result: Result<T, Error>) -> Code {
     result.unwrap_err().code
+}
+
+pub(super) fn redrive(redrive: Redrive, after: Option<JobId>) -> Command {
+    Command::Redrive {
+        queue: name("q"),
+        redrive,
+        after,
+    }
+}
+
+pub(super) fn details(waiting: &[Waiting]) -> Vec<&str> {
+    waiting.iter().map(|waiting| &*waiting.detail).collect()
 }

@@ -2,10 +2,13 @@
 
 use super::ids::{BatchId, JobId, LeaseId, SessionId};
 use super::job::{Blob, NewJob, OnDead, Settings, blobs_bytes};
+use super::redrive::Redrive;
+use super::schedule::Schedule;
 use bytes::Bytes;
 use quorate_core::machine::Growth;
-use quorate_core::types::Name;
+use quorate_core::types::{LogTime, Name};
 use serde::{Deserialize, Serialize};
+use std::fmt::Display;
 use std::sync::Arc;
 
 /// A request for work.
@@ -59,6 +62,8 @@ pub struct Failure {
     pub log_tail: Arc<str>,
     /// Whether the attempt counts as a release and not as a failed attempt, because it was not the fault of the job.
     pub uncounted: bool,
+    /// More of the output, in the blob store.
+    pub log: Option<Box<Blob>>,
 }
 
 impl Failure {
@@ -72,6 +77,7 @@ impl Failure {
             signal: None,
             log_tail: "".into(),
             uncounted: false,
+            log: None,
         }
     }
 
@@ -99,7 +105,8 @@ impl Failure {
 
     /// Returns the size of the texts, in bytes.
     pub fn bytes(&self) -> usize {
-        self.error.len() + self.log_tail.len()
+        let log = self.log.as_deref().map(std::slice::from_ref);
+        self.error.len() + self.log_tail.len() + log.map_or(0, blobs_bytes)
     }
 }
 
@@ -143,12 +150,16 @@ pub enum Command {
     DeleteQueue { queue: Name },
     /// Stops granting leases until the queue is resumed.
     Pause { queue: Name },
-    /// Resumes a paused queue.
+    /// Ends a pause and a drain.
     Resume { queue: Name },
-    /// Cancels all ready and delayed jobs.
+    /// Cancels all waiting jobs.
     Purge { queue: Name },
-    /// Makes dead jobs ready again, up to `max` if it is given.
-    Redrive { queue: Name, max: Option<u32> },
+    /// Makes dead jobs ready again, or moves jobs to another queue. Examines a limited number of jobs after `after`.
+    Redrive {
+        queue: Name,
+        redrive: Redrive,
+        after: Option<JobId>,
+    },
     /// Adds all jobs or none. Creates the queue with default settings if it does not exist.
     Enqueue { queue: Name, jobs: Vec<NewJob> },
     /// Settles each lease independently, then requests work.
@@ -211,6 +222,20 @@ pub enum Command {
     /// Sent by the leader when memory runs low: removes up to `max` of the oldest completed and cancelled jobs of a queue
     /// before their retention ends. Jobs of a batch are exempt.
     Evict { queue: Name, max: u64 },
+    /// Rejects new jobs until no job waits or runs.
+    Drain { queue: Name },
+    /// Creates a schedule or replaces it.
+    PutSchedule { name: Name, schedule: Box<Schedule> },
+    /// Deletes a schedule. Its jobs are not affected.
+    DeleteSchedule { name: Name },
+    /// Sent by the leader: the tick of a schedule that is due, if any, and the time of the next one. It has no effect unless
+    /// the schedule still has this version.
+    Tick {
+        name: Name,
+        version: u64,
+        due: Option<LogTime>,
+        next: LogTime,
+    },
     /// Stores a number and returns the previous one.
     #[cfg(feature = "next-level")]
     Mark {
@@ -234,10 +259,14 @@ impl Command {
     /// Returns the effect of the command on the size of the state.
     pub(crate) fn growth(&self) -> Growth {
         match self {
-            Self::Enqueue { .. } | Self::CreateBatch { .. } => Growth::Adds,
-            Self::Configure { .. } | Self::Checkpoint { .. } | Self::OpenSession { .. } => {
-                Growth::Continues
+            Self::Enqueue { .. } | Self::CreateBatch { .. } | Self::Tick { .. } => Growth::Adds,
+            Self::Redrive { redrive, .. } if redrive.to.is_some() && !redrive.dry_run => {
+                Growth::Adds
             }
+            Self::Configure { .. }
+            | Self::PutSchedule { .. }
+            | Self::Checkpoint { .. }
+            | Self::OpenSession { .. } => Growth::Continues,
             Self::Settle { settle, .. } if settle.is_empty() => Growth::Continues,
             Self::Settle { .. } => Growth::Completes,
             Self::DeleteQueue { .. }
@@ -255,76 +284,71 @@ impl Command {
             | Self::ExpireLeases { .. }
             | Self::RevokeLeases { .. }
             | Self::ForgetSessions { .. }
+            | Self::Drain { .. }
+            | Self::DeleteSchedule { .. }
             | Self::Evict { .. } => Growth::Removes,
             #[cfg(feature = "next-level")]
             Self::Mark { .. } => Growth::Removes,
         }
     }
 
-    /// Returns the queue that the command of a client names. The other commands of clients name an ID.
-    pub fn queue(&self) -> Option<&Name> {
-        match self {
+    /// Returns what the command of a client names.
+    fn target(&self) -> Option<Target<'_>> {
+        Some(match self {
             Self::Configure { queue, .. }
             | Self::DeleteQueue { queue }
             | Self::Pause { queue }
             | Self::Resume { queue }
+            | Self::Drain { queue }
             | Self::Purge { queue }
             | Self::Redrive { queue, .. }
             | Self::Enqueue { queue, .. }
-            | Self::CreateBatch { queue, .. } => Some(queue),
+            | Self::CreateBatch { queue, .. } => Target::Queue(queue),
             Self::Settle {
                 then: Some(request),
                 ..
-            } => Some(&request.queue),
-            Self::OpenSession { queue, .. } => queue.as_ref(),
-            Self::Settle { then: None, .. }
-            | Self::Extend { .. }
-            | Self::Checkpoint { .. }
-            | Self::CloseSession { .. }
-            | Self::CancelJob { .. }
-            | Self::RetryJob { .. }
-            | Self::SealBatch { .. }
-            | Self::CancelBatch { .. }
-            | Self::SkipChild { .. }
-            | Self::ExpireLeases { .. }
+            } => Target::Queue(&request.queue),
+            Self::OpenSession { queue, .. } => Target::Queue(queue.as_ref()?),
+            Self::Settle { settle, then: None } => Target::Other(&settle.first()?.lease),
+            Self::Extend { lease, .. } | Self::Checkpoint { lease, .. } => Target::Other(lease),
+            Self::CloseSession { session } => Target::Other(session),
+            Self::CancelJob { job } | Self::RetryJob { job } | Self::SkipChild { job } => {
+                Target::Other(job)
+            }
+            Self::SealBatch { batch, .. } | Self::CancelBatch { batch } => Target::Other(batch),
+            Self::PutSchedule { name, .. } | Self::DeleteSchedule { name } => Target::Other(name),
+            Self::ExpireLeases { .. }
             | Self::RevokeLeases { .. }
             | Self::ForgetSessions { .. }
-            | Self::Evict { .. } => None,
+            | Self::Evict { .. }
+            | Self::Tick { .. } => return None,
             #[cfg(feature = "next-level")]
-            Self::Mark { .. } => None,
+            Self::Mark { .. } => return None,
+        })
+    }
+
+    /// Returns the queue that the command of a client names. The other commands of clients name an ID or a schedule.
+    pub fn queue(&self) -> Option<&Name> {
+        match self.target()? {
+            Target::Queue(queue) => Some(queue),
+            Target::Other(_) => None,
         }
     }
 
     /// Returns what an idempotency key of this command is valid for: the queue that the command names, or the text of its
-    /// job, batch, lease or session.
+    /// job, batch, lease, session or schedule.
     pub fn scope(&self) -> Option<Name> {
-        let id = match self {
-            Self::Extend { lease, .. } | Self::Checkpoint { lease, .. } => lease.to_string(),
-            Self::Settle { settle, then: None } => settle.first()?.lease.to_string(),
-            Self::CancelJob { job } | Self::RetryJob { job } | Self::SkipChild { job } => {
-                job.to_string()
-            }
-            Self::SealBatch { batch, .. } | Self::CancelBatch { batch } => batch.to_string(),
-            Self::CloseSession { session } => session.to_string(),
-            Self::Configure { .. }
-            | Self::DeleteQueue { .. }
-            | Self::Pause { .. }
-            | Self::Resume { .. }
-            | Self::Purge { .. }
-            | Self::Redrive { .. }
-            | Self::Enqueue { .. }
-            | Self::Settle { then: Some(_), .. }
-            | Self::OpenSession { .. }
-            | Self::CreateBatch { .. } => return self.queue().cloned(),
-            Self::ExpireLeases { .. }
-            | Self::RevokeLeases { .. }
-            | Self::ForgetSessions { .. }
-            | Self::Evict { .. } => return None,
-            #[cfg(feature = "next-level")]
-            Self::Mark { .. } => return None,
-        };
-        Name::new(&id).ok()
+        match self.target()? {
+            Target::Queue(queue) => Some(queue.clone()),
+            Target::Other(id) => Name::new(&id.to_string()).ok(),
+        }
     }
+}
+
+/// The object of a command.
+enum Target<'a> {
+    Queue(&'a Name),
+    Other(&'a dyn Display),
 }
 
 /// Reason for which the leader ends a lease.

@@ -12,6 +12,8 @@ pub enum Event {
     Lease(LeaseId),
     /// The session was opened or closed.
     Session(SessionId),
+    /// The leader must compute the next tick of the schedule.
+    Schedule(Name),
 }
 
 /// How long a session without leases may send no heartbeat before it is forgotten.

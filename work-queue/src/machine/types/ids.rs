@@ -19,6 +19,10 @@ text_id! {
     /// ID of a lease.
     LeaseId "lease ID" "l" "^l1[0-9a-f]{16}$"
 }
+text_id! {
+    /// A place in the events of a queue or a job. Its text is opaque.
+    Position "position of an event" "e" "^e1[0-9a-f]{16}$"
+}
 
 impl SessionId {
     /// No session. A response contains it if the request for work named no session and found no work. In a request, it

@@ -1,10 +1,15 @@
 //! Jobs, their input files, and the settings of a queue.
 
 use super::ids::BatchId;
+use super::retention::Retention;
+use super::rules::JobRules;
 use bytes::Bytes;
-use quorate_core::types::{LogTime, integer};
+use quorate_core::types::{LogTime, Name, integer};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+
+/// The size that counts for a dependency, which is above that of its encoding.
+const DEPENDENCY_BYTES: usize = 16;
 
 /// A reference to a file in the blob store, for data that exceeds the 64 KiB limit of a payload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,7 +43,7 @@ pub struct NewJob {
     pub priority: u8,
     /// Earliest time at which the job can be leased.
     pub not_before: Option<LogTime>,
-    /// While this job is stored, enqueuing another job with the same key in the same queue returns the ID of this one.
+    /// Enqueuing another job with the same key in the same queue returns the ID of this one, see [`JobRules::dedupe`].
     pub dedupe_key: Option<Arc<str>>,
     /// Number of failed attempts after which the job is dead. Defaults to the queue's setting.
     pub max_attempts: Option<u32>,
@@ -48,6 +53,8 @@ pub struct NewJob {
     pub labels: Vec<(Arc<str>, Arc<str>)>,
     /// W3C trace context of the enqueuer.
     pub traceparent: Option<Arc<str>>,
+    /// The deadline, the duration of the dedupe key, and the dependencies.
+    pub rules: Option<Box<JobRules>>,
 }
 
 impl NewJob {
@@ -55,6 +62,11 @@ impl NewJob {
     pub const PRIORITY_DEFAULT: u8 = 8;
     /// Lowest priority.
     pub const PRIORITY_MAX: u8 = 15;
+
+    /// Returns the rules of the job, which may be empty.
+    pub fn rules(&self) -> &JobRules {
+        self.rules.as_deref().unwrap_or(JobRules::NONE)
+    }
 
     /// Returns the size of the payload and of all texts, which counts towards `max_bytes` of the queue.
     pub fn bytes(&self) -> usize {
@@ -64,6 +76,7 @@ impl NewJob {
             + labels_bytes(&self.labels)
             + text(&self.dedupe_key)
             + text(&self.traceparent)
+            + self.rules().depends_on.len() * DEPENDENCY_BYTES
     }
 }
 
@@ -93,6 +106,7 @@ impl Default for NewJob {
             batch: None,
             labels: Vec::new(),
             traceparent: None,
+            rules: None,
         }
     }
 }
@@ -159,12 +173,16 @@ pub struct Settings {
     )]
     pub max_bytes: u64,
     /// How long final jobs are kept, at least 10000. Default one day.
+    #[cfg_attr(feature = "server", schema(value_type = super::retention::RetentionSchema))]
+    pub retention_ms: Retention,
+    /// The order of the jobs within a priority.
+    pub order: Order,
+    /// A job gains one priority for each such period since it was enqueued; 0, the default, makes priorities strict.
     #[serde(deserialize_with = "integer")]
-    #[cfg_attr(
-        feature = "server",
-        schema(minimum = 10_000, maximum = 31_622_400_000_u64)
-    )]
-    pub retention_ms: u64,
+    #[cfg_attr(feature = "server", schema(maximum = 31_622_400_000_u64))]
+    pub ageing_ms: u64,
+    /// The queue to which dead jobs move. Jobs of batches stay.
+    pub dead_letter: Option<Name>,
     /// A setting that exists only at the next machine level.
     #[cfg(feature = "next-level")]
     #[cfg_attr(feature = "server", schema(ignore))]
@@ -180,11 +198,27 @@ impl Default for Settings {
             backoff: BackoffSettings::default(),
             max_jobs: 10_000_000,
             max_bytes: 256 << 20,
-            retention_ms: 86_400_000,
+            retention_ms: Retention::default(),
+            order: Order::Fifo,
+            ageing_ms: 0,
+            dead_letter: None,
             #[cfg(feature = "next-level")]
             added: Default::default(),
         }
     }
+}
+
+/// The order of the jobs within a priority.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Order {
+    /// The order in which they were enqueued.
+    #[default]
+    Fifo,
+    /// The earliest deadline first, then the jobs without one.
+    Deadline,
 }
 
 /// How a batch handles a dead child.

@@ -61,5 +61,13 @@ pub const BATCHES_MAX: usize = 100_000;
 pub const KEPT_JOBS_MAX: u64 = 100_000;
 /// Maximum size of the jobs that [`KEPT_JOBS_MAX`] limits, in bytes.
 pub const KEPT_BYTES_MAX: u64 = 256 << 20;
-/// Maximum number of dead jobs that one redrive makes ready.
+/// Maximum number of jobs that one request of a redrive examines.
 pub const REDRIVE_MAX: u32 = 10_000;
+/// Maximum number of dependencies of a job. A batch can stand for any number of jobs.
+pub const DEPENDENCIES_MAX: usize = 64;
+/// Maximum number of schedules in one group of replicas.
+pub const SCHEDULES_MAX: usize = 10_000;
+/// The delay after which the tick of a schedule counts as missed. A change of leader or a restart takes less.
+pub const TICK_LATE_MS: u64 = 60_000;
+/// Number of events that a replica stores for all queues together, in 1.25 MiB.
+pub const EVENTS_KEPT_MAX: usize = 32_768;

@@ -10,19 +10,29 @@
 
 mod command;
 mod event;
+mod history;
 mod ids;
 mod job;
 pub mod limits;
 mod query;
+mod redrive;
 mod renewal;
 mod reply;
+mod retention;
+mod rules;
+mod schedule;
 mod view;
 
 pub use command::*;
 pub use event::*;
+pub use history::*;
 pub use ids::*;
 pub use job::*;
 pub use query::*;
+pub use redrive::*;
 pub use renewal::*;
 pub use reply::*;
+pub use retention::*;
+pub use rules::*;
+pub use schedule::*;
 pub use view::*;

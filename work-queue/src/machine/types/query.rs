@@ -1,7 +1,9 @@
 //! Queries and their responses.
 
-use super::ids::{BatchId, JobId};
-use super::view::{BatchView, ChildView, JobView, QueueView, State};
+use super::history::{QueueEvent, Subject};
+use super::ids::{BatchId, JobId, Position};
+use super::schedule::ScheduleView;
+use super::view::{BatchView, ChildView, Counts, JobView, QueueView, State};
 use quorate_core::types::Name;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -33,6 +35,48 @@ pub enum Query {
         from: Option<u32>,
         limit: u32,
     },
+    /// One job, when it is final.
+    WaitJob { job: JobId, wait_ms: u64 },
+    /// One batch, when it is final or has other counts than `counts`.
+    WaitBatch {
+        batch: BatchId,
+        counts: Option<Counts>,
+        wait_ms: u64,
+    },
+    /// The events after a position, when there are any. Without a position, they begin now.
+    Events {
+        subject: Subject,
+        after: Option<Position>,
+        wait_ms: u64,
+    },
+    /// One schedule.
+    Schedule { name: Name },
+    /// Schedules after this name.
+    Schedules { after: Option<Name>, limit: u32 },
+}
+
+impl Query {
+    /// Returns how long the query may wait before it returns the present state.
+    pub fn wait(&self) -> std::time::Duration {
+        std::time::Duration::from_millis(match self {
+            Self::WaitJob { wait_ms, .. }
+            | Self::WaitBatch { wait_ms, .. }
+            | Self::Events { wait_ms, .. } => *wait_ms,
+            _ => 0,
+        })
+    }
+
+    /// Returns the same query without its wait.
+    #[must_use]
+    pub fn at_once(mut self) -> Self {
+        if let Self::WaitJob { wait_ms, .. }
+        | Self::WaitBatch { wait_ms, .. }
+        | Self::Events { wait_ms, .. } = &mut self
+        {
+            *wait_ms = 0;
+        }
+        self
+    }
 }
 
 /// Responses to [`Query`]s.
@@ -54,4 +98,10 @@ pub enum Answer {
     /// A page of children by index, and the `from` value of the next page. A page may contain fewer than `limit`
     /// children, because its size in bytes is limited.
     BatchResults(Vec<ChildView>, Option<u32>),
+    /// Events, and the `after` value of the next query.
+    Events(Vec<QueueEvent>, Position),
+    /// One schedule.
+    Schedule(Box<ScheduleView>),
+    /// A page, and the `after` value of the next page.
+    Schedules(Vec<ScheduleView>, Option<Name>),
 }

@@ -1,8 +1,10 @@
 //! Replies to commands.
 
-use super::ids::{BatchId, JobId, LeaseId, SessionId};
+use super::history::QueueEvent;
+use super::ids::{BatchId, JobId, LeaseId, Position, SessionId};
 use super::job::Blob;
 use super::query::Answer;
+use super::schedule::ScheduleView;
 use super::view::{BatchView, ChildView, JobView, QueueView};
 use bytes::Bytes;
 use quorate_core::error::{Code, Error};
@@ -63,6 +65,8 @@ pub enum Reply {
         cancel_requested: bool,
         lease_ms: u64,
     },
+    /// The number of jobs of a redrive, and the `after` value of the next request if not all jobs were examined.
+    Redriven(u64, Option<JobId>),
 }
 
 /// The error for a response that does not belong to its request.
@@ -100,6 +104,7 @@ contents! {
         session: SessionId = Self::Session(session) => session;
         batch: (BatchId, bool) = Self::Batch(batch, existing) => (batch, existing);
         count: u64 = Self::Count(count) => count;
+        redriven: (u64, Option<JobId>) = Self::Redriven(count, next) => (count, next);
         kept: (bool, u64) = Self::LeaseUpdated { cancel_requested, lease_ms } => (cancel_requested, lease_ms);
     }
     Answer {
@@ -110,5 +115,8 @@ contents! {
         batch: BatchView = Self::Batch(batch) => *batch;
         batches: (Vec<BatchView>, Option<BatchId>) = Self::Batches(batches, next) => (batches, next);
         results: (Vec<ChildView>, Option<u32>) = Self::BatchResults(children, next) => (children, next);
+        events: (Vec<QueueEvent>, Position) = Self::Events(events, next) => (events, next);
+        schedule: ScheduleView = Self::Schedule(schedule) => *schedule;
+        schedules: (Vec<ScheduleView>, Option<Name>) = Self::Schedules(schedules, next) => (schedules, next);
     }
 }

@@ -19,7 +19,7 @@ macro_rules! display {
     )*};
 }
 
-display! { State AttemptOutcome }
+display! { State AttemptOutcome Rule }
 
 /// State of a job. Each job is in exactly one state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -35,11 +35,13 @@ pub enum State {
     Leased,
     /// Final: a worker completed the job.
     Completed,
-    /// The job has no attempts left, or a worker reported that no attempt can succeed. Its batch may wait until the job
-    /// is retried or skipped.
+    /// The job has no attempts left, a worker reported that no attempt can succeed, its deadline has passed, or a dependency
+    /// has died. Its batch may wait until the job is retried or skipped.
     Dead,
     /// Final: cancelled.
     Cancelled,
+    /// Waits for its dependencies.
+    Blocked,
 }
 
 impl State {
@@ -47,6 +49,59 @@ impl State {
     pub fn is_final(self) -> bool {
         matches!(self, Self::Completed | Self::Dead | Self::Cancelled)
     }
+
+    /// Whether the job is ready, delayed or blocked.
+    pub fn is_waiting(self) -> bool {
+        matches!(self, Self::Ready | Self::Delayed | Self::Blocked)
+    }
+}
+
+/// A reason why a job, a queue or a schedule waits.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Waiting {
+    pub rule: Rule,
+    /// Human-readable explanation.
+    pub detail: String,
+    pub since: LogTime,
+}
+
+/// A rule that holds work back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Rule {
+    /// A rule of a later version.
+    Other,
+    /// The queue or schedule is paused.
+    Paused,
+    /// The job waits for its `not_before` time, for a backoff, or for its turn in a redrive.
+    Delayed,
+    /// A dependency is not completed.
+    Dependency,
+    /// Other ready jobs come first.
+    Position,
+    /// No worker requests work.
+    NoWorker,
+    /// The job is dead, and its batch waits for a retry or a skip.
+    Batch,
+    /// The job is about to be cancelled with its queue or batch.
+    Cancelling,
+    /// The previous job of the schedule is not final.
+    Overlap,
+    /// The queue of the schedule is full or draining.
+    Quota,
+}
+
+/// A job before it moved to another queue.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Origin {
+    pub job: JobId,
+    pub queue: Name,
+    /// The error of its last failed attempt; empty if there was none.
+    pub error: Arc<str>,
 }
 
 /// One attempt of a job.
@@ -71,6 +126,8 @@ pub struct Attempt {
     pub signal: Option<i32>,
     /// Last output of the process.
     pub log_tail: Arc<str>,
+    /// More of the output of a failed attempt, in the blob store.
+    pub log: Option<Blob>,
 }
 
 /// How an attempt ended.
@@ -170,12 +227,16 @@ pub struct JobView {
     pub result_is_json: bool,
     /// Files that the job produced.
     pub outputs: Vec<Blob>,
-    /// Human-readable reason why the job is not running. Empty if the job is running or final.
-    pub waiting: String,
+    /// Each rule that holds the job back. Empty if the job is running or final.
+    pub waiting: Vec<Waiting>,
     /// Human-readable reason why the job is dead.
     pub dead_reason: Arc<str>,
     /// Whether the job was cancelled while its lease has not ended.
     pub cancel_requested: bool,
+    /// Set if the job came from another queue.
+    pub origin: Option<Origin>,
+    /// The ID of the job in the queue to which it has moved.
+    pub moved_to: Option<JobId>,
 }
 
 /// Number of jobs in each state.
@@ -191,6 +252,19 @@ pub struct Counts {
     pub dead: u64,
     /// Cancelled jobs that are still stored.
     pub cancelled: u64,
+    pub blocked: u64,
+}
+
+impl Counts {
+    /// Returns the number of jobs that are ready, delayed or blocked.
+    pub fn waiting(&self) -> u64 {
+        self.ready + self.delayed + self.blocked
+    }
+
+    /// Returns the number of jobs that wait or run.
+    pub fn unfinished(&self) -> u64 {
+        self.waiting() + self.leased
+    }
 }
 
 /// A queue.
@@ -205,8 +279,10 @@ pub struct QueueView {
     pub bytes: u64,
     /// Age of the oldest ready job.
     pub oldest_age_ms: u64,
-    /// Human-readable reason why no job runs although jobs wait. Empty otherwise.
-    pub waiting: String,
+    /// The reasons why no job starts although jobs wait. Empty while workers are busy with the queue, unless it is paused.
+    pub waiting: Vec<Waiting>,
+    /// Whether the queue rejects new jobs until it is empty.
+    pub draining: bool,
 }
 
 /// State of a batch.
@@ -229,6 +305,13 @@ pub enum BatchState {
     Dead,
     /// The batch was cancelled.
     Cancelled,
+}
+
+impl BatchState {
+    /// Whether the batch has ended. The join job of a dead batch can still be retried.
+    pub fn is_final(self) -> bool {
+        matches!(self, Self::Completed | Self::Dead | Self::Cancelled)
+    }
 }
 
 /// A batch.

@@ -153,6 +153,9 @@ impl Rest {
             "max_jobs": settings.max_jobs,
             "max_bytes": settings.max_bytes,
             "retention_ms": settings.retention_ms,
+            "order": settings.order,
+            "ageing_ms": settings.ageing_ms,
+            "dead_letter": settings.dead_letter,
         });
         let answer = self.0.put(&format!("/v1/queues/{queue}"), &body).await;
         let queue: QueueIn = read(&answer)?;
@@ -190,9 +193,21 @@ impl QueueService for Rest {
                 let path = format!("/v1/queues/{queue}/purge");
                 self.count(path, Object::new()).await
             }
-            Command::Redrive { queue, max } => {
+            Command::Drain { queue } => self.done(format!("/v1/queues/{queue}/drain")).await,
+            Command::Redrive {
+                queue,
+                redrive,
+                after,
+            } => {
+                let mut body = json!(redrive);
+                body["label"] = json!(redrive.label.map(|(key, value)| format!("{key}={value}")));
+                body["page_token"] = json!(after);
                 let path = format!("/v1/queues/{queue}/redrive");
-                self.count(path, object(json!({ "max": max }))).await
+                let answer: Value = read(&self.post(&path, &object(body), None).await)?;
+                let next = answer["next_page_token"]
+                    .as_str()
+                    .map(|next| next.parse().unwrap());
+                Ok(Reply::Redriven(answer["count"].as_u64().unwrap(), next))
             }
             Command::Enqueue { queue, jobs } => self.enqueue(&queue, &jobs).await,
             Command::Settle { settle, then } => self.settle(settle, then, wait_ms).await,
@@ -286,6 +301,16 @@ impl QueueService for Rest {
                 let (items, next) = self.page::<ChildIn>(&path, &query).await?;
                 Answer::BatchResults(views(items), next.map(|next| next.parse().unwrap()))
             }
+            Query::WaitJob { job, wait_ms } => {
+                let job: JobIn = read(
+                    &self
+                        .0
+                        .get(&format!("/v1/jobs/{job}?wait_ms={wait_ms}"))
+                        .await,
+                )?;
+                Answer::Job(Box::new(job.into()))
+            }
+            other => panic!("the scenarios do not send {other:?} over REST"),
         })
     }
 

@@ -58,6 +58,11 @@ pub(super) fn blobs_json(blobs: &[Blob]) -> Value {
 
 pub(super) fn job_json(job: &NewJob) -> Object {
     let labels: BTreeMap<&str, &str> = job.labels.iter().map(|(k, v)| (&**k, &**v)).collect();
+    let dependency = |dependency: &Dependency| match dependency.on_dead {
+        OnDeadDependency::Wait => json!(dependency.id.to_string()),
+        on_dead => json!({ "id": dependency.id.to_string(), "on_dead": on_dead }),
+    };
+    let depends_on: Vec<_> = job.rules().depends_on.iter().map(dependency).collect();
     let mut into = object(json!({
         "inputs": blobs_json(&job.inputs),
         "priority": job.priority,
@@ -67,6 +72,9 @@ pub(super) fn job_json(job: &NewJob) -> Object {
         "batch": job.batch.map(|(batch, _)| batch.to_string()),
         "index": job.batch.map(|(_, index)| index),
         "labels": labels,
+        "deadline": job.rules().deadline.map(rfc_3339),
+        "dedupe": job.rules().dedupe,
+        "depends_on": depends_on,
     }));
     put_bytes(
         &mut into,
@@ -103,10 +111,11 @@ pub(super) fn settle_json(settle: &Settle, named: bool) -> (&'static str, Object
             signal,
             log_tail,
             uncounted,
+            log,
         }) => {
             let into = json!({
                 "error": &**error, "retry": retry, "delay_ms": delay_ms, "exit_code": exit_code,
-                "signal": signal, "log_tail": &**log_tail, "uncounted": uncounted,
+                "signal": signal, "log_tail": &**log_tail, "uncounted": uncounted, "log": log,
             });
             ("fail", object(into))
         }

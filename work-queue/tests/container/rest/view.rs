@@ -17,6 +17,7 @@ pub(super) struct CountsIn {
     pub(super) completed: u64,
     pub(super) dead: u64,
     pub(super) cancelled: u64,
+    pub(super) blocked: u64,
 }
 
 impl From<CountsIn> for Counts {
@@ -28,6 +29,7 @@ impl From<CountsIn> for Counts {
             completed: counts.completed,
             dead: counts.dead,
             cancelled: counts.cancelled,
+            blocked: counts.blocked,
         })
     }
 }
@@ -50,13 +52,17 @@ pub(super) struct QueueIn {
     pub(super) backoff: BackoffIn,
     pub(super) max_jobs: u64,
     pub(super) max_bytes: u64,
-    pub(super) retention_ms: u64,
+    pub(super) retention_ms: Retention,
+    order: Order,
+    ageing_ms: u64,
+    dead_letter: Option<Name>,
+    draining: bool,
     #[cfg(feature = "next-level")]
     pub(super) added: u64,
     pub(super) counts: CountsIn,
     pub(super) bytes: u64,
     pub(super) oldest_age_ms: u64,
-    pub(super) waiting: String,
+    waiting: Vec<WaitingIn>,
 }
 
 impl From<QueueIn> for QueueView {
@@ -74,6 +80,9 @@ impl From<QueueIn> for QueueView {
                 max_jobs: queue.max_jobs,
                 max_bytes: queue.max_bytes,
                 retention_ms: queue.retention_ms,
+                order: queue.order,
+                ageing_ms: queue.ageing_ms,
+                dead_letter: queue.dead_letter,
                 #[cfg(feature = "next-level")]
                 added: quorate_core::next_level::Added(queue.added),
             }),
@@ -81,15 +90,55 @@ impl From<QueueIn> for QueueView {
             counts: queue.counts.into(),
             bytes: queue.bytes,
             oldest_age_ms: queue.oldest_age_ms,
-            waiting: queue.waiting,
+            waiting: waiting(queue.waiting),
+            draining: queue.draining,
         })
     }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct WaitingIn {
+    rule: Rule,
+    detail: String,
+    since: String,
+}
+
+fn waiting(all: Vec<WaitingIn>) -> Vec<Waiting> {
+    let one = |WaitingIn {
+                   rule,
+                   detail,
+                   since,
+               }| {
+        literal!(Waiting {
+            rule,
+            detail,
+            since: instant(&since)
+        })
+    };
+    all.into_iter().map(one).collect()
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DependencyIn {
+    id: String,
+    on_dead: OnDeadDependency,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct OriginIn {
+    job_id: JobId,
+    queue: Name,
+    error: Arc<str>,
 }
 
 pub(super) fn state(text: &str) -> State {
     match text {
         "ready" => State::Ready,
         "delayed" => State::Delayed,
+        "blocked" => State::Blocked,
         "leased" => State::Leased,
         "completed" => State::Completed,
         "dead" => State::Dead,
@@ -102,6 +151,7 @@ pub(super) fn state_text(state: State) -> &'static str {
     match state {
         State::Ready => "ready",
         State::Delayed => "delayed",
+        State::Blocked => "blocked",
         State::Leased => "leased",
         State::Completed => "completed",
         State::Dead => "dead",
@@ -124,6 +174,7 @@ pub(super) struct AttemptIn {
     pub(super) exit_code: Option<i32>,
     pub(super) signal: Option<i32>,
     pub(super) log_tail: String,
+    log: Option<Blob>,
 }
 
 impl From<AttemptIn> for Attempt {
@@ -150,6 +201,7 @@ impl From<AttemptIn> for Attempt {
             exit_code: attempt.exit_code,
             signal: attempt.signal,
             log_tail: attempt.log_tail.into(),
+            log: attempt.log,
         })
     }
 }
@@ -191,9 +243,14 @@ pub(super) struct JobIn {
     pub(super) result: Option<Box<RawValue>>,
     result_base64: Option<String>,
     pub(super) outputs: Vec<BlobIn>,
-    pub(super) waiting: String,
+    waiting: Vec<WaitingIn>,
     pub(super) dead_reason: String,
     pub(super) cancel_requested: bool,
+    deadline: Option<String>,
+    dedupe: Option<Dedupe>,
+    depends_on: Vec<DependencyIn>,
+    origin: Option<OriginIn>,
+    moved_to: Option<JobId>,
 }
 
 impl From<JobIn> for JobView {
@@ -201,6 +258,14 @@ impl From<JobIn> for JobView {
         let (payload, payload_is_json) = take_bytes(job.payload, job.payload_base64).unwrap();
         let result = take_bytes(job.result, job.result_base64);
         let batch = job.batch.map(|batch| batch.parse().unwrap());
+        let mut rules = JobRules::default();
+        rules.deadline = job.deadline.as_deref().map(instant);
+        rules.dedupe = job.dedupe;
+        let dependency = |DependencyIn { id, on_dead }| Dependency {
+            id: id.parse().unwrap(),
+            on_dead,
+        };
+        rules.depends_on = job.depends_on.into_iter().map(dependency).collect();
         literal!(JobView {
             id: job.id.parse().unwrap(),
             queue: job.queue,
@@ -216,6 +281,7 @@ impl From<JobIn> for JobView {
                 batch: batch.zip(job.index),
                 labels: labels_in(job.labels),
                 traceparent: job.traceparent.map(Arc::from),
+                rules: rules.boxed(),
             }),
             enqueued: instant(&job.enqueued_at),
             finished: job.finished_at.as_deref().map(instant),
@@ -235,7 +301,19 @@ impl From<JobIn> for JobView {
             result_is_json: result.as_ref().is_some_and(|(_, json)| *json),
             result: result.map(|(bytes, _)| bytes),
             outputs: blobs_in(job.outputs),
-            waiting: job.waiting,
+            waiting: waiting(job.waiting),
+            origin: job.origin.map(
+                |OriginIn {
+                     job_id,
+                     queue,
+                     error,
+                 }| literal!(Origin {
+                    job: job_id,
+                    queue,
+                    error
+                })
+            ),
+            moved_to: job.moved_to,
             dead_reason: job.dead_reason.into(),
             cancel_requested: job.cancel_requested,
         })

@@ -1,9 +1,10 @@
 //! Compares the machine with the naive model, over random sequences of commands with time, expiry, batches, retries,
-//! and snapshots that are restored midway. Guards P5, P6, P7 and P8 for the machine: it must do only what the model
-//! allows.
+//! dependencies, schedules, and snapshots that are restored midway. Guards P5 to P8 and P15 to P18 for the machine: it must do
+//! only what the model allows.
 
 mod naive;
 mod pair;
+mod rules;
 mod steps;
 
 use pair::Pair;
@@ -25,6 +26,7 @@ proptest! {
         prop_assert_eq!(copy.digest(1), pair.rig.machine.digest(1));
         prop_assert_eq!(copy.next_deadline(), pair.rig.machine.next_deadline());
         prop_assert_eq!(&copy.index, &pair.rig.machine.index);
+        prop_assert_eq!(&copy.dependents, &pair.rig.machine.dependents);
         prop_assert_eq!(copy.memory_bytes(), pair.rig.machine.memory_bytes());
     }
 }

@@ -3,6 +3,7 @@
 //! from the machine.
 
 use super::super::*;
+use super::rules::ModelSchedule;
 use std::collections::BTreeMap;
 
 /// Number of final jobs that a queue keeps in these tests.
@@ -39,13 +40,25 @@ pub(super) struct ModelJob {
     pub(super) skipped: bool,
     /// Start of its retention.
     retired: Option<u64>,
+    pub(super) enqueued: u64,
+    /// The dependencies that it still waits for.
+    pub(super) unmet: Vec<Dependency>,
+    /// Those of them that are dead. After a retry of the job, they do not make it dead again.
+    pub(super) dead_dependencies: Vec<DependencyId>,
+    pub(super) deadline: Option<u64>,
+    pub(super) holds_key: bool,
+    /// The last error of a worker.
+    pub(super) error: Option<Arc<str>>,
+    pub(super) origin: Option<JobId>,
+    pub(super) has_moved: bool,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct ModelQueue {
     pub(super) settings: Settings,
     pub(super) paused: bool,
-    incarnation: u32,
+    pub(super) draining: bool,
+    pub(super) incarnation: u32,
 }
 
 #[derive(Clone, Debug)]
@@ -54,12 +67,12 @@ pub(super) struct ModelBatch {
     queue: usize,
     incarnation: u32,
     key: Option<Arc<str>>,
-    on_dead: OnDead,
+    pub(super) on_dead: OnDead,
     join: Option<(usize, NewJob)>,
     pub(super) expected: Option<u32>,
     pub(super) state: BatchState,
     pub(super) fired: Option<JobId>,
-    closed: bool,
+    pub(super) closed: bool,
     due: u64,
 }
 
@@ -74,6 +87,13 @@ pub(super) struct Naive {
     pub(super) jobs: Vec<ModelJob>,
     pub(super) batches: Vec<ModelBatch>,
     pub(super) sessions: Vec<SessionId>,
+    /// Dedupe keys with a window: the incarnation of the queue, the key, the job, and the end.
+    pub(super) windows: Vec<(u32, Arc<str>, JobId, u64)>,
+    /// All jobs and batches that were ever completed.
+    pub(super) completed: Vec<DependencyId>,
+    /// The jobs that have moved and have no new ID yet, with their new queues and the times at which they are ready there.
+    pub(super) moving: Vec<(ModelJob, usize, Option<u64>)>,
+    pub(super) schedule: Option<ModelSchedule>,
 }
 
 pub(super) type Expected<T> = Result<T, Code>;
@@ -89,6 +109,7 @@ impl Naive {
             let queue = ModelQueue {
                 settings: Settings::default(),
                 paused: false,
+                draining: false,
                 incarnation: self.incarnations,
             };
             self.queues.insert(number, queue);
@@ -111,16 +132,17 @@ impl Naive {
         jobs: &[NewJob],
     ) -> Expected<Vec<Option<JobId>>> {
         let mut known = Vec::new();
-        let mut new = 0;
+        let mut new = Vec::new();
         for (n, job) in jobs.iter().enumerate() {
             let same_place = |other: &NewJob| job.batch.is_some() && other.batch == job.batch;
             let same_key =
                 |other: &NewJob| job.dedupe_key.is_some() && other.dedupe_key == job.dedupe_key;
             let kept = self.jobs.iter().find(|other| {
-                same_place(&other.new) || (other.queue == queue && same_key(&other.new))
+                same_place(&other.new)
+                    || (other.queue == queue && other.holds_key && same_key(&other.new))
             });
-            if let Some(kept) = kept {
-                known.push(Some(kept.id));
+            if let Some(kept) = kept.map(|kept| kept.id).or(self.window(queue, job)) {
+                known.push(Some(kept));
                 continue;
             }
             if let Some((batch, _)) = job.batch {
@@ -136,35 +158,50 @@ impl Naive {
                 .iter()
                 .any(|other| same_place(other) || same_key(other))
             {
-                new += 1;
+                new.push(job);
             }
             known.push(None);
         }
-        let held = self
-            .jobs
-            .iter()
-            .filter(|job| job.queue == queue && !self.is_kept(job))
-            .count();
-        let max = self
-            .queues
-            .get(&queue)
-            .map_or(u64::MAX, |queue| queue.settings.max_jobs);
-        if new as u64 > max {
-            return Err(Code::TooLarge);
-        }
-        if new > 0 && (held + new) as u64 > max {
-            return Err(Code::OverQuota);
+        self.check_dependencies(&new)?;
+        if !new.is_empty() {
+            self.check_room(queue, new.len())?;
         }
         self.queue(queue);
         Ok(known)
     }
 
+    pub(super) fn check_room(&self, queue: usize, new: usize) -> Expected<()> {
+        let Some(row) = self.queues.get(&queue) else {
+            return Ok(());
+        };
+        let held = self
+            .jobs
+            .iter()
+            .filter(|job| job.queue == queue && !self.is_kept(job));
+        if row.draining || (held.count() + new) as u64 > row.settings.max_jobs {
+            return Err(Code::OverQuota);
+        }
+        Ok(())
+    }
+
     pub(super) fn add(&mut self, id: JobId, queue: usize, new: NewJob, joins: Option<BatchId>) {
         let later = new.not_before.filter(|at| at.0 > self.now);
+        let rules = new.rules().clone();
+        let has_window = matches!(rules.dedupe, Some(Dedupe::WindowMs(_)));
+        if let (Some(key), Some(Dedupe::WindowMs(ms))) = (&new.dedupe_key, rules.dedupe) {
+            self.windows.push((
+                self.queues[&queue].incarnation,
+                key.clone(),
+                id,
+                self.now + ms,
+            ));
+        }
         self.jobs.push(ModelJob {
             id,
             queue,
-            state: if later.is_some() {
+            state: if !rules.depends_on.is_empty() {
+                State::Blocked
+            } else if later.is_some() {
                 State::Delayed
             } else {
                 State::Ready
@@ -184,30 +221,29 @@ impl Naive {
             joins,
             skipped: false,
             retired: None,
+            enqueued: self.now,
+            unmet: rules.depends_on,
+            dead_dependencies: Vec::new(),
+            deadline: rules.deadline.map(|at| at.0),
+            holds_key: !has_window,
+            error: None,
+            origin: None,
+            has_moved: false,
         });
     }
 
     /// Whether the job is final and is removed early if too many are stored.
     fn is_kept(&self, job: &ModelJob) -> bool {
-        job.retired.is_some() && job.state != State::Dead && job.new.batch.is_none()
-    }
-
-    /// Returns the job that must be leased next.
-    pub(super) fn next(&self, queue: usize) -> Option<JobId> {
-        if self.queues.get(&queue)?.paused {
-            return None;
-        }
-        self.jobs
-            .iter()
-            .filter(|job| job.queue == queue && job.state == State::Ready)
-            .min_by_key(|job| job.new.priority)
-            .map(|job| job.id)
+        job.retired.is_some()
+            && (job.state != State::Dead || job.has_moved)
+            && job.new.batch.is_none()
     }
 
     pub(super) fn grant(&mut self, lease: &Lease, session: SessionId) {
         let job = self.job(lease.job).unwrap();
         assert_eq!(job.state, State::Ready);
         job.state = State::Leased;
+        job.holds_key &= job.new.rules().dedupe != Some(Dedupe::Until(DedupeUntil::Begun));
         job.extensions = 0;
         job.checkpoint_number = 0;
         job.revoking = None;
@@ -322,6 +358,9 @@ impl Naive {
         let attempt = job.tries.last_mut().unwrap();
         attempt.outcome = Some(outcome);
         attempt.said.clone_from(&said);
+        if let Some(Settlement::Fail(failure)) = &said {
+            job.error = Some(failure.error.clone());
+        }
         let mut backoff = None;
         job.state = match outcome {
             AttemptOutcome::Completed => State::Completed,
@@ -380,7 +419,7 @@ impl Naive {
     }
 
     /// Starts the retention of a job after a change of its state, unless its batch needs it.
-    fn settled(&mut self, id: JobId) {
+    pub(super) fn settled(&mut self, id: JobId) {
         let now = self.now;
         let closed = |batches: &[ModelBatch], id: BatchId| {
             batches.iter().any(|batch| batch.id == id && batch.closed)
@@ -395,6 +434,21 @@ impl Naive {
         job.retired = (is_over(job.state) && !needed).then_some(now);
         if job.state != State::Dead {
             job.skipped = false;
+        }
+        if is_over(job.state) && matches!(job.new.rules().dedupe, Some(Dedupe::Until(_))) {
+            job.holds_key = false;
+        }
+        if job.state == State::Completed {
+            self.completed.push(id.into());
+        }
+        let has_dead_letter = self.queues[&job.queue].settings.dead_letter.is_some();
+        if job.state == State::Dead
+            && has_dead_letter
+            && job.new.batch.is_none()
+            && job.joins.is_none()
+        {
+            job.has_moved = true;
+            self.moving.push((job.clone(), super::steps::SPARE, None));
         }
         let (queue, joins, state) = (job.queue, job.joins, job.state);
         if let Some(batch) = joins {
@@ -429,7 +483,7 @@ impl Naive {
                 job.cancel = true;
                 job.revoking = Some(RevokeCause::Cancelled);
             }
-            State::Ready | State::Delayed | State::Dead => {
+            State::Ready | State::Delayed | State::Blocked | State::Dead => {
                 job.state = State::Cancelled;
                 job.at = now;
                 self.settled(id);
@@ -445,11 +499,18 @@ impl Naive {
         })
     }
 
-    pub(super) fn requeue(&mut self, id: JobId) {
+    pub(super) fn requeue(&mut self, id: JobId, from: u64) {
         let now = self.now;
         let job = self.job(id).unwrap();
-        job.state = State::Ready;
-        job.at = now;
+        job.state = match from > now {
+            _ if !job.unmet.is_empty() => State::Blocked,
+            true => State::Delayed,
+            false => State::Ready,
+        };
+        job.at = from;
+        job.deadline = job
+            .deadline
+            .filter(|at| *at > from || !job.tries.is_empty());
         job.failures = 0;
         job.losses = 0;
         job.releases = 0;
@@ -519,7 +580,7 @@ impl Naive {
         let waiting: Vec<_> = self
             .jobs
             .iter()
-            .filter(|job| job.queue == queue && matches!(job.state, State::Ready | State::Delayed))
+            .filter(|job| job.queue == queue && job.state != State::Leased && !is_over(job.state))
             .map(|job| job.id)
             .collect();
         for id in &waiting {
@@ -664,7 +725,16 @@ impl Naive {
         else {
             return;
         };
-        let due = now + self.queue(queue).settings.retention_ms;
+        let retention = self.queue(queue).settings.retention_ms;
+        let due = now
+            + match state {
+                BatchState::Completed => retention.completed,
+                BatchState::Dead => retention.dead,
+                _ => retention.cancelled,
+            };
+        if state == BatchState::Completed {
+            self.completed.push(id.into());
+        }
         let batch = self.batch(id).unwrap();
         batch.closed = true;
         batch.state = state;
@@ -677,7 +747,8 @@ impl Naive {
             .collect();
         for (child, state) in children {
             if is_over(state) {
-                self.job(child).unwrap().retired = Some(now);
+                let child = self.job(child).unwrap();
+                (child.retired, child.at) = (Some(now), now);
             } else {
                 self.cancel(child);
             }
@@ -746,6 +817,7 @@ impl Naive {
     pub(super) fn pass(&mut self, ms: u64) {
         self.now += ms;
         let now = self.now;
+        self.expire_overdue();
         for job in &mut self.jobs {
             if job.state == State::Delayed && job.at <= now {
                 job.state = State::Ready;
@@ -757,6 +829,11 @@ impl Naive {
             .iter()
             .filter(|job| {
                 let retention = self.queues[&job.queue].settings.retention_ms;
+                let retention = match job.state {
+                    State::Completed => retention.completed,
+                    State::Dead => retention.dead,
+                    _ => retention.cancelled,
+                };
                 job.retired.is_some_and(|at| at + retention <= now)
             })
             .map(|job| job.id)

@@ -2,8 +2,9 @@
 
 use super::super::*;
 use super::naive::{Expected, KEPT_MAX, ModelJob, Naive};
-use super::steps::{QUEUES, Spec, Step, settlement};
-use std::collections::BTreeSet;
+use super::rules::ModelSchedule;
+use super::steps::{SPARE, Spec, Step, queue_name, settlement};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The machine, the model, and the objects that steps select from.
 pub(super) struct Pair {
@@ -18,10 +19,25 @@ pub(super) struct Pair {
     snapshot: Option<(u64, Vec<Vec<u8>>)>,
     /// Jobs that were completed at the end of a step.
     completed: BTreeSet<JobId>,
+    /// The position in the events of the first queue, and the states of its jobs according to these events.
+    followed: Option<(Position, BTreeMap<JobId, State>)>,
 }
 
-fn queue_name(number: usize) -> Name {
-    name(&format!("q{number}"))
+/// Returns the ID that the machine has given a job in its new queue.
+fn copy(rig: &Rig) -> impl Fn(JobId) -> JobId + '_ {
+    |id| {
+        let is_copy = |job: &rows::Job| {
+            job.links()
+                .and_then(|links| links.origin.as_ref())
+                .is_some_and(|origin| origin.job == id)
+        };
+        rig.machine
+            .jobs
+            .iter()
+            .find(|(_, job)| is_copy(job))
+            .expect("the job has moved (P17)")
+            .0
+    }
 }
 
 fn pick<T: Copy>(of: &[T], n: usize) -> Option<T> {
@@ -55,6 +71,7 @@ impl Pair {
             last: None,
             snapshot: None,
             completed: BTreeSet::new(),
+            followed: None,
         }
     }
 
@@ -86,26 +103,151 @@ impl Pair {
     }
 
     fn new_job(&self, spec: &Spec) -> NewJob {
+        let batch = spec
+            .place
+            .and_then(|(n, index)| Some((pick(&self.batches, n)?, index)));
+        let mut rules = JobRules {
+            dedupe: spec.dedupe.filter(|_| spec.key.is_some()),
+            ..JobRules::default()
+        };
+        // If several jobs of such a batch die at the same time, any of them may be the one that cancels the others.
+        let cancels = |id| {
+            self.model
+                .batches
+                .iter()
+                .any(|batch| batch.id == id && batch.on_dead == OnDead::Cancel)
+        };
+        if !batch.is_some_and(|(id, _)| cancels(id)) {
+            rules.deadline = spec.deadline.map(|ms| self.rig.now.saturating_add_ms(ms));
+            let recent = &self.jobs[self.jobs.len().saturating_sub(6)..];
+            let dependency = |&(n, on_dead): &(usize, _)| {
+                let id = if n % 4 == 0 {
+                    pick(&self.batches, n / 4)?.into()
+                } else {
+                    pick(recent, n)?.into()
+                };
+                Some(Dependency { id, on_dead })
+            };
+            rules.depends_on = spec.depends_on.iter().filter_map(dependency).collect();
+            rules.depends_on.dedup_by_key(|dependency| dependency.id);
+        }
         NewJob {
             payload: Bytes::from(format!("{spec:?}")),
             priority: spec.priority,
             not_before: spec.delay.map(|ms| self.rig.now.saturating_add_ms(ms)),
             dedupe_key: spec.key.map(|key| text(&format!("k{key}"))),
             max_attempts: spec.max_attempts,
-            batch: spec
-                .place
-                .and_then(|(n, index)| Some((pick(&self.batches, n)?, index))),
+            batch,
+            labels: vec![(text("priority"), text(&spec.priority.to_string()))],
+            rules: rules.boxed(),
             ..NewJob::default()
         }
     }
 
-    /// Updates the batches of the model, which adopts the IDs of join jobs.
+    /// Updates the batches and the dead letters of the model, which adopts the IDs of the new jobs.
     fn review(&mut self) {
         let Self { rig, model, .. } = self;
         model.review(&|id| match rig.ask(Query::Batch { batch: id }) {
             Ok(Answer::Batch(view)) => view.join,
             other => panic!("{other:?}"),
         });
+        self.jobs.extend(model.arrive(&copy(rig)));
+    }
+
+    fn schedule(&mut self, step: &Step) {
+        let name = name("s");
+        match *step {
+            Step::PutSchedule(seconds, missed, overlap, paused) => {
+                let cron = format!("*/{seconds} * * * * *");
+                let definition = Schedule {
+                    missed,
+                    overlap,
+                    paused,
+                    ..Schedule::new(&cron, queue_name(SPARE), job("tick"))
+                };
+                let schedule = Box::new(definition.clone());
+                agree(self.done(Command::PutSchedule { name, schedule }), Ok(()));
+                let (old, period) = (self.model.schedule.take(), seconds * 1_000);
+                let same = old
+                    .as_ref()
+                    .filter(|old| old.period == period && !old.definition.paused);
+                let after = same.map_or(self.model.now, |old| old.after);
+                let previous = old.and_then(|old| old.previous);
+                self.model.schedule = Some(ModelSchedule {
+                    definition,
+                    period,
+                    after,
+                    previous,
+                });
+                self.model.queue(SPARE);
+            }
+            Step::DeleteSchedule => {
+                let expected = self.model.schedule.take().map(drop).ok_or(Code::NotFound);
+                agree(self.done(Command::DeleteSchedule { name }), expected);
+            }
+            // Without this feature, there is no calendar.
+            _ if cfg!(feature = "node") => {
+                self.rig.tick();
+                let machine = &self.rig.machine;
+                self.model.tick(&|new| {
+                    machine
+                        .jobs
+                        .iter()
+                        .find(|(_, job)| job.as_enqueued() == *new)
+                        .expect("a tick has a job (P16)")
+                        .0
+                });
+            }
+            _ => {}
+        }
+    }
+
+    /// Ends the drains of empty queues. A queue may also have been empty before a join job of this step.
+    fn end_drains(&mut self) {
+        for (number, row) in self.model.queues.iter_mut().filter(|(_, row)| row.draining) {
+            let left: Vec<_> = self
+                .model
+                .jobs
+                .iter()
+                .filter(|job| job.queue == *number && !job.state.is_final())
+                .collect();
+            if left.iter().all(|job| job.joins.is_some()) {
+                let view = self.rig.ask(Query::Queue {
+                    queue: queue_name(*number),
+                });
+                row.draining = !left.is_empty() && view.and_then(Answer::queue).unwrap().draining;
+            }
+        }
+    }
+
+    /// Checks that the events of the first queue lead to the states of its jobs (P18).
+    fn check_events(&mut self) {
+        let (after, mut states) = self
+            .followed
+            .take()
+            .map_or((None, BTreeMap::new()), |(after, states)| {
+                (Some(after), states)
+            });
+        let query = Query::Events {
+            subject: Subject::Queue(queue_name(0)),
+            after,
+            wait_ms: 0,
+        };
+        let Ok((events, next)) = self.rig.ask(query).and_then(Answer::events) else {
+            return;
+        };
+        let jobs = || self.model.jobs.iter().filter(|job| job.queue == 0);
+        for event in events {
+            match event.kind {
+                EventKind::Start => states = jobs().map(|job| (job.id, job.state)).collect(),
+                EventKind::Reset => panic!("no event was missed"),
+                EventKind::Job(job) => {
+                    assert_ne!(states.insert(job.job, job.state), Some(job.state));
+                }
+            }
+        }
+        assert!(jobs().all(|job| states.get(&job.id) == Some(&job.state)));
+        self.followed = Some((next, states));
     }
 
     /// Returns the delay that the machine chose for a job, if the job is still delayed at the end of the step.
@@ -315,10 +457,12 @@ impl Pair {
             return;
         };
         let got = self.done(Command::RetryJob { job });
+        let has_moved = self.model.job(job).is_some_and(|job| job.has_moved);
         let expected = match self.model.job(job).map(|job| job.state) {
             None => Err(Code::NotFound),
+            Some(_) if has_moved => Err(Code::InvalidArgument),
             Some(State::Dead | State::Delayed) if self.model.can_retry(job) => {
-                self.model.requeue(job);
+                self.model.requeue(job, self.rig.now.0);
                 Ok(())
             }
             Some(State::Dead | State::Delayed) => Err(Code::BatchSealed),
@@ -364,6 +508,8 @@ impl Pair {
             let spec = Spec {
                 key: None,
                 place: None,
+                deadline: None,
+                depends_on: Vec::new(),
                 ..spec.clone()
             };
             (*queue, self.new_job(&spec))
@@ -418,6 +564,7 @@ impl Pair {
                     None => Err(Code::NotFound),
                     Some(row) => {
                         row.paused = paused;
+                        row.draining &= paused;
                         Ok(())
                     }
                 };
@@ -439,29 +586,26 @@ impl Pair {
                     expected,
                 );
             }
-            Step::Redrive(queue, max) => {
-                let known = model.queues.contains_key(&queue);
-                let mut dead: Vec<_> = model
-                    .jobs
-                    .iter()
-                    .filter(|job| {
-                        job.queue == queue && job.state == State::Dead && model.can_retry(job.id)
-                    })
-                    .map(|job| job.id)
-                    .collect();
-                dead.sort();
-                dead.truncate(max as usize);
-                for id in &dead {
-                    model.requeue(*id);
-                }
-                let expected = known.then_some(dead.len() as u64).ok_or(Code::NotFound);
+            Step::Drain(queue) => {
+                let expected = model.queues.get_mut(&queue).map(|row| row.draining = true);
                 agree(
-                    self.count(Command::Redrive {
+                    self.done(Command::Drain {
                         queue: queue_name(queue),
-                        max: Some(max),
                     }),
-                    expected,
+                    expected.ok_or(Code::NotFound),
                 );
+            }
+            Step::Redrive(queue, ref redrive) => {
+                let command = Command::Redrive {
+                    queue: queue_name(queue),
+                    redrive: redrive.clone(),
+                    after: None,
+                };
+                let got = self
+                    .run(command)
+                    .and_then(Reply::redriven)
+                    .map(|(count, _)| count);
+                agree(got, self.model.redrive(queue, redrive, &copy(&self.rig)));
             }
             Step::Delete(queue) => {
                 let expected = model.delete(queue);
@@ -472,13 +616,11 @@ impl Pair {
                     expected,
                 );
             }
-            Step::Configure(queue, kind) => {
-                let settings = Settings {
-                    max_jobs: if kind == 0 { 5 } else { 1_000 },
-                    retention_ms: if kind == 1 { 3_000 } else { 60_000 },
-                    max_attempts: 2,
-                    ..Settings::default()
-                };
+            Step::Configure(queue, ref settings) => {
+                let settings = settings.clone();
+                if settings.dead_letter.is_some() {
+                    model.queue(SPARE);
+                }
                 model.queue(queue).settings = settings.clone();
                 agree(
                     self.done(Command::Configure {
@@ -590,6 +732,7 @@ impl Pair {
             Step::Seal(n, expected) => self.seal(*n, *expected),
             Step::CancelBatch(n) => self.cancel_batch(*n),
             Step::CloseSession(_) | Step::Forget(_) => self.sessions(step),
+            Step::PutSchedule(..) | Step::DeleteSchedule | Step::Tick => self.schedule(step),
             Step::Pass(ms) => {
                 self.rig.pass(*ms);
                 self.rig.drain();
@@ -609,7 +752,12 @@ impl Pair {
         self.review();
         // A batch that ends here may expire immediately if the retention is short.
         self.model.pass(0);
+        while self.model.update_dependent() {
+            self.review();
+        }
+        self.end_drains();
         self.check();
+        self.check_events();
     }
 
     fn slice(&mut self) {
@@ -629,7 +777,7 @@ impl Pair {
     fn check(&mut self) {
         let leader = QueueLeaderState::new(&self.rig.machine, MonoInstant(0));
         let ask = |query| self.rig.machine.query(&leader, self.rig.now, 1, query);
-        for number in 0..QUEUES {
+        for number in 0..=SPARE {
             let query = Query::Queue {
                 queue: queue_name(number),
             };
@@ -640,13 +788,16 @@ impl Pair {
             let Ok(Answer::Queue(view)) = ask(query) else {
                 panic!("queue {number}")
             };
-            assert_eq!((&view.settings, view.paused), (&row.settings, row.paused));
+            assert_eq!(
+                (&view.settings, view.paused, view.draining),
+                (&row.settings, row.paused, row.draining)
+            );
             let jobs = || self.model.jobs.iter().filter(|job| job.queue == number);
             let count = |state| jobs().filter(|job| job.state == state).count() as u64;
             let c = view.counts;
             assert_eq!(
-                [c.ready, c.delayed, c.leased],
-                [State::Ready, State::Delayed, State::Leased].map(count)
+                [c.ready, c.delayed, c.blocked, c.leased],
+                [State::Ready, State::Delayed, State::Blocked, State::Leased].map(count)
             );
             assert_eq!(
                 [c.completed, c.dead, c.cancelled],
@@ -665,15 +816,14 @@ impl Pair {
             let mut ids: Vec<_> = jobs().map(|job| job.id).collect();
             ids.sort();
             assert_eq!(page.iter().map(|view| view.id).collect::<Vec<_>>(), ids);
+            // With both, the position is an estimate.
+            let is_exact = row.settings.ageing_ms == 0 || row.settings.order == Order::Fifo;
+            let order = self.model.order(number);
             for view in page {
-                compare(
-                    &view,
-                    self.model
-                        .jobs
-                        .iter()
-                        .find(|job| job.id == view.id)
-                        .unwrap(),
-                );
+                let job = jobs().find(|job| job.id == view.id).unwrap();
+                compare(&view, job);
+                let ahead = order.iter().position(|id| *id == job.id);
+                compare_rules(&view.waiting, job, row.paused, ahead.filter(|_| is_exact));
             }
         }
         for id in &self.batches {
@@ -755,8 +905,31 @@ fn compare(view: &JobView, job: &ModelJob) {
         .map(|attempt| (attempt.lease, attempt.outcome));
     let skip = job.tries.len().saturating_sub(limits::ATTEMPTS_KEPT_MAX);
     assert!(shown.eq(job.tries[skip..].iter().map(|t| (t.lease, t.outcome))));
+    assert_eq!(view.origin.as_ref().map(|origin| origin.job), job.origin);
+    assert_eq!(view.moved_to.is_some(), job.has_moved);
+}
+
+/// Checks that each rule that holds a job back is named.
+fn compare_rules(waiting: &[Waiting], job: &ModelJob, is_paused: bool, ahead: Option<usize>) {
+    let of = |rule| waiting.iter().filter(move |waiting| waiting.rule == rule);
+    let waits = !job.state.is_final() && job.state != State::Leased;
+    assert_eq!(waiting.len() > of(Rule::Batch).count(), waits);
+    assert_eq!(of(Rule::Paused).count() == 1, waits && is_paused);
     assert_eq!(
-        view.waiting.is_empty(),
-        !matches!(job.state, State::Ready | State::Delayed) && !view.waiting.starts_with("dead")
+        of(Rule::Dependency).count(),
+        if waits { job.unmet.len() } else { 0 }
     );
+    assert!(job.state != State::Delayed || of(Rule::Delayed).count() == 1);
+    if let Some(ahead) = ahead.filter(|ahead| *ahead < 20) {
+        let shown = of(Rule::Position).map(|position| {
+            position
+                .detail
+                .split(' ')
+                .nth(1)
+                .unwrap()
+                .parse::<usize>()
+                .unwrap()
+        });
+        assert_eq!(shown.sum::<usize>(), ahead);
+    }
 }

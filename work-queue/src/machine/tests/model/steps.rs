@@ -2,9 +2,13 @@
 
 use super::super::*;
 use proptest::prelude::*;
+use proptest::sample::select;
 
 /// Number of queues that steps name.
 pub(super) const QUEUES: usize = 2;
+
+/// The queue of dead letters and of the schedule. It has no limit and is never drained.
+pub(super) const SPARE: usize = QUEUES;
 
 /// A step. Its numbers select among the existing objects.
 #[derive(Clone, Debug)]
@@ -26,9 +30,13 @@ pub(super) enum Step {
     CancelBatch(usize),
     Pause(usize, bool),
     Purge(usize),
-    Redrive(usize, u32),
+    Drain(usize),
+    Redrive(usize, Redrive),
+    PutSchedule(u64, Missed, Overlap, bool),
+    DeleteSchedule,
+    Tick,
     Delete(usize),
-    Configure(usize, u8),
+    Configure(usize, Settings),
     CloseSession(usize),
     Forget(usize),
     Pass(u64),
@@ -44,28 +52,118 @@ pub(super) struct Spec {
     pub(super) key: Option<u8>,
     pub(super) place: Option<(usize, u32)>,
     pub(super) max_attempts: Option<u32>,
+    pub(super) deadline: Option<u64>,
+    pub(super) dedupe: Option<Dedupe>,
+    pub(super) depends_on: Vec<(usize, OnDeadDependency)>,
 }
 
 pub(super) fn spec() -> impl Strategy<Value = Spec> {
     (
         7..10_u8,
         prop::option::weighted(0.15, 0..3_000_u64),
-        prop::option::weighted(0.2, 0..4_u8),
+        prop::option::weighted(0.4, 0..3_u8),
         prop::option::weighted(0.5, (0..4_usize, 0..4_u32)),
         prop::option::weighted(0.5, 1..4_u32),
+        prop::option::weighted(0.2, 1..5_000_u64),
+        prop::option::of(select(vec![
+            Dedupe::Until(DedupeUntil::Begun),
+            Dedupe::Until(DedupeUntil::Final),
+            Dedupe::WindowMs(3_000),
+            Dedupe::WindowMs(100_000),
+        ])),
+        prop::option::weighted(
+            0.25,
+            prop::collection::vec(
+                (
+                    0..64_usize,
+                    select(vec![
+                        OnDeadDependency::Wait,
+                        OnDeadDependency::Fail,
+                        OnDeadDependency::Run,
+                    ]),
+                ),
+                1..3,
+            ),
+        ),
     )
-        .prop_map(|(priority, delay, key, place, max_attempts)| Spec {
-            priority,
-            delay,
-            key: key.filter(|_| place.is_none()),
-            place,
-            max_attempts,
-        })
+        .prop_map(
+            |(priority, delay, key, place, max_attempts, deadline, dedupe, depends_on)| Spec {
+                deadline,
+                dedupe,
+                depends_on: depends_on.unwrap_or_default(),
+                priority,
+                delay,
+                key: key.filter(|_| place.is_none()),
+                place,
+                max_attempts,
+            },
+        )
+}
+
+fn settings() -> impl Strategy<Value = Settings> {
+    let retention = || select(vec![3_000, 60_000, 60_000]);
+    let order = select(vec![Order::Fifo, Order::Deadline]);
+    (
+        select(vec![5, 1_000, 1_000]),
+        [retention(), retention(), retention()],
+        order,
+        select(vec![0, 300]),
+        any::<bool>(),
+    )
+        .prop_map(
+            |(max_jobs, [completed, dead, cancelled], order, ageing_ms, has_dead_letter)| {
+                Settings {
+                    max_jobs,
+                    retention_ms: Retention {
+                        completed,
+                        dead,
+                        cancelled,
+                    },
+                    max_attempts: 2,
+                    order,
+                    ageing_ms,
+                    dead_letter: has_dead_letter.then(|| queue_name(SPARE)),
+                    ..Settings::default()
+                }
+            },
+        )
+}
+
+fn redrive() -> impl Strategy<Value = Redrive> {
+    let rarely = |value: &'static str| prop::option::weighted(0.2, Just(text(value)));
+    let filters = (rarely("8"), rarely("ever"), select(vec![0, 0, 1_000]));
+    let state = select(vec![None, None, Some(State::Ready), Some(State::Delayed)]);
+    let numbers = (prop::option::of(1..4_u32), prop::option::of(1..4_u32));
+    (
+        filters,
+        state,
+        numbers,
+        prop::option::of(0..=SPARE),
+        prop::bool::weighted(0.2),
+    )
+        .prop_map(
+            |((label, error_contains, older_than_ms), state, (max, rate), to, dry_run)| Redrive {
+                state,
+                label: label.map(|value| (text("priority"), value)),
+                error_contains,
+                older_than_ms,
+                max,
+                rate,
+                to: to.map(queue_name),
+                dry_run,
+            },
+        )
+}
+
+pub(super) fn queue_name(number: usize) -> Name {
+    name(&format!("q{number}"))
 }
 
 pub(super) fn step() -> impl Strategy<Value = Step> {
     let queue = 0..QUEUES;
     let any = 0..64_usize;
+    let missed = select(vec![Missed::Skip, Missed::One, Missed::All]);
+    let overlap = select(vec![Overlap::Allow, Overlap::Hold, Overlap::Skip]);
     let on_dead = prop_oneof![Just(OnDead::Hold), Just(OnDead::Join), Just(OnDead::Cancel)];
     prop_oneof![
         12 => (queue.clone(), prop::collection::vec(spec(), 1..4)).prop_map(|(q, s)| Step::Enqueue(q, s)),
@@ -87,9 +185,14 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => any.clone().prop_map(Step::CancelBatch),
         1 => (queue.clone(), prop::bool::weighted(0.3)).prop_map(|(q, p)| Step::Pause(q, p)),
         1 => queue.clone().prop_map(Step::Purge),
-        1 => (queue.clone(), 0..4_u32).prop_map(|(q, n)| Step::Redrive(q, n)),
+        1 => queue.clone().prop_map(Step::Drain),
+        4 => (0..=SPARE, redrive()).prop_map(|(q, r)| Step::Redrive(q, r)),
+        1 => (0..3_u32).prop_map(|n| Step::Lease(SPARE, n, None)),
+        2 => (select(vec![20, 30]), missed, overlap, prop::bool::weighted(0.1), prop::bool::weighted(0.1))
+            .prop_map(|(s, m, o, p, delete)| if delete { Step::DeleteSchedule } else { Step::PutSchedule(s, m, o, p) }),
+        2 => Just(Step::Tick),
         1 => queue.clone().prop_map(Step::Delete),
-        1 => (queue.clone(), 0..3_u8).prop_map(|(q, s)| Step::Configure(q, s)),
+        3 => (queue.clone(), settings()).prop_map(|(q, s)| Step::Configure(q, s)),
         1 => any.clone().prop_map(Step::CloseSession),
         1 => any.clone().prop_map(Step::Forget),
         6 => prop_oneof![Just(1_u64), Just(400), Just(2_000), Just(9_000), Just(70_000)].prop_map(Step::Pass),

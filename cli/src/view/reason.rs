@@ -1,0 +1,143 @@
+//! The reasons why work waits.
+
+use super::text::{age, instant, word};
+use super::{Item, bar_line};
+use crate::output::Document;
+use crate::table::Table;
+use quorate_core::text::count;
+use quorate_work_queue::api::rest as api;
+use quorate_work_queue::{BatchState, BatchView, JobView, QueueView, Rule, ScheduleView, Waiting};
+use serde::Serialize;
+use std::fmt::Display;
+
+/// A rule that holds back a queue, a job, a batch or a schedule, or its state if there is none.
+pub(crate) struct Reason {
+    kind: &'static str,
+    name: String,
+    waiting: Result<Waiting, String>,
+}
+
+/// Returns the explanations of all rules in one text.
+pub(crate) fn details(waiting: &[Waiting]) -> String {
+    let details: Vec<_> = waiting.iter().map(|waiting| &*waiting.detail).collect();
+    details.join("; ")
+}
+
+impl Reason {
+    fn all(
+        kind: &'static str,
+        name: &dyn Display,
+        waiting: Vec<Waiting>,
+        otherwise: String,
+    ) -> Vec<Self> {
+        let state = waiting.is_empty().then_some(Err(otherwise));
+        let reasons = waiting.into_iter().map(Ok).chain(state);
+        reasons
+            .map(|waiting| Self {
+                kind,
+                name: name.to_string(),
+                waiting,
+            })
+            .collect()
+    }
+
+    pub(crate) fn of_queue(queue: QueueView) -> Vec<Self> {
+        let counts = queue.counts;
+        let mut state = match counts.unfinished() {
+            0 => "no job waits or runs".to_owned(),
+            _ => format!("{} running, {} waiting", counts.leased, counts.waiting()),
+        };
+        for (applies, text) in [
+            (counts.dead > 0, count(counts.dead, "dead job")),
+            (queue.paused, "the queue is paused".to_owned()),
+            (
+                queue.draining,
+                "the queue is draining and rejects new jobs".to_owned(),
+            ),
+        ] {
+            state.extend(applies.then(|| format!("; {text}")));
+        }
+        Self::all("queue", &queue.name, queue.waiting, state)
+    }
+
+    pub(crate) fn of_job(job: JobView) -> Vec<Self> {
+        let mut state = match job.attempts.last() {
+            Some(attempt) if attempt.outcome.is_none() => {
+                format!("running on {} for {}", attempt.worker, age(attempt.started))
+            }
+            _ if job.dead_reason.is_empty() => word(job.state),
+            _ => format!("dead: {}", job.dead_reason),
+        };
+        state.extend(
+            job.moved_to
+                .map(|moved| format!("; moved to another queue as {moved}")),
+        );
+        Self::all("job", &job.id, job.waiting, state)
+    }
+
+    pub(crate) fn of_batch(batch: &BatchView) -> Self {
+        let state = match batch.state {
+            BatchState::Open => "not sealed; `quorate batch seal` lets it end".to_owned(),
+            BatchState::Running => format!(
+                "{} running, {} waiting",
+                batch.counts.leased,
+                batch.counts.waiting()
+            ),
+            _ => bar_line(batch),
+        };
+        Self {
+            kind: "batch",
+            name: batch.id.to_string(),
+            waiting: Err(state),
+        }
+    }
+
+    pub(crate) fn of_schedule(view: ScheduleView) -> Vec<Self> {
+        let next = view
+            .next
+            .first()
+            .map_or_else(|| "unknown".to_owned(), |next| instant(*next));
+        Self::all(
+            "schedule",
+            &view.name,
+            view.waiting,
+            format!("the next tick is at {next}"),
+        )
+    }
+
+    /// Returns what does not change with time.
+    pub(crate) fn identity(&self) -> (String, Option<Rule>) {
+        (
+            self.name.clone(),
+            self.waiting.as_ref().ok().map(|waiting| waiting.rule),
+        )
+    }
+}
+
+impl Document for Reason {
+    fn document(&self) -> impl Serialize {
+        let mut document = match &self.waiting {
+            Ok(waiting) => super::rest::<api::Waiting, _>(waiting),
+            Err(state) => serde_json::json!({ "rule": null, "detail": state, "since": null }),
+        };
+        document[self.kind] = self.name.clone().into();
+        document
+    }
+}
+
+impl Item for Reason {
+    const HEADS: &'static [&'static str] = &["SUBJECT", "RULE", ">FOR", "REASON"];
+
+    fn row(&self, table: &mut Table) {
+        let subject = format!("{} {}", self.kind, self.name);
+        match &self.waiting {
+            Ok(waiting) => table.row([
+                &subject,
+                &waiting.rule,
+                &age(waiting.since),
+                &waiting.detail,
+            ]),
+            Err(state) => table.row([&subject, &"-", &"-", state]),
+        };
+    }
+}

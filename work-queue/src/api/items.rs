@@ -1,0 +1,77 @@
+//! Counts the items in the lists of a request, which need more memory when they are decoded than in their encoding.
+
+use crate::machine::{Command, NewJob, Settle, Settlement};
+use quorate_proto::queue as pb;
+use quorate_proto::queue::settlement::Outcome;
+
+/// The memory of a decoded item of a list, such as a job or a label, in addition to its data. Its encoding can have two bytes.
+pub(super) const ITEM_BYTES: usize = 200;
+
+/// A request, or a part of one.
+pub(super) trait Items {
+    /// Returns the number of items in its lists and in theirs.
+    fn items(&self) -> usize;
+}
+
+impl<T: Items> Items for [T] {
+    fn items(&self) -> usize {
+        self.iter().map(|item| 1 + item.items()).sum()
+    }
+}
+
+macro_rules! items {
+    ($($($type:ty),+: |$value:ident| $items:expr;)*) => {$($(
+        impl Items for $type {
+            fn items(&self) -> usize {
+                let $value = self;
+                $items
+            }
+        }
+    )+)*};
+}
+
+items! {
+    NewJob, pb::NewJob: |job| {
+        job.labels.len() + job.inputs.len() + job.rules.as_ref().map_or(0, |rules| 1 + rules.depends_on.len())
+    };
+    Settle: |settle| match &settle.settlement {
+        Settlement::Complete(completion) => completion.outputs.len(),
+        Settlement::Fail(_) | Settlement::Release => 0,
+    };
+    pb::Settlement: |settle| match &settle.outcome {
+        Some(Outcome::Complete(completion)) => completion.outputs.len(),
+        _ => 0,
+    };
+    Command: |command| match command {
+        Command::Enqueue { jobs, .. } => jobs.items(),
+        Command::Settle { settle, .. } => settle.items(),
+        _ => 0,
+    };
+    pb::EnqueueStreamRequest: |request| request.jobs.items();
+    pb::WorkRequest: |request| request.settle.as_ref().map_or(0, |settle| settle.settle.items());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_outputs_of_a_settlement_count_in_the_stream_of_a_worker() {
+        let complete = pb::Complete {
+            outputs: vec![pb::Blob::default(); 16],
+            ..Default::default()
+        };
+        let settle = vec![
+            pb::Settlement {
+                outcome: Some(Outcome::Complete(complete)),
+                ..Default::default()
+            };
+            2
+        ];
+        let request = pb::WorkRequest {
+            settle: Some(pb::WorkSettle { number: 1, settle }),
+            ..Default::default()
+        };
+        assert_eq!(request.items(), 2 * (1 + 16));
+    }
+}

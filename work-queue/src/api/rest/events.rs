@@ -1,0 +1,129 @@
+//! The changes of jobs as server-sent events, without gaps.
+
+use super::json::Event;
+use crate::api::Api;
+use crate::check::within;
+use crate::machine::{EventKind, JobId, Position, QueueEvent, Subject};
+use crate::service::RequestContext;
+use axum::Router;
+use axum::extract::State;
+use axum::response::sse::{self, KeepAlive, Sse};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::get;
+use futures::{StreamExt as _, stream};
+use http::HeaderMap;
+use quorate_core::error::Error;
+use quorate_core::runtime::api::{QueryCaller, header};
+use quorate_core::runtime::extract::{Path, Query};
+use quorate_core::types::Name;
+use serde::Deserialize;
+use std::future::ready;
+use std::time::Duration;
+
+/// Time between two comments on an idle stream, by which a client detects a dead connection.
+const COMMENT_EVERY: Duration = Duration::from_secs(10);
+/// The delay after which a client reconnects when the stream has ended.
+const RECONNECT_AFTER: Duration = Duration::from_millis(500);
+
+pub(super) fn routes() -> Router<Api> {
+    Router::new()
+        .route("/v1/queues/{queue}/events", get(queue_events))
+        .route("/v1/jobs/{job}/events", get(job_events))
+}
+
+/// The position after which the events begin.
+#[derive(Default, Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct EventsQuery {
+    /// The ID of the last event that was received. The header `Last-Event-ID` takes precedence.
+    #[param(value_type = Option<String>, pattern = "^e1[0-9a-f]{16}$")]
+    after: Option<Position>,
+}
+
+/// An event of the stream.
+#[derive(utoipa::ToSchema)]
+#[allow(dead_code, reason = "only a schema")]
+pub(super) struct ServerSentEvent {
+    /// `start`, `reset` or `job`.
+    event: Option<String>,
+    /// An `Event` in JSON.
+    data: Option<String>,
+    /// An opaque string for `Last-Event-ID`.
+    id: Option<String>,
+}
+
+/// Returns the changes of the jobs of a queue as server-sent events.
+///
+/// Each event `job` states that a job has entered a state. Without `Last-Event-ID`, the first event is `start`. An event `reset`
+/// states that events are missing, because the history does not reach back far enough.
+#[utoipa::path(get, path = "/v1/queues/{queue}/events", tag = "queues", params(EventsQuery),
+    responses((status = 200, content_type = "text/event-stream", body = ServerSentEvent)))]
+pub(super) async fn queue_events(
+    State(api): State<Api>,
+    QueryCaller(caller): QueryCaller,
+    Path(queue): Path<Name>,
+    headers: HeaderMap,
+    Query(query): Query<EventsQuery>,
+) -> Result<Response, Error> {
+    send(&api, caller, Subject::Queue(queue), &headers, query.after).await
+}
+
+/// Returns the changes of a job as server-sent events.
+///
+/// Without `Last-Event-ID`, and after an event `reset`, the first event `job` contains the present state. The stream ends when
+/// the job is completed or cancelled.
+#[utoipa::path(get, path = "/v1/jobs/{job}/events", tag = "jobs", params(EventsQuery),
+    responses((status = 200, content_type = "text/event-stream", body = ServerSentEvent)))]
+pub(super) async fn job_events(
+    State(api): State<Api>,
+    QueryCaller(caller): QueryCaller,
+    Path(job): Path<JobId>,
+    headers: HeaderMap,
+    Query(query): Query<EventsQuery>,
+) -> Result<Response, Error> {
+    send(&api, caller, Subject::Job(job), &headers, query.after).await
+}
+
+async fn send(
+    api: &Api,
+    caller: RequestContext,
+    subject: Subject,
+    headers: &HeaderMap,
+    after: Option<Position>,
+) -> Result<Response, Error> {
+    let last = header(headers, "last-event-id")?
+        .map(str::parse)
+        .transpose();
+    let after = last
+        .map_err(|error| within("Last-Event-ID", error))?
+        .or(after);
+    // A failure ends the stream. The client reconnects after the last event that it received.
+    let events = api
+        .events(caller, subject, after)
+        .await?
+        .scan((), |(), event| ready(event.ok().map(encode)));
+    let hello = sse::Event::default()
+        .retry(RECONNECT_AFTER)
+        .comment("listening");
+    let keep_alive = KeepAlive::new().interval(COMMENT_EVERY).text("keep-alive");
+    Ok(Sse::new(stream::iter([Ok(hello)]).chain(events))
+        .keep_alive(keep_alive)
+        .into_response())
+}
+
+fn encode(event: QueueEvent) -> Result<sse::Event, axum::Error> {
+    let encoded = sse::Event::default()
+        .event(name(event.kind))
+        .id(event.position.to_string());
+    encoded.json_data(Event::from(event))
+}
+
+/// Returns the name of an event.
+pub(super) fn name(kind: EventKind) -> &'static str {
+    match kind {
+        EventKind::Start => "start",
+        EventKind::Reset => "reset",
+        EventKind::Job(_) => "job",
+    }
+}

@@ -1,0 +1,62 @@
+//! Dedupe keys that last for a time. They have their own rows, because their jobs may be removed earlier.
+
+use super::rows::QueueId;
+use super::types::JobId;
+use quorate_core::table::Table;
+use quorate_core::types::LogTime;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The approximate memory of a window in addition to its key.
+const WINDOW_MEMORY: usize = 192;
+
+/// A dedupe key in its queue.
+pub(super) type WindowKey = (QueueId, Arc<str>);
+
+/// The windows of all queues.
+#[derive(Debug, Default)]
+pub(super) struct Windows {
+    /// The job of each key, and the end of its window.
+    pub(super) rows: Table<WindowKey, (JobId, LogTime)>,
+    ends: BTreeSet<(LogTime, WindowKey)>,
+    pub(super) memory: u64,
+}
+
+impl Windows {
+    /// Returns the job of a key whose window has not ended.
+    pub(super) fn get(&self, key: &WindowKey, now: LogTime) -> Option<JobId> {
+        let (job, end) = self.rows.get(key)?;
+        (now < *end).then_some(*job)
+    }
+
+    /// Opens a window. Returns false if it replaces one.
+    pub(super) fn insert(&mut self, key: WindowKey, row: (JobId, LogTime)) -> bool {
+        let is_new = !self.remove(&key);
+        self.memory += (WINDOW_MEMORY + key.1.len()) as u64;
+        self.ends.insert((row.1, key.clone()));
+        self.rows.insert(key, row);
+        is_new
+    }
+
+    fn remove(&mut self, key: &WindowKey) -> bool {
+        let Some((_, end)) = self.rows.remove(key) else {
+            return false;
+        };
+        self.memory -= (WINDOW_MEMORY + key.1.len()) as u64;
+        self.ends.remove(&(end, key.clone()))
+    }
+
+    /// Removes up to `max` windows that have ended.
+    pub(super) fn expire(&mut self, now: LogTime, max: usize) {
+        for _ in 0..max {
+            match self.ends.first() {
+                Some((end, key)) if *end <= now => self.remove(&key.clone()),
+                _ => break,
+            };
+        }
+    }
+
+    pub(super) fn next_end(&self) -> Option<LogTime> {
+        self.ends.first().map(|(end, _)| *end)
+    }
+}

@@ -1,0 +1,226 @@
+//! Dependencies. A job is blocked until the jobs and batches that it depends on are completed.
+//!
+//! Any number of jobs can depend on one. Its end is therefore recorded as a *resolution*, which the next log entries apply to
+//! its dependents in bounded steps. A resolution outlasts its job, which may be removed in the meantime. Dead jobs remain
+//! dependents, so that a retry does not let them run early.
+
+use super::index::IndexedFields;
+use super::rows::Job;
+use super::store::{Ctx, QueueStateMachine};
+use super::types::{BatchState, Dependency, DependencyId, JobId, NewJob, OnDeadDependency, State};
+use quorate_core::error::Error;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+/// Maximum number of dependencies that the search for cycles follows in one request. This takes a few milliseconds.
+const SEARCH_MAX: usize = 20_000;
+
+/// How a dependency has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Resolution {
+    Completed,
+    /// It is dead and may be retried.
+    Dead,
+    /// It can never be completed, because it was cancelled, moved or removed.
+    Abandoned,
+}
+
+/// Returns the dependencies of a list that have a bit in `mask`, with their bits.
+pub(super) fn masked(all: &[Dependency], mask: u64) -> impl Iterator<Item = (u64, &Dependency)> {
+    let bits = (0..u64::BITS).map(|place| 1 << place).zip(all);
+    bits.filter(move |(bit, _)| mask & bit != 0)
+}
+
+/// Updates the index of dependents after the unmet dependencies of a job have changed.
+pub(super) fn relink(
+    dependents: &mut BTreeSet<(DependencyId, JobId)>,
+    id: JobId,
+    job: &Job,
+    before: u64,
+    after: u64,
+) {
+    if before == after {
+        return;
+    }
+    for (bit, dependency) in masked(&job.rules().depends_on, before ^ after) {
+        if after & bit == 0 {
+            dependents.remove(&(dependency.id, id));
+        } else {
+            dependents.insert((dependency.id, id));
+        }
+    }
+}
+
+fn is_met(dependency: &Dependency, resolution: Resolution) -> bool {
+    resolution == Resolution::Completed || dependency.on_dead == OnDeadDependency::Run
+}
+
+impl QueueStateMachine {
+    /// Returns how a dependency has ended, if it has. Fails if it does not exist.
+    pub(super) fn resolution(&self, id: DependencyId) -> Result<Option<Resolution>, Error> {
+        let batch = match id {
+            DependencyId::Job(job) => {
+                return Ok(IndexedFields::of(job, self.existing_job(job)?).resolution());
+            }
+            DependencyId::Batch(batch) => self.batch(batch)?,
+        };
+        Ok(match batch.state {
+            BatchState::Completed => Some(Resolution::Completed),
+            _ if batch.closed => Some(Resolution::Abandoned),
+            BatchState::Dead => Some(Resolution::Dead),
+            _ => None,
+        })
+    }
+
+    /// Returns the bits of the dependencies that a new job waits for. Adds those of them that have died to `dead`.
+    pub(super) fn unmet(
+        &self,
+        id: JobId,
+        job: &NewJob,
+        dead: &mut Vec<(JobId, DependencyId, Resolution)>,
+    ) -> u64 {
+        let mut unmet = 0;
+        for (bit, dependency) in masked(&job.rules().depends_on, u64::MAX) {
+            let resolution = self
+                .resolution(dependency.id)
+                .unwrap_or(Some(Resolution::Abandoned));
+            if resolution.is_none_or(|resolution| !is_met(dependency, resolution)) {
+                unmet |= bit;
+                dead.extend(resolution.map(|resolution| (id, dependency.id, resolution)));
+            }
+        }
+        unmet
+    }
+
+    /// Records that a job or batch has ended, or with `None` that it was retried.
+    pub(super) fn resolve(&mut self, id: DependencyId, resolution: Option<Resolution>) {
+        match resolution.filter(|_| self.dependents_of(id, JobId(0)).next().is_some()) {
+            Some(resolution) => self.resolutions.insert(id, (resolution, JobId(0))),
+            None => self.resolutions.remove(&id),
+        };
+    }
+
+    fn dependents_of(&self, id: DependencyId, after: JobId) -> impl Iterator<Item = JobId> {
+        let range = (
+            Bound::Excluded((id, after)),
+            Bound::Included((id, JobId(u64::MAX))),
+        );
+        self.dependents.range(range).map(|(_, job)| *job)
+    }
+
+    /// Applies resolutions to a limited number of dependents.
+    pub(super) fn advance_dependents(&mut self, ctx: &mut Ctx<'_>) {
+        for _ in 0..self.capacity.steps {
+            let Some((&id, &(resolution, after))) = self.resolutions.iter().next() else {
+                return;
+            };
+            let Some(job) = self.dependents_of(id, after).next() else {
+                self.resolutions.remove(&id);
+                continue;
+            };
+            self.resolutions.insert(id, (resolution, job));
+            self.update_dependent(ctx, job, id, resolution);
+        }
+    }
+
+    /// Updates a job after one of its dependencies has ended.
+    pub(super) fn update_dependent(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        id: JobId,
+        ended: DependencyId,
+        resolution: Resolution,
+    ) {
+        let Some(job) = self.jobs.get(&id) else {
+            return;
+        };
+        if self.has_pending_cancel(job) {
+            return self.cancel(ctx, id);
+        }
+        let found = masked(&job.rules().depends_on, job.unmet())
+            .find(|(_, dependency)| dependency.id == ended);
+        let Some((bit, &dependency)) = found else {
+            return;
+        };
+        let is_met = is_met(&dependency, resolution);
+        let may_complete = !is_met && resolution == Resolution::Dead;
+        if may_complete && dependency.on_dead == OnDeadDependency::Wait {
+            return;
+        }
+        let now = ctx.time;
+        self.change(ctx, id, |job| {
+            if !may_complete {
+                job.links_mut().unmet &= !bit;
+            }
+            if job.state == State::Blocked && !is_met {
+                (job.state, job.at) = (State::Dead, now);
+                job.links_mut().failed = Some(ended);
+            } else if job.state == State::Blocked && job.unmet() == 0 {
+                job.start_waiting(now, job.option(|options| options.not_before));
+            }
+        });
+    }
+
+    /// Rejects new jobs whose dependencies do not exist or would form a cycle. A job can only name what exists before it, so that
+    /// each cycle contains a batch, which waits for jobs that are added later.
+    pub(super) fn check_dependencies(&mut self, jobs: &[&NewJob]) -> Result<(), Error> {
+        // The batches that will wait for each dependency.
+        let mut added = BTreeMap::<DependencyId, BTreeSet<DependencyId>>::new();
+        for job in jobs {
+            for dependency in &job.rules().depends_on {
+                self.resolution(dependency.id)
+                    .map_err(|error| crate::check::within("depends_on", error))?;
+                if let Some((batch, _)) = job.batch {
+                    added.entry(dependency.id).or_default().insert(batch.into());
+                }
+            }
+        }
+        if added.is_empty() {
+            return Ok(());
+        }
+        self.claim_steps(0)?;
+        let mut left = SEARCH_MAX;
+        let batches: BTreeSet<DependencyId> = added.values().flatten().copied().collect();
+        let checked = batches
+            .into_iter()
+            .try_for_each(|batch| self.check_cycle(batch, &added, &mut left));
+        self.claim_steps(SEARCH_MAX - left)?;
+        checked
+    }
+
+    /// Visits everything that waits for a batch. Fails if the batch is among it.
+    fn check_cycle(
+        &self,
+        batch: DependencyId,
+        added: &BTreeMap<DependencyId, BTreeSet<DependencyId>>,
+        left: &mut usize,
+    ) -> Result<(), Error> {
+        let (mut seen, mut open) = (BTreeSet::new(), vec![batch]);
+        while let Some(id) = open.pop() {
+            let parent = match id {
+                DependencyId::Job(job) => self.job(job).batch().map(|(parent, _)| parent.into()),
+                DependencyId::Batch(_) => None,
+            };
+            let dependents = self.dependents_of(id, JobId(0)).map(DependencyId::Job);
+            let new = added.get(&id).into_iter().flatten().copied();
+            for waiting in dependents.chain(parent).chain(new) {
+                ensure!(
+                    waiting != batch,
+                    InvalidArgument,
+                    "depends_on: a job of batch {batch} would depend on {id}, which is not completed before the batch is; remove this cycle"
+                );
+                ensure!(
+                    *left > 0,
+                    TooLarge,
+                    "depends_on: too many jobs wait for batch {batch} to check for cycles; add the jobs of a batch before those that wait for it"
+                );
+                *left -= 1;
+                if seen.insert(waiting) {
+                    open.push(waiting);
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,243 @@
+//! The last changes of jobs, and the queries that wait for changes.
+//!
+//! Each change has a *revision*, which is the same on all replicas. Each replica stores the changes that it has applied, so that
+//! a stream continues after a change of leader. A ring contains the changes of all queues. To detect a gap although other queues
+//! overwrite the ring, each change names the previous revision of its queue, and each job counts its changes.
+
+use super::rows::{Job, QueueId};
+use super::store::QueueStateMachine;
+use super::types::{
+    BatchId, EventKind, JobChange, JobId, Position, Query, QueueEvent, State, Subject, limits,
+};
+use quorate_core::error::Error;
+use quorate_core::types::{FencingToken, LogTime};
+use std::collections::{BTreeMap, VecDeque};
+
+/// Maximum number of events in an answer.
+const PAGE_MAX: usize = limits::PAGE_MAX as usize;
+
+/// A position contains a revision and, in its lowest byte, the number of changes of a job.
+fn position(revision: u64, changes: u8) -> Position {
+    Position(revision << 8 | u64::from(changes))
+}
+
+#[derive(Debug)]
+struct Change {
+    revision: u64,
+    /// The revision of the change before it in the same queue.
+    previous: u64,
+    job: JobId,
+    at: LogTime,
+    queue: QueueId,
+    state: State,
+    changes: u8,
+    attempts: u16,
+}
+
+impl Change {
+    fn event(&self) -> QueueEvent {
+        let change = JobChange {
+            job: self.job,
+            state: self.state,
+            attempts: self.attempts.into(),
+            at: self.at,
+        };
+        QueueEvent {
+            position: position(self.revision, self.changes),
+            kind: EventKind::Job(change),
+        }
+    }
+}
+
+/// The changes that this replica has applied.
+#[derive(Debug, Default)]
+pub(super) struct History {
+    ring: VecDeque<Change>,
+    /// The revision of the state from which this replica started.
+    start: u64,
+    /// The last revision that the ring has dropped, or `start`.
+    dropped: u64,
+    /// The last revision of each queue that has changed since `start`.
+    last: BTreeMap<QueueId, u64>,
+    /// The revision before the last log entry.
+    entry: u64,
+    /// The batches that the last log entry has changed.
+    batches: Vec<BatchId>,
+}
+
+impl History {
+    /// Returns a history that knows nothing up to this revision.
+    pub(super) fn after(revision: u64) -> Self {
+        Self {
+            start: revision,
+            dropped: revision,
+            ..Self::default()
+        }
+    }
+
+    /// Begins a log entry. Revisions follow the counter of the group, so that those of a recreated cluster are new.
+    pub(super) fn begin_entry(&mut self, revision: &mut u64, counter: FencingToken) {
+        if *revision == 0 {
+            *self = Self::after(counter.0);
+        }
+        *revision = counter.0.max(*revision);
+        self.entry = *revision;
+        self.batches.clear();
+    }
+
+    /// Records the new state of a job at the next revision.
+    pub(super) fn record(&mut self, revision: &mut u64, at: LogTime, id: JobId, job: &Job) {
+        *revision += 1;
+        if self.ring.is_empty() {
+            self.ring.reserve_exact(limits::EVENTS_KEPT_MAX);
+        } else if self.ring.len() == limits::EVENTS_KEPT_MAX {
+            self.dropped = self.ring.pop_front().map_or(0, |change| change.revision);
+        }
+        self.ring.push_back(Change {
+            revision: *revision,
+            previous: self.last.insert(job.queue, *revision).unwrap_or(self.start),
+            job: id,
+            at,
+            queue: job.queue,
+            state: job.state,
+            changes: job.changes,
+            attempts: u16::try_from(job.attempts()).unwrap_or(u16::MAX),
+        });
+    }
+
+    pub(super) fn batch_changed(&mut self, id: BatchId) {
+        if self.batches.last() != Some(&id) {
+            self.batches.push(id);
+        }
+    }
+
+    pub(super) fn forget_queue(&mut self, queue: QueueId) {
+        self.last.remove(&queue);
+    }
+
+    /// Returns the keys of the jobs, queues and batches that the last log entry has changed.
+    pub(super) fn changed_keys(&self) -> impl Iterator<Item = u64> {
+        let jobs = self
+            .since(self.entry)
+            .flat_map(|change| [change.job.0, change.queue.0.into()]);
+        jobs.chain(self.batches.iter().map(|batch| batch.0))
+    }
+
+    fn since(&self, revision: u64) -> impl Iterator<Item = &Change> {
+        let first = self
+            .ring
+            .partition_point(|change| change.revision <= revision);
+        self.ring.range(first..)
+    }
+
+    fn last_of(&self, queue: QueueId) -> u64 {
+        self.last.get(&queue).copied().unwrap_or(self.start)
+    }
+
+    /// Returns the next changes of a queue, or `None` if some are missing.
+    fn of_queue(&self, queue: QueueId, after: u64) -> Option<Vec<QueueEvent>> {
+        if self.last_of(queue) <= after {
+            return Some(Vec::new());
+        }
+        let mut changes = self
+            .since(after)
+            .filter(|change| change.queue == queue)
+            .peekable();
+        let is_complete = changes.peek()?.previous <= after;
+        is_complete.then(|| changes.take(PAGE_MAX).map(Change::event).collect())
+    }
+
+    /// Returns the next changes of a job, or `None` if some may be missing.
+    fn of_job(&self, id: JobId, job: &Job, after: Position) -> Option<Vec<QueueEvent>> {
+        let (revision, seen) = (after.0 >> 8, after.0 & 0xff);
+        let is_counted = job.changes < u8::MAX;
+        if is_counted && seen == u64::from(job.changes) {
+            return Some(Vec::new());
+        }
+        let changes = self.since(revision).filter(|change| change.job == id);
+        let events: Vec<_> = changes.take(PAGE_MAX).map(Change::event).collect();
+        let are_all = is_counted && seen + events.len() as u64 == u64::from(job.changes);
+        (revision >= self.dropped || are_all).then_some(events)
+    }
+}
+
+impl QueueStateMachine {
+    /// Returns the events after a position, and the position after them.
+    pub(super) fn events(
+        &self,
+        subject: &Subject,
+        after: Option<Position>,
+    ) -> Result<(Vec<QueueEvent>, Position), Error> {
+        let known = after.filter(|after| after.0 >> 8 <= self.header.revision);
+        let (events, job) = match subject {
+            Subject::Queue(name) => {
+                let queue = self.queue_id(name)?;
+                (
+                    known.and_then(|after| self.history.of_queue(queue, after.0 >> 8)),
+                    None,
+                )
+            }
+            Subject::Job(id) => {
+                let job = self.existing_job(*id)?;
+                (
+                    known.and_then(|after| self.history.of_job(*id, job, after)),
+                    Some((*id, job)),
+                )
+            }
+        };
+        let now = position(self.header.revision, job.map_or(0, |(_, job)| job.changes));
+        let events = events.unwrap_or_else(|| {
+            let present = job.map(|(id, job)| {
+                let at = if job.state == State::Delayed {
+                    job.delayed_since()
+                } else {
+                    job.at
+                };
+                EventKind::Job(JobChange {
+                    job: id,
+                    state: job.state,
+                    attempts: job.attempts(),
+                    at,
+                })
+            });
+            let kinds = [
+                after.map(|_| EventKind::Reset),
+                present.or(after.is_none().then_some(EventKind::Start)),
+            ];
+            kinds
+                .into_iter()
+                .flatten()
+                .map(|kind| QueueEvent {
+                    position: now,
+                    kind,
+                })
+                .collect()
+        });
+        let next = events.get(PAGE_MAX - 1).map_or(now, |last| last.position);
+        Ok((events, next))
+    }
+
+    /// Returns the key of the job, batch or queue whose change a query waits for.
+    pub(super) fn awaited(&self, query: &Query) -> Option<u64> {
+        match query {
+            Query::WaitJob { job, .. } => (!self.jobs.get(job)?.state.is_final()).then_some(job.0),
+            Query::WaitBatch { batch, counts, .. } => {
+                let row = self.batches.get(batch)?;
+                let is_same = counts.is_none_or(|counts| counts == row.counts);
+                (is_same && !row.state.is_final()).then_some(batch.0)
+            }
+            Query::Events { subject, after, .. } => {
+                let key = match subject {
+                    Subject::Queue(name) => self.names.get(name)?.0.into(),
+                    Subject::Job(job) => job.0,
+                };
+                self.events(subject, *after)
+                    .ok()?
+                    .0
+                    .is_empty()
+                    .then_some(key)
+            }
+            _ => None,
+        }
+    }
+}

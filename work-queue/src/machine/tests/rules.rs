@@ -1,0 +1,192 @@
+//! Tests what the model does not cover of deadlines, dependencies, dead letters and redrives: limits, backlogs and invalid input.
+
+use super::*;
+
+fn after(id: impl Into<DependencyId>, on_dead: OnDeadDependency) -> NewJob {
+    let depends_on = vec![Dependency {
+        id: id.into(),
+        on_dead,
+    }];
+    NewJob {
+        rules: JobRules {
+            depends_on,
+            ..JobRules::default()
+        }
+        .boxed(),
+        ..job("x")
+    }
+}
+
+fn batch(rig: &mut Rig) -> BatchId {
+    let create = Command::CreateBatch {
+        queue: name("q"),
+        join: None,
+        on_dead: OnDead::Hold,
+        key: None,
+    };
+    rig.run(create).and_then(Reply::batch).unwrap().0
+}
+
+fn configure(rig: &mut Rig, queue: &str, settings: Settings) -> Result<Reply, Error> {
+    rig.run(Command::Configure {
+        queue: name(queue),
+        settings,
+    })
+}
+
+fn dead_letter(queue: &str) -> Settings {
+    Settings {
+        dead_letter: Some(name(queue)),
+        ..Settings::default()
+    }
+}
+
+fn kill_next(rig: &mut Rig) -> JobId {
+    let lease = rig.lease_one();
+    rig.settle(lease.id, Settlement::Fail(Failure::dead("no disk")))
+        .unwrap();
+    lease.job
+}
+
+#[test]
+fn cycles_through_batches_are_rejected() {
+    let mut rig = Rig::new();
+    let (first, second) = (batch(&mut rig), batch(&mut rig));
+    let wait = OnDeadDependency::Wait;
+    let child = |batch, job| NewJob {
+        batch: Some((batch, 0)),
+        ..job
+    };
+    let outside = rig.enqueue(vec![after(first, wait)])[0];
+    for jobs in [
+        vec![child(first, after(first, wait))],
+        vec![child(first, after(outside, wait))],
+        vec![
+            child(first, after(second, wait)),
+            child(second, after(outside, wait)),
+        ],
+    ] {
+        let error = rig
+            .run(Command::Enqueue {
+                queue: name("q"),
+                jobs,
+            })
+            .unwrap_err();
+        assert!(error.detail.contains("cycle"), "{error}");
+    }
+    rig.enqueue(vec![child(second, after(outside, wait))]);
+    assert_eq!(rig.queue().counts.blocked, 2);
+}
+
+#[test]
+fn dependents_are_released_in_steps_although_their_dependency_is_removed() {
+    let mut rig = Rig::new();
+    (rig.machine.capacity.steps, rig.machine.capacity.kept_jobs) = (2, 0);
+    let first = rig.enqueue(vec![job("a")])[0];
+    let ids = rig.enqueue(vec![after(first, OnDeadDependency::Fail); 5]);
+    assert_eq!(
+        details(&rig.view(ids[0]).waiting),
+        [format!("depends on {first}, which is ready in queue q")]
+    );
+    let lease = rig.lease_one();
+    rig.settle(lease.id, complete("")).unwrap();
+    assert_eq!(code(rig.ask(Query::Job { job: first })), Code::NotFound);
+    rig.pass(0);
+    assert_eq!(rig.queue().counts.ready, 2);
+    rig.machine = rig.restored(1);
+    rig.drain();
+    assert_eq!(rig.queue().counts.ready, 5);
+}
+
+#[test]
+fn a_job_is_not_leased_after_its_deadline_although_the_timers_are_behind() {
+    let mut rig = Rig::new();
+    rig.machine.capacity.steps = 1;
+    let rules = JobRules {
+        deadline: Some(rig.now.saturating_add_ms(5)),
+        ..JobRules::default()
+    };
+    let ids = rig.enqueue(vec![
+        NewJob {
+            rules: rules.boxed(),
+            ..job("x")
+        };
+        4
+    ]);
+    rig.pass(5);
+    assert_eq!(rig.lease(None, 4).1, []);
+    assert_eq!(
+        &*rig.view(ids[3]).dead_reason,
+        "it had not begun by its deadline"
+    );
+    rig.run(Command::RetryJob { job: ids[3] }).unwrap();
+    assert_eq!(rig.lease_one().job, ids[3]);
+}
+
+#[test]
+fn dead_letters_cannot_return_and_stay_if_their_queue_is_full() {
+    let mut rig = Rig::new();
+    assert_eq!(
+        code(configure(&mut rig, "q", dead_letter("q"))),
+        Code::InvalidArgument
+    );
+    configure(&mut rig, "q", dead_letter("letters")).unwrap();
+    assert_eq!(
+        code(configure(&mut rig, "letters", dead_letter("q"))),
+        Code::InvalidArgument
+    );
+    configure(
+        &mut rig,
+        "letters",
+        Settings {
+            max_jobs: 1,
+            ..Settings::default()
+        },
+    )
+    .unwrap();
+    rig.enqueue(vec![job("a"), job("b")]);
+    let (moved, stays) = (kill_next(&mut rig), kill_next(&mut rig));
+    let origin = rig.view(rig.view(moved).moved_to.unwrap()).origin.unwrap();
+    assert_eq!((origin.job, &*origin.error), (moved, "no disk"));
+    assert_eq!(rig.view(stays).moved_to, None);
+    let to = |queue| {
+        redrive(
+            Redrive {
+                to: Some(name(queue)),
+                ..Redrive::default()
+            },
+            None,
+        )
+    };
+    assert_eq!(code(rig.run(to("letters"))), Code::OverQuota);
+    assert_eq!(code(rig.run(to("q"))), Code::InvalidArgument);
+    assert_eq!(code(rig.run(to("unknown"))), Code::NotFound);
+}
+
+#[test]
+fn the_pace_of_a_redrive_continues_in_its_next_request() {
+    let mut rig = Rig::new();
+    let ids = rig.enqueue(vec![job("a"); 4]);
+    for _ in &ids {
+        kill_next(&mut rig);
+    }
+    let paced = Redrive {
+        rate: Some(4),
+        max: Some(2),
+        ..Redrive::default()
+    };
+    let (_, next) = rig
+        .run(redrive(paced.clone(), None))
+        .and_then(Reply::redriven)
+        .unwrap();
+    assert_eq!(rig.run(redrive(paced, next)), Ok(Reply::Redriven(2, None)));
+    let delay = |id: &JobId| {
+        rig.view(*id)
+            .ready_at
+            .map(|at| at.saturating_ms_since(rig.now))
+    };
+    assert_eq!(
+        ids.iter().map(delay).collect::<Vec<_>>(),
+        [None, Some(250), Some(500), Some(750)]
+    );
+}

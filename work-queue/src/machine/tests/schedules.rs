@@ -1,0 +1,108 @@
+//! Tests what the model does not cover of schedules: time zones, invalid input, and commands that are out of date.
+#![cfg(feature = "node")]
+
+use super::*;
+
+fn put(cron: &str, timezone: &str) -> Command {
+    let schedule = Schedule {
+        timezone: text(timezone),
+        ..Schedule::new(cron, name("q"), job("x"))
+    };
+    Command::PutSchedule {
+        name: name("s"),
+        schedule: Box::new(schedule),
+    }
+}
+
+fn view(rig: &Rig) -> ScheduleView {
+    rig.ask(Query::Schedule { name: name("s") })
+        .and_then(Answer::schedule)
+        .unwrap()
+}
+
+fn time(text: &str) -> LogTime {
+    let since = humantime::parse_rfc3339(text)
+        .unwrap()
+        .duration_since(std::time::UNIX_EPOCH);
+    LogTime(since.unwrap().as_millis().try_into().unwrap())
+}
+
+#[test]
+fn a_fixed_time_has_one_tick_on_the_days_on_which_the_clocks_change() {
+    for (now, next) in [
+        (
+            "2027-03-27T12:00:00Z",
+            ["2027-03-28T01:00:00Z", "2027-03-29T00:30:00Z"],
+        ),
+        (
+            "2027-10-30T12:00:00Z",
+            ["2027-10-31T00:30:00Z", "2027-11-01T01:30:00Z"],
+        ),
+    ] {
+        let mut rig = Rig::new();
+        rig.now = time(now);
+        rig.run(put("30 2 * * *", "Europe/Berlin")).unwrap();
+        assert_eq!(view(&rig).next[..2], next.map(time));
+    }
+}
+
+#[test]
+fn impossible_expressions_and_unknown_time_zones_are_rejected() {
+    for (cron, timezone, field) in [
+        ("0 0 30 2 *", "UTC", "cron: no date"),
+        ("61 * * * *", "UTC", "cron"),
+        ("*/0 * * * *", "UTC", "cron"),
+        ("* * *", "UTC", "cron"),
+        ("0 0 0 1 1 * 2030", "UTC", "cron"),
+        ("@reboot", "UTC", "cron"),
+        ("ä ö ü ß é", "UTC", "cron"),
+        ("@daily", "Mars/Olympus", "timezone"),
+        ("@daily", "Etc/Unknown", "timezone"),
+        ("@daily", "../../etc/passwd", "timezone"),
+    ] {
+        let error = crate::check::command(&mut put(cron, timezone)).unwrap_err();
+        assert!(
+            error.detail.starts_with(field),
+            "{cron} {timezone}: {error}"
+        );
+    }
+}
+
+#[test]
+fn a_tick_has_no_effect_twice_or_after_its_schedule_has_changed() {
+    let proposed = |rig: &mut Rig| {
+        rig.pass(1_000);
+        let mut due = Vec::new();
+        QueueLeaderState::new(&rig.machine, MonoInstant(0)).take_due_commands(
+            &rig.machine,
+            MonoInstant(0),
+            &mut due,
+        );
+        due.pop().unwrap()
+    };
+    let mut rig = Rig::new();
+    rig.run(put("* * * * * *", "UTC")).unwrap();
+    rig.tick();
+    let tick = proposed(&mut rig);
+    rig.run(tick.clone()).unwrap();
+    rig.run(tick).unwrap();
+    let tick = proposed(&mut rig);
+    rig.run(put("@daily", "UTC")).unwrap();
+    rig.run(tick).unwrap();
+    assert_eq!(rig.queue().counts.ready, 1);
+}
+
+#[test]
+fn a_tick_waits_while_its_queue_is_draining() {
+    let mut rig = Rig::new();
+    rig.run(put("* * * * * *", "UTC")).unwrap();
+    let id = rig.enqueue(vec![job("a")])[0];
+    rig.run(Command::Drain { queue: name("q") }).unwrap();
+    rig.pass(1_000);
+    rig.tick();
+    assert_eq!(view(&rig).waiting[0].rule, Rule::Quota);
+    rig.run(Command::CancelJob { job: id }).unwrap();
+    rig.pass(1_000);
+    rig.tick();
+    assert_eq!((rig.queue().counts.ready, view(&rig).waiting), (2, vec![]));
+}

@@ -1,0 +1,47 @@
+//! The events that users can follow.
+
+use super::ids::{JobId, Position};
+use super::view::State;
+use quorate_core::types::{LogTime, Name};
+use serde::{Deserialize, Serialize};
+
+/// The jobs whose events a query returns.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Subject {
+    /// All jobs of a queue.
+    Queue(Name),
+    /// One job.
+    Job(JobId),
+}
+
+/// An event of a queue or a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct QueueEvent {
+    /// A stream that starts from this position continues with the next event.
+    pub position: Position,
+    pub kind: EventKind,
+}
+
+/// The content of an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum EventKind {
+    /// The first event of a queue if no position was given.
+    Start,
+    /// Events are missing, because the history does not reach back to the position. Read the present state.
+    Reset,
+    /// A job has entered a state.
+    Job(JobChange),
+}
+
+/// The new state of a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct JobChange {
+    pub job: JobId,
+    pub state: State,
+    /// The number of attempts that have begun.
+    pub attempts: u32,
+    pub at: LogTime,
+}

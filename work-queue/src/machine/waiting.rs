@@ -1,0 +1,193 @@
+//! The answer to "why is this job waiting?". Each rule that holds a job back adds its reason here.
+
+use super::dependency::masked;
+use super::rows::{Job, JobFlags, Queue, QueueId};
+use super::store::QueueStateMachine;
+use super::types::{AttemptOutcome, BatchState, DependencyId, JobId, Rule, State, Waiting};
+use quorate_core::text::count;
+use quorate_core::types::LogTime;
+use std::time::Duration;
+
+/// Time within which a worker that waits for work leases a ready job.
+const LEASE_DELAY_MS: u64 = 1_000;
+
+/// Returns the time between two instants, in whole seconds unless it is shorter.
+fn between(from: LogTime, to: LogTime) -> String {
+    let ms = to.saturating_ms_since(from);
+    let whole = if ms < 1_000 { ms } else { ms / 1_000 * 1_000 };
+    humantime::format_duration(Duration::from_millis(whole)).to_string()
+}
+
+fn paused(queue: &Queue) -> Option<Waiting> {
+    queue.paused.then(|| Waiting {
+        rule: Rule::Paused,
+        detail: format!("queue {} is paused; resume it", queue.name),
+        since: queue.paused_at,
+    })
+}
+
+/// Returns the reason for a job that is ready since this time, in a queue whose workers hold `leased` jobs.
+fn no_worker(queue: &Queue, leased: u64, ready: LogTime, now: LogTime) -> Waiting {
+    let name = &queue.name;
+    let detail = match queue.asked {
+        None => format!("no worker has ever requested work from queue {name}; start one"),
+        Some(_) if leased > 0 => format!(
+            "the workers of queue {name} are busy with {}",
+            count(leased, "job")
+        ),
+        Some(asked) if now.saturating_ms_since(asked.max(ready)) < LEASE_DELAY_MS => {
+            format!("the next worker of queue {name} has not requested work yet")
+        }
+        Some(asked) => format!(
+            "no worker has requested work from queue {name} for {}; start one",
+            between(asked, now)
+        ),
+    };
+    Waiting {
+        rule: Rule::NoWorker,
+        detail,
+        since: ready.max(queue.asked.unwrap_or(ready)),
+    }
+}
+
+fn delayed(job: &Job, until: LogTime, now: LogTime) -> Waiting {
+    let left = between(now, until);
+    let last = job.run.as_ref().and_then(|run| run.tried.last());
+    let detail = match last.map(|tried| (tried.number, tried.ended)) {
+        None => format!("scheduled to be ready in {left}"),
+        Some((number, Some((_, AttemptOutcome::Released)))) => {
+            format!("attempt {number} returned the job to the queue; retrying in {left}")
+        }
+        Some((number, _)) => format!("attempt {number} failed; retrying in {left}"),
+    };
+    Waiting {
+        rule: Rule::Delayed,
+        detail,
+        since: job.delayed_since(),
+    }
+}
+
+impl QueueStateMachine {
+    /// Returns each rule that holds a job back. The position is counted up to `ahead_max`.
+    pub(super) fn job_waiting(
+        &self,
+        id: JobId,
+        job: &Job,
+        now: LogTime,
+        ahead_max: usize,
+    ) -> Vec<Waiting> {
+        let reason = |rule, detail| Waiting {
+            rule,
+            detail,
+            since: job.at.min(now),
+        };
+        if !job.waits() {
+            let batch = job.batch().and_then(|(id, _)| self.batches.get(&id));
+            let holds = job.state == State::Dead
+                && !job.flags.has(JobFlags::SKIPPED)
+                && batch.is_some_and(|batch| batch.state == BatchState::Held);
+            let detail = "dead, and its batch waits until it is retried or skipped";
+            return Vec::from_iter(holds.then(|| reason(Rule::Batch, detail.to_owned())));
+        }
+        if self.has_pending_cancel(job) {
+            let detail = "about to be cancelled, with its queue or batch";
+            return vec![reason(Rule::Cancelling, detail.to_owned())];
+        }
+        let queue = self.queue(job.queue);
+        let mut reasons = Vec::from_iter(paused(queue));
+        for (_, dependency) in masked(&job.rules().depends_on, job.unmet()) {
+            reasons.push(reason(Rule::Dependency, self.describe(dependency.id)));
+        }
+        if job.state == State::Ready {
+            let ahead = self.jobs_ahead(id, job, ahead_max);
+            if ahead > 0 {
+                let at_least = if ahead == ahead_max { "at least " } else { "" };
+                reasons.push(reason(
+                    Rule::Position,
+                    format!("behind {at_least}{}", count(ahead as u64, "ready job")),
+                ));
+            }
+            // The requests of workers for a paused queue are not logged.
+            if !queue.paused {
+                reasons.push(no_worker(
+                    queue,
+                    self.index(job.queue).counts.leased,
+                    job.at,
+                    now,
+                ));
+            }
+        } else if job.state == State::Delayed {
+            reasons.push(delayed(job, job.at, now));
+        } else if let Some(until) = job
+            .option(|options| options.not_before)
+            .filter(|until| *until > now)
+        {
+            reasons.push(delayed(job, until, now));
+        }
+        reasons
+    }
+
+    /// Describes a dependency that a job waits for.
+    fn describe(&self, id: DependencyId) -> String {
+        let state = match id {
+            DependencyId::Job(job) => self.jobs.get(&job).map(|job| match job.state {
+                State::Dead => "dead; retry it".to_owned(),
+                state => format!("{state} in queue {}", self.queue(job.queue).name),
+            }),
+            DependencyId::Batch(batch) => self.batches.get(&batch).map(|batch| match batch.state {
+                BatchState::Open => "not sealed".to_owned(),
+                BatchState::Held => "held by a dead job; retry or skip that job".to_owned(),
+                BatchState::Dead => "dead; retry its join job".to_owned(),
+                state => format!("{state:?}").to_lowercase(),
+            }),
+        };
+        format!(
+            "depends on {id}, which is {}",
+            state.as_deref().unwrap_or("final")
+        )
+    }
+
+    /// Returns the reasons why no job of a queue starts although jobs wait.
+    pub(super) fn queue_waiting(&self, id: QueueId, now: LogTime) -> Vec<Waiting> {
+        let (queue, index) = (self.queue(id), self.index(id));
+        let counts = index.counts;
+        let mut reasons = Vec::from_iter(paused(queue).filter(|_| counts.waiting() > 0));
+        if counts.leased > 0 {
+            return reasons;
+        }
+        if let Some(ready) = index.first_ready() {
+            let reason = no_worker(queue, 0, self.job(ready).at, now);
+            // Otherwise, a worker may be about to lease the job.
+            if !queue.paused && now.saturating_ms_since(reason.since) >= LEASE_DELAY_MS {
+                reasons.push(reason);
+            }
+            return reasons;
+        }
+        if let Some((at, job)) = index.next_delayed() {
+            let detail = format!(
+                "{}; the next one is ready in {}",
+                count(counts.delayed, "delayed job"),
+                between(now, at)
+            );
+            reasons.push(Waiting {
+                rule: Rule::Delayed,
+                detail,
+                since: self.job(job).delayed_since(),
+            });
+        }
+        if let Some(oldest) = index.in_state(State::Blocked, 0).next() {
+            let job = self.job(oldest);
+            let first = masked(&job.rules().depends_on, job.unmet()).next();
+            let first = first
+                .map(|(_, dependency)| self.describe(dependency.id))
+                .unwrap_or_default();
+            let detail = format!("{}; {oldest} {first}", count(counts.blocked, "blocked job"));
+            reasons.push(Waiting {
+                rule: Rule::Dependency,
+                detail,
+                since: job.at,
+            });
+        }
+        reasons
+    }
+}
