@@ -38,6 +38,9 @@ def before_call(context, case, kwargs):
         # Nothing happens while the request waits.
         if type(values.get("wait_ms")) is int and 0 < values["wait_ms"] <= 60_000:
             values["wait_ms"] = 0
+    wait = case.query.get("wait_ms") if isinstance(case.query, dict) else None
+    if isinstance(wait, str) and re.fullmatch("[0-9]{1,5}", wait) and int(wait) <= 60_000:
+        case.query["wait_ms"] = "0"
     if case.method == "PUT":
         return
     if is_valid("batch", ID):
