@@ -23,11 +23,12 @@ const PAGE: &str = include_str!("../../../docs/operations.md");
 const KUSTOMIZATION: &str =
     include_str!("../../../deploy/kubernetes/base/work-queue/kustomization.yaml");
 
-/// The sections of the page in the order in which they run, with the voters after each one.
-const SECTIONS: [(&str, &[u64]); 3] = [
+/// The sections of the page that run under load, in their order, with the voters after each one.
+const SECTIONS: [(&str, &[u64]); 4] = [
     ("## A node's disk is gone", &[1, 3, 102]),
     ("### Growing to five members", &[1, 3, 4, 5, 102]),
     ("### Shrinking to three members", &[1, 3, 102]),
+    ("### An update and its rollback on Kubernetes", &[1, 3, 102]),
 ];
 
 /// The name of the StatefulSet and of its Service, and the highest number of pods.
@@ -45,6 +46,8 @@ struct Pods {
     running: BTreeSet<u8>,
     /// The volumes that are deleted as soon as no pod uses them.
     deleted: BTreeSet<u8>,
+    /// Whether new pods run the next version. Only images with the features for tests have one.
+    next: bool,
 }
 
 pub(super) async fn as_documented(images: Images) -> anyhow::Result<String> {
@@ -52,33 +55,17 @@ pub(super) async fn as_documented(images: Images) -> anyhow::Result<String> {
     pods.scale(3)?;
     pods.wait(|reason| reason.is_none()).await?;
     let config = pods.client_config()?;
-    let (cluster, load) = (
-        Cluster::new(&config)?,
-        Load::start(Queue::connect_with(&config)?, 4)?,
-    );
-    let mut count = 0;
+    let queue = Queue::connect_with(&config)?;
+    let load = Load::start(queue.clone(), 4)?;
     for (section, voters) in SECTIONS {
-        for command in commands(section) {
-            pods.execute(&command)
-                .await
-                .with_context(|| command.clone())?;
-            count += 1;
-        }
-        pods.wait(|reason| reason.is_none()).await?;
-        let members = cluster.describe().await?.members;
-        let found = members
-            .iter()
-            .filter(|member| !member.learner && member.state.is_some());
-        ensure!(
-            found
-                .map(|member| member.node_id)
-                .eq(voters.iter().copied()),
-            "after {section:?}: {members:?}"
-        );
+        pods.follow(section, voters).await?;
     }
-    let outcome = load.finish(TIMEOUT, count).await?;
+    let outcome = load.finish(TIMEOUT, 4).await?;
     ensure!(outcome.is_good(), "{outcome}");
-    Ok(format!("{count} commands; {outcome}"))
+    let job = queue.enqueue("backup", &"restored").await?;
+    pods.follow("## Restoring a backup", &[1, 2, 3]).await?;
+    queue.get(job).await.context("the job in the backup")?;
+    Ok(outcome.to_string())
 }
 
 /// Returns the commands in a section of the page.
@@ -132,6 +119,7 @@ impl Pods {
             secrets,
             running,
             deleted,
+            next: false,
         })
     }
 
@@ -149,6 +137,34 @@ impl Pods {
             .with_tls(tls))
     }
 
+    /// Runs the commands of a section, and waits until these are the voters.
+    async fn follow(&mut self, section: &str, voters: &[u64]) -> anyhow::Result<()> {
+        let commands = commands(section);
+        ensure!(
+            !commands.is_empty(),
+            "the page has no commands under {section:?}"
+        );
+        for command in commands {
+            self.execute(&command).await.context(command)?;
+        }
+        self.wait(|reason| reason.is_none()).await?;
+        let (cluster, begin) = (Cluster::new(&self.client_config()?)?, Instant::now());
+        loop {
+            let members = cluster.describe().await?.members;
+            let found = members
+                .iter()
+                .filter(|member| !member.learner && member.state.is_some());
+            if found
+                .map(|member| member.node_id)
+                .eq(voters.iter().copied())
+            {
+                return Ok(());
+            }
+            ensure!(begin.elapsed() < TIMEOUT, "after {section:?}: {members:?}");
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+
     async fn execute(&mut self, command: &str) -> anyhow::Result<()> {
         let words = Vec::from_iter(
             command
@@ -157,7 +173,13 @@ impl Pods {
         );
         match words[..] {
             ["quorate", ref arguments @ ..] => {
+                let data = arguments
+                    .contains(&"--data-dir")
+                    .then(|| self.data_volume(0))
+                    .transpose()?;
                 let settings = [
+                    format!("--volume={}:/tmp", self.run.volume("backups", None)?),
+                    "--workdir=/tmp".to_owned(),
                     format!("--env=QUORATE_SERVERS={}", self.servers()),
                     "--env=QUORATE_SERVERS_CA=/run/quorate/api/ca.crt".to_owned(),
                     "--env=QUORATE_SERVERS_TOKEN_FILE=/run/quorate/api/token".to_owned(),
@@ -165,8 +187,8 @@ impl Pods {
                     format!("quorate/quorate:{}", self.images.tag),
                 ];
                 self.docker_run(
-                    settings
-                        .into_iter()
+                    data.into_iter()
+                        .chain(settings)
                         .chain(arguments.iter().map(|word| (*word).to_owned())),
                 )?;
             }
@@ -182,6 +204,17 @@ impl Pods {
             ["delete", "pod", name] => {
                 self.stop(ordinal(name)?)?;
                 self.start(ordinal(name)?)?;
+            }
+            ["set", "image", "statefulset", NAME, _] | ["rollout", "undo", "statefulset", NAME] => {
+                self.next = words[0] == "set";
+                for pod in self.running.clone().into_iter().rev() {
+                    self.stop(pod)?;
+                    self.start(pod)?;
+                    self.wait(|reason| reason.is_none()).await?;
+                }
+            }
+            ["rollout", "status", "statefulset", NAME] => {
+                self.wait(|reason| reason.is_none()).await?
             }
             // The operator waits until each new pod names the command that admits it.
             ["logs", _] => {
@@ -203,16 +236,29 @@ impl Pods {
         })
     }
 
-    fn start(&mut self, pod: u8) -> anyhow::Result<()> {
-        let (name, volume) = (format!("{NAME}-{pod}"), format!("data-{pod}"));
+    /// Returns the argument that mounts the data volume of a pod.
+    fn data_volume(&mut self, pod: u8) -> anyhow::Result<String> {
+        let volume = format!("data-{pod}");
         if self.deleted.remove(&pod) {
             docker(&["volume", "rm", &self.run.named(&volume)])?;
         }
+        Ok(format!(
+            "--volume={}:/var/lib/quorate",
+            self.run.volume(&volume, None)?
+        ))
+    }
+
+    fn start(&mut self, pod: u8) -> anyhow::Result<()> {
+        let (name, data) = (format!("{NAME}-{pod}"), self.data_volume(pod)?);
+        let version = self
+            .next
+            .then(|| format!("--env={}=1", quorate_core::next_level::VARIABLE));
         let variables = KUSTOMIZATION
             .lines()
             .filter_map(|line| line.trim().strip_prefix("- QUORATE_"));
         let arguments = variables
             .map(|variable| format!("--env=QUORATE_{variable}"))
+            .chain(version)
             .chain([
                 format!("--env=QUORATE_PEER_TLS_CERT=/run/quorate/peer/{name}.crt"),
                 format!("--env=QUORATE_PEER_TLS_KEY=/run/quorate/peer/{name}.key"),
@@ -220,10 +266,7 @@ impl Pods {
                     "--volume={}",
                     mounted(self.secrets.path(), "/run/quorate/peer")
                 ),
-                format!(
-                    "--volume={}:/var/lib/quorate",
-                    self.run.volume(&volume, None)?
-                ),
+                data,
                 format!("--name={}", self.run.named(&name)),
                 format!("--hostname={name}"),
                 format!("--network-alias={name}.{NAME}-peers"),
