@@ -250,6 +250,11 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Completes the state after the last slice: rebuilds derived data such as indexes, and checks the invariants.
     fn finish_restore(&mut self) -> Result<(), crate::codec::CodecError>;
 
+    /// Ends all sessions and leases, because this state was restored for a new cluster. The counter in `ctx` is already raised.
+    /// Returns the duration of the longest of these leases in milliseconds. One process calls this, before any replica has the
+    /// state, so its work is not limited and is not part of the replicated behavior.
+    fn end_sessions(&mut self, ctx: &mut ApplyContext<'_, Self::Event>) -> u64;
+
     /// Returns a cheap digest of the state (counters, next IDs), which is part of the hash that replicas compare. Every
     /// version that supports this machine level must return the same number for the same state, so the digest must not
     /// include generated texts.

@@ -5,6 +5,8 @@ use crate::error::Error;
 use crate::machine::OpKey;
 use crate::types::{Name, Principal};
 use async_trait::async_trait;
+use bytes::Bytes;
+use futures::stream::BoxStream;
 use quorate_proto::cluster::GetResponse;
 pub use quorate_proto::cluster::{ChangeRequest, NewMember};
 use std::borrow::Cow;
@@ -52,6 +54,9 @@ impl Default for RequestContext {
     }
 }
 
+/// The bytes of a backup. After an error, the backup is incomplete and nothing follows.
+pub type BackupStream = BoxStream<'static, Result<Bytes, Error>>;
+
 /// The administration interface of the replicas behind an endpoint. Nodes and the clients of a cluster implement it.
 #[async_trait]
 pub trait ClusterService: Send + Sync {
@@ -84,6 +89,13 @@ pub trait ClusterService: Send + Sync {
     /// # Errors
     /// `level_not_active` if a member does not support the level; `no_quorum`, `deadline_exceeded`.
     async fn upgrade(&self, principal: &Principal, level: u16) -> Result<u16, Error>;
+
+    /// Takes a backup that contains all writes that were acknowledged before the call. Its first bytes follow when a node has
+    /// written a snapshot.
+    ///
+    /// # Errors
+    /// `no_quorum`, `deadline_exceeded`, or `over_quota` if the node is sending other backups.
+    async fn backup(&self, principal: &Principal) -> Result<BackupStream, Error>;
 }
 
 /// The state of an endpoint in its cluster, for `/v1/info` and `cluster status`.

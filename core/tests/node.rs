@@ -99,6 +99,9 @@ impl StateMachine for Sums {
     fn finish_restore(&mut self) -> Result<(), CodecError> {
         Ok(())
     }
+    fn end_sessions(&mut self, _: &mut ApplyContext<'_, String>) -> u64 {
+        0
+    }
     fn digest(&self, _level: u16) -> u64 {
         self.sums.values().map(|sum| sum.unsigned_abs()).sum()
     }

@@ -28,6 +28,7 @@ const ROUTES: &[&str] = &[
     "POST /v1/cluster/members/{id}/promote",
     "POST /v1/cluster/transfer",
     "POST /v1/cluster/upgrade",
+    "POST /v1/cluster/snapshot",
     "GET /v1/queues",
     "PUT /v1/queues/{queue}",
     "GET /v1/queues/{queue}",

@@ -1,6 +1,6 @@
 //! `quorate cluster`: the state of each node and the activation of a machine level. Other modules have the other commands.
 
-use super::NotBuilt;
+use super::backup::{Restore, Snapshot, UnsafeRecover, Verify};
 use super::certs::Certs;
 use super::members::Members;
 use crate::connect;
@@ -17,7 +17,7 @@ use quorate_core::types::Principal;
 use quorate_proto::cluster::{GetResponse, Member};
 use std::time::Duration;
 
-/// Show and change the members of a cluster, complete an upgrade, create certificates
+/// Show and change the members of a cluster, complete an upgrade, take and restore backups, create certificates
 #[derive(Debug, Args)]
 pub(crate) struct Cluster {
     #[command(subcommand)]
@@ -31,8 +31,10 @@ enum Command {
     Members(Members),
     Upgrade(Upgrade),
     Certs(Certs),
-    #[command(hide = true)]
-    Snapshot(NotBuilt),
+    Snapshot(Snapshot),
+    Verify(Verify),
+    Restore(Restore),
+    UnsafeRecover(UnsafeRecover),
 }
 
 /// Show each node with its role, version and log, or the reason why it cannot be used; exits 69 unless the cluster has a
@@ -74,10 +76,10 @@ impl Cluster {
             Command::Upgrade(args) => context.block_on(upgrade(args, context)),
             Command::Certs(args) => args.run(context),
             Command::Members(args) => context.block_on(args.run(context)),
-            Command::Snapshot(_) => NotBuilt::refuse(
-                "taking a snapshot on request",
-                "nodes take snapshots automatically, and a copy of one node is not a backup; docs/operations.md explains why",
-            ),
+            Command::Snapshot(args) => context.block_on(args.run(context)),
+            Command::Verify(args) => args.run(context),
+            Command::Restore(args) => args.run(context),
+            Command::UnsafeRecover(args) => args.run(context),
         }
     }
 }

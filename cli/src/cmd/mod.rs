@@ -1,5 +1,6 @@
 //! The commands, one per file, with their arguments.
 
+mod backup;
 mod batch;
 mod bench;
 mod certs;

@@ -1,5 +1,6 @@
 //! Tables of queues, jobs, batches and elections. Scripts read the documents of the REST API instead.
 
+mod backup;
 mod batch;
 mod cluster;
 mod election;
@@ -9,6 +10,7 @@ mod reason;
 mod schedule;
 mod text;
 
+pub(crate) use backup::{BackupDocument, NewClusterDocument, SurvivorDocument};
 pub(crate) use batch::{bar_line, total};
 pub(crate) use cluster::{ClusterDocument, LevelDocument, MembersDocument, NodeRow};
 pub(crate) use job::title;

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
+mod backup;
 mod canary;
 mod chain;
 mod commands;
@@ -9,4 +10,5 @@ mod data_dir;
 mod election;
 mod health;
 mod logs;
+mod nodes;
 mod support;

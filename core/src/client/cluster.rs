@@ -1,13 +1,14 @@
 //! The client for operators of a cluster, over gRPC.
 
 use super::{Channel, Config, RetryPolicy, Servers, StubFactory, failure};
-use crate::error::{Code, Error};
-use crate::service::{ClusterService, RequestContext};
+use crate::error::{Code, Error, Kind};
+use crate::service::{BackupStream, ClusterService, RequestContext};
 use crate::types::Principal;
 use async_trait::async_trait;
+use futures::StreamExt as _;
 use quorate_proto::cluster::cluster_client::ClusterClient;
 use quorate_proto::cluster::{
-    ChangeRequest, GetRequest, GetResponse, TransferRequest, UpgradeRequest,
+    ChangeRequest, GetRequest, GetResponse, SnapshotRequest, TransferRequest, UpgradeRequest,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -133,5 +134,36 @@ impl ClusterService for Cluster {
         let level = level.into();
         let response = self.call(RetryPolicy::Always, UpgradeRequest { level }, upgrade);
         Ok(u16::try_from(response.await?.level).unwrap_or(u16::MAX))
+    }
+
+    async fn backup(&self, _: &Principal) -> Result<BackupStream, Error> {
+        let attempt = |mut grpc: Grpc, _: Duration| {
+            // It has no gRPC timeout, which would apply to the whole stream.
+            let mut request = Request::new(SnapshotRequest {});
+            self.servers.authorize(&mut request);
+            async move {
+                grpc.snapshot(request)
+                    .await
+                    .map_err(|status| failure(&status))
+            }
+        };
+        // A server waits for its leader for as long as a usual attempt lasts.
+        let (timeout, wait) = (RequestContext::default().timeout, Duration::from_secs(1));
+        let response = self
+            .servers
+            .call_with_retry(timeout, wait, RetryPolicy::Always, attempt)
+            .await?;
+        let chunks = response.into_inner().map(|chunk| {
+            chunk
+                .map(|chunk| chunk.data)
+                .map_err(|status| match failure(&status) {
+                    error if error.outcome == Kind::Unknown => Error::new(
+                        Code::NoQuorum,
+                        format!("the backup was interrupted: {}", status.message()),
+                    ),
+                    error => error,
+                })
+        });
+        Ok(chunks.boxed())
     }
 }

@@ -19,7 +19,7 @@ pub struct Identity {
     /// The cluster; `None` before the bootstrap.
     pub cluster: Option<ClusterId>,
     /// The [name of the state machine](crate::machine::StateMachine::NAME). It is stored together with the cluster, before the
-    /// first entry. It is empty if an earlier version has bootstrapped the directory.
+    /// first entry, or before a restored state. It is empty if an earlier version has bootstrapped the directory.
     pub machine: String,
 }
 
@@ -82,12 +82,25 @@ impl Identity {
         Ok(identity)
     }
 
+    /// Formats an empty directory for a restored state of the state machine `name`.
+    pub(crate) fn format_for_restore<D: Disk>(
+        disk: &D,
+        node: NodeId,
+        id: DiskId,
+        name: &str,
+    ) -> Result<Self, LogError> {
+        let mut identity = Self::format(disk, node, id)?;
+        name.clone_into(&mut identity.machine);
+        files::store(disk, IDENTITY, &identity)?;
+        Ok(identity)
+    }
+
     /// Assigns a directory without a cluster to the state machine `name`, which [`super::Log::join`] then stores.
     ///
     /// # Errors
     /// The directory belongs to another state machine.
     pub fn claim(&mut self, name: &'static str) -> Result<(), LogError> {
-        if self.cluster.is_none() {
+        if self.cluster.is_none() && self.machine.is_empty() {
             name.clone_into(&mut self.machine);
         } else if !self.machine.is_empty() && self.machine != name {
             return Err(LogError::OtherMachine {

@@ -7,10 +7,12 @@
 //! - `disk`, `real`, `memory`: the file system and its implementations
 //! - `frame`: the format of all files; `record`: the contents of the log's frames
 //! - `identity`, `sync_watermark`, `segment`, `snapshot`: the files; `files`: their creation
+//! - `backup`: the format of backups
 //! - `contents`: the state of a log, without I/O
 //! - `recovery`: reads a log and distinguishes a torn tail from corruption
 //! - `writer`: the open log
 
+mod backup;
 mod contents;
 mod disk;
 mod error;
@@ -30,6 +32,8 @@ mod snapshot;
 mod sync_watermark;
 mod writer;
 
+pub use backup::BackupHeader;
+pub(crate) use backup::{BackupReader, undecodable};
 pub use disk::{Disk, DiskFile};
 pub use error::LogError;
 pub use identity::Identity;

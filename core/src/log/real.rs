@@ -1,5 +1,6 @@
 //! A directory of the file system.
 
+use super::names::{self, IDENTITY, Kind};
 use super::{Disk, DiskFile, LogError};
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -57,6 +58,47 @@ impl RealDisk {
         })
     }
 
+    /// Whether a directory is empty or does not exist.
+    pub(crate) fn is_unused(dir: &Path) -> Result<bool, LogError> {
+        match list(dir) {
+            Ok(names) => Ok(names.is_empty()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
+            Err(error) => Err(LogError::io(
+                format!("cannot list {}", dir.display()),
+                error,
+            )),
+        }
+    }
+
+    /// Moves the files of the log to the directory `old`, and replaces them with those in `new`. The old identity is moved first and
+    /// the new one last, so that no node starts after an interruption.
+    pub(crate) fn replace_files(&self, new: &Path, old: &Path) -> Result<(), LogError> {
+        let move_files = |from: &Path, to: &Path| -> io::Result<()> {
+            let mut files = list(from)?;
+            files.retain(|name| names::kind(name) != Kind::Foreign);
+            files.sort_by_key(|name| (name == IDENTITY) == (from == new));
+            for name in files {
+                fs::rename(from.join(&name), to.join(&name))?;
+                File::open(to)?.sync_all()?;
+                File::open(from)?.sync_all()?;
+            }
+            Ok(())
+        };
+        let dir = &self.inner.dir;
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(old)
+            .and_then(|()| move_files(dir, old))
+            .and_then(|()| move_files(new, dir))
+            .map_err(|error| {
+                LogError::io(
+                    format!("cannot move the old files to {}", old.display()),
+                    error,
+                )
+            })
+    }
+
     fn at(&self, name: &str) -> PathBuf {
         self.inner.dir.join(name)
     }
@@ -83,6 +125,18 @@ fn create(dir: &Path, mut sync: impl FnMut(&Path) -> io::Result<()>) -> io::Resu
         }
     }
     Ok(())
+}
+
+fn list(dir: &Path) -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        if name != LOCK && name != LOST_AND_FOUND {
+            names.push(name);
+        }
+    }
+    names.sort_unstable();
+    Ok(names)
 }
 
 fn lock(dir: &Path) -> Result<File, LogError> {
@@ -153,15 +207,7 @@ impl Disk for RealDisk {
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
-        let mut names = Vec::new();
-        for entry in fs::read_dir(&self.inner.dir)? {
-            let name = entry?.file_name().to_string_lossy().into_owned();
-            if name != LOCK && name != LOST_AND_FOUND {
-                names.push(name);
-            }
-        }
-        names.sort_unstable();
-        Ok(names)
+        list(&self.inner.dir)
     }
 
     fn sync_dir(&self) -> io::Result<()> {

@@ -192,13 +192,24 @@ impl<D: Disk> Log<D> {
         cluster: ClusterId,
         members: Members,
     ) -> Result<(), LogError> {
-        let joined = identity.joined(cluster)?;
-        // The members are written first, so that a directory with a cluster always has them.
-        self.write_and_sync(&[LogWrite {
+        let write = LogWrite {
             members: Some(members),
             must_sync: true,
             ..LogWrite::default()
-        }])?;
+        };
+        self.join_with(identity, cluster, write)
+    }
+
+    /// Like [`Log::join`], with the write that contains the members.
+    pub(crate) fn join_with(
+        &mut self,
+        identity: &mut Identity,
+        cluster: ClusterId,
+        write: LogWrite,
+    ) -> Result<(), LogError> {
+        let joined = identity.joined(cluster)?;
+        // The members are written first, so that a directory with a cluster always has them.
+        self.write_and_sync(&[write])?;
         files::store(&self.disk, names::IDENTITY, &joined)?;
         *identity = joined;
         Ok(())

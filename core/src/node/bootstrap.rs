@@ -6,13 +6,16 @@
 //! The other nodes receive this configuration with their next request, and join if it contains their own disk. The nodes can
 //! run different versions. The first leader activates the newest machine level that all of them support.
 //!
+//! **Restore.** If one node has a restored state, it creates the cluster instead. It is the only voter until the others have
+//! caught up.
+//!
 //! **Admission.** If the members of an existing cluster do not include a node's disk, the node is new or has lost its data. It
 //! must not vote, because it may have lost entries that it acknowledged (Ongaro 2014, 4). If it is configured to join, it
 //! repeats its request until an operator has added it.
 
 use super::Config;
 use super::peers::{Answers, ClusterMembership, Peers, members_of};
-use crate::replica::{Member, Members, id_from_wire};
+use crate::replica::{Member, Members, Role, id_from_wire};
 use crate::standalone::{JOIN, PEERS};
 use crate::types::{ClusterId, DiskId, NodeId};
 use std::time::Duration;
@@ -106,12 +109,15 @@ fn evaluate(
         ))
     });
     match clusters.max_by_key(|(_, members)| members.index) {
+        Some((cluster, _)) if me.restored.is_some() => BootstrapRound::Wait(format!(
+            "this node has a restored state, but cluster {cluster} still runs; stop the other nodes, and start them with empty data directories"
+        )),
         Some((cluster, members)) => join(&me.me, config, cluster, members),
         None => create(me, config, answers, fresh),
     }
 }
 
-/// Creates the cluster if all initial peers are ready for it and this node has the lowest ID.
+/// Creates the cluster if all initial peers are ready for it and this node has the restored state or the lowest ID.
 fn create(
     me: &ClusterMembership,
     config: &Config,
@@ -161,19 +167,37 @@ fn create(
         }
         members.push(Member {
             peer: config.peers.get(node).cloned().unwrap_or_default(),
+            role: me.restored.map_or(Role::Voter, |_| Role::Joining),
             ..Member::voter(*node, disk)
         });
     }
     let missing = missing.join(", ");
+    let restored = answers
+        .iter()
+        .filter(|(_, answer)| answer.as_ref().is_ok_and(|it| it.restored));
+    let restored = Vec::from_iter(
+        restored
+            .map(|(node, _)| *node)
+            .chain(me.restored.map(|_| me.me.node)),
+    );
     BootstrapRound::Wait(if !config.may_bootstrap() {
         format!("no member of a cluster responds; check {JOIN} and {PEERS}. {missing}")
     } else if !missing.is_empty() {
         format!("the first start of a cluster needs all nodes: {missing}")
-    } else if me.initial_peers.first() != Some(&me.me.node) {
-        "the node with the lowest ID is creating the cluster".to_owned()
+    } else if restored.len() > 1 {
+        format!(
+            "the nodes {} have restored states; keep one, and start the others with empty data directories",
+            list(&restored)
+        )
+    } else if let Some(creator) = restored
+        .first()
+        .or(me.initial_peers.first())
+        .filter(|it| **it != me.me.node)
+    {
+        format!("node {creator} is creating the cluster")
     } else {
         return BootstrapRound::InitialConfig(InitialConfig {
-            cluster: fresh,
+            cluster: me.restored.unwrap_or(fresh),
             members: members.into_iter().collect(),
         });
     })
@@ -319,6 +343,38 @@ mod tests {
         let alone = Config::cluster(1, [(1, "host-1:1")], "").joining();
         let round = super::evaluate(&unformed(1), &alone, &Answers::new(), CLUSTER);
         assert!(matches!(round, BootstrapRound::Wait(_)), "{round:?}");
+    }
+
+    #[test]
+    fn only_the_node_with_the_restored_state_creates_the_cluster_and_votes() {
+        let restored = |node| ClusterMembership {
+            restored: Some(ClusterId(9)),
+            ..unformed(node)
+        };
+        let round = |me, others: [ClusterMembership; 2]| evaluate(&me, &answers(others), CLUSTER);
+        let BootstrapRound::InitialConfig(created) = round(restored(2), [unformed(1), unformed(3)])
+        else {
+            panic!("the cluster is created");
+        };
+        assert_eq!(
+            (created.cluster, created.members.all.len()),
+            (ClusterId(9), 3)
+        );
+        assert!(created.members.nodes(Role::votes).eq([NodeId(2)]));
+        for (me, others, reason) in [
+            (
+                unformed(1),
+                [restored(2), unformed(3)],
+                "node 2 is creating",
+            ),
+            (restored(1), [restored(2), unformed(3)], "keep one"),
+            (restored(1), [formed(2), unformed(3)], "still runs"),
+        ] {
+            assert!(
+                matches!(round(me, others), BootstrapRound::Wait(why) if why.contains(reason)),
+                "{reason}"
+            );
+        }
     }
 
     #[test]

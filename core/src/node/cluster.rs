@@ -7,7 +7,7 @@ use super::peers::number_of;
 use crate::error::{Code, Error};
 use crate::machine::StateMachine;
 use crate::replica::{Change, Control, Member, Members, Request, Response, Role, id_from_wire};
-use crate::service::{ClusterService, RequestContext};
+use crate::service::{BackupStream, ClusterService, RequestContext};
 use crate::standalone::JOIN;
 use crate::types::{ClusterId, DiskId, NodeId, Principal};
 use async_trait::async_trait;
@@ -86,6 +86,12 @@ impl<M: StateMachine> ClusterService for Node<M> {
         let timeout = RequestContext::default().timeout;
         let active = self.control(principal, Control::Activate { level }, timeout);
         Ok(u16::try_from(active.await?).unwrap_or(u16::MAX))
+    }
+
+    async fn backup(&self, principal: &Principal) -> Result<BackupStream, Error> {
+        let backup = self.backup_for_client().await?;
+        tracing::info!(principal = &*principal.0, "began a backup");
+        Ok(backup)
     }
 }
 

@@ -1,5 +1,6 @@
 //! The configuration of a node, and the errors of its start.
 
+use super::backup::Schedule;
 use crate::client;
 use crate::log::LogError;
 use crate::standalone::{JOIN, NODE_ID, PEER_LISTEN, PEERS};
@@ -36,6 +37,8 @@ pub struct Config {
     /// Whether a new machine level is activated as soon as all members support it. Otherwise an operator activates it
     /// ([`super::Control::Activate`]). Before the activation, the cluster can return to the earlier version.
     pub upgrade_automatically: bool,
+    /// The backups that this node takes while it leads.
+    pub backup: Option<Schedule>,
 }
 
 impl Config {
@@ -50,6 +53,7 @@ impl Config {
             data_dir: None,
             memory_bytes: None,
             upgrade_automatically: false,
+            backup: None,
         }
     }
 

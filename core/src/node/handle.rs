@@ -1,5 +1,6 @@
 //! [`Node`], the handle of a running replica. Every node serves every request, and forwards it if another node leads.
 
+use super::backup::Backups;
 use super::driver::{Applied, DriverEvent};
 use super::mailbox::{Mailbox, Refused};
 use super::peers::Peers;
@@ -46,6 +47,7 @@ pub(super) struct Shared<M: StateMachine> {
     pub(super) peers: Arc<Peers>,
     pub(super) status: watch::Sender<NodeStatus>,
     pub(super) events: broadcast::Sender<Arc<Applied<M::Event>>>,
+    pub(super) backups: Backups,
     pub(super) permits: Semaphore,
     pub(super) last_request: AtomicU64,
     pub(super) stopping: tokio_util::sync::CancellationToken,
@@ -64,6 +66,7 @@ impl<M: StateMachine> Shared<M> {
     pub(super) fn stop(&self) {
         self.stopping.cancel();
         self.mailbox.close();
+        self.backups.close();
     }
 
     /// Runs a task until the node stops. A shutdown waits for its end.

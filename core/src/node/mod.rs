@@ -12,6 +12,7 @@
 //! Every node accepts every request. A follower forwards it to the leader, and retries it as long as it was not
 //! executed.
 
+pub mod backup;
 mod bootstrap;
 mod cluster;
 mod config;

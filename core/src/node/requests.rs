@@ -18,7 +18,9 @@ impl<M: StateMachine> Request<M> {
             | Self::Renew(_)
             | Self::Control { .. }
             | Self::Transfer(_)
-            | Self::Progress => true,
+            | Self::Progress
+            | Self::ReadIndex
+            | Self::Snapshot(_) => true,
         }
     }
 

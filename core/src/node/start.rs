@@ -1,5 +1,6 @@
 //! Starts and stops a node: its data directory, its peer listener, the bootstrap of the cluster, its threads and its tasks.
 
+use super::backup::Backups;
 use super::bootstrap;
 use super::config::{Config, StartError};
 use super::disk;
@@ -14,7 +15,7 @@ use crate::log::{self, Disk, Identity, Log, MemDisk, RealDisk};
 use crate::machine::StateMachine;
 use crate::memory;
 use crate::output::{self, Destination};
-use crate::replica::{self, Input, Member, Replica, Role};
+use crate::replica::{self, HardState, Input, LogEntry, LogWrite, Member, Replica, Role};
 use crate::standalone::{MEMORY_BYTES, PEERS};
 use crate::tls::peer::PeerTls;
 use crate::types::{ClusterId, DiskId, GroupId, NodeId};
@@ -145,6 +146,30 @@ struct OpenedDataDir<D: Disk> {
     recovered: log::Recovered,
 }
 
+impl<D: Disk> OpenedDataDir<D> {
+    /// Records the cluster of a restored state, and commits the entry with its members. The snapshot has only this node as a
+    /// member, so that no other node needs to agree.
+    fn begin_restored(
+        &mut self,
+        cluster: ClusterId,
+        members: LogEntry,
+    ) -> Result<(), log::LogError> {
+        let boot = &mut self.recovered.boot;
+        boot.hard_state = HardState {
+            commit: members.index,
+            ..boot.hard_state
+        };
+        boot.entries.push(members.clone());
+        let write = LogWrite {
+            hard_state: Some(boot.hard_state),
+            entries: vec![members],
+            must_sync: true,
+            ..LogWrite::default()
+        };
+        self.log.join_with(&mut self.identity, cluster, write)
+    }
+}
+
 async fn start_on<M: StateMachine, D: Disk>(
     config: Config,
     disk: D,
@@ -176,6 +201,7 @@ async fn start_on<M: StateMachine, D: Disk>(
         },
         members: replica::Members::default(),
         joins: None,
+        restored: opened.recovered.snapshot.as_ref().map(|meta| meta.cluster),
         write_time: Duration::ZERO,
         initial_peers: config.peers.keys().copied().collect(),
         machine: M::NAME,
@@ -199,6 +225,7 @@ async fn start_on<M: StateMachine, D: Disk>(
         peers: Arc::new(peers),
         status: watch::Sender::new(NodeStatus::starting(node)),
         events: broadcast::Sender::new(EVENTS_MAX),
+        backups: Backups::new(opened.disk.clone()),
         permits: Semaphore::new(REQUESTS_MAX),
         last_request: AtomicU64::new(0),
         stopping: CancellationToken::new(),
@@ -213,6 +240,9 @@ async fn start_on<M: StateMachine, D: Disk>(
     };
     if let Some(tls) = tls.clone() {
         shared.spawn(async move { tls.watch().await });
+    }
+    if let Some(schedule) = config.backup.clone() {
+        shared.spawn(schedule.run(internal.clone()));
     }
     if let Some(listener) = listener {
         let accepting = peers::accept(internal.clone(), opened.disk.clone(), listener, tls);
@@ -243,8 +273,13 @@ fn open<D: Disk>(
         Some(identity) => identity,
         None => Identity::format(&disk, node, DiskId(rand::random()))?,
     };
+    let is_restored = identity.cluster.is_none() && !identity.machine.is_empty();
     identity.claim(machine)?;
     let (log, recovered) = Log::open(disk.clone(), &identity, log::SEGMENT_BYTES)?;
+    if is_restored && recovered.snapshot.is_none() {
+        let problem = "a restore into the data directory was interrupted; empty the directory, and repeat the restore";
+        return Err(StartError::Config(problem.to_owned()));
+    }
     match recovered.tail {
         log::LogTail::Whole => {}
         log::LogTail::Torn { bytes } => tracing::warn!(
@@ -281,14 +316,24 @@ async fn run<M: StateMachine, D: Disk>(
             let change = |status: &mut NodeStatus| reason.clone_into(&mut status.reason);
             shared.status.send_modify(change);
         };
-        let bootstrap::InitialConfig { cluster, members } =
-            bootstrap::bootstrap(&shared.peers, config, waiting)
-                .await
-                .map_err(StartError::Config)?;
+        let bootstrap::InitialConfig {
+            cluster,
+            mut members,
+        } = bootstrap::bootstrap(&shared.peers, config, waiting)
+            .await
+            .map_err(StartError::Config)?;
         let mut membership = shared.peers.membership().borrow().clone();
+        let entries = opened.recovered.boot.entries.len();
+        let restored = membership
+            .restored
+            .map(|_| members.entry_after_restore(entries));
         membership.enter(cluster, members.clone());
         opened.identity.node = membership.me.number;
         opened = blocking(&shared.tasks, move || {
+            if let Some(entry) = restored {
+                opened.begin_restored(cluster, entry)?;
+                return Ok(opened);
+            }
             let log = &mut opened.log;
             log.join(&mut opened.identity, cluster, members.clone())?;
             opened.recovered.boot.members = members;
@@ -415,7 +460,7 @@ fn memory_bytes(config: &Config) -> Result<u64, StartError> {
 }
 
 /// Returns the newest machine level that this node supports.
-fn level<M: StateMachine>() -> u16 {
+pub(super) fn level<M: StateMachine>() -> u16 {
     #[cfg(feature = "next-level")]
     if crate::next_level::is_running() {
         return crate::next_level::LEVEL;

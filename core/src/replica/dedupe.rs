@@ -385,6 +385,16 @@ impl Dedupe {
             || aging.is_some_and(|(at, _)| time.saturating_ms_since(*at) >= KEY_KEPT_MS)
     }
 
+    /// Removes all streams and their responses.
+    pub(super) fn close_streams(&mut self) {
+        while let Some(&(_, id)) = self.idle.first() {
+            self.expire_stream(id);
+        }
+        while let Some(&id) = self.expired.first() {
+            self.forget_first_answer(id);
+        }
+    }
+
     /// Removes a stream, so that its operations are rejected. Its responses are removed with this and later entries,
     /// because there may be thousands.
     fn expire_stream(&mut self, id: u64) {

@@ -280,6 +280,7 @@ impl<M: StateMachine> Replica<M> {
                             .renewal_confirmed(machine, renewal, receipt);
                         (id, renewed.map(Response::Renewed))
                     }
+                    Read::Index { id } => (id, Ok(Response::ReadIndex(self.state.index))),
                 };
                 self.respond(id, result);
             }

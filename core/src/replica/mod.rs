@@ -14,6 +14,7 @@
 //!   `window.rs`: the log in memory
 //! - `memory.rs`: the limit on the size of the state
 //! - `vote_restriction.rs`: withholds votes after damage; `agreement.rs`: detects diverged replicas; `levels.rs`: machine levels
+//! - `restore.rs`: the first state of a cluster that is restored from another one
 //! - `wire.rs`: conversions to and from raft's types
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
@@ -43,6 +44,7 @@ mod reads;
 mod replica;
 mod replicated_state;
 mod request;
+mod restore;
 mod snapshot;
 mod status;
 mod step;

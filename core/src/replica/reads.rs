@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 /// this is only necessary if raft has dropped it.
 const ROUND_TICKS_MAX: u64 = 6;
 
-/// A query or a renewal.
+/// A query, a renewal, or a request for the index itself.
 #[derive(Debug)]
 pub(super) enum Read<M: StateMachine> {
     Query {
@@ -28,12 +28,15 @@ pub(super) enum Read<M: StateMachine> {
         renewal: M::Renewal,
         receipt: MonoInstant,
     },
+    Index {
+        id: RequestId,
+    },
 }
 
 impl<M: StateMachine> Read<M> {
     pub(super) fn id(&self) -> RequestId {
         match self {
-            Self::Query { id, .. } | Self::Renew { id, .. } => *id,
+            Self::Query { id, .. } | Self::Renew { id, .. } | Self::Index { id } => *id,
         }
     }
 }
@@ -78,7 +81,7 @@ impl<M: StateMachine> Reads<M> {
     pub(super) fn push(&mut self, read: Read<M>) {
         self.len += 1;
         let at_once = match &read {
-            Read::Query { .. } => Bug::LeaseBasedReads,
+            Read::Query { .. } | Read::Index { .. } => Bug::LeaseBasedReads,
             Read::Renew { .. } => Bug::AckWithoutRound,
         };
         if planted::is_active(at_once) {

@@ -26,7 +26,12 @@ const RECENT_HASHES_MAX: usize = 256;
 const NUMBERS_PER_SECOND_BITS: u32 = 20;
 
 /// The highest value at which the counter starts or to which it can be raised. It leaves 2^44 numbers below 2^52.
-const COUNTER_BEGIN_MAX: u64 = (1 << 52) - (1 << 44);
+pub(super) const COUNTER_BEGIN_MAX: u64 = (1 << 52) - (1 << 44);
+
+/// Returns the limit on the numbers that a cluster issues in this time.
+pub(super) fn numbers_in(ms: u64) -> u64 {
+    u64::try_from((u128::from(ms) << NUMBERS_PER_SECOND_BITS) / 1000).unwrap_or(u64::MAX)
+}
 
 /// The outcome of one operation.
 #[derive(Debug)]
@@ -302,9 +307,7 @@ impl<M: StateMachine> ReplicatedState<M> {
 
     fn seed_tokens(&mut self) {
         if self.token_last == FencingToken::default() {
-            let begin = (u128::from(self.time.0) << NUMBERS_PER_SECOND_BITS) / 1000;
-            let begin = u64::try_from(begin).unwrap_or(u64::MAX);
-            self.token_last = FencingToken(begin.clamp(1, COUNTER_BEGIN_MAX));
+            self.token_last = FencingToken(numbers_in(self.time.0).clamp(1, COUNTER_BEGIN_MAX));
         }
     }
 }

@@ -4,15 +4,16 @@ use super::change::Change;
 use super::entry::Control;
 use super::followers::Progress;
 use super::members::Members;
+use super::output::SnapshotMeta;
 use crate::machine::{Op, StateMachine};
-use crate::types::{NodeId, Principal};
+use crate::types::{LogIndex, NodeId, Principal};
 use serde::{Deserialize, Serialize};
 
 /// Identifies a request until its [`super::Output::Response`]. It is unique within the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
-/// A request that only the leader serves.
+/// A request. Except for [`Request::Snapshot`], only the leader serves it.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound = "")]
 pub enum Request<M: StateMachine> {
@@ -35,6 +36,10 @@ pub enum Request<M: StateMachine> {
     Transfer(Option<NodeId>),
     /// Returns the progress of the members, without a confirmation that the node still leads.
     Progress,
+    /// Returns an index that includes all acknowledged writes (linearizable).
+    ReadIndex,
+    /// Returns a stored snapshot of this replica that includes the index, and takes one if necessary.
+    Snapshot(LogIndex),
 }
 
 impl<M: StateMachine> Clone for Request<M> {
@@ -50,6 +55,8 @@ impl<M: StateMachine> Clone for Request<M> {
             Self::Change(change) => Self::Change(change.clone()),
             Self::Transfer(to) => Self::Transfer(*to),
             Self::Progress => Self::Progress,
+            Self::ReadIndex => Self::ReadIndex,
+            Self::Snapshot(index) => Self::Snapshot(*index),
         }
     }
 }
@@ -72,4 +79,8 @@ pub enum Response<M: StateMachine> {
     Transferring(NodeId),
     /// The progress of each member.
     Progress(Vec<Progress>),
+    /// The applied index of the leader.
+    ReadIndex(LogIndex),
+    /// The stored snapshot.
+    Snapshot(SnapshotMeta),
 }

@@ -9,9 +9,12 @@ use super::output::{LogWrite, Output, SnapshotJob, SnapshotMeta};
 use super::pending_writes::AfterPersist;
 use super::replica::Replica;
 use super::replicated_state::ReplicatedState;
+use super::request::{RequestId, Response};
+use super::step::busy;
 use super::window::Keep;
 use super::wire;
 use crate::codec::{self, CodecError};
+use crate::error::{Code, Error};
 use crate::machine::StateMachine;
 use crate::standalone::MEMORY_BYTES;
 use crate::types::{ClockReading, FencingToken, LogIndex, LogTime, MonoInstant, NodeId, Term};
@@ -59,6 +62,8 @@ pub(super) struct Snapshots<M: StateMachine> {
     retry_at: Option<MonoInstant>,
     /// The restored snapshot of the leader, which is installed when raft accepts it.
     incoming: Option<RestoredState<M>>,
+    /// The request that waits for a snapshot, and the index that the snapshot must include.
+    wanted: Option<(RequestId, LogIndex)>,
 }
 
 #[derive(Debug)]
@@ -81,6 +86,7 @@ impl<M: StateMachine> Default for Snapshots<M> {
             unwritten: 0,
             retry_at: None,
             incoming: None,
+            wanted: None,
         }
     }
 }
@@ -91,12 +97,6 @@ impl<M: StateMachine> Snapshots<M> {
         self.taking.is_some()
     }
 
-    /// Records that the file could not be written.
-    pub(super) fn failed(&mut self, now: MonoInstant) {
-        self.taking = None;
-        self.retry_at = Some(now + RETRY_AFTER);
-    }
-
     /// Records that a slice was written, or dropped together with its file.
     pub(super) fn slice_written(&mut self) {
         self.unwritten = self.unwritten.saturating_sub(1);
@@ -104,13 +104,46 @@ impl<M: StateMachine> Snapshots<M> {
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// Starts a snapshot if enough entries were applied since the last one, and continues the one in progress.
+    /// Records that the file could not be written.
+    pub(super) fn snapshot_failed(&mut self, now: MonoInstant) {
+        self.snapshots.taking = None;
+        self.snapshots.retry_at = Some(now + RETRY_AFTER);
+        if let Some((id, _)) = self.snapshots.wanted.take() {
+            self.respond(id, Err(no_space()));
+        }
+    }
+
+    /// Accepts a request for a snapshot that includes this index. It replaces an earlier one.
+    pub(super) fn request_snapshot(&mut self, id: RequestId, index: LogIndex) {
+        if let Some((earlier, _)) = self.snapshots.wanted.replace((id, index)) {
+            self.respond(earlier, Err(busy("another backup has begun")));
+        }
+    }
+
+    /// Responds to the request for a snapshot if possible. Returns whether a new snapshot would serve it.
+    fn serve_snapshot_request(&mut self) -> bool {
+        let Some((id, index)) = self.snapshots.wanted else {
+            return false;
+        };
+        let result = match self.raw.store().stored() {
+            Some(meta) if meta.index >= index => Ok(Response::Snapshot(meta.clone())),
+            _ if self.disk_nearly_full => Err(no_space()),
+            _ => return self.state.index >= index,
+        };
+        self.snapshots.wanted = None;
+        self.respond(id, result);
+        false
+    }
+
+    /// Starts a snapshot if it is requested or enough entries were applied since the last one, and continues the one in progress.
     pub(super) fn snapshot_work(&mut self, now: ClockReading) {
+        let is_wanted = self.serve_snapshot_request();
         if self.snapshots.taking.is_none() {
             let due = match self.snapshots.retry_at {
                 Some(at) => now.mono >= at,
                 None => {
-                    self.snapshots.applied_bytes >= self.snapshot_after()
+                    is_wanted
+                        || self.snapshots.applied_bytes >= self.snapshot_after()
                         || self.snapshot_lacks_member()
                 }
             };
@@ -285,6 +318,7 @@ impl<M: StateMachine> Replica<M> {
         self.snapshots = Snapshots {
             unwritten: self.snapshots.unwritten,
             retry_at: self.snapshots.retry_at,
+            wanted: self.snapshots.wanted,
             ..Snapshots::default()
         };
         self.members.clone_from(&meta.members);
@@ -293,6 +327,13 @@ impl<M: StateMachine> Replica<M> {
         self.fail_unresolved(now, index);
         Ok(meta)
     }
+}
+
+fn no_space() -> Error {
+    Error::new(
+        Code::StorageFull,
+        "this node has no space for a snapshot; use another node, or free space in its data directory",
+    )
 }
 
 impl<M: StateMachine> ReplicatedState<M> {
@@ -343,6 +384,15 @@ impl<M: StateMachine> SnapshotRestore<M> {
             head: None,
             state: ReplicatedState::new(),
         }
+    }
+
+    /// Creates an empty state for a backup of this index.
+    pub(crate) fn of_backup(index: LogIndex, term: Term) -> Self {
+        Self::new(SnapshotMeta {
+            index,
+            term,
+            ..SnapshotMeta::default()
+        })
     }
 
     /// Restores the next slice.

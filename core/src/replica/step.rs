@@ -3,6 +3,7 @@
 use super::election::{ELECTION_TIMEOUT_MAX, TICKS_MAX, timeout_ticks};
 use super::entry::{Command, Control, LoggedOp};
 use super::input::Input;
+use super::levels::LEVEL_FIRST;
 use super::members::Role;
 use super::pending::ReplyTarget;
 use super::reads::Read;
@@ -56,7 +57,7 @@ impl<M: StateMachine> Replica<M> {
             Input::Persisted { ticket } => self.persisted(ticket),
             Input::SnapshotSliceWritten => self.snapshots.slice_written(),
             Input::SnapshotStored(meta) => self.snapshot_stored(now, meta),
-            Input::SnapshotFailed => self.snapshots.failed(now.mono),
+            Input::SnapshotFailed => self.snapshot_failed(now.mono),
             Input::SnapshotReceived {
                 from,
                 message,
@@ -300,12 +301,14 @@ impl<M: StateMachine> Replica<M> {
                 self.respond(id, result.map(Response::Transferring));
             }
             Request::Progress => self.respond(id, Ok(Response::Progress(self.progress(now)))),
+            Request::ReadIndex => self.reads.push(Read::Index { id }),
+            Request::Snapshot(index) => self.request_snapshot(id, index),
         }
     }
 
     /// Returns an error for a request that this replica cannot accept now.
     fn check_request(&mut self, request: &mut Request<M>) -> Result<(), Error> {
-        if !self.is_leader() {
+        if !self.is_leader() && !matches!(request, Request::Snapshot(_)) {
             return Err(self.no_quorum());
         }
         let level = match request {
@@ -318,6 +321,7 @@ impl<M: StateMachine> Replica<M> {
             Request::Execute(op) => M::command_level(&op.command),
             Request::Query(query) => M::query_level(query),
             Request::Renew(renewal) => M::renewal_level(renewal),
+            Request::ReadIndex | Request::Snapshot(_) => LEVEL_FIRST,
             Request::Control { control, .. } => {
                 if let Control::Activate { level } = control {
                     return self.prepare_activation(level);
@@ -335,9 +339,13 @@ impl<M: StateMachine> Replica<M> {
         };
         self.check_level(level)?;
         match request {
-            Request::Query(_) | Request::Renew(_) if self.reads.len() >= READS_MAX => Err(busy(
-                "queries arrive faster than a majority can confirm them",
-            )),
+            Request::Query(_) | Request::Renew(_) | Request::ReadIndex
+                if self.reads.len() >= READS_MAX =>
+            {
+                Err(busy(
+                    "queries arrive faster than a majority can confirm them",
+                ))
+            }
             Request::Execute(op) => {
                 self.check_log_space()?;
                 let key = match &op.origin {

@@ -1,14 +1,20 @@
 //! The REST and gRPC API for operators of a cluster. It is the same for all replicated patterns.
 
 use super::StartedService;
+use super::api::MutationWithoutBody;
 use super::extract::{self, OptionalJson, Path, Query};
 use super::info::Leader;
 use crate::error::Error;
 use crate::service::ClusterService;
 use crate::types::{Principal, integer};
+use axum::body::Body;
 use axum::extract::State;
+use axum::response::IntoResponse;
 use axum::routing::{delete, get, post};
 use axum::{Extension, Json, Router};
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt as _, TryStreamExt as _};
+use http::header::CONTENT_TYPE;
 use quorate_proto::cluster as pb;
 use quorate_proto::cluster::cluster_server::{self, ClusterServer};
 use serde::{Deserialize, Serialize};
@@ -22,7 +28,7 @@ pub const SERVICE: &str = "quorate.cluster.v1.Cluster";
 
 /// The OpenAPI description of these calls, which each pattern merges into its own.
 #[derive(Debug, utoipa::OpenApi)]
-#[openapi(paths(describe, add, remove, replace, promote, transfer, upgrade))]
+#[openapi(paths(describe, add, remove, replace, promote, transfer, upgrade, snapshot))]
 pub struct ApiDoc;
 
 type Cluster = Arc<dyn ClusterService>;
@@ -38,6 +44,7 @@ fn router(cluster: Cluster) -> Router {
         .route("/v1/cluster/members/{id}/promote", post(promote))
         .route("/v1/cluster/transfer", post(transfer))
         .route("/v1/cluster/upgrade", post(upgrade))
+        .route("/v1/cluster/snapshot", post(snapshot))
         .with_state(cluster)
         .route_service(&format!("/{SERVICE}/{{*rest}}"), grpc)
 }
@@ -359,6 +366,20 @@ async fn upgrade(
     Ok(Json(Upgraded { level }))
 }
 
+/// Returns a backup that contains all writes that were acknowledged before the request. `quorate cluster verify` checks it.
+#[utoipa::path(post, path = "/v1/cluster/snapshot", tag = "cluster",
+    responses((status = 200, body = serde_json::Value, content_type = "application/octet-stream")))]
+async fn snapshot(
+    State(cluster): State<Cluster>,
+    MutationWithoutBody(caller): MutationWithoutBody,
+) -> Result<impl IntoResponse, Error> {
+    let mut chunks = cluster.backup(&caller.principal).await?;
+    // After the status, an error can only close the connection. Most errors occur before the first chunk.
+    let first = chunks.try_next().await?;
+    let body = Body::from_stream(stream::iter(first.map(Ok)).chain(chunks));
+    Ok(([(CONTENT_TYPE, "application/octet-stream")], body))
+}
+
 struct Grpc(Cluster);
 
 fn principal<T>(request: &Request<T>) -> Principal {
@@ -401,5 +422,17 @@ impl cluster_server::Cluster for Grpc {
             .map_err(|_| Error::invalid("level: there is no such machine level"))?;
         let level = self.0.upgrade(&principal, level).await?.into();
         Ok(Response::new(pb::UpgradeResponse { level }))
+    }
+
+    type SnapshotStream = BoxStream<'static, Result<pb::SnapshotResponse, Status>>;
+
+    async fn snapshot(
+        &self,
+        request: Request<pb::SnapshotRequest>,
+    ) -> Result<Response<Self::SnapshotStream>, Status> {
+        let principal = principal(&request);
+        let chunks = self.0.backup(&principal).await?;
+        let chunks = chunks.map_ok(|data| pb::SnapshotResponse { data });
+        Ok(Response::new(chunks.map_err(Status::from).boxed()))
     }
 }

@@ -5,10 +5,12 @@ use super::exit::Failure;
 use super::listen;
 use super::settings::Settings;
 use crate::client;
+use crate::node::backup::Schedule;
 use crate::node::{Config, NodeState, NodeStatus, StartError};
 use crate::service::ClusterInfo;
 use crate::types::NodeId;
 use std::path::PathBuf;
+use std::time::Duration;
 use tokio::sync::watch;
 
 impl StartContext {
@@ -23,6 +25,11 @@ impl StartContext {
             data_dir,
             memory_bytes: settings.memory_bytes,
             upgrade_automatically: settings.upgrade_automatically,
+            backup: settings.backup.clone().map(|location| Schedule {
+                dir: location.0,
+                every: Duration::from_millis(settings.backup_every_ms),
+                keep: settings.backup_keep as usize,
+            }),
             ..Config::in_memory()
         };
         let peers = settings.peers.iter().flat_map(|peers| &peers.0);

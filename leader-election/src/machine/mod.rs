@@ -115,6 +115,17 @@ impl StateMachine for ElectionStateMachine {
         self.rebuild()
     }
 
+    fn end_sessions(&mut self, ctx: &mut ApplyContext<'_, Event>) -> u64 {
+        let longest_ms = self
+            .sessions
+            .iter()
+            .map(|(_, row)| row.terms.lease_ms)
+            .max();
+        let sessions = Vec::from_iter(self.sessions.iter().map(|(session, _)| session.0));
+        self.end(ctx, &sessions, Cause::Expired);
+        longest_ms.unwrap_or(0)
+    }
+
     fn digest(&self, _level: u16) -> u64 {
         let digest = self.fold();
         #[cfg(feature = "next-level")]

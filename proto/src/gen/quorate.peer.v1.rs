@@ -59,6 +59,9 @@ pub struct HelloResponse {
     /// The cluster to which the node waits to be admitted, if there is one.
     #[prost(bytes = "bytes", tag = "6")]
     pub joins: ::prost::bytes::Bytes,
+    /// Whether the node has a restored state and no cluster yet. Only this node may then create the cluster.
+    #[prost(bool, tag = "7")]
+    pub restored: bool,
 }
 /// The fields have the meaning of quorate.cluster.v1.NodeState.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -432,9 +432,11 @@ fn execute<M: StateMachine>(node: &Node<M>, request: &[u8]) -> Result<Response<M
                 Response::Controlled(node.control(&principal, control, REQUEST_MAX).await?)
             }
             // These would change the node that all inputs share.
-            Request::Change(_) | Request::Transfer(_) | Request::Progress => {
-                Response::Progress(Vec::new())
-            }
+            Request::Change(_)
+            | Request::Transfer(_)
+            | Request::Progress
+            | Request::ReadIndex
+            | Request::Snapshot(_) => Response::Progress(Vec::new()),
         })
     })
 }

@@ -29,6 +29,7 @@ mod order;
 pub mod planted;
 mod query;
 mod redrive;
+mod restore;
 mod retry;
 mod rows;
 mod schedule;
@@ -234,6 +235,10 @@ impl StateMachine for QueueStateMachine {
 
     fn finish_restore(&mut self) -> Result<(), CodecError> {
         self.finish()
+    }
+
+    fn end_sessions(&mut self, ctx: &mut ApplyContext<'_, Event>) -> u64 {
+        self.end_all_sessions(ctx)
     }
 
     fn digest(&self, _level: u16) -> u64 {

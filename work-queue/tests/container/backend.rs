@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use quorate_core::clock;
 use quorate_core::error::{Code, Error};
 use quorate_core::machine::{ApplyContext, LeaderState, OpKey, StateMachine};
-use quorate_core::service::ClusterService;
+use quorate_core::service::{BackupStream, ClusterService};
 use quorate_core::types::{FencingToken, LogTime, MonoInstant, Name, Principal, Slot, number_of};
 use quorate_proto::cluster::GetResponse;
 use quorate_work_queue::check;
@@ -189,6 +189,10 @@ impl ClusterService for Backend {
 
     async fn upgrade(&self, _: &Principal, _: u16) -> Result<u16, Error> {
         Ok(QueueStateMachine::LEVEL)
+    }
+
+    async fn backup(&self, _: &Principal) -> Result<BackupStream, Error> {
+        Ok(Box::pin(futures::stream::empty()))
     }
 }
 

@@ -23,6 +23,8 @@ pub(in crate::node) struct ClusterMembership {
     pub(in crate::node) members: Members,
     /// The cluster to which this node waits to be admitted.
     pub(in crate::node) joins: Option<ClusterId>,
+    /// The cluster that this node is about to create from a restored state.
+    pub(in crate::node) restored: Option<ClusterId>,
     pub(in crate::node) initial_peers: Vec<NodeId>,
     /// The name of the state machine.
     pub(in crate::node) machine: &'static str,
@@ -59,6 +61,7 @@ impl ClusterMembership {
             self.me = me.clone();
         }
         (self.cluster, self.members, self.joins) = (Some(cluster), members, None);
+        self.restored = None;
     }
 
     /// Whether this sender is a member with its own disk and certificate.
@@ -119,6 +122,7 @@ impl ClusterMembership {
             joins: self
                 .joins
                 .map_or_else(Bytes::new, |cluster| id_to_wire(cluster.0)),
+            restored: self.restored.is_some(),
             initial_peers: self.initial_peers.iter().map(|node| node.0).collect(),
             ..peer::HelloResponse::default()
         }
@@ -238,6 +242,7 @@ pub(in crate::node) mod fixtures {
             me: member(node),
             members: Members::default(),
             joins: None,
+            restored: None,
             write_time: Duration::ZERO,
             initial_peers: (1..=3).map(NodeId).collect(),
             machine: "work-queue",

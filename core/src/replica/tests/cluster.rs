@@ -210,6 +210,7 @@ impl From<Result<Response<Counter>, Error>> for Outcome {
             Ok(Response::Changed(members)) => Self::Members(members),
             Ok(Response::Transferring(node)) => Self::Transferring(node),
             Ok(Response::Progress(progress)) => Self::Progress(progress),
+            Ok(other @ (Response::ReadIndex(_) | Response::Snapshot(_))) => panic!("{other:?}"),
             Err(error) => Self::Error(error),
         }
     }

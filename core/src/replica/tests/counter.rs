@@ -281,6 +281,11 @@ impl StateMachine for Counter {
         Ok(())
     }
 
+    fn end_sessions(&mut self, _: &mut ApplyContext<'_, Event>) -> u64 {
+        let leases = std::mem::take(&mut self.leases);
+        leases.iter().map(|(_, ms)| *ms).max().unwrap_or(0)
+    }
+
     fn digest(&self, _level: u16) -> u64 {
         self.applied
             ^ (self.values.len() as u64) << 32

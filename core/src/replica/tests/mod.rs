@@ -19,8 +19,8 @@ mod time;
 mod vote_restriction;
 mod waits;
 
-pub(crate) use counter::Counter;
-pub(super) use counter::{Command, Reply};
+pub(super) use counter::Reply;
+pub(crate) use counter::{Command, Counter};
 
 use super::SnapshotMeta;
 use super::replicated_state::ReplicatedState;

@@ -17,8 +17,8 @@ pub use flags::{ClientFlags, FlagValues, Flags, ServeFlags, WorkFlags};
 pub use load::Origin;
 pub use table::{DEFINITIONS, Definition, Fallback, Settings};
 pub use values::{
-    Address, AllowedHosts, BlobsUrl, Endpoints, HttpUrl, JoinAddresses, LogFormat, Millis,
-    PeerAddresses, Value,
+    Address, AllowedHosts, BackupLocation, BlobsUrl, Endpoints, HttpUrl, JoinAddresses, LogFormat,
+    Millis, PeerAddresses, Value,
 };
 
 /// The pattern that a container serves. It determines the default ports.

@@ -6,8 +6,8 @@
 use super::Pattern;
 use super::load::{self, Given};
 use super::values::{
-    Address, AllowedHosts, BlobsUrl, Endpoints, HttpUrl, JoinAddresses, LogFormat, Millis,
-    PeerAddresses, Value,
+    Address, AllowedHosts, BackupLocation, BlobsUrl, Endpoints, HttpUrl, JoinAddresses, LogFormat,
+    Millis, PeerAddresses, Value,
 };
 use crate::types::NodeId;
 use std::path::PathBuf;
@@ -130,6 +130,12 @@ settings! {
     memory_bytes: Option<u64> { "QUORATE_MEMORY_BYTES" "BYTES" Fallback::None, SERVE }
     /// activate a new machine level as soon as all replicas know it, without `quorate cluster upgrade`
     upgrade_automatically: bool { "QUORATE_UPGRADE_AUTOMATICALLY" "BOOL" Fallback::Text("0"), SERVE }
+    /// directory to which the leader writes regular backups: file:///path
+    backup: Option<BackupLocation> { "QUORATE_BACKUP" "URL" Fallback::None, SERVE }
+    /// time between two of these backups
+    backup_every_ms: u64 { "QUORATE_BACKUP_EVERY_MS" "MS" Fallback::Text("3600000"), SERVE }
+    /// number of these backups that are kept
+    backup_keep: u32 { "QUORATE_BACKUP_KEEP" "N" Fallback::Text("24"), SERVE }
     /// API addresses to which sidecars, workers and clients connect
     servers: Endpoints { "QUORATE_SERVERS" "URLS"
         Fallback::Of(|p| Some(format!("http://127.0.0.1:{}", p.api_port()))), ALL }

@@ -12,6 +12,7 @@ mod golden;
 mod leader_state;
 mod leases;
 mod model;
+mod restore;
 mod rules;
 mod schedules;
 mod snapshots;

@@ -1,6 +1,7 @@
 //! URLs. They must not contain credentials, and credentials are never displayed.
 
 use super::{Address, Value};
+use std::path::PathBuf;
 
 /// Server addresses of the form `http://host:port` or `https://host:port`, separated by commas. `http://` can be omitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,6 +91,29 @@ impl Value for BlobsUrl {
     }
     fn show(text: &str) -> String {
         redact(text)
+    }
+}
+
+/// The location of backups: a path or `file:///path`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackupLocation(pub PathBuf);
+
+impl Value for BackupLocation {
+    fn parse(text: &str) -> Result<Self, String> {
+        match text.split_once("://") {
+            None => Ok(Self(text.into())),
+            Some(("file", path)) if path.starts_with('/') => Ok(Self(path.into())),
+            Some(("s3", _)) => Err("backups in S3 are not implemented yet; use file:///absolute/path, and copy the files".to_owned()),
+            Some(_) => Err(format!("{:?} is not supported; use a path or file:///absolute/path", redact(text))),
+        }
+    }
+
+    fn show(text: &str) -> String {
+        if text.contains("://") {
+            redact(text)
+        } else {
+            text.to_owned()
+        }
     }
 }
 

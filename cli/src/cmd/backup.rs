@@ -1,0 +1,173 @@
+//! `quorate cluster snapshot`, `verify`, `restore` and `unsafe-recover`.
+
+use crate::confirm::confirm;
+use crate::connect;
+use crate::context::Context;
+use crate::errors::{Failure, Outcome};
+use crate::view::{BackupDocument, NewClusterDocument, SurvivorDocument};
+use clap::{Args, ValueEnum};
+use quorate_core::machine::StateMachine;
+use quorate_core::node::backup::{self, RestoreError, Survivor};
+use quorate_core::runtime::settings::{BackupLocation, ClientFlags, Value};
+use quorate_core::runtime::{Pattern, Settings};
+use quorate_core::service::ClusterService as _;
+use quorate_core::types::{NodeId, Principal};
+use quorate_leader_election::machine::ElectionStateMachine;
+use quorate_work_queue::machine::QueueStateMachine;
+use std::io::Write as _;
+use std::path::PathBuf;
+
+/// A pattern that stores data.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Replicated {
+    /// Leader election
+    LeaderElection,
+    /// The work queue
+    WorkQueue,
+}
+
+/// Write a consistent backup while the cluster continues
+#[derive(Debug, Args)]
+#[command(after_help = "Example:
+  quorate cluster snapshot --to queue.backup --servers http://10.0.0.2:7072
+
+The backup contains every write that was acknowledged before this command. The first server that responds does the work.
+The file contains all payloads without encryption, and only you can read it.")]
+pub(super) struct Snapshot {
+    /// File to write, or a directory in which a file is created: a path or file:///path
+    #[arg(long, value_name = "FILE", value_parser = BackupLocation::parse)]
+    to: BackupLocation,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+/// Check that this version can restore a backup, without a cluster; exits 78 if it cannot
+#[derive(Debug, Args)]
+#[command(after_help = "Example:
+  quorate cluster verify queue.backup
+
+It checks all checksums and rebuilds the state, which needs as much memory as the data in a node.")]
+pub(super) struct Verify {
+    /// The backup: a path or file:///path
+    #[arg(value_parser = BackupLocation::parse)]
+    file: BackupLocation,
+}
+
+/// Create a new cluster from a backup, in the empty data directory of one of its nodes
+#[derive(Debug, Args)]
+#[command(after_help = "Example:
+  quorate cluster restore work-queue --from queue.backup --data-dir /var/lib/quorate --node-id 1
+
+Run it for one node, as the user of the server. Then start all nodes as for a new cluster, the others with empty data
+directories. All writes after the backup are lost. Stop the old cluster first, and wait for its longest lease.")]
+pub(super) struct Restore {
+    /// The pattern
+    #[arg(value_enum)]
+    pattern: Replicated,
+    /// The backup: a path or file:///path
+    #[arg(long, value_name = "FILE", value_parser = BackupLocation::parse)]
+    from: BackupLocation,
+    /// Data directory of the node, which must be empty
+    #[arg(long, value_name = "DIR", env = "QUORATE_DATA_DIR")]
+    data_dir: PathBuf,
+    /// Number of the node: 1, 2, … or ordinal
+    #[arg(long, value_name = "N", env = "QUORATE_NODE_ID", default_value = "1", value_parser = <NodeId as Value>::parse)]
+    node_id: NodeId,
+}
+
+/// Create a new cluster from the data directory of a stopped node after the majority was lost. THIS CAN LOSE ACKNOWLEDGED WRITES
+#[derive(Debug, Args)]
+#[command(after_help = "Example:
+  quorate cluster unsafe-recover work-queue --data-dir /var/lib/quorate --dry-run
+  quorate cluster unsafe-recover work-queue --data-dir /var/lib/quorate
+
+Stop all nodes. If several have survived, use the one with the highest term, and among those the highest index. Run the
+command as the user of the server. Then start all nodes as for a new cluster, the others with empty data directories.")]
+pub(super) struct UnsafeRecover {
+    /// The pattern
+    #[arg(value_enum)]
+    pattern: Replicated,
+    /// Data directory of the surviving node
+    #[arg(long, value_name = "DIR", env = "QUORATE_DATA_DIR")]
+    data_dir: PathBuf,
+    /// Only show the last entry of this node
+    #[arg(long)]
+    dry_run: bool,
+    /// Accept the loss without a question
+    #[arg(long)]
+    yes: bool,
+}
+
+impl From<RestoreError> for Failure {
+    fn from(error: RestoreError) -> Self {
+        Self::config(error.to_string())
+    }
+}
+
+impl Snapshot {
+    pub(super) async fn run(self, context: Context) -> Outcome {
+        let cluster = connect::cluster(&Settings::load(Pattern::WorkQueue, &self.client.values)?)?;
+        let chunks = cluster.backup(&Principal::anonymous()).await?;
+        let (file, header) = backup::save(chunks, &self.to.0).await?;
+        context.output.print(&BackupDocument::new(&file, header))
+    }
+}
+
+impl Verify {
+    pub(super) fn run(self, context: Context) -> Outcome {
+        let file = &self.file.0;
+        let header = if backup::header(file)?.pattern == ElectionStateMachine::NAME {
+            backup::verify::<ElectionStateMachine>(file)?
+        } else {
+            backup::verify::<QueueStateMachine>(file)?
+        };
+        context.output.print(&BackupDocument::new(file, header))
+    }
+}
+
+impl Restore {
+    pub(super) fn run(self, context: Context) -> Outcome {
+        let restore = match self.pattern {
+            Replicated::LeaderElection => backup::restore::<ElectionStateMachine>,
+            Replicated::WorkQueue => backup::restore::<QueueStateMachine>,
+        };
+        let new = restore(&self.from.0, &self.data_dir, self.node_id)?;
+        context.output.print(&NewClusterDocument::new(&new, None))
+    }
+}
+
+impl UnsafeRecover {
+    pub(super) fn run(self, context: Context) -> Outcome {
+        match self.pattern {
+            Replicated::LeaderElection => self.recover::<ElectionStateMachine>(context),
+            Replicated::WorkQueue => self.recover::<QueueStateMachine>(context),
+        }
+    }
+
+    fn recover<M: StateMachine>(&self, context: Context) -> Outcome {
+        let survivor = Survivor::<M>::open(&self.data_dir)?;
+        let found = SurvivorDocument::new(&survivor);
+        if self.dry_run {
+            return context.output.print(&found);
+        }
+        // A script shows the warning, too.
+        let _ = writeln!(
+            std::io::stderr(),
+            "WARNING: THIS CAN LOSE ACKNOWLEDGED WRITES.
+
+The log of node {} ends with entry {} of term {}, written at {}.
+- All later writes of cluster {} are lost. Jobs can vanish, and completed jobs can run again.
+- Writes that were never acknowledged can take effect.
+- All sessions and leases end. If other nodes of the old cluster still run, a job can have two holders and an election two
+  leaders, and only fencing tokens protect your resources.
+If a majority of the nodes can be started again, do that instead.
+",
+            found.node_id, found.index, found.term, found.time, found.cluster_id
+        );
+        confirm(context, self.yes, "Create a new cluster from this node?")?;
+        let (new, old_files) = survivor.recover()?;
+        context
+            .output
+            .print(&NewClusterDocument::new(&new, Some(&old_files)))
+    }
+}

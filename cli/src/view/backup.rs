@@ -1,0 +1,143 @@
+//! Backups, and the clusters that start from them.
+
+use super::text::{duration, instant};
+use crate::output::{Document, Render};
+use crate::table::Table;
+use quorate_core::machine::StateMachine;
+use quorate_core::node::backup::{BackupHeader, NewCluster, Survivor};
+use serde::Serialize;
+use std::path::Path;
+
+/// A backup.
+#[derive(Debug, Serialize)]
+pub(crate) struct BackupDocument {
+    file: String,
+    pattern: String,
+    cluster_id: String,
+    index: u64,
+    time: String,
+    level: u16,
+    version: String,
+}
+
+impl BackupDocument {
+    pub(crate) fn new(file: &Path, header: BackupHeader) -> Self {
+        Self {
+            file: file.display().to_string(),
+            cluster_id: header.cluster.to_string(),
+            index: header.index.0,
+            time: instant(header.time),
+            level: header.level,
+            pattern: header.pattern,
+            version: header.version,
+        }
+    }
+}
+
+impl Document for BackupDocument {
+    fn document(&self) -> impl Serialize {
+        self
+    }
+}
+
+impl Render for BackupDocument {
+    fn table(&self) -> Table {
+        let mut table = Table::fields();
+        table
+            .field("file", &self.file)
+            .field("pattern", &self.pattern)
+            .field("cluster", &self.cluster_id)
+            .field("index", &self.index)
+            .field("time", &self.time)
+            .field("level", &self.level)
+            .field("version", &self.version);
+        table
+    }
+}
+
+/// The last entry in the data directory of a stopped node.
+#[derive(Debug, Serialize)]
+pub(crate) struct SurvivorDocument {
+    pub(crate) cluster_id: String,
+    pub(crate) node_id: u64,
+    pub(crate) term: u64,
+    pub(crate) index: u64,
+    pub(crate) time: String,
+}
+
+impl SurvivorDocument {
+    pub(crate) fn new<M: StateMachine>(survivor: &Survivor<M>) -> Self {
+        Self {
+            cluster_id: survivor.cluster.to_string(),
+            node_id: survivor.node.0,
+            term: survivor.term.0,
+            index: survivor.index.0,
+            time: instant(survivor.time),
+        }
+    }
+}
+
+impl Document for SurvivorDocument {
+    fn document(&self) -> impl Serialize {
+        self
+    }
+}
+
+impl Render for SurvivorDocument {
+    fn table(&self) -> Table {
+        let mut table = Table::new(&["CLUSTER", ">NODE", ">TERM", ">INDEX", "TIME"]);
+        table.row([
+            &self.cluster_id,
+            &self.node_id,
+            &self.term,
+            &self.index,
+            &self.time,
+        ]);
+        table
+    }
+}
+
+/// A cluster that begins when its nodes are started.
+#[derive(Debug, Serialize)]
+pub(crate) struct NewClusterDocument {
+    cluster_id: String,
+    node_id: u64,
+    longest_lease_ms: u64,
+    /// The directory with the files of the old cluster, after a recovery.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    old_files: Option<String>,
+}
+
+impl NewClusterDocument {
+    pub(crate) fn new(new: &NewCluster, old_files: Option<&Path>) -> Self {
+        Self {
+            cluster_id: new.cluster.to_string(),
+            node_id: new.node.0,
+            longest_lease_ms: new.longest_lease_ms,
+            old_files: old_files.map(|dir| dir.display().to_string()),
+        }
+    }
+}
+
+impl Document for NewClusterDocument {
+    fn document(&self) -> impl Serialize {
+        self
+    }
+}
+
+impl Render for NewClusterDocument {
+    fn table(&self) -> Table {
+        let mut table = Table::fields();
+        table
+            .field("new cluster", &self.cluster_id)
+            .field("node", &self.node_id)
+            .field("longest lease", &duration(self.longest_lease_ms))
+            .field_if("old files", self.old_files.as_ref())
+            .below(&format!(
+                "\n1. Stop all nodes of the old cluster, and wait for the longest lease that your clients use.\n\
+                 2. Start node {} with this data directory, and all other nodes with empty ones.",
+                self.node_id
+            ));
+        table
+    }
+}

@@ -1,0 +1,142 @@
+//! Writes a backup to a file.
+
+use super::BackupHeader;
+use crate::error::{Code, Error};
+use crate::log::BackupReader;
+use crate::service::BackupStream;
+use crate::types::ClusterId;
+use futures::TryStreamExt as _;
+use std::io;
+use std::path::{Path, PathBuf};
+use tokio::fs::{self, File, OpenOptions};
+use tokio::io::AsyncWriteExt as _;
+
+/// The start of the names of incomplete backups.
+pub(super) const INCOMPLETE: &str = ".quorate-incomplete-";
+
+/// The end of the names of backups in a directory.
+pub(super) const SUFFIX: &str = ".backup";
+
+/// The number of bytes between syncs. A single sync of a large file would block a log on the same disk.
+const SYNC_AFTER_BYTES: usize = 4 << 20;
+
+/// Returns the start of the names of a cluster's backups. Their time in milliseconds follows.
+pub(super) fn prefix(pattern: &str, cluster: ClusterId) -> String {
+    let pattern = pattern.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
+    format!("{pattern}-{cluster}-")
+}
+
+/// Converts an error of the file system.
+pub(super) fn unwritable(path: &Path, error: &io::Error) -> Error {
+    let problem = format!("cannot write a backup to {}: {error}", path.display());
+    match error.kind() {
+        io::ErrorKind::StorageFull => {
+            Error::new(Code::StorageFull, format!("{problem}; free space there"))
+        }
+        _ => Error::invalid(format!(
+            "{problem}; name a directory that exists and that this user can write"
+        )),
+    }
+}
+
+/// Writes a backup to the file `target`, or to a new file in it if it is a directory. Only the owner can read the file. It
+/// receives its name when it is synced and its checksums are verified. Returns the file and its header.
+///
+/// # Errors
+/// The backup is incomplete, or the file cannot be written. An existing file is then unchanged.
+pub async fn save(
+    mut backup: BackupStream,
+    target: &Path,
+) -> Result<(PathBuf, BackupHeader), Error> {
+    let failed = |error: io::Error| unwritable(target, &error);
+    let is_directory = match fs::metadata(target).await {
+        Ok(found) if !found.is_file() && !found.is_dir() => {
+            return Err(failed(io::Error::other(
+                "it is neither a file nor a directory",
+            )));
+        }
+        found => found.is_ok_and(|found| found.is_dir()),
+    };
+    let target = std::path::absolute(target).map_err(failed)?;
+    let dir = target.parent().filter(|_| !is_directory).unwrap_or(&target);
+    let temporary = dir.join(format!("{INCOMPLETE}{:016x}", rand::random::<u64>()));
+    let mut options = OpenOptions::new();
+    let mut file = options
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&temporary)
+        .await
+        .map_err(failed)?;
+    // This fails after the file was renamed.
+    let _remove = scopeguard::guard(temporary.clone(), |path| drop(std::fs::remove_file(path)));
+    let mut unsynced = 0;
+    while let Some(chunk) = backup.try_next().await? {
+        file.write_all(&chunk).await.map_err(failed)?;
+        unsynced += chunk.len();
+        if unsynced >= SYNC_AFTER_BYTES {
+            sync(&mut file).await.map_err(failed)?;
+            unsynced = 0;
+        }
+    }
+    sync(&mut file).await.map_err(failed)?;
+
+    let written = File::open(&temporary)
+        .await
+        .map_err(failed)?
+        .into_std()
+        .await;
+    let checked = tokio::task::spawn_blocking(move || {
+        let mut reader = BackupReader::new(written)?;
+        while reader.next_slice()?.is_some() {}
+        Ok::<_, String>(reader.header)
+    });
+    let header = checked.await.map_err(|error| failed(error.into()))?;
+    let header = header
+        .map_err(|problem| Error::new(Code::Internal, format!("the new backup {problem}")))?;
+    let path = match is_directory {
+        true => dir.join(format!(
+            "{}{}{SUFFIX}",
+            prefix(&header.pattern, header.cluster),
+            header.time.0
+        )),
+        false => target.clone(),
+    };
+    fs::rename(&temporary, &path).await.map_err(failed)?;
+    File::open(dir)
+        .await
+        .map_err(failed)?
+        .sync_all()
+        .await
+        .map_err(failed)?;
+    Ok((path, header))
+}
+
+/// Syncs a file. Only `flush` reports the failure of the last write.
+async fn sync(file: &mut File) -> io::Result<()> {
+    file.flush().await?;
+    file.sync_data().await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::Bytes;
+    use futures::{StreamExt as _, stream};
+
+    #[tokio::test]
+    async fn an_incomplete_backup_leaves_the_earlier_file_and_nothing_else() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file");
+        std::fs::write(&path, "earlier").unwrap();
+        let chunk = || Ok(Bytes::from_static(b"QFR"));
+        for chunks in [
+            vec![chunk()],
+            vec![chunk(), Err(Error::invalid("interrupted"))],
+        ] {
+            save(stream::iter(chunks).boxed(), &path).await.unwrap_err();
+            assert_eq!(std::fs::read_to_string(&path).unwrap(), "earlier");
+            assert_eq!(dir.path().read_dir().unwrap().count(), 1);
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! Backups, and new clusters that start from a backup or from the data directory of a surviving node.
+//!
+//! [`ClusterService::backup`](crate::service::ClusterService::backup) takes a backup, and [`save`] writes it to a file.
+//! [`verify`], [`restore`] and [`Survivor`] work on files, without a cluster. They block, and hold the whole state in memory.
+
+mod file;
+mod restore;
+mod schedule;
+mod take;
+
+pub use crate::log::BackupHeader;
+pub use file::save;
+pub use restore::{NewCluster, RestoreError, Survivor, header, restore, verify};
+pub use schedule::Schedule;
+
+pub(super) use take::Backups;

@@ -1,0 +1,312 @@
+//! Writes the data directory from which a new cluster starts.
+//!
+//! The directory has a snapshot whose only member is its own node, and its identity has no cluster yet. At its first start, the
+//! node waits for all initial peers, and adds them as members that vote when they have caught up (`bootstrap.rs`). No node can
+//! therefore be elected without the restored state.
+
+use super::BackupHeader;
+use crate::clock;
+use crate::log::{self, BackupReader, Identity, Log, LogError, RealDisk, SnapshotWriter};
+use crate::machine::StateMachine;
+use crate::node::disk;
+use crate::node::start::level;
+use crate::replica::{HardState, LogWrite, Member, RestoredState, SnapshotRestore};
+use crate::types::{ClusterId, DiskId, LogIndex, LogTime, NodeId, Term};
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+/// The time by which the clock of this host may be behind a backup.
+const CLOCK_BEHIND_MS_MAX: u64 = 60_000;
+
+/// The directory in which [`Survivor::recover`] prepares the new files.
+const STAGED: &str = "recovering";
+
+/// The reason why a backup or a data directory cannot be used, and the remedy.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct RestoreError(String);
+
+impl From<LogError> for RestoreError {
+    fn from(error: LogError) -> Self {
+        Self(error.to_string())
+    }
+}
+
+/// A cluster that begins when its node is started.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct NewCluster {
+    /// Its new ID.
+    pub cluster: ClusterId,
+    /// The node to which the data directory belongs.
+    pub node: NodeId,
+    /// The duration of the longest lease or session in the old state, in milliseconds. Its holder can act for this long after
+    /// the old cluster has stopped.
+    pub longest_lease_ms: u64,
+}
+
+fn rejected(file: &Path, problem: &str) -> RestoreError {
+    RestoreError(format!("{} {problem}", file.display()))
+}
+
+fn open(file: &Path) -> Result<BackupReader<File>, RestoreError> {
+    let source = File::open(file).map_err(|error| format!("cannot be read: {error}"));
+    source
+        .and_then(BackupReader::new)
+        .map_err(|problem| rejected(file, &problem))
+}
+
+/// Returns the header of a backup, without reading the rest.
+///
+/// # Errors
+/// The file is not a backup, or has a newer format.
+pub fn header(file: &Path) -> Result<BackupHeader, RestoreError> {
+    Ok(open(file)?.header)
+}
+
+fn load<M: StateMachine>(file: &Path) -> Result<(BackupHeader, RestoredState<M>), RestoreError> {
+    let mut reader = open(file)?;
+    let header = reader.header.clone();
+    let mut read = || {
+        if header.pattern != M::NAME {
+            let (found, wanted) = (header.pattern.escape_debug(), M::NAME);
+            return Err(format!(
+                "is a backup of {found}, not of {wanted}; name that pattern, or another file"
+            ));
+        }
+        if header.level > level::<M>() {
+            return Err(format!(
+                "is at machine level {} and this version knows {}; use version {} or a newer one",
+                header.level,
+                level::<M>(),
+                header.version.escape_debug()
+            ));
+        }
+        let mut state = SnapshotRestore::of_backup(header.index, header.term);
+        while let Some(slice) = reader.next_slice()? {
+            state
+                .slice(&slice)
+                .map_err(|error| log::undecodable(&error))?;
+        }
+        state.finish().map_err(|error| log::undecodable(&error))
+    };
+    let state = read().map_err(|problem| rejected(file, &problem))?;
+    Ok((header, state))
+}
+
+/// Checks that this version can restore a backup: its checksums are right, and it leads to the state that was saved.
+///
+/// # Errors
+/// The backup is truncated or damaged, belongs to another state machine, or needs a newer version.
+pub fn verify<M: StateMachine>(file: &Path) -> Result<BackupHeader, RestoreError> {
+    Ok(load::<M>(file)?.0)
+}
+
+/// Restores a backup into the empty data directory of `node`. All other nodes of the new cluster start with empty directories.
+///
+/// # Errors
+/// The errors of [`verify`], the directory is not empty, or the clock is behind the backup. Nothing is changed in these cases.
+pub fn restore<M: StateMachine>(
+    file: &Path,
+    dir: &Path,
+    node: NodeId,
+) -> Result<NewCluster, RestoreError> {
+    if !RealDisk::is_unused(dir)? {
+        return Err(rejected(
+            dir,
+            "is not empty; a restore creates a new cluster, so name an empty or a new directory",
+        ));
+    }
+    let (header, state) = load::<M>(file)?;
+    let behind_ms = header
+        .time
+        .min(state.time())
+        .saturating_ms_since(LogTime(clock::wall_ms()));
+    if behind_ms > CLOCK_BEHIND_MS_MAX {
+        return Err(RestoreError(format!(
+            "the clock of this host is {} s behind the backup, so fencing tokens could repeat; set the clock",
+            behind_ms / 1000
+        )));
+    }
+    Ok(write(state, header.time, dir, node)?)
+}
+
+/// Formats an empty directory with the first state of a new cluster.
+fn write<M: StateMachine>(
+    mut state: RestoredState<M>,
+    taken: LogTime,
+    dir: &Path,
+    node: NodeId,
+) -> Result<NewCluster, LogError> {
+    let disk = RealDisk::open(dir)?;
+    let identity = Identity::format_for_restore(&disk, node, DiskId(rand::random()), M::NAME)?;
+    let (mut log, _) = Log::open(disk.clone(), &identity, log::SEGMENT_BYTES)?;
+    let (cluster, member) = (
+        ClusterId(rand::random()),
+        Member::voter(node, identity.disk),
+    );
+    let longest_lease_ms = state.begin_cluster(cluster, member, taken, LogTime(clock::wall_ms()));
+    let (meta, slices) = state.into_snapshot();
+    let mut snapshot = SnapshotWriter::begin(disk, meta)?;
+    for slice in slices {
+        snapshot.slice(&slice)?;
+    }
+    let meta = snapshot.finish()?;
+    log.append(&LogWrite {
+        hard_state: Some(HardState {
+            term: meta.term,
+            vote: NodeId(0),
+            commit: meta.index,
+        }),
+        snapshot: Some(meta),
+        restart: true,
+        must_sync: true,
+        ..LogWrite::default()
+    })?;
+    log.close()?;
+    Ok(NewCluster {
+        cluster,
+        node,
+        longest_lease_ms,
+    })
+}
+
+/// The data directory of a stopped node whose cluster has lost its majority, with the state after all entries of its log. This
+/// includes those that are not known to be committed, because the lost nodes may have committed them.
+#[derive(Debug)]
+pub struct Survivor<M: StateMachine> {
+    /// The cluster to which it belongs.
+    pub cluster: ClusterId,
+    /// The number of its node.
+    pub node: NodeId,
+    /// The term of its last entry. The best survivor has the highest term, and among those the highest index.
+    pub term: Term,
+    /// The index of its last entry.
+    pub index: LogIndex,
+    /// The time of its last entry.
+    pub time: LogTime,
+    dir: PathBuf,
+    disk: RealDisk,
+    state: RestoredState<M>,
+}
+
+impl<M: StateMachine> Survivor<M> {
+    /// Locks and reads a data directory. It changes only what a start of the node would change.
+    ///
+    /// # Errors
+    /// The directory is in use or corrupt, belongs to no cluster or to another state machine, or needs a newer version.
+    pub fn open(dir: &Path) -> Result<Self, RestoreError> {
+        let no_cluster = || {
+            rejected(
+                dir,
+                "belongs to no cluster; name the data directory of a node that was a member",
+            )
+        };
+        if RealDisk::is_unused(dir)? {
+            return Err(no_cluster());
+        }
+        let disk = RealDisk::open(dir)?;
+        let mut identity = Identity::load(&disk, NodeId(0))?.ok_or_else(no_cluster)?;
+        let cluster = identity.cluster.ok_or_else(no_cluster)?;
+        identity.claim(M::NAME)?;
+        let (_, recovered) = Log::open(disk.clone(), &identity, log::SEGMENT_BYTES)?;
+        let snapshot = recovered
+            .snapshot
+            .map(|meta| disk::restore::<M, _>(&disk, meta, u64::MAX));
+        let snapshot = snapshot
+            .transpose()
+            .map_err(|error| RestoreError(error.to_string()))?;
+        let state = RestoredState::replay(snapshot, recovered.boot.entries, level::<M>())
+            .map_err(RestoreError)?;
+        let (index, term) = state.position();
+        Ok(Self {
+            cluster,
+            node: identity.node,
+            term,
+            index,
+            time: state.time(),
+            dir: dir.to_owned(),
+            disk,
+            state,
+        })
+    }
+
+    /// Makes the directory that of a new cluster, as [`restore`] does. Every write that it does not contain is lost. Also returns
+    /// the directory inside it to which the old files were moved.
+    ///
+    /// # Errors
+    /// The disk is full or fails.
+    pub fn recover(self) -> Result<(NewCluster, PathBuf), RestoreError> {
+        let (staged, old) = (
+            self.dir.join(STAGED),
+            self.dir.join(format!("old-{}", self.cluster)),
+        );
+        // An interrupted recovery leaves it. If it cannot be removed, it cannot be formatted either.
+        let _ = std::fs::remove_dir_all(&staged);
+        let new = write(self.state, self.time, &staged, self.node)?;
+        self.disk.replace_files(&staged, &old)?;
+        let _ = std::fs::remove_dir_all(&staged);
+        Ok((new, old))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::{Config, Node};
+    use crate::replica::tests::{Counter, snapshot_of_counters};
+
+    fn write_backup(file: &Path, change: impl FnOnce(&mut BackupHeader)) {
+        let (meta, slices) = snapshot_of_counters(3, 16);
+        let mut header = BackupHeader {
+            pattern: Counter::NAME.to_owned(),
+            cluster: ClusterId(7),
+            index: meta.index,
+            term: meta.term,
+            time: LogTime(9),
+            level: 1,
+            version: "9.9.9".to_owned(),
+        };
+        change(&mut header);
+        let frames = header.frames(slices.into_iter().map(Ok::<_, ()>));
+        std::fs::write(file, frames.flat_map(Result::unwrap).collect::<Vec<u8>>()).unwrap();
+    }
+
+    #[test]
+    fn a_backup_of_a_newer_level_or_with_a_wrong_header_changes_nothing() {
+        let parent = tempfile::tempdir().unwrap();
+        let (file, dir) = (parent.path().join("file"), parent.path().join("data"));
+        let error = || {
+            restore::<Counter>(&file, &dir, NodeId(1))
+                .unwrap_err()
+                .to_string()
+        };
+        write_backup(&file, |header| header.level = 2_000);
+        assert!(
+            error().ends_with("use version 9.9.9 or a newer one"),
+            "{}",
+            error()
+        );
+        write_backup(&file, |header| header.index = LogIndex(8));
+        assert!(error().contains("is damaged"), "{}", error());
+        assert!(!dir.exists());
+        write_backup(&file, |_| {});
+        restore::<Counter>(&file, &dir, NodeId(1)).unwrap();
+    }
+
+    #[tokio::test]
+    async fn an_interrupted_restore_does_not_become_an_empty_cluster() {
+        let dir = tempfile::tempdir().unwrap();
+        Identity::format_for_restore(
+            &RealDisk::open(dir.path()).unwrap(),
+            NodeId(1),
+            DiskId(1),
+            Counter::NAME,
+        )
+        .unwrap();
+        let error = Node::<Counter>::start(Config::single(dir.path()))
+            .await
+            .unwrap_err();
+        assert!(error.to_string().contains("was interrupted"), "{error}");
+    }
+}

@@ -1,0 +1,283 @@
+//! Takes a backup while the cluster continues. The leader confirms an index, and this node sends its own snapshot of that index
+//! or a later one. A follower can therefore do all the work.
+
+use super::BackupHeader;
+use crate::clock;
+use crate::error::{Code, Error};
+use crate::log::{Disk, LogError, SnapshotReader};
+use crate::machine::StateMachine;
+use crate::node::Node;
+use crate::node::handle::unexpected_response;
+use crate::replica::{Request, Response, SnapshotMeta};
+use crate::service::BackupStream;
+use crate::types::{LogIndex, LogTime};
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::Instant;
+
+/// The limit on the backups that clients receive at the same time. Each keeps a snapshot on the disk.
+const CLIENTS_MAX: usize = 2;
+
+/// The limit on the time in which the leader confirms the index. A client can then still try another node.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The limit on the time in which this node catches up and stores a snapshot. It is enough for tens of GiB.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
+/// The limit on the time in which a client reads nothing.
+const STALL_MAX: Duration = Duration::from_secs(60);
+
+/// The limit on a chunk, which is far below that of a gRPC message.
+const CHUNK_BYTES: usize = 256 << 10;
+
+type Slices = Box<dyn Iterator<Item = Result<Vec<u8>, LogError>> + Send>;
+type OpenSnapshot = Arc<dyn Fn(&SnapshotMeta) -> Result<Slices, LogError> + Send + Sync>;
+
+/// The chunks of a backup. An empty one follows the last.
+type Chunks = mpsc::Sender<Result<Bytes, Error>>;
+
+/// The state that the backups of a node share.
+pub(in crate::node) struct Backups {
+    /// `None` after the node has stopped, because it keeps the data directory locked.
+    open: Mutex<Option<OpenSnapshot>>,
+    /// Locked while a backup waits for its snapshot, because the replica serves one such request at a time.
+    waiting: tokio::sync::Mutex<()>,
+    clients: Arc<Semaphore>,
+}
+
+impl Backups {
+    pub(in crate::node) fn new<D: Disk>(disk: D) -> Self {
+        let open = move |meta: &SnapshotMeta| -> Result<Slices, LogError> {
+            Ok(Box::new(SnapshotReader::open(&disk, meta)?))
+        };
+        Self {
+            open: Mutex::new(Some(Arc::new(open))),
+            waiting: tokio::sync::Mutex::default(),
+            clients: Arc::new(Semaphore::new(CLIENTS_MAX)),
+        }
+    }
+
+    /// Releases the data directory.
+    pub(in crate::node) fn close(&self) {
+        *self.open.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+}
+
+fn interrupted() -> Error {
+    Error::new(
+        Code::NoQuorum,
+        "the backup was interrupted, because the node stops or the client did not read it; take it again",
+    )
+}
+
+fn unreadable(error: &LogError) -> Error {
+    Error::new(
+        Code::Internal,
+        format!("take the backup on another node: {error}"),
+    )
+}
+
+impl<M: StateMachine> Node<M> {
+    /// Takes a backup for a client.
+    pub(in crate::node) async fn backup_for_client(&self) -> Result<BackupStream, Error> {
+        let permit = Arc::clone(&self.shared.backups.clients).try_acquire_owned().map_err(|_| {
+            let detail = format!("this node is already sending {CLIENTS_MAX} backups; wait for them, or use another node");
+            Error::new(Code::OverQuota, detail).retry_after_ms(1_000)
+        })?;
+        self.take_backup(Some(permit)).await
+    }
+
+    /// Takes a backup, and holds `permit` until it is sent.
+    pub(super) async fn take_backup(
+        &self,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> Result<BackupStream, Error> {
+        let time = LogTime(clock::wall_ms());
+        let Response::ReadIndex(index) = self
+            .request(Request::ReadIndex, Duration::ZERO, READ_TIMEOUT)
+            .await?
+        else {
+            return Err(unexpected_response());
+        };
+        let (chunks, receiver) = mpsc::channel(1);
+        let node = Self {
+            shared: Arc::clone(&self.shared),
+            owner: None,
+        };
+        self.shared.spawn(async move {
+            let sent = tokio::select! {
+                sent = node.send_backup(index, time, &chunks) => sent,
+                () = chunks.closed() => return,
+            };
+            drop(permit);
+            if let Err(error) = &sent {
+                tracing::warn!(%error, "a backup has failed");
+            }
+            let _ = chunks
+                .send_timeout(sent.map(|()| Bytes::new()), STALL_MAX)
+                .await;
+        });
+        let chunks = stream::unfold(Some(receiver), |receiver| async move {
+            let mut receiver = receiver?;
+            match receiver.recv().await.unwrap_or_else(|| Err(interrupted())) {
+                Ok(chunk) if chunk.is_empty() => None,
+                Ok(chunk) => Some((Ok(chunk), Some(receiver))),
+                Err(error) => Some((Err(error), None)),
+            }
+        });
+        Ok(chunks.fuse().boxed())
+    }
+
+    async fn send_backup(
+        &self,
+        index: LogIndex,
+        time: LogTime,
+        chunks: &Chunks,
+    ) -> Result<(), Error> {
+        let (meta, slices) = self.open_snapshot(index).await?;
+        let header = BackupHeader {
+            pattern: M::NAME.to_owned(),
+            cluster: meta.cluster,
+            index: meta.index,
+            term: meta.term,
+            time,
+            level: meta.level,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+        };
+        let mut frames: Slices = Box::new(header.frames(slices));
+        loop {
+            // No thread waits for the client.
+            let reading = self
+                .shared
+                .tasks
+                .spawn_blocking(move || (frames.next(), frames));
+            let (frame, rest) = reading.await.map_err(|_| interrupted())?;
+            frames = rest;
+            let Some(frame) = frame else {
+                return Ok(());
+            };
+            let mut frame = Bytes::from(frame.map_err(|error| unreadable(&error))?);
+            while !frame.is_empty() {
+                let chunk = frame.split_to(frame.len().min(CHUNK_BYTES));
+                chunks
+                    .send_timeout(Ok(chunk), STALL_MAX)
+                    .await
+                    .map_err(|_| interrupted())?;
+            }
+        }
+    }
+
+    /// Opens a snapshot that includes this index. It stays readable when a newer one replaces it.
+    async fn open_snapshot(&self, index: LogIndex) -> Result<(SnapshotMeta, Slices), Error> {
+        let backups = &self.shared.backups;
+        let _waiting = backups.waiting.lock().await;
+        let deadline = Instant::now() + SNAPSHOT_TIMEOUT;
+        let mut missing = None;
+        loop {
+            let stored = self.request_local(Request::Snapshot(index), Duration::ZERO, deadline);
+            let Response::Snapshot(meta) = stored.await? else {
+                return Err(unexpected_response());
+            };
+            let open = backups
+                .open
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .clone();
+            let open = open.ok_or_else(interrupted)?;
+            let opening = self
+                .shared
+                .tasks
+                .spawn_blocking(move || (open(&meta), meta));
+            match opening.await.map_err(|_| interrupted())? {
+                (Ok(slices), meta) => return Ok((meta, slices)),
+                // A newer snapshot has just replaced it.
+                (Err(LogError::NoSnapshot { index }), _) if missing != Some(index) => {
+                    missing = Some(index);
+                }
+                (Err(error), _) => return Err(unreadable(&error)),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::BackupReader;
+    use crate::machine::Origin;
+    use crate::node::Config;
+    use crate::replica::SnapshotRestore;
+    use crate::replica::tests::{Command, Counter};
+    use crate::types::{Name, Principal};
+    use futures::TryStreamExt as _;
+
+    const TIMEOUT: Duration = Duration::from_secs(20);
+
+    async fn write(node: &Node<Counter>) -> LogIndex {
+        let origin = Origin::Client {
+            principal: Principal::anonymous(),
+            key: None,
+        };
+        let add = Command::Add(Name::new("a").unwrap(), 1);
+        node.execute(origin, add, Duration::ZERO, TIMEOUT)
+            .await
+            .unwrap();
+        match node
+            .request(Request::ReadIndex, Duration::ZERO, TIMEOUT)
+            .await
+        {
+            Ok(Response::ReadIndex(index)) => index,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Returns the index of a backup, after its state was restored.
+    fn index_of(chunks: &[Bytes]) -> LogIndex {
+        let bytes = chunks.concat();
+        let mut reader = BackupReader::new(&bytes[..]).unwrap();
+        let mut state =
+            SnapshotRestore::<Counter>::of_backup(reader.header.index, reader.header.term);
+        while let Some(slice) = reader.next_slice().unwrap() {
+            state.slice(&slice).unwrap();
+        }
+        state.finish().unwrap().position().0
+    }
+
+    #[tokio::test]
+    async fn a_slow_client_receives_its_backup_after_newer_snapshots_and_further_clients_wait() {
+        let dir = tempfile::tempdir().unwrap();
+        let node: Node<Counter> = Node::start(Config::single(dir.path())).await.unwrap();
+        let first = write(&node).await;
+        let mut slow = node.backup_for_client().await.unwrap();
+        let mut chunks = vec![slow.try_next().await.unwrap().unwrap()];
+        for _ in 0..3 {
+            let index = write(&node).await;
+            let backup = node.backup_for_client().await.unwrap();
+            assert_eq!(
+                index_of(&backup.try_collect::<Vec<_>>().await.unwrap()),
+                index
+            );
+        }
+        let second = node.backup_for_client().await.unwrap();
+        assert_eq!(
+            node.backup_for_client().await.err().unwrap().code,
+            Code::OverQuota
+        );
+        chunks.extend(slow.try_collect::<Vec<_>>().await.unwrap());
+        assert_eq!(index_of(&chunks), first);
+
+        node.shutdown().await;
+        assert!(
+            second.try_collect::<Vec<_>>().await.is_err(),
+            "it must not look complete"
+        );
+        Node::<Counter>::start(Config::single(dir.path()))
+            .await
+            .unwrap()
+            .shutdown()
+            .await;
+    }
+}

@@ -1,0 +1,26 @@
+//! Ends the sessions and leases of the old cluster after a restore.
+
+use super::settle::LeaseEnd;
+use super::store::{Ctx, QueueStateMachine};
+use super::types::AttemptOutcome;
+
+impl QueueStateMachine {
+    /// Ends all leases without counting their attempts, and removes all sessions. Returns the longest duration of these leases.
+    pub(super) fn end_all_sessions(&mut self, ctx: &mut Ctx<'_>) -> u64 {
+        let mut longest_ms = 0;
+        for lease in Vec::from_iter(self.holds.values().flatten().copied()) {
+            if let Some(grant) = self.live_grant(lease) {
+                longest_ms = longest_ms.max(grant.lease_ms);
+                // After a release, the holder would receive `already_settled` instead of `lease_expired`.
+                let (job, end) = (
+                    self.leases[&lease],
+                    LeaseEnd::Expired(AttemptOutcome::Unclaimed),
+                );
+                self.end_lease(ctx, job, end);
+            }
+        }
+        let sessions = Vec::from_iter(self.sessions.iter().map(|(session, _)| *session));
+        self.forget_sessions(ctx, &sessions);
+        longest_ms
+    }
+}
