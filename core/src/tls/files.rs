@@ -14,7 +14,7 @@ use std::time::Duration;
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// A certificate expires soon if less than this time is left, or less than a quarter of its validity.
-const EXPIRES_SOON: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 
 /// The PEM files for one kind of connection. They are reloaded on change. The default value names no file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -57,14 +57,43 @@ impl CertFiles {
                     "the certificates {paths:?} cannot be used: {error}"
                 ))
             })?;
-            if let Some((cert, key)) = &files.own {
+            if let Some((_, key)) = &files.own {
                 files::warn_if_public(key);
-                if let Some(problem) = expiry(&files.chain()?, UnixTime::now()) {
-                    tracing::warn!(file = %cert.display(), "the certificate {problem}; replace the file, which needs no restart");
+            }
+            for (file, validity) in files.validities()? {
+                let file = file.display().to_string();
+                if let Some(problem) = validity.warning(UnixTime::now().as_secs()) {
+                    tracing::warn!(
+                        file,
+                        "the certificate {problem}; replace the file, which needs no restart"
+                    );
                 }
+                metrics::gauge!("quorate_certificate_expiry_timestamp_seconds", "file" => file)
+                    .set(validity.not_after_s as f64);
             }
             Ok(loaded)
         })
+    }
+
+    /// Returns the validity of each file of certificates. A chain expires with its first certificate that does, and a set of
+    /// authorities with its last one.
+    fn validities(&self) -> Result<Vec<(&Path, Validity)>, TlsError> {
+        let mut found = Vec::new();
+        if let Some((file, _)) = &self.own {
+            let first = certificates(file)?
+                .iter()
+                .filter_map(Validity::of)
+                .min_by_key(|it| it.not_after_s);
+            found.extend(first.map(|validity| (file.as_path(), validity)));
+        }
+        if let Some(file) = &self.ca {
+            let last = certificates(file)?
+                .iter()
+                .filter_map(Validity::of)
+                .max_by_key(|it| it.not_after_s);
+            found.extend(last.map(|validity| (file.as_path(), validity)));
+        }
+        Ok(found)
     }
 
     /// Returns the certificate of this process, followed by the intermediate certificates.
@@ -150,32 +179,49 @@ impl CertFiles {
     }
 }
 
-/// Describes a certificate that has expired or expires soon. `webpki` returns the dates only in its errors.
-fn expiry(chain: &[CertificateDer<'_>], now: UnixTime) -> Option<String> {
-    let cert = webpki::EndEntityCert::try_from(chain.first()?).ok()?;
-    let check = |time| {
-        let usage = webpki::KeyUsage::server_auth();
-        let algorithms = provider().signature_verification_algorithms.all;
-        let checked = cert.verify_for_usage(algorithms, &[], &[], time, usage, None, None);
-        checked.err()
-    };
-    let always = UnixTime::since_unix_epoch(Duration::ZERO);
-    let never = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
-    let (
-        Some(webpki::Error::CertNotValidYet { not_before, .. }),
-        Some(webpki::Error::CertExpired { not_after, .. }),
-    ) = (check(always), check(never))
-    else {
-        return None;
-    };
-    let left = not_after.as_secs().saturating_sub(now.as_secs());
-    let validity = not_after.as_secs().saturating_sub(not_before.as_secs());
-    match left {
-        0 => Some("has expired".to_owned()),
-        _ if left < EXPIRES_SOON.as_secs().min(validity / 4) => {
-            Some(format!("expires in {} hours", left / 3600))
+/// The dates of a certificate in seconds since the Unix epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Validity {
+    /// The start of its validity.
+    not_before_s: u64,
+    /// The end of its validity.
+    not_after_s: u64,
+}
+
+impl Validity {
+    /// Reads the dates, which `webpki` returns only in its errors.
+    fn of(cert: &CertificateDer<'_>) -> Option<Self> {
+        let cert = webpki::EndEntityCert::try_from(cert).ok()?;
+        let check = |time| {
+            let usage = webpki::KeyUsage::server_auth();
+            let algorithms = provider().signature_verification_algorithms.all;
+            let checked = cert.verify_for_usage(algorithms, &[], &[], time, usage, None, None);
+            checked.err()
+        };
+        let always = UnixTime::since_unix_epoch(Duration::ZERO);
+        let never = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
+        match (check(always)?, check(never)?) {
+            (
+                webpki::Error::CertNotValidYet { not_before, .. },
+                webpki::Error::CertExpired { not_after, .. },
+            ) => Some(Self {
+                not_before_s: not_before.as_secs(),
+                not_after_s: not_after.as_secs(),
+            }),
+            _ => None,
         }
-        _ => None,
+    }
+
+    /// Describes a certificate that has expired or expires soon at this time.
+    fn warning(self, now_s: u64) -> Option<String> {
+        let length = self.not_after_s.saturating_sub(self.not_before_s);
+        match self.not_after_s.saturating_sub(now_s) {
+            0 => Some("has expired".to_owned()),
+            left if left < EXPIRES_SOON.as_secs().min(length / 4) => {
+                Some(format!("expires in {} hours", left / 3600))
+            }
+            _ => None,
+        }
     }
 }
 
@@ -202,16 +248,18 @@ mod tests {
     #[test]
     fn an_expiring_certificate_is_recognized() {
         let authority = CertificateAuthority::create(&Name::new("c").unwrap()).unwrap();
-        let days = |days: u64| Duration::from_secs(days * 24 * 60 * 60);
-        for (validity, soon) in [(1, 1), (365, 340)] {
-            let cert = authority.peer(NodeId(1), validity).unwrap().cert;
-            let chain = [CertificateDer::from_pem_slice(cert.as_bytes()).unwrap()];
-            let now = Duration::from_secs(UnixTime::now().as_secs());
-            let after = |time| expiry(&chain, UnixTime::since_unix_epoch(now + time));
-            assert_eq!(after(Duration::ZERO), None);
-            let warning = after(days(soon) - Duration::from_secs(7_100)).unwrap();
-            assert!(warning.starts_with("expires in "), "{warning}");
-            assert_eq!(after(days(366)).unwrap(), "has expired");
+        const DAY_S: u64 = 24 * 60 * 60;
+        let of = |pem: &str| {
+            Validity::of(&CertificateDer::from_pem_slice(pem.as_bytes()).unwrap()).unwrap()
+        };
+        for (days, ahead_s) in [(1, DAY_S / 4), (365, 14 * DAY_S)] {
+            let validity = of(&authority.peer(NodeId(1), days).unwrap().cert);
+            let before_end = |seconds| validity.warning(validity.not_after_s - seconds);
+            assert_eq!(validity.warning(UnixTime::now().as_secs()), None);
+            assert_eq!(before_end(ahead_s + 7_200), None);
+            assert!(before_end(ahead_s - 1).unwrap().starts_with("expires in "));
+            assert_eq!(before_end(0).unwrap(), "has expired");
         }
+        assert!(of(&authority.issued().cert).not_after_s > UnixTime::now().as_secs() + 365 * DAY_S);
     }
 }
