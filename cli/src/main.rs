@@ -8,6 +8,7 @@ mod cmd;
 mod confirm;
 mod connect;
 mod context;
+mod doctor;
 mod errors;
 mod output;
 mod parse;

@@ -7,8 +7,8 @@ use crate::types::{Name, Principal};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use quorate_proto::cluster::GetResponse;
 pub use quorate_proto::cluster::{ChangeRequest, NewMember};
+use quorate_proto::cluster::{ExamineResponse, GetResponse};
 use std::borrow::Cow;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -96,6 +96,12 @@ pub trait ClusterService: Send + Sync {
     /// # Errors
     /// `no_quorum`, `deadline_exceeded`, or `over_quota` if the node is sending other backups.
     async fn backup(&self, principal: &Principal) -> Result<BackupStream, Error>;
+
+    /// Returns the cluster and the facts of each member, from which `quorate doctor` finds problems. It takes a few seconds.
+    ///
+    /// # Errors
+    /// The cluster cannot be reached.
+    async fn facts(&self) -> Result<ExamineResponse, Error>;
 }
 
 /// The state of an endpoint in its cluster, for `/v1/info` and `cluster status`.

@@ -9,6 +9,7 @@ mod completions;
 mod config;
 mod container;
 mod dev;
+mod doctor;
 mod election;
 mod healthcheck;
 mod jobs;
@@ -23,8 +24,8 @@ mod why;
 mod work;
 
 use crate::context::Context;
-use crate::errors::{Failure, Outcome};
-use clap::{Args, Subcommand};
+use crate::errors::Outcome;
+use clap::Subcommand;
 
 /// The commands of `quorate`.
 #[derive(Debug, Subcommand)]
@@ -44,27 +45,10 @@ pub(crate) enum Command {
     Cluster(cluster::Cluster),
     Scatter(scatter::Scatter),
     Bench(bench::Bench),
+    Doctor(doctor::Doctor),
     Healthcheck(healthcheck::Healthcheck),
     Config(config::Config),
     Completions(completions::Completions),
-    #[command(hide = true)]
-    Doctor(NotBuilt),
-}
-
-/// A command that the interface specifies but that is not implemented yet.
-#[derive(Debug, Args)]
-#[command(disable_help_flag = true)]
-pub(crate) struct NotBuilt {
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
-    _rest: Vec<String>,
-}
-
-impl NotBuilt {
-    fn refuse(what: &str, instead: &str) -> Outcome {
-        Err(Failure::usage(format!(
-            "{what} is not implemented yet: {instead}"
-        )))
-    }
 }
 
 impl Command {
@@ -84,15 +68,12 @@ impl Command {
             Self::Cluster(cluster) => cluster.run(context),
             Self::Scatter(scatter) => scatter.run(context),
             Self::Bench(bench) => bench.run(context),
+            Self::Doctor(doctor) => context.block_on(doctor.run(context)),
             Self::Healthcheck(healthcheck) => healthcheck.run(context),
             Self::Config(config) => config.run(context),
             Self::Completions(completions) => completions.run(),
             Self::Schedule(schedule) => schedule.run(context),
             Self::Why(why) => why.run(context),
-            Self::Doctor(_) => NotBuilt::refuse(
-                "the doctor",
-                "use `quorate cluster status` and `quorate config show`",
-            ),
         }
     }
 }

@@ -7,6 +7,7 @@ mod canary;
 mod chain;
 mod commands;
 mod data_dir;
+mod doctor;
 mod election;
 mod health;
 mod logs;

@@ -59,7 +59,8 @@ impl Nodes {
     pub(crate) fn start(&mut self, id: usize, variables: &[(&str, &str)]) {
         let mut command = clean_command(&quorate());
         command
-            .args(["serve", self.pattern, "--ops-listen", "127.0.0.1:0"])
+            .args(["serve", self.pattern])
+            .env("QUORATE_OPS_LISTEN", "127.0.0.1:0")
             .args(["--listen", &self.api(id), "--node-id", &id.to_string()])
             .args(["--data-dir", &self.data_dir(id)])
             .env("QUORATE_PEERS", self.peers())

@@ -8,7 +8,8 @@ use async_trait::async_trait;
 use futures::StreamExt as _;
 use quorate_proto::cluster::cluster_client::ClusterClient;
 use quorate_proto::cluster::{
-    ChangeRequest, GetRequest, GetResponse, SnapshotRequest, TransferRequest, UpgradeRequest,
+    ChangeRequest, ExamineRequest, ExamineResponse, GetRequest, GetResponse, SnapshotRequest,
+    TransferRequest, UpgradeRequest,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -165,5 +166,14 @@ impl ClusterService for Cluster {
                 })
         });
         Ok(chunks.boxed())
+    }
+
+    async fn facts(&self) -> Result<ExamineResponse, Error> {
+        let examine = |mut grpc: Grpc, request: Request<ExamineRequest>| async move {
+            grpc.examine(request).await
+        };
+        // The attempts of the other policy are too short.
+        self.call(RetryPolicy::IfNotExecuted, ExamineRequest {}, examine)
+            .await
     }
 }

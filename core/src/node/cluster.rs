@@ -11,7 +11,7 @@ use crate::service::{BackupStream, ClusterService, RequestContext};
 use crate::standalone::JOIN;
 use crate::types::{ClusterId, DiskId, NodeId, Principal};
 use async_trait::async_trait;
-use quorate_proto::cluster::{ChangeRequest, GetResponse, NewMember};
+use quorate_proto::cluster::{ChangeRequest, ExamineResponse, GetResponse, NewMember};
 use quorate_proto::peer::HelloResponse;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -92,6 +92,10 @@ impl<M: StateMachine> ClusterService for Node<M> {
         let backup = self.backup_for_client().await?;
         tracing::info!(principal = &*principal.0, "began a backup");
         Ok(backup)
+    }
+
+    async fn facts(&self) -> Result<ExamineResponse, Error> {
+        Ok(Box::pin(self.examine_members()).await)
     }
 }
 

@@ -39,6 +39,9 @@ pub struct Config {
     pub upgrade_automatically: bool,
     /// The backups that this node takes while it leads.
     pub backup: Option<Schedule>,
+    /// The certificates of the API in this process and the limit on its connections, which the node only reports.
+    pub(crate) api_tls: Option<CertFiles>,
+    pub(crate) api_connections_max: u32,
 }
 
 impl Config {
@@ -54,6 +57,8 @@ impl Config {
             memory_bytes: None,
             upgrade_automatically: false,
             backup: None,
+            api_tls: None,
+            api_connections_max: 0,
         }
     }
 

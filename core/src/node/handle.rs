@@ -2,6 +2,7 @@
 
 use super::backup::Backups;
 use super::driver::{Applied, DriverEvent};
+use super::examine::Examiner;
 use super::mailbox::{Mailbox, Refused};
 use super::peers::Peers;
 use super::status::NodeStatus;
@@ -48,6 +49,7 @@ pub(super) struct Shared<M: StateMachine> {
     pub(super) status: watch::Sender<NodeStatus>,
     pub(super) events: broadcast::Sender<Arc<Applied<M::Event>>>,
     pub(super) backups: Backups,
+    pub(super) examiner: Examiner,
     pub(super) permits: Semaphore,
     pub(super) last_request: AtomicU64,
     pub(super) stopping: tokio_util::sync::CancellationToken,

@@ -5,6 +5,7 @@ use super::bootstrap;
 use super::config::{Config, StartError};
 use super::disk;
 use super::driver::{Applied, Driver, DriverEvent};
+use super::examine::Examiner;
 use super::handle::{Node, REQUESTS_MAX, Shared, StopOnDrop};
 use super::mailbox::Mailbox;
 use super::peers::{self, ClusterMembership, Peers};
@@ -226,6 +227,7 @@ async fn start_on<M: StateMachine, D: Disk>(
         status: watch::Sender::new(NodeStatus::starting(node)),
         events: broadcast::Sender::new(EVENTS_MAX),
         backups: Backups::new(opened.disk.clone()),
+        examiner: Examiner::new(&config),
         permits: Semaphore::new(REQUESTS_MAX),
         last_request: AtomicU64::new(0),
         stopping: CancellationToken::new(),
@@ -241,6 +243,8 @@ async fn start_on<M: StateMachine, D: Disk>(
     if let Some(tls) = tls.clone() {
         shared.spawn(async move { tls.watch().await });
     }
+    let watched = Arc::clone(&shared);
+    shared.spawn(async move { watched.examiner.watch_clock().await });
     if let Some(schedule) = config.backup.clone() {
         shared.spawn(schedule.run(internal.clone()));
     }

@@ -424,6 +424,13 @@ impl cluster_server::Cluster for Grpc {
         Ok(Response::new(pb::UpgradeResponse { level }))
     }
 
+    async fn examine(
+        &self,
+        _: Request<pb::ExamineRequest>,
+    ) -> Result<Response<pb::ExamineResponse>, Status> {
+        Ok(Response::new(self.0.facts().await?))
+    }
+
     type SnapshotStream = BoxStream<'static, Result<pb::SnapshotResponse, Status>>;
 
     async fn snapshot(

@@ -30,6 +30,8 @@ impl StartContext {
                 every: Duration::from_millis(settings.backup_every_ms),
                 keep: settings.backup_keep as usize,
             }),
+            api_tls: settings.listener_tls(),
+            api_connections_max: settings.max_connections,
             ..Config::in_memory()
         };
         let peers = settings.peers.iter().flat_map(|peers| &peers.0);

@@ -75,9 +75,15 @@ impl CertFiles {
         })
     }
 
+    /// Checks that the files can be read, and that the key belongs to the certificate.
+    #[cfg(feature = "replica")]
+    pub(crate) fn check(&self) -> Result<(), TlsError> {
+        self.client(rustls::DEFAULT_VERSIONS, None).map(drop)
+    }
+
     /// Returns the validity of each file of certificates. A chain expires with its first certificate that does, and a set of
     /// authorities with its last one.
-    fn validities(&self) -> Result<Vec<(&Path, Validity)>, TlsError> {
+    pub(crate) fn validities(&self) -> Result<Vec<(&Path, Validity)>, TlsError> {
         let mut found = Vec::new();
         if let Some((file, _)) = &self.own {
             let first = certificates(file)?
@@ -181,11 +187,11 @@ impl CertFiles {
 
 /// The dates of a certificate in seconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Validity {
+pub struct Validity {
     /// The start of its validity.
-    not_before_s: u64,
+    pub not_before_s: u64,
     /// The end of its validity.
-    not_after_s: u64,
+    pub not_after_s: u64,
 }
 
 impl Validity {
@@ -213,7 +219,7 @@ impl Validity {
     }
 
     /// Describes a certificate that has expired or expires soon at this time.
-    fn warning(self, now_s: u64) -> Option<String> {
+    pub fn warning(self, now_s: u64) -> Option<String> {
         let length = self.not_after_s.saturating_sub(self.not_before_s);
         match self.not_after_s.saturating_sub(now_s) {
             0 => Some("has expired".to_owned()),

@@ -19,7 +19,7 @@ mod name;
 pub(crate) mod peer;
 pub mod upstream;
 
-pub use files::CertFiles;
+pub use files::{CertFiles, Validity};
 pub use name::PeerName;
 
 use std::sync::Arc;

@@ -159,6 +159,117 @@ pub struct SnapshotResponse {
     #[prost(bytes = "bytes", tag = "1")]
     pub data: ::prost::bytes::Bytes,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExamineRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExamineResponse {
+    #[prost(message, optional, tag = "1")]
+    pub cluster: ::core::option::Option<GetResponse>,
+    /// One for each member.
+    #[prost(message, repeated, tag = "2")]
+    pub facts: ::prost::alloc::vec::Vec<Facts>,
+}
+/// The observations of one member.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Facts {
+    #[prost(uint64, tag = "1")]
+    pub node_id: u64,
+    /// The reason if the member has sent no facts. The later fields are then empty.
+    #[prost(string, tag = "2")]
+    pub failure: ::prost::alloc::string::String,
+    /// Absent if its disk does not respond.
+    #[prost(message, optional, tag = "3")]
+    pub host: ::core::option::Option<Host>,
+    /// The members that it cannot reach, each with the reason.
+    #[prost(map = "uint64, string", tag = "4")]
+    pub unreachable: ::std::collections::HashMap<u64, ::prost::alloc::string::String>,
+    /// Its configured peers that are not members.
+    #[prost(uint64, repeated, tag = "5")]
+    pub unknown_peers: ::prost::alloc::vec::Vec<u64>,
+    /// Whether it would create a cluster of one node if its data directory were empty.
+    #[prost(bool, tag = "6")]
+    pub starts_alone: bool,
+    /// Whether it withholds votes, because the end of its log was damaged.
+    #[prost(bool, tag = "7")]
+    pub restricts_votes: bool,
+    /// The last jump of its wall clock within a day; 0 if there was none.
+    #[prost(sint64, tag = "8")]
+    pub clock_step_ms: i64,
+    /// Two readings of its clocks, about two seconds apart.
+    #[prost(message, repeated, tag = "9")]
+    pub clocks: ::prost::alloc::vec::Vec<Clocks>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Clocks {
+    #[prost(uint64, tag = "1")]
+    pub wall_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub monotonic_us: u64,
+    /// The monotonic clock of the responding node before and after the reading.
+    #[prost(uint64, tag = "3")]
+    pub asked_us: u64,
+    #[prost(uint64, tag = "4")]
+    pub answered_us: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Host {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Identifies the running kernel, which containers share. Empty if it is unknown.
+    #[prost(string, tag = "2")]
+    pub boot_id: ::prost::alloc::string::String,
+    /// Its wall clock in seconds since the Unix epoch.
+    #[prost(uint64, tag = "3")]
+    pub time_s: u64,
+    #[prost(message, repeated, tag = "4")]
+    pub certificates: ::prost::alloc::vec::Vec<Certificate>,
+    /// Absent without a data directory.
+    #[prost(message, optional, tag = "5")]
+    pub disk: ::core::option::Option<Disk>,
+    /// The limit on open files.
+    #[prost(uint64, tag = "6")]
+    pub descriptors_max: u64,
+    /// The limit on the connections of the API; 0 if there is no API.
+    #[prost(uint32, tag = "7")]
+    pub connections_max: u32,
+    /// The memory that the node uses for its limits, and the memory that its container or its host allows.
+    #[prost(uint64, tag = "8")]
+    pub memory_bytes: u64,
+    #[prost(uint64, tag = "9")]
+    pub memory_limit_bytes: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Certificate {
+    #[prost(string, tag = "1")]
+    pub file: ::prost::alloc::string::String,
+    /// Its validity in seconds since the Unix epoch.
+    #[prost(uint64, tag = "2")]
+    pub not_before_s: u64,
+    #[prost(uint64, tag = "3")]
+    pub not_after_s: u64,
+    /// The reason if the certificate, its key or its authority cannot be used.
+    #[prost(string, tag = "4")]
+    pub failure: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Disk {
+    /// The data directory.
+    #[prost(string, tag = "1")]
+    pub dir: ::prost::alloc::string::String,
+    /// Whether other users can change the directory.
+    #[prost(bool, tag = "2")]
+    pub is_shared: bool,
+    #[prost(uint64, tag = "3")]
+    pub free_bytes: u64,
+    #[prost(uint64, tag = "4")]
+    pub total_bytes: u64,
+    /// Measured with up to 200 appends of 4 KiB.
+    #[prost(uint64, tag = "5")]
+    pub sync_p99_us: u64,
+    /// The reason if the measurement has failed.
+    #[prost(string, tag = "6")]
+    pub failure: ::prost::alloc::string::String,
+}
 /// Generated client implementations.
 pub mod cluster_client {
     #![allow(
@@ -359,6 +470,32 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("quorate.cluster.v1.Cluster", "Snapshot"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Collects the facts of all members, from which `quorate doctor` finds problems. It takes a few seconds and
+        /// needs no leader.
+        pub async fn examine(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ExamineRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExamineResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.cluster.v1.Cluster/Examine",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.cluster.v1.Cluster", "Examine"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -409,6 +546,12 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::SnapshotRequest>,
         ) -> std::result::Result<tonic::Response<Self::SnapshotStream>, tonic::Status>;
+        /// Collects the facts of all members, from which `quorate doctor` finds problems. It takes a few seconds and
+        /// needs no leader.
+        async fn examine(
+            &self,
+            request: tonic::Request<super::ExamineRequest>,
+        ) -> std::result::Result<tonic::Response<super::ExamineResponse>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct ClusterServer<T> {
@@ -700,6 +843,49 @@ pub mod cluster_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.cluster.v1.Cluster/Examine" => {
+                    #[allow(non_camel_case_types)]
+                    struct ExamineSvc<T: Cluster>(pub Arc<T>);
+                    impl<T: Cluster> tonic::server::UnaryService<super::ExamineRequest>
+                    for ExamineSvc<T> {
+                        type Response = super::ExamineResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ExamineRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::examine(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ExamineSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

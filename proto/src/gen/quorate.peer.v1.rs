@@ -62,6 +62,11 @@ pub struct HelloResponse {
     /// Whether the node has a restored state and no cluster yet. Only this node may then create the cluster.
     #[prost(bool, tag = "7")]
     pub restored: bool,
+    /// The clocks of the node, for operators.
+    #[prost(uint64, tag = "8")]
+    pub wall_ms: u64,
+    #[prost(uint64, tag = "9")]
+    pub monotonic_us: u64,
 }
 /// The fields have the meaning of quorate.cluster.v1.NodeState.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -255,6 +260,8 @@ pub enum Purpose {
     Snapshot = 2,
     /// A follower sends ForwardRequests to the leader. It receives ForwardAnswers in any order.
     Forward = 3,
+    /// The caller receives one quorate.cluster.v1.Facts.
+    Facts = 4,
 }
 impl Purpose {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -267,6 +274,7 @@ impl Purpose {
             Self::Raft => "PURPOSE_RAFT",
             Self::Snapshot => "PURPOSE_SNAPSHOT",
             Self::Forward => "PURPOSE_FORWARD",
+            Self::Facts => "PURPOSE_FACTS",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -276,6 +284,7 @@ impl Purpose {
             "PURPOSE_RAFT" => Some(Self::Raft),
             "PURPOSE_SNAPSHOT" => Some(Self::Snapshot),
             "PURPOSE_FORWARD" => Some(Self::Forward),
+            "PURPOSE_FACTS" => Some(Self::Facts),
             _ => None,
         }
     }

@@ -194,6 +194,10 @@ impl ClusterService for Backend {
     async fn backup(&self, _: &Principal) -> Result<BackupStream, Error> {
         Ok(Box::pin(futures::stream::empty()))
     }
+
+    async fn facts(&self) -> Result<quorate_proto::cluster::ExamineResponse, Error> {
+        Ok(Default::default())
+    }
 }
 
 #[async_trait]

@@ -5,6 +5,7 @@
 //! connections, so that a heartbeat never waits behind a slice.
 
 mod discovery;
+mod facts;
 mod forward_client;
 mod forward_server;
 mod hello;
@@ -14,6 +15,7 @@ mod messages;
 mod server;
 mod snapshots;
 
+pub(super) use facts::{CLOCK_INTERVAL, own_clocks};
 pub(super) use hello::Answers;
 #[cfg(test)]
 pub(super) use membership::fixtures;

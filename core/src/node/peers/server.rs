@@ -5,7 +5,7 @@
 
 use super::link::Link;
 use super::membership::NO_CLUSTER;
-use super::{forward_server, messages, snapshots};
+use super::{forward_server, messages, own_clocks, snapshots};
 use crate::connections::{Connection, Connections};
 use crate::log::Disk;
 use crate::machine::StateMachine;
@@ -104,6 +104,15 @@ impl<M: StateMachine, D: Disk> Server<M, D> {
                 let receiving = snapshots::receive(shared, from, disk, &self.receiving, link);
                 stopping.run_until_cancelled(Box::pin(receiving)).await;
             }
+            Purpose::Facts => {
+                if let Some(facts) = stopping
+                    .run_until_cancelled(Box::pin(self.node.own_facts()))
+                    .await
+                {
+                    // The caller reports a failure.
+                    let _ = link.writer.send(facts).await;
+                }
+            }
             Purpose::Forward => {
                 forward_server::serve(&self.node, &mut link).await;
                 link.close().await;
@@ -133,8 +142,11 @@ impl<M: StateMachine, D: Disk> Server<M, D> {
         let request: HelloRequest = link.reader.next().await.ok()?;
         let membership = self.node.shared.peers.membership().borrow().clone();
         let purpose = membership.authorize(&request, certified);
+        let clocks = own_clocks();
         let response = match purpose.clone() {
             Ok(_) => HelloResponse {
+                wall_ms: clocks.wall_ms,
+                monotonic_us: clocks.monotonic_us,
                 state: Some(membership.state(&self.node.status().borrow())),
                 ..membership.hello_response()
             },

@@ -1,0 +1,221 @@
+//! `quorate doctor`: collects the facts about this host, the servers and their cluster. `crate::doctor` has the rules.
+
+use crate::context::Context;
+use crate::doctor::Report;
+use crate::errors::{Exit, Failure, Outcome};
+use crate::output::{Document, Render};
+use crate::table::Table;
+use clap::Args;
+use futures::future::join_all;
+use quorate_core::client::{self, Cluster};
+use quorate_core::error::{Code, Error};
+use quorate_core::node::HostSettings;
+use quorate_core::runtime::settings::{Origin, ServeFlags};
+use quorate_core::runtime::{Pattern, Settings};
+use quorate_core::service::ClusterService as _;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::net::TcpStream;
+
+/// The limit on the response time of a server or a peer.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The subject of the findings about the settings and the host of this process.
+const HERE: &str = "this host";
+
+/// Find the problems of a node, a cluster or a client, and show how to fix them; exits 1 if there are any
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples, for a client and its cluster, and for a node on its own host:
+  quorate doctor --servers http://10.0.0.1:7072,http://10.0.0.2:7072,http://10.0.0.3:7072
+  quorate doctor --config /etc/quorate.toml --data-dir /var/lib/quorate
+
+With a data directory, it examines this host with the settings of a node, which need not run. Without one, or if servers
+are set, it examines the connection to each server, and all members of their cluster. Each node measures its disk for a second."
+)]
+pub(crate) struct Doctor {
+    #[command(flatten)]
+    flags: ServeFlags,
+}
+
+impl Doctor {
+    pub(crate) async fn run(self, context: Context) -> Outcome {
+        let mut report = Report::default();
+        report.examined.push(HERE.to_owned());
+        match Settings::load(Pattern::WorkQueue, &self.flags.values) {
+            Ok(settings) => examine(&settings, &mut report).await,
+            Err(failure) => wrong_settings(&failure.message, &mut report),
+        }
+        context.output.print(&report)?;
+        match report.findings.len() {
+            0 => Ok(()),
+            _ => Err(Failure::silent(Exit::Refused)),
+        }
+    }
+}
+
+fn wrong_settings(problem: &str, report: &mut Report) {
+    report.add(
+        "settings",
+        HERE,
+        problem,
+        "correct the settings, which `quorate config docs` describes",
+    );
+}
+
+async fn examine(settings: &Settings, report: &mut Report) {
+    let is_node = settings.data_dir.is_some();
+    let certificates = [
+        settings.peer_tls(),
+        settings.listener_tls(),
+        settings.servers_tls(),
+    ];
+    let host = HostSettings {
+        data_dir: settings.data_dir.clone(),
+        certificates: certificates.into_iter().flatten().collect(),
+        connections_max: if is_node { settings.max_connections } else { 0 },
+        memory_bytes: settings.memory_bytes.filter(|_| is_node),
+    };
+    report.host(HERE, &host.examine());
+    if is_node {
+        examine_peers(settings, report).await;
+    }
+    if !is_node
+        || settings
+            .show()
+            .any(|(row, _, origin)| row.name == "servers" && *origin != Origin::Default)
+    {
+        match settings.cluster() {
+            Ok(config) => examine_servers(&config, report).await,
+            Err(failure) => wrong_settings(&failure.message, report),
+        }
+    }
+}
+
+/// Checks that this host reaches the ports of the other configured peers.
+async fn examine_peers(settings: &Settings, report: &mut Report) {
+    let peers = Vec::from_iter(settings.peers.iter().flat_map(|peers| &peers.0));
+    if peers.len() > 1 && settings.node_id.is_none() {
+        return wrong_settings(
+            "QUORATE_PEERS contains several replicas, but QUORATE_NODE_ID is not set",
+            report,
+        );
+    }
+    let others = peers
+        .into_iter()
+        .filter(|(node, _)| settings.node_id.is_some_and(|own| own != **node));
+    let attempts = others.map(|(node, address)| async move {
+        let connected =
+            tokio::time::timeout(TIMEOUT, TcpStream::connect(address.to_string())).await;
+        (
+            node,
+            address,
+            connected
+                .unwrap_or_else(|elapsed| Err(elapsed.into()))
+                .err(),
+        )
+    });
+    for (node, address, error) in join_all(attempts).await {
+        if let Some(error) = error {
+            report.add(
+                "peers",
+                HERE,
+                &format!("node {node} cannot be reached at {address}: {error}"),
+                &format!("start that node, or correct the firewall or QUORATE_PEERS until `curl telnet://{address}` connects"),
+            );
+        }
+    }
+}
+
+/// Checks the connection to each server, and then their cluster.
+async fn examine_servers(config: &client::Config, report: &mut Report) {
+    let requests = config.servers.iter().map(async |server| {
+        let mut config = config.clone();
+        config.servers = vec![server.clone()];
+        let client = Cluster::new(&config)?;
+        let cluster = client.describe_once(TIMEOUT).await?;
+        Ok::<_, Error>((client, cluster))
+    });
+    let mut clusters = BTreeMap::new();
+    for (server, response) in config.servers.iter().zip(join_all(requests).await) {
+        report.examined.push(server.clone());
+        match response {
+            Ok((_, cluster)) if cluster.cluster_id.is_empty() => report.add(
+                "membership",
+                server,
+                "it is not a member of a cluster yet",
+                "start all initial peers, or run the `quorate cluster add` that its log names",
+            ),
+            // A node that knows the leader is probably connected to most others.
+            Ok((client, cluster))
+                if cluster.leader != 0 || !clusters.contains_key(&cluster.cluster_id) =>
+            {
+                clusters.insert(cluster.cluster_id, (server, client));
+            }
+            Ok(_) => {}
+            Err(error) => unusable(server, &error, report),
+        }
+    }
+    if clusters.len() > 1 {
+        let list = Vec::from_iter(
+            clusters
+                .iter()
+                .map(|(id, (server, _))| format!("{server} belongs to cluster {id}")),
+        );
+        report.add(
+            "servers",
+            HERE,
+            &list.join(", but "),
+            "set `QUORATE_SERVERS` to the servers of one cluster",
+        );
+    } else if let Some((id, (server, client))) = clusters.pop_first() {
+        match client.facts().await {
+            Ok(found) => {
+                report.examined.push(format!("cluster {id}"));
+                report.cluster(&found.cluster.unwrap_or_default(), &found.facts);
+            }
+            Err(error) => unusable(server, &error, report),
+        }
+    }
+}
+
+fn unusable(server: &str, error: &Error, report: &mut Report) {
+    let remedy = match error.code {
+        Code::Unauthenticated => {
+            "set `QUORATE_SERVERS_TOKEN_FILE` to a file with a token of the server"
+        }
+        _ => {
+            "start the server with `quorate serve`, or correct `QUORATE_SERVERS` and the certificates"
+        }
+    };
+    report.add("servers", server, &error.detail, remedy);
+}
+
+impl Document for Report {
+    fn document(&self) -> impl Serialize {
+        self
+    }
+}
+
+impl Render for Report {
+    fn table(&self) -> Table {
+        let mut table = Table::fields();
+        for it in &self.findings {
+            table.below(&format!(
+                "[{}] {}: {}\n  fix: {}\n\n",
+                it.check, it.subject, it.problem, it.remedy
+            ));
+        }
+        let count = match self.findings.len() {
+            0 => "No problem".to_owned(),
+            1 => "1 problem".to_owned(),
+            count => format!("{count} problems"),
+        };
+        table.below(&format!(
+            "{count} found. Examined: {}.",
+            self.examined.join(", ")
+        ));
+        table
+    }
+}

@@ -1,0 +1,203 @@
+//! The rules for a cluster as a whole.
+
+use super::{Report, node};
+use quorate_proto::cluster::{Facts, GetResponse, Member};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The subject of findings that concern no single node.
+const CLUSTER: &str = "cluster";
+
+/// The lag from which a member is behind.
+const LAG_MS_MAX: u64 = 1_000;
+
+impl Report {
+    /// Checks a cluster with the facts of its members.
+    pub(crate) fn cluster(&mut self, cluster: &GetResponse, facts: &[Facts]) {
+        if cluster.leader == 0 {
+            self.add(
+                "leader",
+                CLUSTER,
+                "it has no leader",
+                "start and connect a majority of the voters; if their data is lost, see `quorate cluster unsafe-recover --help`",
+            );
+        }
+        for member in &cluster.members {
+            self.connections(member, facts);
+            if let Some(own) = facts
+                .iter()
+                .find(|it| it.node_id == member.node_id && it.failure.is_empty())
+            {
+                self.member(cluster, member, own);
+            }
+        }
+        self.clocks(facts);
+        self.versions(cluster);
+        self.placement(cluster, facts);
+    }
+
+    /// Checks the connections from all other members to this one.
+    fn connections(&mut self, member: &Member, facts: &[Facts]) {
+        let Member {
+            node_id: id, peer, ..
+        } = member;
+        let others = facts
+            .iter()
+            .filter(|it| it.node_id != *id && it.failure.is_empty());
+        let failed = Vec::from_iter(
+            others
+                .clone()
+                .filter_map(|it| Some((it.node_id, it.unreachable.get(id)?))),
+        );
+        let failure = facts
+            .iter()
+            .find(|it| it.node_id == *id && !it.failure.is_empty());
+        if let Some(Facts { failure, .. }) =
+            failure.filter(|_| failed.is_empty() || failed.len() == others.count())
+        {
+            return self.add(
+                "peers",
+                &node(*id),
+                &format!("it {failure}"),
+                &format!("start it at {peer}; if its data is lost, start it with an empty directory and run `quorate cluster replace {id} {peer}`"),
+            );
+        }
+        for (from, reason) in failed {
+            self.add(
+                "peers",
+                &node(from),
+                &format!("from this node, node {id} {reason}"),
+                &format!("run `curl telnet://{peer}` on its host, and correct the firewall, the certificates, or its QUORATE_PEERS"),
+            );
+        }
+    }
+
+    fn member(&mut self, cluster: &GetResponse, member: &Member, facts: &Facts) {
+        let (id, subject) = (member.node_id, &node(member.node_id));
+        let replace = format!("`quorate cluster replace {id} ADDRESS`");
+        match &facts.host {
+            Some(host) => self.host(subject, host),
+            None => self.add(
+                "data_dir",
+                subject,
+                "its disk does not respond",
+                &format!("check `dmesg` on its host, or run {replace}"),
+            ),
+        }
+        let lag_ms = member.progress.map_or(0, |progress| progress.lag_ms);
+        let unready = member
+            .state
+            .as_ref()
+            .filter(|state| !state.ready && cluster.leader != 0);
+        let problem = match unready {
+            Some(state) => Some(format!("it is not ready: {}", state.reason)),
+            None => (lag_ms >= LAG_MS_MAX).then(|| format!("it is {lag_ms} ms behind the leader")),
+        };
+        if let Some(problem) = problem {
+            self.add(
+                "lag",
+                subject,
+                &problem,
+                &format!(
+                    "if `quorate cluster status` shows no progress, check its log, or run {replace}"
+                ),
+            );
+        }
+        if facts.restricts_votes {
+            self.add(
+                "vote_restriction",
+                subject,
+                "the end of its log was damaged, so it withholds votes until it has caught up",
+                &format!("start all other nodes, and check its disk; if the damage returns, run {replace}"),
+            );
+        }
+        for peer in &facts.unknown_peers {
+            self.add(
+                "membership",
+                subject,
+                &format!("its QUORATE_PEERS names node {peer}, which is not a member"),
+                "remove that node from the setting, or admit it with `quorate cluster add ADDRESS`",
+            );
+        }
+        if facts.starts_alone && cluster.members.len() > 1 {
+            self.add(
+                "membership",
+                subject,
+                "it has the settings of a single node, and would create another cluster if it lost its data",
+                "set `QUORATE_JOIN` to the API addresses of the other members",
+            );
+        }
+    }
+
+    fn versions(&mut self, cluster: &GetResponse) {
+        let members = &cluster.members;
+        let running = members.iter().filter(|member| !member.version.is_empty());
+        let versions = BTreeSet::from_iter(running.clone().map(|member| &member.version));
+        // A member that does not respond counts as level 0.
+        let common = members
+            .iter()
+            .map(|member| member.levels.map_or(0, |levels| levels.max))
+            .min()
+            .unwrap_or(0);
+        if versions.len() > 1 {
+            let nodes = Vec::from_iter(
+                running.map(|member| format!("node {} runs {}", member.node_id, member.version)),
+            );
+            self.add(
+                "versions",
+                CLUSTER,
+                &nodes.join(", "),
+                "restart the nodes with one version, and then run `quorate cluster upgrade`",
+            );
+        } else if cluster.level != 0 && common > cluster.level {
+            self.add(
+                "level",
+                CLUSTER,
+                &format!("all nodes know machine level {common}, but level {} is active", cluster.level),
+                "run `quorate cluster upgrade` when you no longer need to return to the earlier version",
+            );
+        }
+    }
+
+    /// Checks that a majority of the voters survives the loss of any one host.
+    fn placement(&mut self, cluster: &GetResponse, facts: &[Facts]) {
+        let voters = Vec::from_iter(
+            cluster
+                .members
+                .iter()
+                .filter(|it| !it.learner)
+                .map(|it| it.node_id),
+        );
+        if voters.len() < 3 {
+            return self.add(
+                "redundancy",
+                CLUSTER,
+                &format!("it has {} of the 3 voters that it needs to survive the loss of one", voters.len()),
+                "start nodes on other hosts with QUORATE_JOIN, and run `quorate cluster add ADDRESS` for each",
+            );
+        }
+        let mut hosts = BTreeMap::<&str, Vec<u64>>::new();
+        for facts in facts.iter().filter(|it| voters.contains(&it.node_id)) {
+            if let Some(host) = &facts.host {
+                // Containers on one host have different names.
+                let key = if host.boot_id.is_empty() {
+                    &host.name
+                } else {
+                    &host.boot_id
+                };
+                hosts.entry(key).or_default().push(facts.node_id);
+            }
+        }
+        for nodes in hosts
+            .values()
+            .filter(|nodes| nodes.len() * 2 >= voters.len())
+        {
+            let list = Vec::from_iter(nodes.iter().map(u64::to_string)).join(", ");
+            self.add(
+                "redundancy",
+                CLUSTER,
+                &format!("the nodes {list} run on one host, without which there is no majority"),
+                &format!("start a node on another host with QUORATE_JOIN, and run `quorate cluster replace {} ADDRESS`", nodes[0]),
+            );
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! Collects the facts from which `quorate doctor` finds the problems of a cluster.
+
+use super::peers::{CLOCK_INTERVAL, own_clocks};
+use super::{Config, HostSettings, Node};
+use crate::clock;
+use crate::machine::StateMachine;
+use crate::replica::Member;
+use crate::types::{ClockReading, MonoInstant, NodeId};
+use quorate_proto::cluster as pb;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, watch};
+
+/// The limit on the time in which a node examines its host. Peers wait a little longer for its facts.
+const HOST_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The interval at which the wall clock is compared with the monotonic clock, and the smallest difference that is a step.
+const STEP_INTERVAL: Duration = Duration::from_secs(5);
+const STEP_MS_MIN: u64 = 1_000;
+
+/// The time for which a step of the wall clock is reported.
+const STEP_REPORTED: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The settings and observations that a node reports.
+pub(super) struct Examiner {
+    /// Locked while the host is examined, so that a disk that does not respond blocks only one thread.
+    host: Arc<Mutex<HostSettings>>,
+    peers: BTreeMap<NodeId, String>,
+    starts_alone: bool,
+    /// The time and the size in milliseconds of the last step of the wall clock.
+    step: watch::Sender<(MonoInstant, i64)>,
+    /// Locked while facts are collected, so that clients cannot occupy the peer ports.
+    collecting: Mutex<()>,
+}
+
+impl Examiner {
+    pub(super) fn new(config: &Config) -> Self {
+        let host = HostSettings {
+            data_dir: config.data_dir.clone(),
+            certificates: config
+                .peer_tls
+                .iter()
+                .chain(&config.api_tls)
+                .cloned()
+                .collect(),
+            connections_max: config.api_connections_max,
+            memory_bytes: config.memory_bytes,
+        };
+        Self {
+            host: Arc::new(Mutex::new(host)),
+            peers: config.peers.clone(),
+            starts_alone: config.may_bootstrap() && config.peers.len() == 1,
+            step: watch::Sender::default(),
+            collecting: Mutex::default(),
+        }
+    }
+
+    /// Records the steps of the wall clock. Never returns.
+    pub(super) async fn watch_clock(&self) {
+        let mut before = clock::now();
+        loop {
+            tokio::time::sleep(STEP_INTERVAL).await;
+            let now = clock::now();
+            if let Some(step_ms) = step_ms(before, now) {
+                tracing::warn!(step_ms, "the wall clock was set, or the host was suspended");
+                self.step.send_replace((now.mono, step_ms));
+            }
+            before = now;
+        }
+    }
+
+    async fn host(&self) -> Option<pb::Host> {
+        let examined = async {
+            let host = Arc::clone(&self.host).lock_owned().await;
+            tokio::task::spawn_blocking(move || host.examine())
+                .await
+                .ok()
+        };
+        tokio::time::timeout(HOST_TIMEOUT, examined).await.ok()?
+    }
+}
+
+/// Returns by how much the wall clock has jumped between two readings, if it has.
+fn step_ms(before: ClockReading, now: ClockReading) -> Option<i64> {
+    let elapsed_ms = now.mono.saturating_duration_since(before.mono).as_millis() as i64;
+    let step_ms = now.wall_ms as i64 - before.wall_ms as i64 - elapsed_ms;
+    (step_ms.unsigned_abs() >= STEP_MS_MIN).then_some(step_ms)
+}
+
+impl<M: StateMachine> Node<M> {
+    /// Returns the cluster and the facts of all members.
+    pub(super) async fn examine_members(&self) -> pb::ExamineResponse {
+        let _collecting = self.shared.examiner.collecting.lock().await;
+        let clocks = async {
+            let first = own_clocks();
+            tokio::time::sleep(CLOCK_INTERVAL).await;
+            vec![first, own_clocks()]
+        };
+        let peers = &self.shared.peers;
+        let members = peers.members();
+        let (cluster, own, clocks, mut facts) = futures::join!(
+            Box::pin(self.describe_with(&members)),
+            self.own_facts(),
+            clocks,
+            peers.facts()
+        );
+        facts.push(pb::Facts { clocks, ..own });
+        facts.sort_by_key(|facts| facts.node_id);
+        pb::ExamineResponse {
+            cluster: Some(cluster),
+            facts,
+        }
+    }
+
+    /// Returns the facts of this node, without its clocks.
+    pub(super) async fn own_facts(&self) -> pb::Facts {
+        let examiner = &self.shared.examiner;
+        let (host, states) = futures::join!(examiner.host(), self.states());
+        let status = self.status().borrow().clone();
+        let membership = self.shared.peers.membership().borrow().clone();
+        let unreachable = states.into_iter().filter_map(|(node, state)| {
+            let reason = match state.map(|state| state.identity) {
+                Ok(Some(it)) if it.node_id == node.0 && membership.admits(&it) => return None,
+                Ok(_) => "is not the node that responds at its address".to_owned(),
+                Err(reason) => reason,
+            };
+            Some((node.0, reason))
+        });
+        let is_member = |peer: NodeId| {
+            let has_it = |member: &Member| member.node == peer || member.number == peer;
+            membership.members.all.iter().any(has_it)
+        };
+        let (stepped, step_ms) = *examiner.step.borrow();
+        let is_recent = clock::monotonic().saturating_duration_since(stepped) < STEP_REPORTED;
+        pb::Facts {
+            node_id: status.node.0,
+            host,
+            unreachable: unreachable.collect(),
+            unknown_peers: examiner
+                .peers
+                .keys()
+                .filter(|peer| !is_member(**peer))
+                .map(|peer| peer.0)
+                .collect(),
+            starts_alone: examiner.starts_alone,
+            restricts_votes: status.replica.restricts_votes,
+            clock_step_ms: if is_recent { step_ms } else { 0 },
+            ..pb::Facts::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_step_of_the_wall_clock_is_distinguished_from_the_passing_of_time() {
+        let at = |seconds: u64, wall_ms| ClockReading {
+            mono: MonoInstant(seconds * 1_000_000_000),
+            wall_ms,
+        };
+        let steps =
+            [160_020, 163_000, 40_000].map(|wall_ms| step_ms(at(1, 100_000), at(61, wall_ms)));
+        assert_eq!(steps, [None, Some(3_000), Some(-120_000)]);
+    }
+}

@@ -1,0 +1,117 @@
+//! Examines the host of a node or a client for `quorate doctor`.
+
+use crate::clock;
+use crate::memory;
+use crate::standalone::is_quorate_program;
+use crate::tls::CertFiles;
+use quorate_proto::cluster as pb;
+use rustix::process::{Resource, getrlimit};
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// The limits on the syncs that are measured, and on the time after which no further one starts.
+const SYNCS_MAX: usize = 200;
+const SYNC_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The settings that concern the host of a process.
+#[derive(Clone, Debug, Default)]
+pub struct HostSettings {
+    /// The data directory. If it does not exist, the directory in which it would be created is examined.
+    pub data_dir: Option<PathBuf>,
+    /// The certificates of all kinds of connections.
+    pub certificates: Vec<CertFiles>,
+    /// The limit on the connections of the API, or 0 if there is none.
+    pub connections_max: u32,
+    /// The configured memory in bytes.
+    pub memory_bytes: Option<u64>,
+}
+
+impl HostSettings {
+    /// Returns the facts about this host. It blocks for about a second, while it measures syncs of a temporary file.
+    pub fn examine(&self) -> pb::Host {
+        let descriptors = getrlimit(Resource::Nofile);
+        // The programs of Quorate raise their limit to the maximum.
+        let descriptors = if is_quorate_program() {
+            descriptors.maximum
+        } else {
+            descriptors.current
+        };
+        let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+        pb::Host {
+            name: rustix::system::uname()
+                .nodename()
+                .to_string_lossy()
+                .into_owned(),
+            boot_id: boot_id.trim().to_owned(),
+            time_s: clock::wall_ms() / 1000,
+            certificates: self.certificates.iter().flat_map(certificates).collect(),
+            disk: self.data_dir.as_deref().map(|dir| {
+                let mut facts = pb::Disk {
+                    dir: dir.display().to_string(),
+                    ..pb::Disk::default()
+                };
+                if let Err(error) = examine_disk(dir, &mut facts) {
+                    facts.failure = error.to_string();
+                }
+                facts
+            }),
+            descriptors_max: descriptors.unwrap_or(u64::MAX),
+            connections_max: self.connections_max,
+            memory_bytes: memory::available(self.memory_bytes),
+            memory_limit_bytes: memory::available(None),
+        }
+    }
+}
+
+fn certificates(files: &CertFiles) -> Vec<pb::Certificate> {
+    match files.check().and_then(|()| files.validities()) {
+        Ok(found) => Vec::from_iter(found.into_iter().map(|(file, validity)| pb::Certificate {
+            file: file.display().to_string(),
+            not_before_s: validity.not_before_s,
+            not_after_s: validity.not_after_s,
+            failure: String::new(),
+        })),
+        Err(error) => {
+            let file = files
+                .own
+                .as_ref()
+                .map(|(cert, _)| cert)
+                .or(files.ca.as_ref());
+            let file = file
+                .map(|file| file.display().to_string())
+                .unwrap_or_default();
+            vec![pb::Certificate {
+                file,
+                failure: error.to_string(),
+                ..pb::Certificate::default()
+            }]
+        }
+    }
+}
+
+fn examine_disk(dir: &Path, facts: &mut pb::Disk) -> io::Result<()> {
+    facts.is_shared = fs::metadata(dir).is_ok_and(|dir| dir.mode() & 0o022 != 0);
+    let dir = std::path::absolute(dir)?;
+    let dir = dir.ancestors().find(|dir| dir.exists()).unwrap_or(&dir);
+    let volume = rustix::fs::statvfs(dir)?;
+    facts.free_bytes = volume.f_bavail.saturating_mul(volume.f_frsize);
+    facts.total_bytes = volume.f_blocks.saturating_mul(volume.f_frsize);
+
+    let path = dir.join(format!("doctor-{:016x}", rand::random::<u64>()));
+    let mut file = File::create_new(&path)?;
+    fs::remove_file(&path)?;
+    let (start, mut times) = (Instant::now(), Vec::new());
+    while times.is_empty() || (times.len() < SYNCS_MAX && start.elapsed() < SYNC_TIME_MAX) {
+        let before = Instant::now();
+        file.write_all(&[0xa5; 4096])?;
+        file.sync_data()?;
+        times.push(before.elapsed());
+    }
+    times.sort_unstable();
+    let p99 = times[(times.len() * 99).div_ceil(100) - 1];
+    facts.sync_p99_us = u64::try_from(p99.as_micros()).unwrap_or(u64::MAX);
+    Ok(())
+}
