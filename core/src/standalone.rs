@@ -47,7 +47,7 @@ pub const PEER_TLS_CERT: Setting = Setting("QUORATE_PEER_TLS_CERT", "CertFiles::
 pub const PEER_TLS_CA: Setting = Setting("QUORATE_PEER_TLS_CA", "CertFiles::ca");
 /// The members to which a new node connects.
 pub const JOIN: Setting = Setting("QUORATE_JOIN", "NodeConfig::joining");
-/// The remedy if the data of a node cannot be used any more.
+/// The remedy if the data of a node can no longer be used.
 pub const REPLACE_NODE: &str = "do not edit the data directory, and keep it; if the other nodes are a majority, start this one \
     with another, empty directory, and admit it with `quorate cluster replace` (see docs/operations.md)";
 /// The memory of a node.

@@ -63,6 +63,8 @@ First start the new node with an empty data directory, and with QUORATE_JOIN set
         options: Options,
     },
     /// Make learners that have caught up voters
+    #[command(after_help = "Example:
+  quorate cluster promote 4")]
     Promote {
         /// ID or peer address of a learner
         #[arg(value_name = "MEMBER", required = true)]
@@ -71,6 +73,8 @@ First start the new node with an empty data directory, and with QUORATE_JOIN set
         options: Options,
     },
     /// Let another voter lead the cluster
+    #[command(after_help = "Example:
+  quorate cluster transfer --to 2")]
     Transfer {
         /// ID or peer address of the next leader; by default the voter with the longest log
         #[arg(long, value_name = "MEMBER")]

@@ -102,7 +102,7 @@ pub struct Member {
     pub number: NodeId,
     /// The `host:port` at which the other nodes reach it. It is empty for a single node that has no address.
     pub peer: String,
-    /// Its role.
+    /// The part that it has in the group.
     pub role: Role,
 }
 
