@@ -7,6 +7,9 @@ use super::types::AttemptOutcome;
 impl QueueStateMachine {
     /// Ends all leases without counting their attempts, and removes all sessions. Returns the longest duration of these leases.
     pub(super) fn end_all_sessions(&mut self, ctx: &mut Ctx<'_>) -> u64 {
+        // All positions of the old cluster are then too old, so that its event streams continue with a reset.
+        self.history
+            .begin_entry(&mut self.header.revision, *ctx.token_last);
         let mut longest_ms = 0;
         for lease in Vec::from_iter(self.holds.values().flatten().copied()) {
             if let Some(grant) = self.live_grant(lease) {

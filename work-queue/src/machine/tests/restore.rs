@@ -13,11 +13,13 @@ fn leased_jobs_become_ready_without_a_counted_attempt_and_cancelled_ones_end() {
     let (session, leases) = rig.lease(None, 2);
     rig.run(Command::CancelJob { job: ids[1] }).unwrap();
 
+    rig.token = FencingToken(1 << 40);
     assert_eq!(
         rig.entry(QueueStateMachine::end_sessions),
         leases[0].lease_ms
     );
     rig.machine = rig.restored(100);
+    assert!(rig.machine.header.revision > rig.token.0);
     assert_eq!(rig.view(ids[0]).state, State::Ready);
     assert_eq!(rig.view(ids[1]).state, State::Cancelled);
     assert_eq!(
