@@ -109,6 +109,7 @@ fn example(path: &str) -> String {
         .replace("{schedule}", "s")
         .replace("{worker}", "w")
         .replace("{name}", "n")
+        .replace("{id}", "1")
 }
 
 /// Proves that every integer in a body can also be sent as a float without a fraction, as some languages do.

@@ -312,7 +312,10 @@ fn every_missing_file_is_reported() {
         // If the oldest segment is missing, the error reports its entries as missing.
         let oldest = names(&disk, "segment-").first() == Some(&name);
         assert!(oldest || points_at(&error, &name, 0), "{name}: {error}");
-        assert!(error.to_string().contains("replace the node"), "{error}");
+        assert!(
+            error.to_string().contains("quorate cluster replace"),
+            "{error}"
+        );
     }
     let segments = names(&disk, "segment-");
     for name in &segments {
