@@ -106,3 +106,18 @@ fn a_tick_waits_while_its_queue_is_draining() {
     rig.tick();
     assert_eq!((rig.queue().counts.ready, view(&rig).waiting), (2, vec![]));
 }
+
+#[test]
+fn a_restore_repeats_no_tick_and_the_schedule_continues() {
+    let mut rig = Rig::new();
+    rig.run(put("* * * * * *", "UTC")).unwrap();
+    rig.pass(1_000);
+    rig.tick();
+    rig.entry(QueueStateMachine::end_sessions);
+    rig.machine = rig.restored(100);
+    rig.tick();
+    assert_eq!(rig.queue().counts.ready, 1);
+    rig.pass(1_000);
+    rig.tick();
+    assert_eq!(rig.queue().counts.ready, 2);
+}
