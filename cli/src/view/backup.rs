@@ -135,7 +135,9 @@ impl Render for NewClusterDocument {
             .field_if("old files", self.old_files.as_ref())
             .below(&format!(
                 "\n1. Stop all nodes of the old cluster, and wait for the longest lease that your clients use.\n\
-                 2. Start node {} with this data directory, and all other nodes with empty ones.",
+                 2. Start node {} with this data directory, and all other nodes with empty ones. QUORATE_PEERS must list \
+                 it on all of them.\n\
+                 3. Check that `quorate cluster status -o json` shows the new cluster.",
                 self.node_id
             ));
         table

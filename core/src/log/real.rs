@@ -42,8 +42,7 @@ impl RealDisk {
             .map_err(|e| failed("cannot create the data directory", e))?;
         let lock = lock(dir)?;
         let handle = File::open(dir).map_err(|e| failed("cannot open the data directory", e))?;
-        let mode = handle.metadata().map_or(0, |metadata| metadata.mode());
-        if mode & 0o022 != 0 {
+        if handle.metadata().is_ok_and(|dir| is_shared(&dir)) {
             tracing::warn!(
                 dir = %dir.display(),
                 "other users can change the data directory; run chmod go-w on it"
@@ -258,6 +257,12 @@ impl DiskFile for RealFile {
     fn size(&self) -> u64 {
         self.size
     }
+}
+
+/// Whether other users can change a directory. The group of this process does not count, because Kubernetes gives it a volume.
+pub(crate) fn is_shared(dir: &std::fs::Metadata) -> bool {
+    let is_own_group = dir.gid() == rustix::process::getegid().as_raw();
+    dir.mode() & if is_own_group { 0o002 } else { 0o022 } != 0
 }
 
 #[cfg(test)]

@@ -108,6 +108,12 @@ fn evaluate(
             members_of(response)?,
         ))
     });
+    if me.restored.is_some() && config.check_bootstrap().is_err() {
+        return BootstrapRound::Refused(format!(
+            "this node has a restored state; list it among 1, 3 or 5 nodes in {PEERS} of all nodes, because the others \
+             otherwise create an empty cluster"
+        ));
+    }
     match clusters.max_by_key(|(_, members)| members.index) {
         Some((cluster, _)) if me.restored.is_some() => BootstrapRound::Wait(format!(
             "this node has a restored state, but cluster {cluster} still runs; stop the other nodes, and start them with empty data directories"
@@ -180,7 +186,7 @@ fn create(
             .map(|(node, _)| *node)
             .chain(me.restored.map(|_| me.me.node)),
     );
-    BootstrapRound::Wait(if !config.may_bootstrap() {
+    BootstrapRound::Wait(if !config.may_bootstrap() && me.restored.is_none() {
         format!("no member of a cluster responds; check {JOIN} and {PEERS}. {missing}")
     } else if !missing.is_empty() {
         format!("the first start of a cluster needs all nodes: {missing}")
@@ -375,6 +381,19 @@ mod tests {
                 "{reason}"
             );
         }
+    }
+
+    #[test]
+    fn a_restored_node_creates_its_cluster_even_if_it_is_set_to_join_but_must_be_among_the_peers() {
+        let restored = |node| ClusterMembership {
+            restored: Some(CLUSTER),
+            ..unformed(node)
+        };
+        let alone = Config::cluster(1, [(1, "host-1:1")], "").joining();
+        let round = super::evaluate(&restored(1), &alone, &Answers::new(), ClusterId(8));
+        assert!(matches!(round, BootstrapRound::InitialConfig(it) if it.cluster == CLUSTER));
+        let round = evaluate(&restored(4), &answers([unformed(1)]), CLUSTER);
+        assert!(matches!(round, BootstrapRound::Refused(why) if why.contains("empty cluster")));
     }
 
     #[test]

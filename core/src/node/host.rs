@@ -8,7 +8,6 @@ use quorate_proto::cluster as pb;
 use rustix::process::{Resource, getrlimit};
 use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -93,7 +92,7 @@ fn certificates(files: &CertFiles) -> Vec<pb::Certificate> {
 }
 
 fn examine_disk(dir: &Path, facts: &mut pb::Disk) -> io::Result<()> {
-    facts.is_shared = fs::metadata(dir).is_ok_and(|dir| dir.mode() & 0o022 != 0);
+    facts.is_shared = fs::metadata(dir).is_ok_and(|dir| crate::log::is_shared(&dir));
     let dir = std::path::absolute(dir)?;
     let dir = dir.ancestors().find(|dir| dir.exists()).unwrap_or(&dir);
     let volume = rustix::fs::statvfs(dir)?;

@@ -118,17 +118,20 @@ pub fn restore<M: StateMachine>(
         ));
     }
     let (header, state) = load::<M>(file)?;
-    let behind_ms = header
-        .time
-        .min(state.time())
-        .saturating_ms_since(LogTime(clock::wall_ms()));
+    check_clock(header.time.min(state.time()))?;
+    Ok(write(state, header.time, dir, node)?)
+}
+
+/// Fails if the clock of this host is far behind the time of a state, because the clock determines the new fencing tokens.
+fn check_clock(time: LogTime) -> Result<(), RestoreError> {
+    let behind_ms = time.saturating_ms_since(LogTime(clock::wall_ms()));
     if behind_ms > CLOCK_BEHIND_MS_MAX {
         return Err(RestoreError(format!(
-            "the clock of this host is {} s behind the backup, so fencing tokens could repeat; set the clock",
+            "the clock of this host is {} s behind the data, so fencing tokens could repeat; set the clock",
             behind_ms / 1000
         )));
     }
-    Ok(write(state, header.time, dir, node)?)
+    Ok(())
 }
 
 /// Formats an empty directory with the first state of a new cluster.
@@ -199,7 +202,7 @@ impl<M: StateMachine> Survivor<M> {
         let no_cluster = || {
             rejected(
                 dir,
-                "belongs to no cluster; name the data directory of a node that was a member",
+                "belongs to no cluster; name the data directory of a node that was a member, or start the node if this one was already recovered",
             )
         };
         if RealDisk::is_unused(dir)? {
@@ -235,8 +238,9 @@ impl<M: StateMachine> Survivor<M> {
     /// the directory inside it to which the old files were moved.
     ///
     /// # Errors
-    /// The disk is full or fails.
+    /// The clock of this host is behind the state, or the disk is full or fails.
     pub fn recover(self) -> Result<(NewCluster, PathBuf), RestoreError> {
+        check_clock(self.time)?;
         let (staged, old) = (
             self.dir.join(STAGED),
             self.dir.join(format!("old-{}", self.cluster)),

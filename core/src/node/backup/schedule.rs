@@ -79,6 +79,8 @@ impl Schedule {
         for (_, old) in earlier
             .iter()
             .rev()
+            // Files from a clock that was ahead must not displace the others.
+            .filter(|(time_ms, _)| *time_ms <= now_ms)
             .skip(self.keep.saturating_sub(1))
             .filter(|(_, old)| old.file_name() != path.file_name())
         {
@@ -148,7 +150,7 @@ mod tests {
         let schedule = Schedule {
             dir: dir.path().to_owned(),
             every,
-            keep: 3,
+            keep: 2,
         };
         assert_eq!(schedule.step(&node, cluster).await, Ok(Duration::ZERO));
         assert!(schedule.step(&node, cluster).await.unwrap() > every / 2);
