@@ -214,7 +214,7 @@ impl Pods {
                 }
             }
             ["rollout", "status", "statefulset", NAME] => {
-                self.wait(|reason| reason.is_none()).await?
+                self.wait(|reason| reason.is_none()).await?;
             }
             // The operator waits until each new pod names the command that admits it.
             ["logs", _] => {
