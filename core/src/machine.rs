@@ -173,6 +173,9 @@ pub trait StateMachine: Sized + Send + 'static {
     /// logs the command when memory runs low.
     fn start_no_work(_: &mut Self::Command) {}
 
+    /// Replaces a command of the leader itself, for which there is no memory at this time, with one that tries again later.
+    fn postpone(_: &mut Self::Command, _: LogTime) {}
+
     /// Returns a command that removes some of the data that is stored only for inspection. The leader proposes it when
     /// memory runs low.
     fn release_memory(&self, _: LogTime) -> Option<Self::Command> {

@@ -159,7 +159,10 @@ impl<M: StateMachine> Replica<M> {
         leader_term
             .leader_state
             .take_due_commands(&self.state.machine, reading, &mut commands);
-        for command in commands {
+        for mut command in commands {
+            if self.check_memory(&mut command).is_err() {
+                M::postpone(&mut command, self.log_time(now));
+            }
             self.enqueue_own(leader_term.term, command);
         }
     }

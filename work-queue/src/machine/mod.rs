@@ -89,6 +89,14 @@ impl StateMachine for QueueStateMachine {
         }
     }
 
+    fn postpone(command: &mut Command, time: LogTime) {
+        if let Command::Tick { due, next, .. } = command
+            && due.take().is_some()
+        {
+            *next = time.saturating_add_ms(schedule::RETRY_MS);
+        }
+    }
+
     fn release_memory(&self, time: LogTime) -> Option<Command> {
         self.next_eviction(time)
     }

@@ -5,7 +5,7 @@ use super::rows::{Job, QueueId};
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{JobId, NewJob, Order, State};
 
-/// Returns the place of a job among the oldest jobs of the other priorities. Lower ranks come first. A rank does not change with
+/// Returns the place of a job among the first jobs of the other priorities. Lower ranks come first. A rank does not change with
 /// time, because all jobs age at the same rate.
 fn rank(job: &Job, ageing_ms: u64) -> (u64, u8) {
     if ageing_ms == 0 || planted::is_active(Bug::AgeingIgnored) {
@@ -19,18 +19,20 @@ impl QueueStateMachine {
     /// Returns the job to lease next.
     pub(super) fn next_ready(&self, queue: QueueId, order: Order, ageing_ms: u64) -> Option<JobId> {
         let index = self.index(queue);
-        let oldest = match ageing_ms {
-            0 => index.first_ready(),
-            _ => index
-                .ready_heads()
-                .min_by_key(|id| rank(self.job(*id), ageing_ms)),
-        }?;
-        match order {
-            Order::Fifo => Some(oldest),
+        // The job that would be leased competes for its priority. An older one that stays would win every turn.
+        let first = |oldest: JobId| match order {
+            Order::Fifo => oldest,
             Order::Deadline => index
                 .urgent(self.job(oldest).priority)
                 .next()
-                .or(Some(oldest)),
+                .unwrap_or(oldest),
+        };
+        match ageing_ms {
+            0 => index.first_ready().map(first),
+            _ => index
+                .ready_heads()
+                .map(first)
+                .min_by_key(|id| rank(self.job(*id), ageing_ms)),
         }
     }
 

@@ -21,7 +21,7 @@ const LAST_TICKS: usize = 10;
 /// The number of future ticks that a query returns.
 const NEXT_TICKS: usize = 5;
 /// The time after which a tick is tried again if its queue is full or draining.
-const RETRY_MS: u64 = 1_000;
+pub(super) const RETRY_MS: u64 = 1_000;
 /// The approximate memory of a schedule in addition to its job.
 const SCHEDULE_MEMORY: u64 = 1024;
 

@@ -121,3 +121,24 @@ fn a_restore_repeats_no_tick_and_the_schedule_continues() {
     rig.tick();
     assert_eq!(rig.queue().counts.ready, 2);
 }
+
+#[test]
+fn a_tick_for_which_there_is_no_memory_runs_later() {
+    let mut rig = Rig::new();
+    rig.run(put("@hourly", "UTC")).unwrap();
+    rig.tick();
+    rig.pass(3_600_000);
+    let mut due = Vec::new();
+    QueueLeaderState::new(&rig.machine, MonoInstant(0)).take_due_commands(
+        &rig.machine,
+        MonoInstant(0),
+        &mut due,
+    );
+    let mut tick = due.pop().unwrap();
+    QueueStateMachine::postpone(&mut tick, rig.now);
+    rig.run(tick).unwrap();
+    assert_eq!(rig.machine.jobs.len(), 0);
+    rig.pass(1_000);
+    rig.tick();
+    assert_eq!(rig.queue().counts.ready, 1);
+}

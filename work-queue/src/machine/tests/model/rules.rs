@@ -40,9 +40,14 @@ impl Naive {
                 .unwrap_or(u64::MAX)
         };
         let mut order = Vec::new();
-        while let Some(priority) = ready.iter().min_by_key(aged).map(|job| job.new.priority) {
-            let equal = ready.iter().filter(|job| job.new.priority == priority);
-            let next = equal.min_by_key(|job| (deadline(job), job.id)).unwrap().id;
+        while !ready.is_empty() {
+            let is_first = |job: &&&ModelJob| {
+                let mut equal = ready
+                    .iter()
+                    .filter(|other| other.new.priority == job.new.priority);
+                equal.all(|other| (deadline(job), job.id) <= (deadline(other), other.id))
+            };
+            let next = ready.iter().filter(is_first).min_by_key(aged).unwrap().id;
             ready.retain(|job| job.id != next);
             order.push(next);
         }
