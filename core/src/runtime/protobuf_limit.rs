@@ -23,12 +23,11 @@ static TYPES: LazyLock<HashMap<String, DescriptorProto>> = LazyLock::new(|| {
     let files = files.expect("a test checks the committed descriptors").file;
     let mut types = HashMap::new();
     for file in &files {
-        for message in &file.message_type {
-            types.insert(
-                format!(".{}.{}", file.package(), message.name()),
-                message.clone(),
-            );
-        }
+        add_types(
+            &mut types,
+            &format!(".{}", file.package()),
+            &file.message_type,
+        );
     }
     for file in &files {
         for service in &file.service {
@@ -41,6 +40,19 @@ static TYPES: LazyLock<HashMap<String, DescriptorProto>> = LazyLock::new(|| {
     }
     types
 });
+
+/// Adds the types in a scope, and those that are declared within them, such as the entries of maps.
+fn add_types(
+    types: &mut HashMap<String, DescriptorProto>,
+    scope: &str,
+    messages: &[DescriptorProto],
+) {
+    for message in messages {
+        let name = format!("{scope}.{}", message.name());
+        add_types(types, &name, &message.nested_type);
+        types.insert(name, message.clone());
+    }
+}
 
 /// Counts the items of one message.
 #[derive(Debug, Default)]
@@ -195,9 +207,17 @@ mod tests {
         }
     }
 
-    /// The table does not contain types that are declared within others, such as the entries of maps.
+    /// The lists within a message of an unknown type would not be counted.
     #[test]
-    fn no_type_is_declared_within_another() {
-        assert!(TYPES.values().all(|message| message.nested_type.is_empty()));
+    fn the_table_contains_the_type_of_each_field() {
+        for field in TYPES.values().flat_map(|message| &message.field) {
+            if field.r#type() == prost_types::field_descriptor_proto::Type::Message {
+                assert!(
+                    TYPES.contains_key(field.type_name()),
+                    "{}",
+                    field.type_name()
+                );
+            }
+        }
     }
 }
