@@ -390,6 +390,7 @@ impl QueueStateMachine {
             let mut again = self.job(first).clone();
             again.state = State::Ready;
             again.run = None;
+            again.flags.set(JobFlags::RETIRED, false);
             let id = JobId(ctx.next_id(self.index(again.queue).slot));
             self.add(ctx, id, again);
         }
