@@ -46,7 +46,7 @@ struct Pods {
     running: BTreeSet<u8>,
     /// The volumes that are deleted as soon as no pod uses them.
     deleted: BTreeSet<u8>,
-    /// Whether new pods run the next version. Only images with the features for tests have one.
+    /// Whether new pods and the command line run the next version. Only images with the features for tests have one.
     next: bool,
 }
 
@@ -250,15 +250,11 @@ impl Pods {
 
     fn start(&mut self, pod: u8) -> anyhow::Result<()> {
         let (name, data) = (format!("{NAME}-{pod}"), self.data_volume(pod)?);
-        let version = self
-            .next
-            .then(|| format!("--env={}=1", quorate_core::next_level::VARIABLE));
         let variables = KUSTOMIZATION
             .lines()
             .filter_map(|line| line.trim().strip_prefix("- QUORATE_"));
         let arguments = variables
             .map(|variable| format!("--env=QUORATE_{variable}"))
-            .chain(version)
             .chain([
                 format!("--env=QUORATE_PEER_TLS_CERT=/run/quorate/peer/{name}.crt"),
                 format!("--env=QUORATE_PEER_TLS_KEY=/run/quorate/peer/{name}.key"),
@@ -298,7 +294,10 @@ impl Pods {
                 mounted(self.secrets.path(), "/run/quorate/api")
             ),
         ];
-        let arguments = Vec::from_iter(common.into_iter().chain(arguments));
+        let version = self
+            .next
+            .then(|| format!("--env={}=1", quorate_core::next_level::VARIABLE));
+        let arguments = Vec::from_iter(common.into_iter().chain(version).chain(arguments));
         let arguments = arguments.iter().map(String::as_str);
         docker(&Vec::from_iter(
             ["run", "--read-only", "--cap-drop=ALL"]
