@@ -30,16 +30,14 @@ impl Clock {
 
     /// Returns the first true time at which the monotonic reading is at least `reading`.
     pub(crate) fn true_at(&self, reading: MonoInstant) -> SimTime {
-        let (mut low, mut high) = (0_u64, reading.0.saturating_mul(2).max(1));
-        while low < high {
-            let middle = low + (high - low) / 2;
-            if self.mono(middle) >= reading {
-                high = middle;
-            } else {
-                low = middle + 1;
-            }
+        let elapsed = i128::from(reading.0.saturating_sub(self.origin_ns));
+        let estimate = elapsed * 1_000_000 / (1_000_000 + i128::from(self.drift_ns_per_ms));
+        // The drift of a reading is rounded by less than this.
+        let mut at = u64::try_from(estimate - 32).unwrap_or(0);
+        while let missing @ 1.. = reading.0.saturating_sub(self.mono(at).0) {
+            at += missing.div_ceil(2);
         }
-        low
+        at
     }
 
     /// Returns both readings at this true time.

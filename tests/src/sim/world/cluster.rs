@@ -43,18 +43,14 @@ impl<P: Workload> World<P> {
         let Some(node) = self.nodes.get_mut(&id) else {
             return;
         };
-        if node.running.is_none() {
+        let Some(running) = &mut node.running else {
             return;
-        }
+        };
         if node.paused_until > self.now {
-            let (at, incarnation) = (node.paused_until, node.incarnation);
-            self.at(
-                at,
-                Event::Wake {
-                    node: id,
-                    incarnation,
-                },
-            );
+            let at = node.paused_until;
+            if running.wake_at.replace(at) != Some(at) {
+                self.at(at, Event::Wake { node: id });
+            }
             return;
         }
         node.turn(self.now, &mut out);
@@ -66,25 +62,24 @@ impl<P: Workload> World<P> {
     }
 
     pub(super) fn schedule_wake(&mut self, id: NodeId) {
-        let now = self.now;
-        let Some(node) = self.nodes.get_mut(&id) else {
-            return;
-        };
-        let Some(wake) = node.next_wake(now) else {
-            return;
-        };
-        let incarnation = node.incarnation;
-        if let Some(running) = &mut node.running
+        if let Some(node) = self.nodes.get_mut(&id)
+            && let Some(wake) = node.next_wake(self.now)
+            && let Some(running) = &mut node.running
             && running.wake_at.is_none_or(|at| wake < at)
         {
             running.wake_at = Some(wake);
-            self.at(
-                wake,
-                Event::Wake {
-                    node: id,
-                    incarnation,
-                },
-            );
+            self.at(wake, Event::Wake { node: id });
+        }
+    }
+
+    /// Runs a node whose timer is due. A timer that was replaced has no effect, because it would start a second series of timers.
+    pub(super) fn wake(&mut self, id: NodeId) {
+        let running = self
+            .nodes
+            .get_mut(&id)
+            .and_then(|node| node.running.as_mut());
+        if running.is_some_and(|running| running.wake_at.take_if(|at| *at == self.now).is_some()) {
+            self.turn(id);
         }
     }
 

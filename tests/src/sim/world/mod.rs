@@ -91,7 +91,6 @@ enum Event<M: StateMachine> {
     /// The timer of a node is due.
     Wake {
         node: NodeId,
-        incarnation: u64,
     },
     /// The disk of a node has completed its operations.
     DiskDone {
@@ -148,7 +147,7 @@ enum Event<M: StateMachine> {
     Calm,
 }
 
-struct Scheduled<M: StateMachine>(SimTime, u64, Event<M>);
+struct Scheduled<M: StateMachine>(SimTime, u64, Box<Event<M>>);
 
 impl<M: StateMachine> PartialEq for Scheduled<M> {
     fn eq(&self, other: &Self) -> bool {
@@ -305,7 +304,7 @@ impl<P: Workload> World<P> {
             }
             self.now = at;
             self.steps += 1;
-            self.handle_event(event);
+            self.handle_event(*event);
         }
     }
 
@@ -361,8 +360,11 @@ impl<P: Workload> World<P> {
 
     fn at(&mut self, at: SimTime, event: Event<P::Machine>) {
         self.sequence += 1;
-        self.events
-            .push(Reverse(Scheduled(at.max(self.now), self.sequence, event)));
+        self.events.push(Reverse(Scheduled(
+            at.max(self.now),
+            self.sequence,
+            Box::new(event),
+        )));
     }
 
     fn count(&mut self, what: &'static str) {
@@ -420,18 +422,7 @@ impl<P: Workload> World<P> {
                     self.input(node, Input::SnapshotSent { to, ok });
                 }
             }
-            Event::Wake { node, incarnation } => {
-                if self.is_current(node, incarnation) {
-                    if let Some(running) = self
-                        .nodes
-                        .get_mut(&node)
-                        .and_then(|node| node.running.as_mut())
-                    {
-                        running.wake_at = None;
-                    }
-                    self.turn(node);
-                }
-            }
+            Event::Wake { node } => self.wake(node),
             Event::DiskDone { node, incarnation } => {
                 if self.is_current(node, incarnation) {
                     self.disk_done(node);
