@@ -22,6 +22,8 @@ use std::time::{Duration, Instant};
 const PAGE: &str = include_str!("../../../docs/operations.md");
 const KUSTOMIZATION: &str =
     include_str!("../../../deploy/kubernetes/base/work-queue/kustomization.yaml");
+const RESTORE_JOB: &str =
+    include_str!("../../../deploy/kubernetes/overlays/work-queue-restore/job.yaml");
 
 /// The sections of the page that run under load, in their order, with the voters after each one.
 const SECTIONS: [(&str, &[u64]); 4] = [
@@ -172,26 +174,23 @@ impl Pods {
                 .split_whitespace(),
         );
         match words[..] {
-            ["quorate", ref arguments @ ..] => {
-                let data = arguments
-                    .contains(&"--data-dir")
-                    .then(|| self.data_volume(0))
-                    .transpose()?;
-                let settings = [
-                    format!("--volume={}:/tmp", self.run.volume("backups", None)?),
-                    "--workdir=/tmp".to_owned(),
-                    format!("--env=QUORATE_SERVERS={}", self.servers()),
-                    "--env=QUORATE_SERVERS_CA=/run/quorate/api/ca.crt".to_owned(),
-                    "--env=QUORATE_SERVERS_TOKEN_FILE=/run/quorate/api/token".to_owned(),
-                    "--rm".to_owned(),
-                    format!("quorate/quorate:{}", self.images.tag),
-                ];
-                self.docker_run(
-                    data.into_iter()
-                        .chain(settings)
-                        .chain(arguments.iter().map(|word| (*word).to_owned())),
-                )?;
+            ["quorate", ref arguments @ ..] => self.command_line(Vec::new(), arguments)?,
+            [
+                "kubectl",
+                "apply",
+                "-k",
+                "deploy/kubernetes/overlays/work-queue-restore",
+            ] => {
+                let mut lines = RESTORE_JOB.lines();
+                let arguments =
+                    lines.find_map(|line| line.split_once("args: [")?.1.strip_suffix(']'));
+                let arguments = arguments.context("the Job has no arguments")?;
+                let backups = format!("--volume={}:/backups:ro", self.run.volume("backups", None)?);
+                let volumes = vec![self.data_volume(0)?, backups];
+                self.command_line(volumes, &Vec::from_iter(arguments.split(", ")))?;
             }
+            // The container of the Job has already ended.
+            ["wait" | "logs", .., "job/quorate-restore"] | ["delete", "job", _] => {}
             ["scale", "statefulset", NAME, "--replicas", count] => self.scale(count.parse()?)?,
             ["delete", "pvc", ref names @ ..] => {
                 let names = names.iter().filter(|name| !name.starts_with("--"));
@@ -225,6 +224,22 @@ impl Pods {
             }
             _ => bail!("this test does not know the command"),
         }
+        Ok(())
+    }
+
+    /// Runs `quorate` in a container with these additional volumes.
+    fn command_line(&self, volumes: Vec<String>, arguments: &[&str]) -> anyhow::Result<()> {
+        let settings = [
+            format!("--volume={}:/tmp", self.run.volume("backups", None)?),
+            "--workdir=/tmp".to_owned(),
+            format!("--env=QUORATE_SERVERS={}", self.servers()),
+            "--env=QUORATE_SERVERS_CA=/run/quorate/api/ca.crt".to_owned(),
+            "--env=QUORATE_SERVERS_TOKEN_FILE=/run/quorate/api/token".to_owned(),
+            "--rm".to_owned(),
+            format!("quorate/quorate:{}", self.images.tag),
+        ];
+        let arguments = arguments.iter().map(|word| (*word).to_owned());
+        self.docker_run(volumes.into_iter().chain(settings).chain(arguments))?;
         Ok(())
     }
 
