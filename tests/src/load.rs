@@ -310,6 +310,7 @@ async fn work(
                     result: format!("\"{}\"", lease.id).into_bytes().into(),
                     result_is_json: true,
                     outputs: Vec::new(),
+                    log: None,
                 }),
             })
             .collect();

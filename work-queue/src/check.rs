@@ -167,21 +167,22 @@ pub(crate) fn settlement(settlement: &mut Settlement) -> Result<(), Error> {
     match settlement {
         Settlement::Complete(done) => {
             bytes("result", done.result.len(), limits::RESULT_BYTES_MAX)?;
-            blobs("outputs", &done.outputs)
+            blobs("outputs", &done.outputs)?;
+            log(done.log.as_deref())
         }
         Settlement::Fail(failure) => {
             truncate(&mut failure.error, limits::ERROR_BYTES_MAX);
             truncate_start(&mut failure.log_tail, limits::LOG_TAIL_BYTES_MAX);
-            failure
-                .log
-                .as_deref()
-                .map_or(Ok(()), blob)
-                .map_err(|e| within("log", e))?;
+            log(failure.log.as_deref())?;
             let delay_ms = failure.delay_ms.unwrap_or(0);
             range("delay_ms", delay_ms, 0..=limits::DELAY_MS_MAX)
         }
         Settlement::Release => Ok(()),
     }
+}
+
+fn log(log: Option<&Blob>) -> Result<(), Error> {
+    log.map_or(Ok(()), blob).map_err(|e| within("log", e))
 }
 
 fn progress(progress: &mut Progress) -> Result<(), Error> {

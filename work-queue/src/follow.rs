@@ -1,6 +1,6 @@
 //! Turns long polls for events into a stream, for REST, gRPC and the Rust library.
 
-use crate::machine::{Answer, EventKind, Position, Query, QueueEvent, State, Subject};
+use crate::machine::{Answer, Position, Query, QueueEvent, Subject};
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use quorate_core::error::Error;
 
@@ -20,7 +20,6 @@ pub(crate) async fn events<F>(
 where
     F: Future<Output = Result<Answer, Error>> + Send + 'static,
 {
-    let is_job = matches!(subject, Subject::Job(_));
     let poll = move |after, wait_ms| {
         let answer = ask(Query::Events {
             subject: subject.clone(),
@@ -29,8 +28,6 @@ where
         });
         async move {
             let (events, next) = answer.await?.events()?;
-            let is_last = |event: &QueueEvent| matches!(event.kind, EventKind::Job(job) if matches!(job.state, State::Completed | State::Cancelled));
-            let next = Some(next).filter(|_| !(is_job && events.last().is_some_and(is_last)));
             Ok::<_, Error>((stream::iter(events).map(Ok::<_, Error>), next))
         }
     };

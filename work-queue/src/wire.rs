@@ -315,7 +315,7 @@ messages! {
     Lease = Lease {
         id job queue attempt lease_ms payload payload_is_json inputs labels checkpoint traceparent joins batch
     } + fencing_token |lease| { lease.id.token().0 }
-    Completion = Complete { result result_is_json outputs }
+    Completion = Complete { result result_is_json outputs log }
     Settle = Settlement { lease session, settlement = outcome }
     Renewal = HeartbeatRequest { session number leases progress progress_only }
     Renewed = HeartbeatResponse { live ended cancelled }

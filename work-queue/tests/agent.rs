@@ -177,6 +177,7 @@ async fn a_command_gets_its_files_and_what_it_leaves_is_stored_under_its_token()
         result,
         result_is_json,
         outputs,
+        ..
     }) = settlement
     else {
         panic!("{settlement:?}");
@@ -219,7 +220,7 @@ async fn exit_codes_determine_the_outcome_and_the_log_tail_is_stored() {
     }
     bench.finish(agent).await;
     assert!(
-        matches!(ends.remove(0), Settlement::Complete(Completion { outputs, .. }) if outputs.is_empty())
+        matches!(ends.remove(0), Settlement::Complete(Completion { outputs, log: Some(log), .. }) if outputs.is_empty() && log.size > 0)
     );
     let ends: Vec<Failure> = ends.into_iter().map(failure).collect();
     let codes: Vec<_> = ends

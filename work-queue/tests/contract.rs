@@ -34,6 +34,7 @@ fn complete(lease: LeaseId, result: &'static str) -> Settle {
             result: Bytes::from_static(result.as_bytes()),
             result_is_json: true,
             outputs: vec![],
+            log: None,
         }),
     }
 }
@@ -301,7 +302,7 @@ scenarios! {
             settlement: Settlement::Complete(Completion {
                 result: Bytes::from_static(b"\xff\x00raw"),
                 result_is_json: false,
-                outputs: vec![blob.clone()],
+                outputs: vec![blob.clone()], log: None,
             }),
         };
         assert_eq!(wire.settle_one(done).await, Ok(()));

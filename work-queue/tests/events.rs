@@ -97,6 +97,10 @@ async fn all_interfaces_send_the_same_events_and_continue_after_one() {
         (sent.len(), &sent[0]["job"]["state"]),
         (1, &json!("completed"))
     );
+    let ended = format!("{path}?after={}", events[2].position);
+    assert_eq!(http.get(&ended).await.status, 204);
+    let rest = queue.job_events(job, Some(events[2].position)).await;
+    assert_eq!(rest.unwrap().count().await, 0);
     let sent = data(
         http.get(&format!("{path}?after=e10000000000000000"))
             .await

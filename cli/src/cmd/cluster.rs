@@ -99,11 +99,21 @@ async fn status(args: Status, context: Context) -> Outcome {
     let responses = futures::future::join_all(requests).await;
     let mut errors = responses.iter().filter_map(|(_, it)| it.as_ref().err());
     let is_rejected = errors.any(|error| error.code == Code::Unauthenticated);
+    let mut answers = responses
+        .iter()
+        .filter_map(|(_, it)| it.as_ref().ok())
+        .peekable();
+    let are_outsiders = answers.peek().is_some() && answers.all(is_outsider);
     let document = document(responses);
     context.output.print(&document)?;
     let serves = document.leader.is_some() && document.nodes.iter().any(|node| node.ready);
     if serves {
         Ok(())
+    } else if are_outsiders {
+        Err(Failure::new(
+            Exit::Unavailable,
+            "no server that responds is a member, so the state of the cluster is unknown; pass the address of a member with --servers",
+        ))
     } else if is_rejected && document.cluster_id.is_none() {
         let problem = match config.token {
             Some(_) => "the token was rejected",
@@ -116,6 +126,12 @@ async fn status(args: Status, context: Context) -> Outcome {
             "the cluster has no leader or no ready server",
         ))
     }
+}
+
+/// Whether the response is from a node that was removed from its cluster.
+fn is_outsider(cluster: &GetResponse) -> bool {
+    let is_other = |member: &Member| member.node_id != cluster.node_id;
+    cluster.node_id != 0 && !cluster.members.is_empty() && cluster.members.iter().all(is_other)
 }
 
 async fn upgrade(args: Upgrade, context: Context) -> Outcome {

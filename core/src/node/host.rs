@@ -114,3 +114,21 @@ fn examine_disk(dir: &Path, facts: &mut pb::Disk) -> io::Result<()> {
     facts.sync_p99_us = u64::try_from(p99.as_micros()).unwrap_or(u64::MAX);
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::PermissionsExt as _;
+
+    /// Kubernetes gives a volume to the group of the pod with the mode 2775.
+    #[test]
+    fn a_directory_is_shared_unless_only_the_user_and_the_group_of_the_process_can_change_it() {
+        let dir = tempfile::tempdir().unwrap();
+        for (mode, is_shared) in [(0o700, false), (0o2775, false), (0o777, true)] {
+            fs::set_permissions(&dir, fs::Permissions::from_mode(mode)).unwrap();
+            let mut facts = pb::Disk::default();
+            examine_disk(dir.path(), &mut facts).unwrap();
+            assert_eq!(facts.is_shared, is_shared, "{mode:o}");
+        }
+    }
+}

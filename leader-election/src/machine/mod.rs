@@ -123,6 +123,7 @@ impl StateMachine for ElectionStateMachine {
             .max();
         let sessions = Vec::from_iter(self.sessions.iter().map(|(session, _)| session.0));
         self.end(ctx, &sessions, Cause::Expired);
+        self.restart_history(ctx);
         longest_ms.unwrap_or(0)
     }
 

@@ -151,10 +151,10 @@ impl ElectionStateMachine {
     ) -> History {
         let last = self.header.revision;
         // A revision without a change is too old, or belongs to another cluster or to a state that a restore has
-        // reverted. Revision 0 precedes the first change.
-        let is_known = |after: &u64| match after {
-            0 => self.history.len() < self.bounds.history,
-            after => self.history.get(after).is_some(),
+        // reverted.
+        let is_known = |after: &u64| match *after == self.header.start {
+            true => self.history.len() < self.bounds.history,
+            false => self.history.get(after).is_some(),
         };
         let Some(after) = after.filter(is_known) else {
             return History {

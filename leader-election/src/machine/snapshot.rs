@@ -78,7 +78,7 @@ impl ElectionStateMachine {
             self.index.update(name, Derived::default(), row.derived());
         }
         let last = self.history.iter().next_back();
-        if last.map_or(0, |(revision, _)| *revision) != self.header.revision {
+        if last.map_or(self.header.start, |(revision, _)| *revision) != self.header.revision {
             return Err(malformed("a history without the last change"));
         }
         if self.fold() == digest {

@@ -66,6 +66,8 @@ pub(super) struct Header {
     pub(super) revision: u64,
     /// A digest of all changes so far.
     pub(super) mix: u64,
+    /// The revision that precedes the first change: 0, or that of the restore from a backup.
+    pub(super) start: u64,
     #[cfg(feature = "next-level")]
     pub(super) next_level: quorate_core::next_level::Row,
 }
@@ -205,6 +207,17 @@ impl ElectionStateMachine {
                 Some((due, election)) if due <= ctx.time => self.reconcile(ctx, &election),
                 _ => return,
             }
+        }
+    }
+
+    /// Gives all elections a revision above those of the old cluster, after a restore. The history starts again, because it lacks
+    /// the changes after the backup.
+    pub(super) fn restart_history(&mut self, ctx: &mut Ctx<'_>) {
+        let revision = ctx.next_token().0;
+        (self.header.revision, self.header.start) = (revision, revision);
+        self.history = Table::default();
+        for name in Vec::from_iter(self.elections.iter().map(|(name, _)| name.clone())) {
+            self.with(ctx, &name, |row, _| row.changed = revision);
         }
     }
 

@@ -437,7 +437,7 @@ pub struct Attempt {
     /// As in `Lease`.
     #[prost(uint64, tag = "11")]
     pub fencing_token: u64,
-    /// As in `Fail`.
+    /// As in `Complete` and `Fail`.
     #[prost(message, optional, tag = "12")]
     pub log: ::core::option::Option<Blob>,
 }
@@ -646,6 +646,9 @@ pub struct Complete {
     pub result_is_json: bool,
     #[prost(message, repeated, tag = "3")]
     pub outputs: ::prost::alloc::vec::Vec<Blob>,
+    /// The output of the worker, in the blob store.
+    #[prost(message, optional, boxed, tag = "4")]
+    pub log: ::core::option::Option<::prost::alloc::boxed::Box<Blob>>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Fail {
@@ -1067,7 +1070,7 @@ pub struct ListEventsRequest {
 pub struct ListEventsResponse {
     #[prost(message, repeated, tag = "1")]
     pub items: ::prost::alloc::vec::Vec<Event>,
-    /// The `after` of the next request.
+    /// The `after` of the next request. Empty after the last event of a job that is completed or cancelled.
     #[prost(string, tag = "2")]
     pub position: ::prost::alloc::string::String,
 }

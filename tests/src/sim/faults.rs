@@ -79,10 +79,7 @@ impl Faults {
 
     /// Draws the mixture of a seed.
     pub fn draw(rng: &mut Rng) -> Self {
-        let mut some = |values: &[u64]| -> u64 {
-            let index = usize::try_from(rng.below(values.len() as u64)).unwrap_or(0);
-            values.get(index).copied().unwrap_or(0)
-        };
+        let mut some = |values: &[u64]| rng.pick(values);
         Self {
             drop_permille: some(&[0, 0, 10, 100]),
             duplicate_permille: some(&[0, 0, 10, 100]),

@@ -65,6 +65,8 @@ pub(crate) struct Ledger {
     unique: BTreeMap<u64, JobId>,
     batches: BTreeMap<BatchId, BatchRecord>,
     tokens: BTreeMap<LeaseId, JobId>,
+    /// The acknowledged jobs of the planner whose deadline had passed before their enqueue.
+    pub(crate) overdue: Vec<JobId>,
     violations: BTreeSet<Violation>,
     /// Number of acknowledged enqueue requests.
     enqueued: u64,

@@ -5,7 +5,7 @@ use super::actors::planner;
 use super::actors::{
     self, Actor, Batcher, Janitor, Marked, Marker, Planner, Producer, Reader, Worker,
 };
-use super::audit::audit;
+use super::audit::Audit;
 use super::ledger::{FinalJob, Ledger, SimTime};
 use super::node::Clock;
 use super::workload::{Effects, Record as _, Signal, Workload};
@@ -82,15 +82,30 @@ impl Workload for Queue {
         let state = FinalState::of(machine);
         ledger.settle(&state.jobs, &state.joined);
         let leader_state = QueueLeaderState::new(machine, MonoInstant(0));
-        let queues = [planner::PLANS, planner::LETTERS, planner::TICKS]
-            .map(|queue| jobs(machine, &leader_state, &planner::name(queue)));
-        let query = Query::Queue {
-            queue: planner::name(planner::PLANS),
+        let read = |queue| {
+            let queue = planner::name(queue);
+            let jobs = jobs(machine, &leader_state, &queue);
+            let view = machine.query(&leader_state, LogTime(0), 1, Query::Queue { queue });
+            (view.and_then(Answer::queue).ok(), jobs)
         };
-        if let Ok(Answer::Queue(plans)) = machine.query(&leader_state, LogTime(0), 1, query) {
-            for (promise, what) in audit(&queues.concat(), &queues[0], &plans.settings) {
-                ledger.report_violation(promise, what);
-            }
+        let [(plans, planned), (_, letters), (_, ticks), (brief, kept)] = [
+            planner::PLANS,
+            planner::LETTERS,
+            planner::TICKS,
+            planner::BRIEF,
+        ]
+        .map(read);
+        let mut audit = Audit::default();
+        let all = [&planned[..], &letters, &ticks].concat();
+        audit.moves(&all);
+        audit.keys(&planned);
+        audit.ticks(&all);
+        if let (Some(plans), Some(brief)) = (plans, brief) {
+            audit.starts(&planned, &plans.settings);
+            audit.ends(&kept, &brief, &ledger.overdue);
+        }
+        for (promise, what) in audit.broken {
+            ledger.report_violation(promise, what);
         }
     }
 }
@@ -186,6 +201,7 @@ impl FinalState {
         }) {
             joined.extend(
                 page.into_iter()
+                    .filter(|batch| batch.queue.as_str() != planner::PLANS)
                     .map(|batch| (batch.id, batch.state == BatchState::Completed)),
             );
             after = next;

@@ -34,6 +34,11 @@ impl Rng {
         self.below(1000) < permille
     }
 
+    /// Returns one of these values.
+    pub fn pick<T: Copy>(&mut self, values: &[T]) -> T {
+        values[usize::try_from(self.below(values.len() as u64)).unwrap_or(0)]
+    }
+
     /// Returns an independent generator, for a part whose draws must not affect others.
     pub fn fork(&mut self) -> Self {
         Self::new(self.draw())

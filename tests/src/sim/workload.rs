@@ -121,6 +121,8 @@ pub(crate) enum Call<M: StateMachine> {
     },
     /// A query.
     Query(M::Query),
+    /// A query that waits for a change for up to this number of milliseconds.
+    Wait(M::Query, u64),
     /// A heartbeat.
     Renew(M::Renewal),
 }
@@ -138,6 +140,7 @@ impl<M: StateMachine> Clone for Call<M> {
                 wait_ms: *wait_ms,
             },
             Self::Query(query) => Self::Query(query.clone()),
+            Self::Wait(query, wait_ms) => Self::Wait(query.clone(), *wait_ms),
             Self::Renew(renewal) => Self::Renew(renewal.clone()),
         }
     }
@@ -177,6 +180,7 @@ impl<M: StateMachine> Call<M> {
                 (Request::Execute(op), Kind::Execute, wait_ms)
             }
             Self::Query(query) => (Request::Query(query), Kind::Query, 0),
+            Self::Wait(query, wait_ms) => (Request::Query(query), Kind::Query, wait_ms),
             Self::Renew(renewal) => (Request::Renew(renewal), Kind::Renew, 0),
         }
     }

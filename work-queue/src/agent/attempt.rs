@@ -101,6 +101,7 @@ impl Attempt<'_> {
             {
                 (outcome.result, outcome.result_is_json) = files::result_of(&stdout)?;
             }
+            outcome.log = self.store_log(process.log(), &prefix).await;
             return Ok(Settlement::Complete(outcome));
         }
         self.save(&mut checkpoints, true).await;
@@ -113,7 +114,7 @@ impl Attempt<'_> {
         })
     }
 
-    /// Stores the output of a failed command, if there is a blob store. Without the log, the attempt is still reported.
+    /// Stores the output of a command, if there is a blob store. Without the log, the attempt is still reported.
     async fn store_log(&self, log: Vec<u8>, prefix: &str) -> Option<Box<Blob>> {
         let blobs = self.setup.blobs.as_ref().filter(|_| !log.is_empty())?;
         let stored = blobs.put(&format!("{prefix}.log"), log.into()).await;

@@ -38,6 +38,10 @@ impl QueueStateMachine {
             OverQuota,
             "this cluster already contains {batches} batches, which is the limit; cancel batches that will never be sealed"
         );
+        let queues = [Some(name), join.as_ref().map(|(name, _)| name)];
+        for queue in queues.iter().filter_map(|name| self.names.get((*name)?)) {
+            self.check_not_draining(*queue)?;
+        }
         let queue = self.queue_or_new(name)?;
         let join = match join {
             None => None,

@@ -5,6 +5,7 @@
 //! steps, the first of them within the command.
 
 use super::index::WAITING_END;
+use super::planted::{self, Bug};
 use super::rows::{QueueId, QueueSweep};
 use super::store::{Ctx, QueueStateMachine, Sweep};
 use super::types::{Reply, Settings};
@@ -54,7 +55,10 @@ impl QueueStateMachine {
 
     /// Ends the drain of a queue in which no job waits or runs.
     pub(super) fn end_drain(&mut self, id: QueueId) {
-        if self.queue(id).draining && self.index(id).counts.unfinished() == 0 {
+        if self.queue(id).draining
+            && self.index(id).counts.unfinished() == 0
+            && !planted::is_active(Bug::DrainNeverEnds)
+        {
             self.queue_mut(id).draining = false;
         }
     }
@@ -143,6 +147,9 @@ impl QueueStateMachine {
 
     fn sweep_deleted(&mut self, ctx: &mut Ctx<'_>, id: QueueId, steps: usize) -> usize {
         for taken in 0..steps {
+            if self.windows.remove_one(id) {
+                continue;
+            }
             let Some(job) = self.index(id).any() else {
                 if let Some(due) = self.index(id).deadline {
                     self.timers.remove(&(due, id));

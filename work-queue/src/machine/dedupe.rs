@@ -46,6 +46,13 @@ impl Windows {
         self.ends.remove(&(end, key.clone()))
     }
 
+    /// Removes a window of a queue. Returns false if it has none.
+    pub(super) fn remove_one(&mut self, queue: QueueId) -> bool {
+        let first = self.rows.range((queue, "".into())..).next();
+        let key = first.map(|(key, _)| key.clone());
+        key.is_some_and(|key| key.0 == queue && self.remove(&key))
+    }
+
     /// Removes up to `max` windows that have ended.
     pub(super) fn expire(&mut self, now: LogTime, max: usize) {
         for _ in 0..max {

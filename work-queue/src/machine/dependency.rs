@@ -5,6 +5,7 @@
 //! dependents, so that a retry does not let them run early.
 
 use super::index::IndexedFields;
+use super::planted::{self, Bug};
 use super::rows::Job;
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{BatchState, Dependency, DependencyId, JobId, NewJob, OnDeadDependency, State};
@@ -176,7 +177,7 @@ impl QueueStateMachine {
                 }
             }
         }
-        if added.is_empty() {
+        if added.is_empty() || planted::is_active(Bug::CycleAccepted) {
             return Ok(());
         }
         self.claim_steps(0)?;

@@ -126,6 +126,20 @@ impl QueueStateMachine {
         queue.map_or(Ok(()), |queue| self.check_room(queue, new_jobs, new_bytes))
     }
 
+    /// Fails if a queue is draining.
+    pub(super) fn check_not_draining(&self, queue: QueueId) -> Result<(), Error> {
+        let row = self.queue(queue);
+        if !row.draining || planted::is_active(Bug::DrainAcceptsJobs) {
+            return Ok(());
+        }
+        let left = count(self.index(queue).counts.unfinished(), "unfinished job");
+        let detail = format!(
+            "queue {} is draining and has {left}; wait until it is empty, or resume it",
+            row.name
+        );
+        Err(Error::new(Code::OverQuota, detail).retry_after_ms(FULL_RETRY_AFTER_MS))
+    }
+
     /// Fails if a queue is draining, or has no room for this number of jobs and bytes.
     pub(super) fn check_room(
         &self,
@@ -133,15 +147,9 @@ impl QueueStateMachine {
         new_jobs: u64,
         new_bytes: u64,
     ) -> Result<(), Error> {
+        self.check_not_draining(queue)?;
         let (row, index) = (self.queue(queue), self.index(queue));
         let (name, settings) = (&row.name, &row.settings);
-        if row.draining && !planted::is_active(Bug::DrainAcceptsJobs) {
-            let left = count(index.counts.unfinished(), "unfinished job");
-            let detail = format!(
-                "queue {name} is draining and has {left}; wait until it is empty, or resume it"
-            );
-            return Err(Error::new(Code::OverQuota, detail).retry_after_ms(FULL_RETRY_AFTER_MS));
-        }
         for (what, new, held, max) in [
             ("jobs", new_jobs, index.held_jobs, settings.max_jobs),
             ("bytes", new_bytes, index.held_bytes, settings.max_bytes),

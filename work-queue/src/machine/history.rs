@@ -162,29 +162,25 @@ impl History {
 }
 
 impl QueueStateMachine {
-    /// Returns the events after a position, and the position after them.
+    /// Returns the events after a position, and the position after them unless no event can follow.
     pub(super) fn events(
         &self,
         subject: &Subject,
         after: Option<Position>,
-    ) -> Result<(Vec<QueueEvent>, Position), Error> {
-        let known = after.filter(|after| after.0 >> 8 <= self.header.revision);
-        let (events, job) = match subject {
-            Subject::Queue(name) => {
-                let queue = self.queue_id(name)?;
-                (
-                    known.and_then(|after| self.history.of_queue(queue, after.0 >> 8)),
-                    None,
-                )
-            }
+    ) -> Result<(Vec<QueueEvent>, Option<Position>), Error> {
+        let (queue, job) = match subject {
+            Subject::Queue(name) => (self.queue_id(name)?, None),
             Subject::Job(id) => {
                 let job = self.existing_job(*id)?;
-                (
-                    known.and_then(|after| self.history.of_job(*id, job, after)),
-                    Some((*id, job)),
-                )
+                (job.queue, Some((*id, job)))
             }
         };
+        let revisions = self.queue(queue).first_revision..=self.header.revision;
+        let known = after.filter(|after| revisions.contains(&(after.0 >> 8)));
+        let events = known.and_then(|after| match job {
+            None => self.history.of_queue(queue, after.0 >> 8),
+            Some((id, job)) => self.history.of_job(id, job, after),
+        });
         let now = position(self.header.revision, job.map_or(0, |(_, job)| job.changes));
         let events = events.unwrap_or_else(|| {
             let present = job.map(|(id, job)| {
@@ -213,8 +209,10 @@ impl QueueStateMachine {
                 })
                 .collect()
         });
-        let next = events.get(PAGE_MAX - 1).map_or(now, |last| last.position);
-        Ok((events, next))
+        let has_ended =
+            job.is_some_and(|(_, job)| matches!(job.state, State::Completed | State::Cancelled));
+        let rest = events.get(PAGE_MAX - 1).map(|last| last.position);
+        Ok((events, rest.or((!has_ended).then_some(now))))
     }
 
     /// Returns the key of the job, batch or queue whose change a query waits for.
@@ -231,11 +229,8 @@ impl QueueStateMachine {
                     Subject::Queue(name) => self.names.get(name)?.0.into(),
                     Subject::Job(job) => job.0,
                 };
-                self.events(subject, *after)
-                    .ok()?
-                    .0
-                    .is_empty()
-                    .then_some(key)
+                let (events, next) = self.events(subject, *after).ok()?;
+                (events.is_empty() && next.is_some()).then_some(key)
             }
             _ => None,
         }

@@ -22,6 +22,7 @@ impl QueueStateMachine {
         // The job that would be leased competes for its priority. An older one that stays would win every turn.
         let first = |oldest: JobId| match order {
             Order::Fifo => oldest,
+            Order::Deadline if planted::is_active(Bug::DeadlineOrderIgnored) => oldest,
             Order::Deadline => index
                 .urgent(self.job(oldest).priority)
                 .next()

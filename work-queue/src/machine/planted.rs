@@ -49,5 +49,21 @@ quorate_core::planted_bugs! {
         WindowTooShort,
         /// A draining queue accepts jobs.
         DrainAcceptsJobs,
+        /// A drain continues after the last job has ended.
+        DrainNeverEnds,
+        /// P7: jobs are leased in the order of their arrival although the queue has the order by deadline.
+        DeadlineOrderIgnored,
+        /// P14: a dedupe key that lasts until its job is final is free when the job has begun.
+        KeyFreedEarly,
+        /// P16: a missed tick runs although its policy skips it.
+        MissedTickRuns,
+        /// P15: a job may depend on its own batch.
+        CycleAccepted,
+        /// Dead jobs have the retention of cancelled ones.
+        RetentionOfOtherState,
+        /// A redrive ignores its label.
+        FilterIgnored,
+        /// A dry run of a redrive changes jobs.
+        DryRunMoves,
     }
 }

@@ -204,6 +204,10 @@ impl QueueStateMachine {
         let none = ExecutionState::default();
         let run = job.run.as_deref().unwrap_or(&none);
         let outcome = run.outcome.as_deref();
+        let mut attempts = Vec::from_iter(run.tried.iter().map(AttemptRow::view));
+        if let (Some(last), Some(outcome)) = (attempts.last_mut(), outcome) {
+            last.log = outcome.log.as_deref().cloned();
+        }
         JobView {
             id,
             queue: self.queue(job.queue).name.clone(),
@@ -215,7 +219,7 @@ impl QueueStateMachine {
             failures: run.failures,
             losses: run.losses,
             releases: run.releases,
-            attempts: run.tried.iter().map(AttemptRow::view).collect(),
+            attempts,
             progress: run
                 .grant
                 .and_then(|grant| leader.progress(grant.lease).cloned()),

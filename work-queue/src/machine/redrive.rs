@@ -27,7 +27,7 @@ fn is_selected(redrive: &Redrive, job: &Job, now: LogTime) -> bool {
         && redrive
             .label
             .as_ref()
-            .is_none_or(|label| job.has_label(label))
+            .is_none_or(|label| job.has_label(label) || planted::is_active(Bug::FilterIgnored))
         && redrive.error_contains.as_deref().is_none_or(has_error)
 }
 
@@ -113,6 +113,7 @@ impl QueueStateMachine {
         let ids = self
             .index(queue)
             .page(Some(state), after.unwrap_or_default(), scan + 1);
+        self.steps_left = self.steps_left.saturating_sub(ids.len());
         let now_us = now.0.saturating_mul(1_000);
         let mut paced_us = after.map_or(now_us, |_| self.queue(queue).paced_us.max(now_us));
         let (mut count, mut last, mut next) = (0, after, None);
@@ -121,7 +122,6 @@ impl QueueStateMachine {
                 next = last;
                 break;
             }
-            self.steps_left -= 1;
             // A job that has moved may be evicted when another one moves.
             let Some(job) = self.jobs.get(&id) else {
                 last = Some(id);
@@ -142,7 +142,7 @@ impl QueueStateMachine {
                     }
                     Ok(()) => count += 1,
                 }
-                if !redrive.dry_run {
+                if !redrive.dry_run || planted::is_active(Bug::DryRunMoves) {
                     let from = Some(LogTime(paced_us / 1_000)).filter(|from| *from > now);
                     self.redrive_one(ctx, id, to, from);
                     let pause_us = redrive

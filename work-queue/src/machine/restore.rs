@@ -10,6 +10,9 @@ impl QueueStateMachine {
         // All positions of the old cluster are then too old, so that its event streams continue with a reset.
         self.history
             .begin_entry(&mut self.header.revision, *ctx.token_last);
+        for queue in Vec::from_iter(self.index.keys().copied()) {
+            self.queue_mut(queue).first_revision = self.header.revision;
+        }
         let mut longest_ms = 0;
         for lease in Vec::from_iter(self.holds.values().flatten().copied()) {
             if let Some(grant) = self.live_grant(lease) {

@@ -6,6 +6,7 @@
 //! Snapshots contain these rows in the encoding of `quorate_core::codec`: a row gets new fields only in a new record (see
 //! `snapshot.rs`), and enums grow at the end.
 
+use super::planted::{self, Bug};
 use super::types::{
     Attempt, AttemptOutcome, BatchId, BatchState, Completion, Counts, Dedupe, DedupeUntil,
     DependencyId, Failure, JobId, JobRules, LeaseId, NewJob, OnDead, Origin, RevokeCause,
@@ -51,6 +52,8 @@ pub(super) struct Queue {
     /// When the queue was last paused.
     pub(super) paused_at: LogTime,
     pub(super) draining: bool,
+    /// The revision at which the queue was created or restored from a backup. Earlier positions belong to other events.
+    pub(super) first_revision: u64,
 }
 
 /// Work on all jobs of a queue that is spread over many log entries.
@@ -284,6 +287,7 @@ impl Job {
     pub(super) fn free_key(&mut self) -> Option<Arc<str>> {
         let has_ended = match self.rules().dedupe? {
             Dedupe::Until(DedupeUntil::Begun) => !self.waits(),
+            Dedupe::Until(_) if planted::is_active(Bug::KeyFreedEarly) => !self.waits(),
             Dedupe::Until(DedupeUntil::Final) => self.state.is_final(),
             Dedupe::WindowMs(_) => false,
         };

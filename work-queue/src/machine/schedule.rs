@@ -295,6 +295,7 @@ impl QueueStateMachine {
             _ => return Timer::At(ctx.time.saturating_add_ms(RETRY_MS)),
         };
         let is_too_late = match row.schedule.missed {
+            _ if planted::is_active(Bug::MissedTickRuns) => false,
             Missed::Skip => is_missed(at, ctx.time),
             Missed::One => is_missed(next, ctx.time),
             Missed::All => false,

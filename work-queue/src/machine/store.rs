@@ -172,6 +172,7 @@ impl QueueStateMachine {
             .checked_add(1)
             .expect("a cluster never creates four billion queues");
         let id = QueueId(self.header.queue_last);
+        self.header.revision += 1;
         let queue = Queue {
             name: name.clone(),
             settings: Settings::default(),
@@ -182,6 +183,7 @@ impl QueueStateMachine {
             paced_us: 0,
             paused_at: LogTime(0),
             draining: false,
+            first_revision: self.header.revision,
         };
         let is_new = self.link_queue(id, queue);
         assert!(is_new, "a new queue has a new name: {name}");

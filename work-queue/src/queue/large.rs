@@ -53,6 +53,7 @@ impl Queue {
             result,
             result_is_json: outputs.is_empty(),
             outputs,
+            log: None,
         })
     }
 

@@ -179,7 +179,10 @@ prop_compose! {
 
 prop_compose! {
     fn completion()(result in data(), result_is_json in any::<bool>(), outputs in blobs())
-        -> Settlement { Settlement::Complete(Completion { result, result_is_json, outputs }) }
+        -> Settlement {
+            let log = outputs.last().cloned().map(Box::new);
+            Settlement::Complete(Completion { result, result_is_json, outputs, log })
+        }
 }
 
 prop_compose! {
@@ -575,7 +578,7 @@ proptest! {
     ) {
         let kinds = [EventKind::Start, EventKind::Reset, EventKind::Job(JobChange { job, state, attempts, at })];
         let events = kinds.map(|kind| QueueEvent { position, kind });
-        check_method::<_, pb::ListEventsResponse>(Answer::Events(events.into(), position));
+        check_method::<_, pb::ListEventsResponse>(Answer::Events(events.into(), Some(position)));
         let last = vec![Tick { at, job: Some(job) }, Tick { at, job: None }];
         let view = ScheduleView { name: name.clone(), schedule, next: vec![at], last, waiting };
         check_method::<_, pb::ScheduleStatus>(Answer::Schedule(Box::new(view.clone())));

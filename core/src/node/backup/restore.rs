@@ -299,6 +299,27 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_host_whose_clock_is_behind_the_data_recovers_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let node = Node::<Counter>::start(Config::single(dir.path()))
+            .await
+            .unwrap();
+        node.ready(std::time::Duration::from_secs(60))
+            .await
+            .unwrap();
+        node.shutdown().await;
+        let mut survivor = Survivor::<Counter>::open(dir.path()).unwrap();
+        let cluster = survivor.cluster;
+        survivor.time = LogTime(clock::wall_ms() + 10 * CLOCK_BEHIND_MS_MAX);
+        let error = survivor.recover().unwrap_err().to_string();
+        assert!(error.ends_with("set the clock"), "{error}");
+        assert_eq!(
+            Survivor::<Counter>::open(dir.path()).unwrap().cluster,
+            cluster
+        );
+    }
+
+    #[tokio::test]
     async fn an_interrupted_restore_does_not_become_an_empty_cluster() {
         let dir = tempfile::tempdir().unwrap();
         Identity::format_for_restore(

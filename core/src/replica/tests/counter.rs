@@ -16,6 +16,9 @@ pub(crate) const NEWER_LEASE: FencingToken = FencingToken(u64::MAX);
 /// The counter that is removed when memory runs low.
 pub(crate) const DISPENSABLE: &str = "dispensable";
 
+/// The counter of the leader's commands for which there was no memory.
+pub(crate) const POSTPONED: &str = "postponed";
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Command {
     /// Adds to a counter and returns the new value.
@@ -132,6 +135,10 @@ impl StateMachine for Counter {
         self.values
             .contains_key(&name)
             .then_some(Command::Remove(name))
+    }
+
+    fn postpone(command: &mut Command, _: LogTime) {
+        *command = Command::Add(Name::new(POSTPONED).expect("a valid name"), 1);
     }
 
     /// A query can wait until its counter exists.

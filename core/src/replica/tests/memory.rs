@@ -1,7 +1,7 @@
 //! Tests that the leader limits the size of the state. The memory of a counter is its value.
 
 use super::cluster::{Cluster, Outcome, client, keyed, name};
-use super::counter::{Command, DISPENSABLE, Reply};
+use super::counter::{Command, DISPENSABLE, POSTPONED, Reply};
 use crate::error::Code;
 use crate::machine::{Op, OpKey};
 use crate::replica::Control;
@@ -109,4 +109,15 @@ fn the_keys_of_removals_and_client_streams_are_limited_too() {
     assert!(!is_accepted(&cluster.control(open())));
     cluster.execute(client(Command::Remove(name("a")))).reply();
     assert!(is_accepted(&cluster.control(open())));
+}
+
+#[test]
+fn the_leader_postpones_its_own_commands_if_there_is_no_memory() {
+    for (bytes, postponed) in [(1, 0), (750_000, 1)] {
+        let mut cluster = cluster(35);
+        cluster.execute(client(Command::Grant(1_000))).reply();
+        cluster.execute(add("a", bytes)).reply();
+        cluster.run(3_000);
+        assert_eq!(cluster.get(POSTPONED), postponed);
+    }
 }

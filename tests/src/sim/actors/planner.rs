@@ -1,29 +1,104 @@
-//! A client that uses schedules, deadlines, dependencies, dedupe windows, dead letters and a drain, and follows the events of its
-//! queue. It is also the worker of this queue. `audit` checks the jobs at the end of the run.
+//! A client that uses schedules, deadlines, dependencies, dedupe keys, dead letters, redrives, retention and drains, and follows
+//! the events of its queue and of single jobs. It is also the worker of this queue. `audit` checks the jobs at the end of the run.
 
 use super::*;
+use crate::sim::rng::Rng;
 use quorate_core::types::LogTime;
 use quorate_work_queue::machine::{
-    Completion, Dedupe, Dependency, EventKind, Failure, JobChange, JobId, JobRules, Missed,
-    OnDeadDependency, Order, Overlap, Position, QueueEvent, Redrive, Schedule, Subject,
+    Completion, Dedupe, DedupeUntil, Dependency, DependencyId, EventKind, Failure, JobChange,
+    JobId, JobRules, Missed, OnDeadDependency, Order, Overlap, Position, QueueEvent, Redrive,
+    Schedule, Subject,
 };
 
-/// The queue of the planner and of the schedule that waits for its previous job.
+/// The queue of the planner and of the schedule whose jobs do not overlap.
 pub(crate) const PLANS: &str = "plans";
 /// Its dead-letter queue.
 pub(crate) const LETTERS: &str = "letters";
 /// The queue of the other schedule. It has no worker.
 pub(crate) const TICKS: &str = "ticks";
+/// A queue whose jobs die or are purged, and whose drains end. It stores only dead jobs for long.
+pub(crate) const BRIEF: &str = "brief";
 /// A queue whose drain never ends.
 const DRAINED: &str = "drained";
 
-/// The numbers of the timer for the next command, of the timer for the next query, and of the calls that are not repeated.
+/// The label of the jobs that redrives select, and the labels with the policies of a schedule.
+pub(crate) const SELECTED: &str = "selected";
+pub(crate) const MISSED: &str = "missed";
+pub(crate) const OVERLAP: &str = "overlap";
+
+/// The numbers of the timer for the next command, of the timer for the next queries, and of the calls that are not repeated.
 const NEXT: u64 = 0;
 const LOOK: u64 = 1;
 const PROBE: u64 = 2;
 
+/// The time for which a query waits for events.
+const WAIT_MS: u64 = 200;
+
 pub(crate) fn name(text: &str) -> Name {
     Name::new(text).expect("a valid literal")
+}
+
+/// Reads the events of a queue or job.
+#[derive(Debug, Default)]
+struct Follower {
+    subject: Option<Subject>,
+    after: Option<Position>,
+    /// The number of the queries that continue from this position.
+    number: u64,
+    last: BTreeMap<JobId, JobChange>,
+}
+
+impl Follower {
+    fn start(&mut self, subject: Subject) {
+        (self.subject, self.after) = (Some(subject), None);
+        self.number += 1;
+        self.last.clear();
+    }
+
+    fn ask(&self, effects: &mut Effects<'_>) {
+        if let Some(subject) = self.subject.clone() {
+            let (after, wait_ms) = (self.after, WAIT_MS);
+            let query = Query::Events {
+                subject,
+                after,
+                wait_ms,
+            };
+            effects
+                .calls
+                .push((self.number, Call::Wait(query, wait_ms)));
+        }
+    }
+
+    /// Checks that each event of a job follows from its previous one.
+    fn receive(&mut self, events: &[QueueEvent], next: Option<Position>, ledger: &mut Ledger) {
+        self.number += 1;
+        self.after = next;
+        self.subject.take_if(|_| next.is_none());
+        for event in events {
+            let EventKind::Job(new) = event.kind else {
+                self.last.clear();
+                continue;
+            };
+            if let Some(old) = self.last.insert(new.job, new)
+                && !follows(&old, &new)
+            {
+                ledger.report_violation("P18", format!("the event {new:?} follows {old:?}"));
+            }
+        }
+    }
+}
+
+fn follows(old: &JobChange, new: &JobChange) -> bool {
+    match (old.state, new.state) {
+        (State::Ready, State::Leased) => new.attempts == old.attempts + 1,
+        (State::Blocked, State::Ready | State::Delayed | State::Dead)
+        | (State::Delayed, State::Ready | State::Dead)
+        | (State::Ready, State::Dead)
+        | (State::Leased, State::Ready | State::Delayed | State::Completed | State::Dead) => {
+            new.attempts == old.attempts
+        }
+        _ => false,
+    }
 }
 
 /// Sends commands one after the other.
@@ -34,12 +109,12 @@ pub(crate) struct Planner {
     script: Vec<Command>,
     call: Option<RetriedCall>,
     has_stopped: bool,
-    jobs: Vec<JobId>,
+    /// Its jobs and batches.
+    created: Vec<DependencyId>,
     lease: Option<LeaseId>,
     session: Option<SessionId>,
-    /// The position in the events, and the number of the query that continues from it.
-    position: (Option<Position>, u64),
-    last_events: BTreeMap<JobId, JobChange>,
+    /// The followers of the queue and of a job.
+    followers: [Follower; 2],
     /// The time of the last event.
     now: LogTime,
 }
@@ -49,19 +124,19 @@ impl Planner {
         match signal {
             Signal::Start => {
                 self.number = PROBE;
-                self.position.1 = 1 << 40;
-                self.script = setup(effects.rng.chance(500));
+                (self.followers[0].number, self.followers[1].number) = (1 << 40, 1 << 41);
+                self.followers[0].start(Subject::Queue(name(PLANS)));
+                self.script = setup(effects.rng);
                 effects.timers.extend([(1, NEXT), (1, LOOK)]);
             }
             Signal::Timer(NEXT) => self.next(effects),
             Signal::Timer(LOOK) => {
-                let (after, number) = self.position;
-                let query = Query::Events {
-                    subject: Subject::Queue(name(PLANS)),
-                    after,
-                    wait_ms: 0,
-                };
-                effects.calls.push((number, Call::Query(query)));
+                if let Some(DependencyId::Job(job)) = self.created.last()
+                    && effects.rng.chance(200)
+                {
+                    self.followers[1].start(Subject::Job(*job));
+                }
+                self.followers.iter().for_each(|one| one.ask(effects));
                 effects.timers.push((effects.rng.range(50, 300), LOOK));
             }
             Signal::Timer(number) => self
@@ -74,11 +149,13 @@ impl Planner {
                     .ledger
                     .report_violation("drain", "a draining queue accepted a job".to_owned());
             }
-            Signal::Answer(number, CallResult::Answered(Ok(Answer::Events(events, next))))
-                if number == self.position.1 =>
-            {
-                self.position = (Some(next), number + 1);
-                events.iter().for_each(|event| self.check(event, effects));
+            Signal::Answer(number, CallResult::Answered(Ok(Answer::Events(events, next)))) => {
+                if let Some(one) = self.followers.iter_mut().find(|one| one.number == number) {
+                    one.receive(&events, next, effects.ledger);
+                }
+                if let Some(EventKind::Job(change)) = events.last().map(|event| event.kind) {
+                    self.now = self.now.max(change.at);
+                }
             }
             Signal::Answer(number, result) => self.answered(number, result, effects),
         }
@@ -109,37 +186,54 @@ impl Planner {
 
     fn command(&mut self, effects: &mut Effects<'_>) -> Command {
         if effects.rng.chance(50) {
-            let command = Command::Enqueue {
-                queue: name(DRAINED),
-                jobs: vec![NewJob::default()],
-            };
+            let command = enqueue(DRAINED, [NewJob::default()]);
+            let (key, wait_ms) = (None, 0);
             effects.calls.push((
                 PROBE,
                 Call::Execute {
                     command,
-                    key: None,
-                    wait_ms: 0,
+                    key,
+                    wait_ms,
                 },
             ));
         }
-        let queue = name(PLANS);
-        match effects.rng.below(20) {
-            0..7 => Command::Enqueue {
-                queue,
-                jobs: vec![self.job(effects), self.job(effects)],
-            },
-            7 => {
+        let (queue, rng) = (name(PLANS), &mut *effects.rng);
+        match rng.below(26) {
+            0..7 => enqueue(PLANS, [self.job(rng), self.job(rng)]),
+            7 | 8 => {
                 let mut redrive = Redrive::default();
                 (redrive.state, redrive.to, redrive.max, redrive.rate) =
                     (Some(State::Ready), Some(queue), Some(2), Some(10));
+                redrive.dry_run = rng.chance(400);
+                redrive.label = (!redrive.dry_run).then(|| (SELECTED.into(), "".into()));
                 Command::Redrive {
                     queue: name(LETTERS),
                     redrive,
                     after: None,
                 }
             }
+            9 => Command::CreateBatch {
+                queue,
+                join: None,
+                on_dead: OnDead::Join,
+                key: None,
+            },
+            10 => {
+                let queue = name(BRIEF);
+                self.script.push(match rng.chance(500) {
+                    true => Command::Purge { queue },
+                    false => Command::Drain { queue },
+                });
+                let job = |deadline| {
+                    with_rules(NewJob::default(), |rules| rules.deadline = Some(deadline))
+                };
+                enqueue(
+                    BRIEF,
+                    [LogTime(1), self.now.saturating_add_ms(400)].map(job),
+                )
+            }
             _ => {
-                let settlement = match effects.rng.chance(200) {
+                let settlement = match rng.chance(200) {
                     true => Settlement::Fail(Failure::dead("simulated")),
                     false => Settlement::Complete(Completion::default()),
                 };
@@ -165,105 +259,113 @@ impl Planner {
         }
     }
 
-    fn job(&self, effects: &mut Effects<'_>) -> NewJob {
-        let (rng, mut job, mut rules) = (&mut *effects.rng, NewJob::default(), JobRules::default());
-        job.priority = u8::try_from(rng.range(1, 4)).unwrap_or(0);
+    fn job(&self, rng: &mut Rng) -> NewJob {
+        let (mut job, mut rules) = (NewJob::default(), JobRules::default());
+        job.priority = rng.pick(&[1, 2, 3]);
         job.not_before = rng
             .chance(150)
             .then(|| self.now.saturating_add_ms(rng.below(800)));
+        if rng.chance(500) {
+            job.labels.push((SELECTED.into(), "".into()));
+        }
         rules.deadline = rng
             .chance(300)
             .then(|| self.now.saturating_add_ms(rng.below(1_500)));
-        if rng.chance(300) {
-            job.dedupe_key = Some(rng.below(2).to_string().into());
-            rules.dedupe = Some(Dedupe::WindowMs(1_000));
+        if rng.chance(400) {
+            let [begun, last] = [DedupeUntil::Begun, DedupeUntil::Final].map(Dedupe::Until);
+            let dedupe = rng.pick(&[Dedupe::WindowMs(1_000), begun, last, last]);
+            (job.dedupe_key, rules.dedupe) = (Some(format!("{dedupe:?}").into()), Some(dedupe));
         }
-        let recent = self
-            .jobs
-            .iter()
-            .rev()
-            .nth(usize::try_from(rng.below(4)).unwrap_or(0));
-        if let Some(dependency) = recent.filter(|_| rng.chance(350)) {
-            let policies = [
+        let recent = self.created.iter().rev().nth(rng.pick(&[0, 1, 2, 3]));
+        if let Some(&id) = recent.filter(|_| rng.chance(350)) {
+            let on_dead = rng.pick(&[
                 OnDeadDependency::Wait,
                 OnDeadDependency::Fail,
                 OnDeadDependency::Run,
-            ];
-            let on_dead = policies[usize::try_from(rng.below(3)).unwrap_or(0)];
-            rules.depends_on = vec![Dependency {
-                id: (*dependency).into(),
-                on_dead,
-            }];
+            ]);
+            rules.depends_on = vec![Dependency { id, on_dead }];
         }
         job.rules = rules.boxed();
         job
     }
 
     fn answered(&mut self, number: u64, result: CallResult, effects: &mut Effects<'_>) {
-        if self
-            .call
-            .take_if(|call| call.number == number && call.settled(&result, effects))
-            .is_none()
-        {
+        let is_settled =
+            |call: &mut RetriedCall| call.number == number && call.settled(&result, effects);
+        let Some(RetriedCall { call, .. }) = self.call.take_if(is_settled) else {
             return;
-        }
-        match result {
-            CallResult::Executed(Ok((Reply::Enqueued(ids), _))) if self.script.is_empty() => {
-                self.jobs.extend(ids.iter().map(|(id, _)| *id));
+        };
+        effects.timers.push((effects.rng.range(5, 80), NEXT));
+        let (Call::Execute { command, .. }, CallResult::Executed(Ok((reply, _)))) = (call, result)
+        else {
+            return;
+        };
+        match (command, reply) {
+            (Command::Enqueue { queue, jobs }, Reply::Enqueued(ids)) => match queue.as_str() {
+                BRIEF => effects.ledger.overdue.push(ids[0].0),
+                PLANS if jobs[0].batch.is_some() && jobs[0].rules.is_some() => {
+                    let what = format!("{} depends on its own batch", ids[0].0);
+                    effects.ledger.report_violation("P15", what);
+                }
+                PLANS => self
+                    .created
+                    .extend(ids.iter().map(|(id, _)| DependencyId::Job(*id))),
+                _ => {}
+            },
+            (_, Reply::Batch(batch, _)) => {
+                let (id, on_dead) = (batch.into(), OnDeadDependency::Wait);
+                self.created.push(id);
+                let mut child = NewJob::default();
+                (child.batch, child.priority) = (Some((batch, 0)), 1);
+                let cycle = with_rules(child.clone(), |rules| {
+                    rules.depends_on.push(Dependency { id, on_dead });
+                });
+                let seal = Command::SealBatch { batch, expected: 1 };
+                self.script = vec![seal, enqueue(PLANS, [child]), enqueue(PLANS, [cycle])];
             }
-            CallResult::Executed(Ok((
+            (
+                _,
                 Reply::Settled {
                     leased: Some((session, leases)),
                     ..
                 },
-                _,
-            ))) => {
+            ) => {
                 (self.session, self.lease) = (Some(session), leases.first().map(|lease| lease.id));
             }
             _ => {}
         }
-        effects.timers.push((effects.rng.range(5, 80), NEXT));
     }
+}
 
-    /// Checks that the event of a job follows from its previous one.
-    fn check(&mut self, event: &QueueEvent, effects: &mut Effects<'_>) {
-        let EventKind::Job(new) = event.kind else {
-            return self.last_events.clear();
-        };
-        self.now = new.at;
-        let Some(old) = self.last_events.insert(new.job, new) else {
-            return;
-        };
-        let follows = match (old.state, new.state) {
-            (State::Ready, State::Leased) => new.attempts == old.attempts + 1,
-            (State::Blocked, State::Ready | State::Delayed | State::Dead)
-            | (State::Delayed, State::Ready | State::Dead)
-            | (State::Ready, State::Dead)
-            | (State::Leased, State::Ready | State::Delayed | State::Completed | State::Dead) => {
-                new.attempts == old.attempts
-            }
-            _ => false,
-        };
-        if !follows {
-            effects
-                .ledger
-                .report_violation("P18", format!("the event {new:?} follows {old:?}"));
-        }
+fn with_rules(mut job: NewJob, set: impl FnOnce(&mut JobRules)) -> NewJob {
+    set(job.rules.get_or_insert_default());
+    job
+}
+
+fn enqueue(queue: &str, jobs: impl Into<Vec<NewJob>>) -> Command {
+    Command::Enqueue {
+        queue: name(queue),
+        jobs: jobs.into(),
     }
 }
 
 /// Returns the first commands, last first.
-fn setup(by_deadline: bool) -> Vec<Command> {
-    let mut settings = Settings::default();
-    (settings.max_attempts, settings.dead_letter) = (1, Some(name(LETTERS)));
-    (settings.order, settings.ageing_ms) = if by_deadline {
-        (Order::Deadline, 0)
-    } else {
-        (Order::Fifo, 100)
+fn setup(rng: &mut Rng) -> Vec<Command> {
+    let (mut plans, mut brief) = (Settings::default(), Settings::default());
+    (plans.max_attempts, plans.dead_letter) = (1, Some(name(LETTERS)));
+    (plans.order, plans.ageing_ms) = rng.pick(&[(Order::Deadline, 0), (Order::Fifo, 100)]);
+    brief.retention_ms.cancelled = 100;
+    let configure = |queue, settings| Command::Configure {
+        queue: name(queue),
+        settings,
     };
-    let schedule = |queue, overlap| {
+    let schedule = |queue, missed, overlap| {
         let mut schedule = Box::new(Schedule::new("* * * * * *", name(queue), NewJob::default()));
-        (schedule.missed, schedule.overlap, schedule.job.priority) = (Missed::All, overlap, 2);
+        (schedule.missed, schedule.overlap, schedule.job.priority) = (missed, overlap, 2);
+        schedule.job.labels = vec![
+            (MISSED.into(), format!("{missed:?}").into()),
+            (OVERLAP.into(), format!("{overlap:?}").into()),
+        ];
         Command::PutSchedule {
             name: name(queue),
             schedule,
@@ -275,15 +377,18 @@ fn setup(by_deadline: bool) -> Vec<Command> {
         Command::Drain {
             queue: name(DRAINED),
         },
-        Command::Enqueue {
-            queue: name(DRAINED),
-            jobs: vec![never],
-        },
-        schedule(PLANS, Overlap::Hold),
-        schedule(TICKS, Overlap::Allow),
-        Command::Configure {
-            queue: name(PLANS),
-            settings,
-        },
+        enqueue(DRAINED, [never]),
+        schedule(
+            PLANS,
+            Missed::All,
+            rng.pick(&[Overlap::Hold, Overlap::Skip]),
+        ),
+        schedule(
+            TICKS,
+            rng.pick(&[Missed::Skip, Missed::One]),
+            Overlap::Allow,
+        ),
+        configure(BRIEF, brief),
+        configure(PLANS, plans),
     ]
 }

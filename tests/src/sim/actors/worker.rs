@@ -321,6 +321,7 @@ impl Worker {
                 result: result.into(),
                 result_is_json: false,
                 outputs: Vec::new(),
+                log: None,
             });
             effects.calls.push((number, self.settle(lease, settlement)));
         }

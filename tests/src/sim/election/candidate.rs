@@ -174,7 +174,7 @@ impl Candidate {
                 ..
             } => 600,
             Call::Execute { .. } => 80,
-            Call::Query(_) | Call::Renew(_) => 0,
+            Call::Query(_) | Call::Wait(..) | Call::Renew(_) => 0,
         };
         if is_restless(world) && world.rng.chance(late_permille) {
             let most = if world.rng.chance(500) { 30 } else { 1_500 };

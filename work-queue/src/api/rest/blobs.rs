@@ -6,7 +6,7 @@
 
 use crate::api::Api;
 use crate::blobs::{BlobError, Blobs, Content};
-use crate::machine::{Answer, Blob, Command, Failure, JobView, Settle, Settlement};
+use crate::machine::{Answer, Blob, Command, JobView, Settle, Settlement};
 use axum::body::{Body, BodyDataStream};
 use axum::extract::{Request, State};
 use axum::response::Response;
@@ -76,12 +76,16 @@ impl BlobStore {
     /// Replaces the URLs of this store among the outputs and logs of settlements by names.
     pub(super) fn accept_outputs(&self, settlements: &mut [Settle]) {
         for settle in settlements {
-            match &mut settle.settlement {
-                Settlement::Complete(done) => self.blobs.make_relative(&mut done.outputs),
-                Settlement::Fail(Failure { log: Some(log), .. }) => {
-                    self.blobs.make_relative(std::slice::from_mut(&mut **log));
+            let log = match &mut settle.settlement {
+                Settlement::Complete(done) => {
+                    self.blobs.make_relative(&mut done.outputs);
+                    done.log.as_deref_mut()
                 }
-                Settlement::Fail(_) | Settlement::Release => {}
+                Settlement::Fail(failure) => failure.log.as_deref_mut(),
+                Settlement::Release => None,
+            };
+            if let Some(log) = log {
+                self.blobs.make_relative(std::slice::from_mut(log));
             }
         }
     }

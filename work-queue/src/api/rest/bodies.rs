@@ -458,12 +458,14 @@ settlements! {
         result_base64: Option<Base64>,
         /// Files that the job produced.
         #[schema(max_items = 16)] outputs: Vec<Blob>,
+        /// The output of the worker, in the blob store.
+        log: Option<Blob>,
     } |value| {
         let (result, result_is_json) = match (value.result, value.result_base64) {
             (None, None) => Default::default(),
             (json, base64) => given("result", json, base64)?,
         };
-        Settlement::Complete(Completion { result, result_is_json, outputs: value.outputs })
+        Settlement::Complete(Completion { result, result_is_json, outputs: value.outputs, log: value.log.map(Box::new) })
     };
 
     /// Records a failed attempt.

@@ -10,14 +10,15 @@ use axum::extract::State;
 use axum::response::sse::{self, KeepAlive, Sse};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
-use futures::{StreamExt as _, stream};
-use http::HeaderMap;
+use futures::{FutureExt as _, StreamExt as _, stream};
+use http::{HeaderMap, StatusCode};
 use quorate_core::error::Error;
 use quorate_core::runtime::api::{QueryCaller, header};
 use quorate_core::runtime::extract::{Path, Query};
 use quorate_core::types::Name;
 use serde::Deserialize;
 use std::future::ready;
+use std::pin::Pin;
 use std::time::Duration;
 
 /// Time between two comments on an idle stream, by which a client detects a dead connection.
@@ -74,7 +75,8 @@ pub(super) async fn queue_events(
 /// Without `Last-Event-ID`, and after an event `reset`, the first event `job` contains the present state. The stream ends when
 /// the job is completed or cancelled.
 #[utoipa::path(get, path = "/v1/jobs/{job}/events", tag = "jobs", params(EventsQuery),
-    responses((status = 200, content_type = "text/event-stream", body = ServerSentEvent)))]
+    responses((status = 200, content_type = "text/event-stream", body = ServerSentEvent),
+        (status = 204, description = "No event follows this ID.")))]
 pub(super) async fn job_events(
     State(api): State<Api>,
     QueryCaller(caller): QueryCaller,
@@ -98,11 +100,14 @@ async fn send(
     let after = last
         .map_err(|error| within("Last-Event-ID", error))?
         .or(after);
+    let mut events = api.events(caller.clone(), subject, after).await?.peekable();
+    // A browser reconnects after the end of each stream, unless it receives this status.
+    let has_ended = matches!(Pin::new(&mut events).peek().now_or_never(), Some(None));
+    if has_ended && !caller.client_closed.is_cancelled() {
+        return Ok(StatusCode::NO_CONTENT.into_response());
+    }
     // A failure ends the stream. The client reconnects after the last event that it received.
-    let events = api
-        .events(caller, subject, after)
-        .await?
-        .scan((), |(), event| ready(event.ok().map(encode)));
+    let events = events.scan((), |(), event| ready(event.ok().map(encode)));
     let hello = sse::Event::default()
         .retry(RECONNECT_AFTER)
         .comment("listening");

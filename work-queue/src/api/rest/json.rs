@@ -219,7 +219,7 @@ shows! {
         exit_code: Option<i32>,
         signal: Option<i32>,
         #[schema(value_type = String)] log_tail: Arc<str>,
-        /// More of the output of a failed attempt, in the blob store.
+        /// The output of the process, in the blob store.
         log: Option<Blob>,
     }
 

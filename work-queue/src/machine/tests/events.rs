@@ -9,7 +9,8 @@ fn events(rig: &Rig, subject: &Subject, after: Option<Position>) -> (Vec<EventKi
         wait_ms: 0,
     };
     let (events, next) = rig.ask(query).and_then(Answer::events).unwrap();
-    (events.iter().map(|event| event.kind).collect(), next)
+    let kinds = events.iter().map(|event| event.kind);
+    (kinds.collect(), next.unwrap())
 }
 
 fn states(events: &[EventKind]) -> Vec<Option<State>> {
@@ -126,4 +127,34 @@ fn each_waiting_query_is_woken_by_the_change_that_it_waits_for() {
         );
         assert_eq!(rig.machine.watch_key(query), None);
     }
+}
+
+#[test]
+fn the_events_of_a_job_end_with_its_last_state_even_if_the_client_has_seen_it() {
+    let mut rig = Rig::new();
+    let job = rig.enqueue(vec![job("a")])[0];
+    let (_, ready) = events(&rig, &Subject::Job(job), None);
+    rig.run(Command::CancelJob { job }).unwrap();
+    let query = |after| Query::Events {
+        subject: Subject::Job(job),
+        after: Some(after),
+        wait_ms: 1,
+    };
+    let read = |after| rig.ask(query(after)).and_then(Answer::events).unwrap();
+    let (last, next) = read(ready);
+    assert_eq!((last.len(), next), (1, None));
+    assert_eq!(read(last[0].position), (Vec::new(), None));
+    assert_eq!(rig.machine.watch_key(&query(last[0].position)), None);
+}
+
+#[test]
+fn a_position_of_a_deleted_queue_causes_a_reset_in_its_successor() {
+    let mut rig = Rig::new();
+    let id = rig.enqueue(vec![job("a")])[0];
+    let (subject, queue) = (Subject::Queue(name("q")), name("q"));
+    let (_, before) = events(&rig, &subject, None);
+    rig.run(Command::CancelJob { job: id }).unwrap();
+    rig.run(Command::DeleteQueue { queue }).unwrap();
+    rig.enqueue(vec![job("b")]);
+    assert_eq!(events(&rig, &subject, Some(before)).0, [EventKind::Reset]);
 }

@@ -94,6 +94,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         result: Bytes::from_static(b"r"),
         result_is_json: false,
         outputs: vec![blob()],
+        log: None,
     });
     vec![
         (

@@ -228,6 +228,7 @@ pub(super) fn complete(result: &str) -> Settlement {
         result: Bytes::copy_from_slice(result.as_bytes()),
         result_is_json: false,
         outputs: Vec::new(),
+        log: None,
     })
 }
 

@@ -190,3 +190,38 @@ fn the_pace_of_a_redrive_continues_in_its_next_request() {
         [None, Some(250), Some(500), Some(750)]
     );
 }
+
+#[test]
+fn a_deleted_queue_frees_the_memory_of_its_windows() {
+    let mut rig = Rig::new();
+    let empty = rig.machine.memory_bytes();
+    let rules = JobRules {
+        dedupe: Some(Dedupe::WindowMs(1 << 30)),
+        ..JobRules::default()
+    };
+    rig.enqueue(vec![NewJob {
+        dedupe_key: Some(text("key")),
+        rules: rules.boxed(),
+        ..job("a")
+    }]);
+    rig.run(Command::Purge { queue: name("q") }).unwrap();
+    rig.run(Command::DeleteQueue { queue: name("q") }).unwrap();
+    rig.drain();
+    assert_eq!(rig.machine.memory_bytes(), empty);
+}
+
+#[test]
+fn a_redrive_pays_for_each_job_that_it_reads() {
+    let mut rig = Rig::new();
+    rig.enqueue(vec![job("a"); 50]);
+    (0..50).for_each(|_| _ = kill_next(&mut rig));
+    let one = Redrive {
+        max: Some(1),
+        ..Redrive::default()
+    };
+    rig.run(redrive(one, None)).unwrap();
+    assert_eq!(
+        rig.machine.capacity.operation_steps - rig.machine.steps_left,
+        50
+    );
+}

@@ -36,12 +36,15 @@ pub struct Completion {
     pub result_is_json: bool,
     /// Files that the job produced.
     pub outputs: Vec<Blob>,
+    /// The output of the process, in the blob store.
+    pub log: Option<Box<Blob>>,
 }
 
 impl Completion {
     /// Returns the size of the result and texts, in bytes.
     pub fn bytes(&self) -> usize {
-        self.result.len() + blobs_bytes(&self.outputs)
+        let log = self.log.as_deref().map(std::slice::from_ref);
+        self.result.len() + blobs_bytes(&self.outputs) + log.map_or(0, blobs_bytes)
     }
 }
 

@@ -98,8 +98,8 @@ pub enum Answer {
     /// A page of children by index, and the `from` value of the next page. A page may contain fewer than `limit`
     /// children, because its size in bytes is limited.
     BatchResults(Vec<ChildView>, Option<u32>),
-    /// Events, and the `after` value of the next query.
-    Events(Vec<QueueEvent>, Position),
+    /// Events, and the `after` value of the next query. There is none after the last event of a job.
+    Events(Vec<QueueEvent>, Option<Position>),
     /// One schedule.
     Schedule(Box<ScheduleView>),
     /// A page, and the `after` value of the next page.

@@ -115,7 +115,7 @@ contents! {
         batch: BatchView = Self::Batch(batch) => *batch;
         batches: (Vec<BatchView>, Option<BatchId>) = Self::Batches(batches, next) => (batches, next);
         results: (Vec<ChildView>, Option<u32>) = Self::BatchResults(children, next) => (children, next);
-        events: (Vec<QueueEvent>, Position) = Self::Events(events, next) => (events, next);
+        events: (Vec<QueueEvent>, Option<Position>) = Self::Events(events, next) => (events, next);
         schedule: ScheduleView = Self::Schedule(schedule) => *schedule;
         schedules: (Vec<ScheduleView>, Option<Name>) = Self::Schedules(schedules, next) => (schedules, next);
     }

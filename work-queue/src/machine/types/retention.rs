@@ -1,6 +1,7 @@
 //! How long final jobs are stored.
 
 use super::view::State;
+use crate::machine::planted::{self, Bug};
 use quorate_core::types::integer;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{IntoDeserializer as _, MapAccess, Visitor};
@@ -20,7 +21,7 @@ impl Retention {
     pub(crate) fn of(self, state: State) -> u64 {
         match state {
             State::Completed => self.completed,
-            State::Dead => self.dead,
+            State::Dead if !planted::is_active(Bug::RetentionOfOtherState) => self.dead,
             _ => self.cancelled,
         }
     }

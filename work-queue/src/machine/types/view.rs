@@ -126,7 +126,7 @@ pub struct Attempt {
     pub signal: Option<i32>,
     /// Last output of the process.
     pub log_tail: Arc<str>,
-    /// More of the output of a failed attempt, in the blob store.
+    /// The output of the process, in the blob store.
     pub log: Option<Blob>,
 }
 

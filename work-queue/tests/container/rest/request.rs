@@ -92,6 +92,7 @@ pub(super) fn settle_json(settle: &Settle, named: bool) -> (&'static str, Object
             result,
             result_is_json,
             outputs,
+            ..
         }) => {
             let mut into = object(json!({ "outputs": blobs_json(outputs) }));
             put_bytes(

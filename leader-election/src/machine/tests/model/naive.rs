@@ -45,7 +45,7 @@ pub(super) struct Election {
     pub(super) candidates: Vec<Candidate>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Naive {
     pub(super) now: u64,
     /// The elections by number. `None` if the election does not exist.

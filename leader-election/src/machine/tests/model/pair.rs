@@ -31,6 +31,9 @@ pub(super) enum Step {
     Expire(u8),
     Pass(u64),
     Restore(usize),
+    Backup,
+    /// Creates a new cluster from the last backup.
+    Recover,
 }
 
 pub(super) fn step() -> impl Strategy<Value = Step> {
@@ -60,6 +63,8 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => (0..32_u8).prop_map(Step::Expire),
         5 => (0..80_u64).prop_map(Step::Pass),
         1 => (1..300_usize).prop_map(Step::Restore),
+        1 => Just(Step::Backup),
+        1 => Just(Step::Recover),
     ]
 }
 
@@ -75,6 +80,7 @@ pub(super) struct Pair {
     /// The leadership of each election, according to an observer of all changes.
     reported: BTreeMap<Name, Option<Arc<Leadership>>>,
     last_of: BTreeMap<Name, u64>,
+    backup: Option<(ElectionStateMachine, Naive, LogTime)>,
 }
 
 fn election(number: u8) -> Name {
@@ -108,6 +114,7 @@ impl Pair {
             revision_last: None,
             reported: BTreeMap::new(),
             last_of: BTreeMap::new(),
+            backup: None,
         };
         for _ in 0..SESSIONS {
             pair.sessions.push(pair.rig.open(2_000));
@@ -236,8 +243,51 @@ impl Pair {
             Step::Restore(bytes_max) => {
                 self.rig.machine = restored(&mut self.rig.machine, bytes_max);
             }
+            Step::Backup => {
+                let machine = restored(&mut self.rig.machine, 1_000);
+                self.backup = Some((machine, self.model.clone(), self.rig.now));
+            }
+            Step::Recover => self.recover()?,
         }
         self.compare()
+    }
+
+    /// Continues from the backup as `quorate cluster restore` does. Tokens and revisions are still compared with those of the old
+    /// cluster.
+    fn recover(&mut self) -> Result<(), String> {
+        let Some(backup) = self.backup.take() else {
+            return Ok(());
+        };
+        (self.rig.machine, self.model, self.rig.now) = backup;
+        // Core raises the counter above all numbers of the old cluster.
+        self.rig.token.0 += 1 << 20;
+        self.rig.entry(ElectionStateMachine::end_sessions);
+        self.rig.events.clear();
+        (self.reported, self.last_of) = Default::default();
+        for election in (0..ELECTIONS).map(election) {
+            let read = |after| {
+                let query = Query::History {
+                    election: election.clone(),
+                    after: Some(after),
+                    state: false,
+                    max: 0,
+                };
+                match self.rig.machine.answer(self.rig.now, query) {
+                    Ok(Answer::History(history)) => history,
+                    other => panic!("{other:?}"),
+                }
+            };
+            let old = self.revision_last.unwrap_or(0);
+            let state = read(old).state.ok_or("an old observer gets no state")?;
+            check(state.revision > old, "revisions increase")?;
+            check(read(state.revision).state.is_none(), "a new one continues")?;
+            if self.rig.machine.elections.contains_key(&election) {
+                check(state.changed > old, "the revision of an election increases")?;
+                self.last_of.insert(election, state.changed);
+            }
+        }
+        self.expire(u8::MAX);
+        Ok(())
     }
 
     /// Returns the number of a candidacy, or an unused number if there is none.

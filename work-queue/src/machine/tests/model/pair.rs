@@ -4,6 +4,7 @@ use super::super::*;
 use super::naive::{Expected, KEPT_MAX, ModelJob, Naive};
 use super::rules::ModelSchedule;
 use super::steps::{SPARE, Spec, Step, queue_name, settlement};
+use quorate_core::types::number_of;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The machine, the model, and the objects that steps select from.
@@ -21,6 +22,9 @@ pub(super) struct Pair {
     completed: BTreeSet<JobId>,
     /// The position in the events of the first queue, and the states of its jobs according to these events.
     followed: Option<(Position, BTreeMap<JobId, State>)>,
+    backup: Option<(QueueStateMachine, Naive)>,
+    /// Whether a restore has made the position in the events invalid.
+    is_restored: bool,
 }
 
 /// Returns the ID that the machine has given a job in its new queue.
@@ -72,6 +76,8 @@ impl Pair {
             snapshot: None,
             completed: BTreeSet::new(),
             followed: None,
+            backup: None,
+            is_restored: false,
         }
     }
 
@@ -233,14 +239,19 @@ impl Pair {
             after,
             wait_ms: 0,
         };
-        let Ok((events, next)) = self.rig.ask(query).and_then(Answer::events) else {
+        let expects_reset = std::mem::take(&mut self.is_restored) && after.is_some();
+        let Ok((events, Some(next))) = self.rig.ask(query).and_then(Answer::events) else {
             return;
         };
+        assert!(after <= Some(next), "revisions only grow");
+        let has_reset = events.iter().any(|event| event.kind == EventKind::Reset);
+        assert_eq!(has_reset, expects_reset);
         let jobs = || self.model.jobs.iter().filter(|job| job.queue == 0);
         for event in events {
             match event.kind {
-                EventKind::Start => states = jobs().map(|job| (job.id, job.state)).collect(),
-                EventKind::Reset => panic!("no event was missed"),
+                EventKind::Start | EventKind::Reset => {
+                    states = jobs().map(|job| (job.id, job.state)).collect();
+                }
                 EventKind::Job(job) => {
                     assert_ne!(states.insert(job.job, job.state), Some(job.state));
                 }
@@ -282,10 +293,8 @@ impl Pair {
             match known {
                 Some(known) => assert_eq!(id, known),
                 None => {
-                    assert!(
-                        self.jobs.iter().all(|other| *other != id),
-                        "IDs are never reused"
-                    );
+                    let is_newer = |other: &JobId| number_of(other.0) < number_of(id.0);
+                    assert!(self.jobs.iter().all(is_newer), "IDs only grow");
                     self.jobs.push(id);
                     self.model.add(id, queue, new, None);
                 }
@@ -306,6 +315,8 @@ impl Pair {
                 self.model.next(queue),
                 "by priority, then in order of arrival (P7)"
             );
+            let is_newer = |other: &LeaseId| number_of(other.0) < number_of(lease.id.0);
+            assert!(self.leases.iter().all(is_newer), "tokens only grow (P3)");
             self.model.grant(lease, session);
             self.leases.push(lease.id);
         }
@@ -516,6 +527,8 @@ impl Pair {
         });
         let key = key.map(|key| text(&format!("b{key}")));
         let attaches = self.model.attaches(queue, key.as_ref());
+        let drains = |queue: &usize| self.model.queues.get(queue).is_some_and(|row| row.draining);
+        let is_rejected = drains(&queue) || join.as_ref().is_some_and(|join| drains(&join.0));
         let command = Command::CreateBatch {
             queue: queue_name(queue),
             join: join.clone().map(|(queue, job)| (queue_name(queue), job)),
@@ -525,11 +538,11 @@ impl Pair {
         match self.run(command) {
             Ok(Reply::Batch(id, true)) => assert_eq!(Some(id), attaches),
             Ok(Reply::Batch(id, false)) => {
-                assert_eq!(attaches, None);
+                assert_eq!((attaches, is_rejected), (None, false));
                 self.batches.push(id);
                 self.model.create(id, queue, join, on_dead, key);
             }
-            other => panic!("{other:?}"),
+            other => assert_eq!((code(other), is_rejected), (Code::OverQuota, true)),
         }
     }
 
@@ -733,15 +746,16 @@ impl Pair {
             Step::CancelBatch(n) => self.cancel_batch(*n),
             Step::CloseSession(_) | Step::Forget(_) => self.sessions(step),
             Step::PutSchedule(..) | Step::DeleteSchedule | Step::Tick => self.schedule(step),
-            Step::Pass(ms) => {
-                self.rig.pass(*ms);
-                self.rig.drain();
-                self.model.pass(*ms);
-            }
+            Step::Pass(ms) => self.step_time(*ms),
             Step::Restore(bytes) => {
                 self.rig.machine = self.rig.restored(*bytes);
                 self.snapshot = None;
             }
+            Step::Backup => {
+                self.backup = Some((self.rig.restored(usize::MAX), self.model.clone()));
+                self.snapshot = None;
+            }
+            Step::Recover => self.recover(),
             Step::SnapshotBegin => {
                 self.rig.machine.snapshot_begin();
                 self.snapshot = Some((self.rig.machine.digest(1), Vec::new()));
@@ -749,6 +763,13 @@ impl Pair {
             Step::SnapshotSlice => self.slice(),
             _ => self.control(step),
         }
+        self.settle_model();
+        self.check();
+        self.check_events();
+    }
+
+    /// Applies everything that follows from a change to the model.
+    fn settle_model(&mut self) {
         self.review();
         // A batch that ends here may expire immediately if the retention is short.
         self.model.pass(0);
@@ -756,8 +777,60 @@ impl Pair {
             self.review();
         }
         self.end_drains();
-        self.check();
-        self.check_events();
+    }
+
+    /// Continues from the backup as `quorate cluster restore` does. The steps still select from all IDs of the old cluster.
+    fn recover(&mut self) {
+        let Some((machine, model)) = self.backup.take() else {
+            return;
+        };
+        let watch = |rig: &Rig, job, after| {
+            let (subject, wait_ms) = (Subject::Job(job), 0);
+            let query = Query::Events {
+                subject,
+                after,
+                wait_ms,
+            };
+            Some(rig.ask(query).and_then(Answer::events).ok()?.0)
+        };
+        let seen = |job: &JobId| Some((*job, watch(&self.rig, *job, None)?[0].position));
+        let seen = Vec::from_iter(self.jobs.iter().filter_map(seen));
+
+        let now = self.rig.now;
+        (self.rig.machine, self.rig.now, self.model) = (machine, LogTime(model.now), model);
+        // Core raises the counter above all numbers of the old cluster.
+        self.rig.token.0 += 1 << 20;
+        self.rig.entry(QueueStateMachine::end_sessions);
+        let mut sessions = std::mem::take(&mut self.model.sessions);
+        sessions.sort();
+        for session in sessions {
+            for (id, cancel) in held(&self.model, session) {
+                self.model
+                    .end(id, AttemptOutcome::Unclaimed, None, &|_| None);
+                if cancel {
+                    self.model.cancel(id);
+                }
+            }
+        }
+        self.rig.machine = self.rig.restored(usize::MAX);
+        self.rig.drain();
+        self.settle_model();
+        self.step_time(now.saturating_ms_since(self.rig.now));
+        (self.snapshot, self.is_restored) = (None, true);
+        self.completed.clear();
+
+        for (job, position) in seen {
+            if let Some(events) = watch(&self.rig, job, Some(position)) {
+                assert_eq!(events[0].kind, EventKind::Reset);
+                assert!(events[0].position > position, "revisions only grow");
+            }
+        }
+    }
+
+    fn step_time(&mut self, ms: u64) {
+        self.rig.pass(ms);
+        self.rig.drain();
+        self.model.pass(ms);
     }
 
     fn slice(&mut self) {

@@ -41,6 +41,9 @@ pub(super) enum Step {
     Forget(usize),
     Pass(u64),
     Restore(usize),
+    Backup,
+    /// Creates a new cluster from the last backup.
+    Recover,
     SnapshotBegin,
     SnapshotSlice,
 }
@@ -197,6 +200,8 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => any.clone().prop_map(Step::Forget),
         6 => prop_oneof![Just(1_u64), Just(400), Just(2_000), Just(9_000), Just(70_000)].prop_map(Step::Pass),
         2 => (1..2_000_usize).prop_map(Step::Restore),
+        1 => Just(Step::Backup),
+        1 => Just(Step::Recover),
         1 => Just(Step::SnapshotBegin),
         3 => Just(Step::SnapshotSlice),
     ]
