@@ -98,6 +98,7 @@ bench: ## measure the work queue, with the Rust client, with HTTP, with its lead
 	$(TARGET)/release/quorate bench work-queue --http
 	$(TARGET)/release/quorate bench work-queue --kill-leader 10
 	$(TARGET)/release/quorate bench work-queue --deep
+	$(TARGET)/release/quorate bench work-queue --sharing
 	$(TARGET)/release/quorate bench work-queue --sweep --plot $(TARGET)/sweep.svg
 	$(TARGET)/release/quorate bench election
 

@@ -2,6 +2,7 @@
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use quorate_core::types::Name;
+use quorate_work_queue::Resource;
 use quorate_work_queue::machine::State;
 use serde::de::DeserializeOwned;
 use serde::de::value::{Error, StringDeserializer};
@@ -65,6 +66,38 @@ pub(crate) fn label(text: &str) -> Result<(Arc<str>, Arc<str>), String> {
         _ => Err("write it as KEY=VALUE".to_owned()),
     }
 }
+
+/// Parses a resource: `NAME=QUANTITY` or `NAME=LABEL,…`.
+pub(crate) fn resource(text: &str) -> Result<(Arc<str>, Resource), String> {
+    let (name, value) = label(text).map_err(
+        |_| "write it as NAME=QUANTITY or NAME=LABEL,…, such as gpu=1 or codec=av1,h264",
+    )?;
+    let is_number = |c: char| c.is_ascii_digit() || "-.".contains(c);
+    let resource = match value.parse() {
+        Ok(amount) => Resource::Quantity(amount),
+        Err(_) if value.chars().all(is_number) => {
+            return Err("a quantity is a whole number of 0 or more; use a smaller unit for fractions, or begin a label with a letter".to_owned());
+        }
+        Err(_) => Resource::Labels(value.split(',').map(Arc::from).collect()),
+    };
+    Ok((name, resource))
+}
+
+/// Parses `off`, or a value with this parser.
+pub(crate) fn or_off<T, E: ToString>(
+    parse: impl Fn(&str) -> Result<T, E> + Clone,
+) -> impl Fn(&str) -> Result<OrOff<T>, String> + Clone {
+    move |text| match text {
+        "off" => Ok(OrOff(None)),
+        text => parse(text)
+            .map(|value| OrOff(Some(value)))
+            .map_err(|error| error.to_string()),
+    }
+}
+
+/// The value of an option that can be turned off.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OrOff<T>(pub(crate) Option<T>);
 
 /// Parses one of these names, which an enum has in JSON.
 pub(crate) fn choice<T>(names: &'static [&'static str]) -> impl TypedValueParser<Value = T>

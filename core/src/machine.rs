@@ -111,9 +111,21 @@ pub enum Growth {
     Removes,
 }
 
-/// The object for which an operation waits, for example the name of a queue. Operations with the same key are served in
-/// order of arrival.
-pub type WaitKey = Name;
+/// The object for which an operation waits. Operations for the same object are served in order of arrival.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WaitKey {
+    /// The object, for example a queue.
+    pub object: Name,
+    /// Separates operations that accept different things, so that one that finds nothing does not hold back the others.
+    pub class: u64,
+}
+
+impl From<Name> for WaitKey {
+    /// Returns the key for an object whose operations are all alike.
+    fn from(object: Name) -> Self {
+        Self { object, class: 0 }
+    }
+}
 
 /// A deterministic replicated state machine.
 pub trait StateMachine: Sized + Send + 'static {
@@ -215,8 +227,8 @@ pub trait StateMachine: Sized + Send + 'static {
         None
     }
 
-    /// Returns the key whose waiting commands may succeed after this event.
-    fn signaled_key(_: &Self::Event) -> Option<WaitKey> {
+    /// Returns the object whose waiting commands may succeed after this event.
+    fn signaled_object(_: &Self::Event) -> Option<Name> {
         None
     }
 

@@ -76,11 +76,13 @@ impl StateMachine for Sums {
     }
     fn wait_key(&self, command: &Command) -> Option<WaitKey> {
         match command {
-            Command::Take(name) if !self.sums.contains_key(name) => Name::new(name).ok(),
+            Command::Take(name) if !self.sums.contains_key(name) => {
+                Name::new(name).ok().map(WaitKey::from)
+            }
             _ => None,
         }
     }
-    fn signaled_key(event: &String) -> Option<WaitKey> {
+    fn signaled_object(event: &String) -> Option<Name> {
         Name::new(event).ok()
     }
     fn wait_timeout_reply(_: &Command) -> i64 {

@@ -270,6 +270,7 @@ async fn work(
             max: 8,
             lease_ms: Some(LEASE_MS),
             heartbeat: 0,
+            provides: Default::default(),
         };
         let asked = Instant::now();
         let leased = service

@@ -126,7 +126,7 @@ async fn a_process_leads_while_a_cluster_of_mixed_versions_grows_to_five_and_shr
         .unwrap();
     let status = format!("status --servers {}", cluster.urls()[2]);
     let error = quorate(&cluster, &status).await.unwrap_err();
-    assert!(error.contains("pass the address of a member"), "{error}");
+    assert!(error.contains("pass other members"), "{error}");
     assert_eq!(quorate(&cluster, "upgrade").await.unwrap()["level"], 1000);
     cluster.kill(3);
     cluster.start_empty(3).unwrap();

@@ -219,6 +219,7 @@ async fn lease(queue: &Queue, name: &Name, max: u32) -> Vec<Lease> {
         max,
         lease_ms: None,
         heartbeat: 0,
+        provides: Default::default(),
     };
     let reply = execute(queue, Command::lease(request)).await;
     reply.leased().unwrap().1

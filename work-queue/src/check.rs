@@ -7,7 +7,7 @@
 
 use crate::machine::{
     Blob, Command, Dedupe, JobRules, LeaseRequest, NewJob, Progress, Query, Redrive, Renewal,
-    Schedule, Settings, Settlement, State, limits,
+    Resource, Resources, Schedule, Settings, Settlement, Sharing, State, limits,
 };
 use quorate_core::error::Error;
 use quorate_core::types::Name;
@@ -71,7 +71,14 @@ pub fn command(command: &mut Command) -> Result<(), Error> {
         }
         Command::Extend { lease_ms, .. } => range("lease_ms", *lease_ms, limits::LEASE_MS),
         Command::Checkpoint { data, .. } => bytes("data", data.len(), limits::RESULT_BYTES_MAX),
-        Command::OpenSession { worker, .. } => text("worker", worker),
+        Command::OpenSession {
+            worker, provides, ..
+        } => text("worker", worker).and_then(|()| resources("provides", provides)),
+        Command::QuarantineWorker { worker, reason, .. } => {
+            truncate(reason, limits::TEXT_BYTES_MAX);
+            text("worker", worker)
+        }
+        Command::ReleaseWorker { worker, .. } => text("worker", worker),
         Command::CreateBatch { join, key, .. } => {
             if let Some((_, job)) = join {
                 ensure!(
@@ -124,6 +131,7 @@ pub fn query(query: &Query) -> Result<(), Error> {
         Query::Queues { limit, .. }
         | Query::Jobs { limit, .. }
         | Query::Schedules { limit, .. }
+        | Query::Workers { limit, .. }
         | Query::Batches { limit, .. }
         | Query::BatchResults { limit, .. } => {
             range("page_size", *limit, 0..=limits::PAGE_MAX.into())
@@ -131,6 +139,7 @@ pub fn query(query: &Query) -> Result<(), Error> {
         Query::WaitJob { wait_ms, .. }
         | Query::WaitBatch { wait_ms, .. }
         | Query::Events { wait_ms, .. } => self::wait_ms(*wait_ms),
+        Query::Worker { worker } => text("worker", worker),
         Query::Queue { .. } | Query::Job { .. } | Query::Batch { .. } | Query::Schedule { .. } => {
             Ok(())
         }
@@ -217,7 +226,118 @@ fn settings(settings: &Settings) -> Result<(), Error> {
     }
     // The minimum is 1, because a pause is the way to stop a queue.
     range("max_jobs", settings.max_jobs, 1..=COUNT_MAX)?;
-    range("max_bytes", settings.max_bytes, 1..=COUNT_MAX)
+    range("max_bytes", settings.max_bytes, 1..=COUNT_MAX)?;
+    range(
+        "max_jobs_per_key",
+        settings.max_jobs_per_key.unwrap_or(1),
+        1..=COUNT_MAX,
+    )?;
+    range(
+        "max_bytes_per_key",
+        settings.max_bytes_per_key.unwrap_or(1),
+        1..=COUNT_MAX,
+    )?;
+    let (concurrency, of_key) = (settings.concurrency, settings.rate.per_key);
+    limit("concurrency.max", concurrency.max)?;
+    limit("concurrency.per_key", concurrency.per_key)?;
+    rate("rate", settings.rate.per_second, settings.rate.burst)?;
+    rate("rate.per_key", of_key.per_second, of_key.burst)?;
+    if let Some(rule) = settings.quarantine {
+        range(
+            "quarantine.failures",
+            rule.failures,
+            1..=limits::ATTEMPTS_MAX.into(),
+        )?;
+        range(
+            "quarantine.duration_ms",
+            rule.duration_ms,
+            1..=limits::DELAY_MS_MAX,
+        )?;
+    }
+    if let Some(rule) = settings.speculation {
+        fraction("speculation.quantile", rule.quantile, 0.0..=1.0)?;
+        fraction("speculation.budget", rule.budget, 0.0..=1.0)?;
+    }
+    Ok(())
+}
+
+fn limit(field: &str, value: Option<u32>) -> Result<(), Error> {
+    range(field, value.unwrap_or(1), 1..=limits::LIMIT_MAX.into())
+}
+
+fn rate(field: &str, per_second: Option<f64>, burst: Option<u32>) -> Result<(), Error> {
+    ensure!(
+        per_second.is_some() || burst.is_none(),
+        InvalidArgument,
+        "{field}.per_second: the field is missing; set it, or leave out burst"
+    );
+    let range = limits::RATE_MIN..=limits::LIMIT_MAX.into();
+    let per_second = per_second.unwrap_or(1.0);
+    fraction(&format!("{field}.per_second"), per_second, range)?;
+    limit(&format!("{field}.burst"), burst)?;
+    let fill_ms = f64::from(burst.unwrap_or(1)) * 1_000.0 / per_second;
+    ensure!(
+        (..=limits::DELAY_MS_MAX as f64).contains(&fill_ms),
+        InvalidArgument,
+        "{field}.burst: the bucket would need more than a year to fill; use a smaller burst"
+    );
+    Ok(())
+}
+
+fn fraction(field: &str, value: f64, range: RangeInclusive<f64>) -> Result<(), Error> {
+    let (first, last) = (range.start(), range.end());
+    ensure!(
+        range.contains(&value),
+        InvalidArgument,
+        "{field}: {value:?} is out of range; use {first} to {last}"
+    );
+    Ok(())
+}
+
+fn sharing(sharing: &Sharing) -> Result<(), Error> {
+    optional("concurrency_key", sharing.concurrency_key.as_ref())?;
+    optional("fairness_key", sharing.fairness_key.as_ref())?;
+    range(
+        "weight",
+        sharing.weight.unwrap_or(1),
+        1..=limits::WEIGHT_MAX.into(),
+    )?;
+    resources("requires", &sharing.requires)
+}
+
+/// Checks the resources of a job or worker. Their names have few special characters, so that later versions can add operators.
+pub(crate) fn resources(field: &str, resources: &Resources) -> Result<(), Error> {
+    at_most(field, resources.iter().len(), limits::RESOURCES_MAX)?;
+    let max = limits::RESOURCE_NAME_BYTES_MAX;
+    let word = |word: &str| {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-/:+".contains(&byte);
+        ensure!(
+            (1..=max).contains(&word.len()) && word.bytes().all(is_allowed),
+            InvalidArgument,
+            "{field}: {:?} is neither a name nor a label; use 1 to {max} letters, digits and ._-/:+",
+            word.chars().take(max).collect::<String>()
+        );
+        Ok(())
+    };
+    for (name, resource) in resources.iter() {
+        word(name)?;
+        match resource {
+            Resource::Quantity(amount) => {
+                range(name, *amount, 0..=COUNT_MAX).map_err(|e| within(field, e))?;
+            }
+            Resource::Labels(labels) => {
+                ensure!(
+                    !labels.is_empty(),
+                    InvalidArgument,
+                    "{field}: {name} has no value; give it a quantity or labels"
+                );
+                at_most(name, labels.len(), limits::RESOURCE_LABELS_MAX)
+                    .map_err(|e| within(field, e))?;
+                labels.iter().try_for_each(|label| word(label))?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Checks a job, and sorts its labels.
@@ -238,6 +358,8 @@ pub(crate) fn new_job(job: &mut NewJob) -> Result<(), Error> {
     optional("traceparent", job.traceparent.as_ref())?;
     job.rules.take_if(|rules| **rules == *JobRules::NONE);
     rules(job)?;
+    job.sharing.take_if(|sharing| **sharing == *Sharing::NONE);
+    job.sharing.as_deref().map_or(Ok(()), sharing)?;
     labels(&mut job.labels)
 }
 
@@ -378,6 +500,7 @@ fn blob(blob: &Blob) -> Result<(), Error> {
 
 fn lease_request(request: &LeaseRequest) -> Result<(), Error> {
     text("worker", &request.worker)?;
+    resources("provides", &request.provides)?;
     let max = limits::LEASES_PER_REQUEST_MAX as u64;
     range("max", request.max, 1..=max)?;
     request.lease_ms.map_or(Ok(()), lease_ms)
@@ -557,9 +680,12 @@ mod tests {
             initial_ms: 10,
             max_ms: 9,
         };
-        let configure = |settings| {
+        let configure = |settings: Settings| {
             let queue = Name::new("q").unwrap();
-            code(Command::Configure { queue, settings })
+            code(Command::Configure {
+                queue,
+                settings: settings.into(),
+            })
         };
         assert_eq!(configure(good()), None);
         for settings in [

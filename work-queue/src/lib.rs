@@ -60,10 +60,12 @@ pub mod wire;
 pub use blobs::{BlobError, Blobs};
 pub use machine::types::{
     Attempt, AttemptOutcome, BackoffSettings, BatchId, BatchState, BatchView, Blob, ChildView,
-    Counts, Dedupe, DedupeUntil, Dependency, DependencyId, EventKind, JobChange, JobId, JobRules,
-    JobView, LeaseId, Missed, NewJob, OnDead, OnDeadDependency, Order, Origin, Overlap, Position,
-    Progress, QueueEvent, QueueView, Redrive, Retention, Rule, Schedule, ScheduleView, Settings,
-    State, Tick, Waiting, limits,
+    Concurrency, Counts, Dedupe, DedupeUntil, Dependency, DependencyId, EventKind, Fairness,
+    JobChange, JobId, JobRules, JobView, KeyRate, LeaseId, Missed, NewJob, OnDead,
+    OnDeadDependency, Order, Origin, Overlap, Position, Progress, Quarantine, QueueEvent,
+    QueueView, Rate, Redrive, Resource, Resources, Retention, Rule, Schedule, ScheduleView,
+    Settings, Sharing, Speculation, State, Tick, Waiting, WorkerJob, WorkerQueue, WorkerState,
+    WorkerView, limits,
 };
 #[doc(hidden)]
 pub use queue::requests;

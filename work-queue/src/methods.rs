@@ -20,7 +20,7 @@ macro_rules! methods {
                 enqueue EnqueueRequest EnqueueResponse = Enqueue { queue, jobs };
                 extend ExtendRequest KeptResponse = Extend { lease, session, lease_ms };
                 checkpoint CheckpointRequest KeptResponse = Checkpoint { lease, session, number, data };
-                open_session OpenSessionRequest OpenSessionResponse = OpenSession { worker, queue };
+                open_session OpenSessionRequest OpenSessionResponse = OpenSession { worker, queue, provides };
                 close_session CloseSessionRequest Done = CloseSession { session };
                 cancel_job CancelJobRequest Done = CancelJob { job };
                 retry_job RetryJobRequest Done = RetryJob { job };
@@ -30,6 +30,8 @@ macro_rules! methods {
                 cancel_batch CancelBatchRequest Done = CancelBatch { batch };
                 put_schedule PutScheduleRequest Done = PutSchedule { name, schedule };
                 delete_schedule DeleteScheduleRequest Done = DeleteSchedule { name };
+                quarantine_worker QuarantineWorkerRequest Done = QuarantineWorker { queue, worker, reason };
+                release_worker ReleaseWorkerRequest Done = ReleaseWorker { queue, worker };
             }
             queries {
                 get_queue GetQueueRequest Queue = Queue { queue };
@@ -48,6 +50,8 @@ macro_rules! methods {
                 list_events ListEventsRequest ListEventsResponse = Events { subject, after, wait_ms };
                 get_schedule GetScheduleRequest ScheduleStatus = Schedule { name };
                 list_schedules ListSchedulesRequest ListSchedulesResponse = Schedules { after = page_token, limit = page_size };
+                get_worker GetWorkerRequest Worker = Worker { worker };
+                list_workers ListWorkersRequest ListWorkersResponse = Workers { after = page_token, limit = page_size };
             }
         }
     };

@@ -135,6 +135,7 @@ mod tests {
             max: 1,
             lease_ms: Some(30_000),
             heartbeat: 0,
+            provides: Default::default(),
         });
         let mut granted = Vec::new();
         for _ in 0..2 {

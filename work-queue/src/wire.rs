@@ -9,10 +9,11 @@ use crate::check::within;
 use crate::machine::{
     Answer, Attempt, AttemptOutcome, BatchId, BatchState, BatchView, Blob, ChildView, Command,
     Completion, Counts, Dedupe, DedupeUntil, Dependency, DependencyId, EventKind, Failure,
-    JobChange, JobId, JobRules, JobView, Lease, LeaseId, LeaseRequest, Missed, NewJob, OnDead,
-    OnDeadDependency, Order, Origin, Overlap, Position, Progress, Query, QueueEvent, QueueView,
-    Redrive, Renewal, Renewed, Reply, Rule, Schedule, ScheduleView, SessionId, Settings, Settle,
-    Settled, Settlement, State, Subject, Tick, Waiting, unexpected_reply,
+    Fairness, JobChange, JobId, JobRules, JobView, Lease, LeaseId, LeaseRequest, Missed, NewJob,
+    OnDead, OnDeadDependency, Order, Origin, Overlap, Position, Progress, Quarantine, Query,
+    QueueEvent, QueueView, Redrive, Renewal, Renewed, Reply, Resource, Resources, Rule, Schedule,
+    ScheduleView, SessionId, Settings, Settle, Settled, Settlement, Sharing, Speculation, State,
+    Subject, Tick, Waiting, WorkerJob, WorkerQueue, WorkerState, WorkerView, unexpected_reply,
 };
 use crate::methods::methods;
 use crate::service::ClusterInfo;
@@ -86,6 +87,26 @@ values! {
     };
     Box<Blob> = Box<pb::Blob>, |blob| Box::new((*blob).into_pb()), |pb| Blob::from_pb(*pb).map(Self::new);
     Box<JobRules> = Box<pb::JobRules>, |rules| Box::new((*rules).into_pb()), |pb| JobRules::from_pb(*pb).map(Self::new);
+    Arc<Sharing> = Box<pb::Sharing>, |sharing| Box::new(Self::unwrap_or_clone(sharing).into_pb()), |pb| Sharing::from_pb(*pb).map(Self::new);
+    Option<Arc<str>> = String, |next| page_token(next), |pb| Ok((!pb.is_empty()).then(|| pb.into()));
+    Resources = Vec<pb::Resource>, |all| all.into_iter().map(Wire::into_pb).collect(), |pb| pb.into_iter().map(<(Arc<str>, Resource)>::from_pb).collect();
+    (Arc<str>, Resource) = pb::Resource, |resource| match resource {
+        (name, Resource::Quantity(amount)) => pb::Resource { name: name.into_pb(), quantity: Some(amount), labels: Vec::new() },
+        (name, Resource::Labels(labels)) => pb::Resource { name: name.into_pb(), quantity: None, labels: labels.into_pb() },
+    }, |pb| Ok((pb.name.into(), match pb.quantity {
+        Some(amount) if pb.labels.is_empty() => Resource::Quantity(amount),
+        Some(_) => bail!(InvalidArgument, "a resource has both a quantity and labels; set only one of them"),
+        None => Resource::Labels(read("labels", pb.labels)?),
+    }));
+    Quarantine = pb::Quarantine, |rule| pb::Quarantine { failures: Some(rule.failures), duration_ms: Some(rule.duration_ms) }, |pb| {
+        let Self { failures, duration_ms } = Self::default();
+        Ok(Self { failures: pb.failures.unwrap_or(failures), duration_ms: pb.duration_ms.unwrap_or(duration_ms) })
+    };
+    Speculation = pb::Speculation, |rule| pb::Speculation { quantile: Some(rule.quantile), budget: Some(rule.budget) }, |pb| {
+        let Self { quantile, budget } = Self::default();
+        Ok(Self { quantile: pb.quantile.unwrap_or(quantile), budget: pb.budget.unwrap_or(budget) })
+    };
+    Box<Settings> = Option<pb::Settings>, |settings| (*settings).into_pb(), |pb| Settings::from_pb(pb).map(Self::new);
     Box<Schedule> = Option<pb::Schedule>, |schedule| (*schedule).into_pb(), |pb| Schedule::from_pb(pb).map(Self::new);
     Redrive = Option<pb::Redrive>, |redrive| Some(redrive.into_pb()), |pb| Self::from_pb(pb.unwrap_or_default());
     Dedupe = pb::job_rules::Dedupe, |dedupe| match dedupe {
@@ -251,6 +272,8 @@ enums! {
     OnDead = OnDead { Hold Join Cancel } + Hold
     BatchState = BatchState { Open Running Held Joining Completed Dead Cancelled }
     Order = Order { Fifo Deadline } + Fifo
+    Fairness = Fairness { None Weighted } + None
+    WorkerState = WorkerState { Active Quarantined Probation }
     DedupeUntil = DedupeUntil { Begun Final }
     OnDeadDependency = OnDeadDependency { Wait Fail Run } + Wait
     Missed = Missed { One Skip All } + One
@@ -281,13 +304,17 @@ macro_rules! messages {
 messages! {
     Blob = Blob { uri sha256 size }
     NewJob = NewJob {
-        payload payload_is_json inputs priority dedupe_key max_attempts batch labels traceparent rules,
+        payload payload_is_json inputs priority dedupe_key max_attempts batch labels traceparent rules sharing,
         not_before = not_before_ms
     }
     Counts = Counts { ready delayed leased completed dead cancelled blocked }
     QueueView = Queue { name settings paused counts bytes oldest_age_ms waiting draining }
     Waiting = Waiting { rule detail, since = since_ms }
     JobRules = JobRules { dedupe depends_on, deadline = deadline_ms }
+    Sharing = Sharing { concurrency_key fairness_key weight requires idempotent }
+    WorkerView = Worker { name provides used sessions jobs queues, started = started_ms, seen = seen_ms }
+    WorkerJob = WorkerJob { job lease queue, started = started_ms }
+    WorkerQueue = WorkerQueue { queue state reason running completed failed lost, since = since_ms, until = until_ms }
     Dependency = Dependency { id on_dead }
     Origin = Origin { job queue error }
     Redrive = Redrive { state label error_contains older_than_ms max rate to dry_run }
@@ -297,7 +324,7 @@ messages! {
     Tick = Tick { job, at = at_ms }
     ScheduleView = ScheduleStatus { name schedule last waiting, next = next_ms }
     Attempt = Attempt {
-        number lease worker outcome error exit_code signal log_tail log,
+        number lease worker outcome error exit_code signal log_tail log speculative,
         started = started_ms, ended = ended_ms
     } + fencing_token |attempt| { attempt.lease.token().0 }
     Progress = ProgressReport { done total unit message }
@@ -311,7 +338,7 @@ messages! {
         created = created_ms, finished = finished_ms
     }
     ChildView = Child { index job state attempts result result_is_json outputs }
-    LeaseRequest = LeaseRequest { queue worker session max lease_ms heartbeat } + wait_ms |_request| { 0 }
+    LeaseRequest = LeaseRequest { queue worker session max lease_ms heartbeat provides } + wait_ms |_request| { 0 }
     Lease = Lease {
         id job queue attempt lease_ms payload payload_is_json inputs labels checkpoint traceparent joins batch
     } + fencing_token |lease| { lease.id.token().0 }
@@ -339,22 +366,20 @@ macro_rules! required {
 
 required! { NewJob = NewJob Counts = Counts Progress = ProgressReport Schedule = Schedule }
 
-/// Absent settings are the defaults.
+/// Absent settings are the defaults. Those after `with` have a protobuf form of their own for the default.
 macro_rules! settings {
-    ($($as:ident = $($field:ident).+;)*) => {
+    ($($as:ident = $($field:ident).+;)* + with $($own:ident = $($place:ident).+;)*) => {
         impl Wire<Option<pb::Settings>> for Settings {
             fn into_pb(self) -> Option<pb::Settings> {
                 Some(pb::Settings {
                     $($as: Some(self.$($field).+),)*
-                    order: self.order.into_pb(),
-                    dead_letter: self.dead_letter.into_pb(),
+                    $($own: self.$($place).+.into_pb(),)*
                 })
             }
             fn from_pb(pb: Option<pb::Settings>) -> Result<Self, Error> {
                 let (pb, mut settings) = (pb.unwrap_or_default(), Self::default());
                 $(settings.$($field).+ = pb.$as.unwrap_or(settings.$($field).+);)*
-                settings.order = read("order", pb.order)?;
-                settings.dead_letter = read("dead_letter", pb.dead_letter)?;
+                $(settings.$($place).+ = read(stringify!($own), pb.$own)?;)*
                 Ok(settings)
             }
         }
@@ -373,6 +398,20 @@ settings! {
     retention_dead_ms = retention_ms.dead;
     retention_cancelled_ms = retention_ms.cancelled;
     ageing_ms = ageing_ms;
+    + with
+    order = order;
+    dead_letter = dead_letter;
+    concurrency_max = concurrency.max;
+    concurrency_per_key = concurrency.per_key;
+    rate_per_second = rate.per_second;
+    rate_burst = rate.burst;
+    rate_per_key_per_second = rate.per_key.per_second;
+    rate_per_key_burst = rate.per_key.burst;
+    fairness = fairness;
+    max_jobs_per_key = max_jobs_per_key;
+    max_bytes_per_key = max_bytes_per_key;
+    quarantine = quarantine;
+    speculation = speculation;
 }
 
 macro_rules! pairs {
@@ -476,6 +515,7 @@ responses! {
     ListEventsResponse Answer::Events(items, next) => pb::ListEventsResponse { items: items.into_pb(), position: next.into_pb() },
         Answer |r| Self::Events(read("items", r.items)?, read("position", r.position)?);
     ScheduleStatus Answer::Schedule(view) => (*view).into_pb(), Answer |r| Self::Schedule(Box::new(Wire::from_pb(r)?));
+    Worker Answer::Worker(view) => (*view).into_pb(), Answer |r| Self::Worker(Box::new(Wire::from_pb(r)?));
     Queue Answer::Queue(queue) => (*queue).into_pb(), Answer |r| Self::Queue(Box::new(Wire::from_pb(r)?));
     Job Answer::Job(job) => (*job).into_pb(), Answer |r| Self::Job(Box::new(Wire::from_pb(r)?));
     Batch Answer::Batch(batch) => (*batch).into_pb(), Answer |r| Self::Batch(Box::new(Wire::from_pb(r)?));
@@ -490,7 +530,7 @@ macro_rules! pages {
 
 pages! {
     Queues ListQueuesResponse Jobs ListJobsResponse Batches ListBatchesResponse BatchResults BatchResultsResponse
-    Schedules ListSchedulesResponse
+    Schedules ListSchedulesResponse Workers ListWorkersResponse
 }
 
 fn enqueued_into_pb(jobs: Vec<(JobId, bool)>) -> pb::EnqueueResponse {

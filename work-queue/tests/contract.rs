@@ -76,6 +76,7 @@ fn request(session: Option<SessionId>, max: u32) -> LeaseRequest {
         max,
         lease_ms: None,
         heartbeat: 0,
+        provides: Default::default(),
     }
 }
 
@@ -593,7 +594,7 @@ scenarios! {
         for name in ["a", "b"] {
             let queue = Name::new(name).unwrap();
             let settings = Settings::default();
-            wire.run(Command::Configure { queue, settings }).await.unwrap();
+            wire.run(Command::Configure { queue, settings: settings.into() }).await.unwrap();
         }
         let query = Query::Queues { after: None, limit: 2 };
         let Answer::Queues(first, Some(next)) = wire.ask(query).await.unwrap() else { panic!() };
@@ -608,7 +609,7 @@ scenarios! {
         let letters = Name::new("letters").unwrap();
         let mut settings = Settings::default();
         settings.dead_letter = Some(letters.clone());
-        assert_eq!(wire.run(Command::Configure { queue: queue(), settings }).await, Ok(Reply::Done));
+        assert_eq!(wire.run(Command::Configure { queue: queue(), settings: settings.into() }).await, Ok(Reply::Done));
         let first = wire.enqueue(vec![job("1")]).await[0].0;
         let dependent = |on_dead, key: &str, dedupe| {
             let (mut job, mut rules) = (job("2"), JobRules::default());
@@ -655,7 +656,7 @@ scenarios! {
             #[cfg(feature = "next-level")]
             added: Default::default(),
         });
-        let configure = Command::Configure { queue: queue(), settings: settings.clone() };
+        let configure = Command::Configure { queue: queue(), settings: settings.clone().into()};
         assert_eq!(wire.run(configure).await, Ok(Reply::Done));
         let mut later = job("3");
         later.not_before = Some(LogTime(4_000_000_000_000));
@@ -678,7 +679,7 @@ scenarios! {
         assert!(busy.is_err(), "{busy:?}");
         assert_eq!(wire.run(Command::Purge { queue: queue() }).await, Ok(Reply::Count(2)));
         let empty = Name::new("empty").unwrap();
-        let configure = Command::Configure { queue: empty.clone(), settings };
+        let configure = Command::Configure { queue: empty.clone(), settings: settings.into() };
         assert_eq!(wire.run(configure).await, Ok(Reply::Done));
         let delete = Command::DeleteQueue { queue: empty };
         assert_eq!(wire.run(delete.clone()).await, Ok(Reply::Done));

@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::Instant;
 
-async fn serve(drain: CancellationToken) -> (Queue, SocketAddr) {
+pub(crate) async fn serve(drain: CancellationToken) -> (Queue, SocketAddr) {
     let node = Queue::in_memory().await.unwrap();
     let api = Api::new(node.service(), "serve", "0", drain);
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

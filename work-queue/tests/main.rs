@@ -25,6 +25,7 @@ mod events;
 mod handlers;
 mod library;
 mod malformed;
+mod sharing;
 mod streams;
 mod support;
 mod surface;

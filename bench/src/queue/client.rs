@@ -2,11 +2,13 @@
 
 use super::ledger::Ledger;
 use super::transport::{Failed, Lane, Transport};
-use super::{QUEUE, WorkQueue, body};
+use super::{QUEUE, WorkQueue, body, sharing};
 use crate::Latency;
 use async_trait::async_trait;
 use quorate_core::error::{Error, Kind};
-use quorate_work_queue::machine::{Completion, Lease, LeaseId, NewJob, Settlement};
+use quorate_work_queue::machine::{
+    Completion, Lease, LeaseId, NewJob, Resources, Settlement, Sharing,
+};
 use quorate_work_queue::{Context, Handler, Producer, Queue, Worker};
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -20,6 +22,9 @@ pub(super) struct RustClient {
     connections: Vec<(Queue, Producer)>,
     payload: usize,
     inflight: usize,
+    /// The options that the jobs get in turn, and the resources of the workers.
+    sharing: Vec<Arc<Sharing>>,
+    provides: Resources,
 }
 
 impl RustClient {
@@ -35,7 +40,10 @@ impl RustClient {
                 .producer(QUEUE)?;
             Ok((queue, producer))
         };
+        let (sharing, provides) = options.is_keyed.then(sharing::keys).unwrap_or_default();
         Ok(Self {
+            sharing,
+            provides,
             connections: (0..options.connections)
                 .map(connect)
                 .collect::<Result<_, Error>>()?,
@@ -51,6 +59,10 @@ impl Transport for RustClient {
         let mut job = NewJob::default();
         job.payload = body::make(number, self.payload);
         job.payload_is_json = self.payload > 0;
+        let place = usize::try_from(number)
+            .unwrap_or(0)
+            .checked_rem(self.sharing.len());
+        job.sharing = place.map(|place| Arc::clone(&self.sharing[place]));
         let (_, producer) = &self.connections[lane.connection as usize];
         let receipt = match producer.send_job(job).await {
             Ok(receipt) => receipt.await,
@@ -80,6 +92,7 @@ impl Transport for RustClient {
         let worker = Worker::new(queue, QUEUE)
             .name(format!("bench-{}", lane.connection))
             .slots(self.inflight)
+            .provides(self.provides.clone())
             .shutdown(stop.clone());
         let worked = worker
             .run_handler(Arc::clone(&handler) as Arc<dyn Handler>)

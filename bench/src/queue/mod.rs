@@ -11,6 +11,7 @@ mod http;
 mod kills;
 pub(crate) mod ledger;
 mod phases;
+mod sharing;
 mod sweep;
 pub(crate) mod transport;
 
@@ -46,6 +47,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
   quorate bench work-queue --http --seconds 10 -o json
   quorate bench work-queue --kill-leader 10
   quorate bench work-queue --deep
+  quorate bench work-queue --sharing
   quorate bench work-queue --sweep --plot sweep.svg
 
 Accounts for every acknowledged job, by the number in its payload.
@@ -60,6 +62,10 @@ pub(crate) struct Experiment {
     #[arg(long, value_name = "MS", num_args = 0..=1, default_missing_value = "1000", value_parser = clap::value_parser!(u32).range(10..=60_000),
         conflicts_with_all = ["deep", "jobs", "seconds", "backlog", "kill_leader", "connections", "inflight", "payload"])]
     sweep: Option<u32>,
+    /// Measure the cost of limits, fairness and resources, in this many rounds with and without them
+    #[arg(long, value_name = "ROUNDS", num_args = 0..=1, default_missing_value = "3", value_parser = clap::value_parser!(u32).range(1..=100),
+        conflicts_with_all = ["deep", "sweep", "seconds", "backlog", "kill_leader", "http", "grpc"])]
+    sharing: Option<u32>,
     /// Draw the results of --sweep into this SVG file
     #[arg(long, value_name = "FILE", requires = "sweep")]
     plot: Option<PathBuf>,
@@ -115,6 +121,9 @@ pub(crate) struct WorkQueue {
     /// Directory for the data of the nodes; by default the system's directory for temporary files
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
+    /// Whether the jobs of the Rust client have keys and requirements.
+    #[arg(skip)]
+    is_keyed: bool,
 }
 
 /// Parses the number of nodes of a cluster.
@@ -142,6 +151,12 @@ impl Experiment {
         load.check_usage();
         if let Some(backlog) = self.deep {
             return format.print(&crate::block_on(deep::measure(load, backlog))?, deep::table);
+        }
+        if let Some(rounds) = self.sharing {
+            return format.print(
+                &crate::block_on(sharing::measure(load, rounds))?,
+                sharing::table,
+            );
         }
         if let Some(point_ms) = self.sweep {
             let report = crate::block_on(sweep::measure(load, point_ms))?;
@@ -172,10 +187,14 @@ fn check_accounting(jobs: Accounting) -> Result<()> {
 
 /// Raises the limits of the queue above the needs of any run. The memory of the nodes still limits it.
 async fn configure(queue: &Queue) -> Result<()> {
+    Ok(queue.configure(QUEUE, settings()).await?)
+}
+
+fn settings() -> Settings {
     let mut settings = Settings::default();
     settings.max_jobs = JOBS_MAX;
     settings.max_bytes = JOBS_MAX * limits::PAYLOAD_BYTES_MAX as u64;
-    Ok(queue.configure(QUEUE, settings).await?)
+    settings
 }
 
 /// Returns a client for the requests that prepare and check a load.

@@ -99,21 +99,11 @@ async fn status(args: Status, context: Context) -> Outcome {
     let responses = futures::future::join_all(requests).await;
     let mut errors = responses.iter().filter_map(|(_, it)| it.as_ref().err());
     let is_rejected = errors.any(|error| error.code == Code::Unauthenticated);
-    let mut answers = responses
-        .iter()
-        .filter_map(|(_, it)| it.as_ref().ok())
-        .peekable();
-    let are_outsiders = answers.peek().is_some() && answers.all(is_outsider);
     let document = document(responses);
     context.output.print(&document)?;
     let serves = document.leader.is_some() && document.nodes.iter().any(|node| node.ready);
     if serves {
         Ok(())
-    } else if are_outsiders {
-        Err(Failure::new(
-            Exit::Unavailable,
-            "no server that responds is a member, so the state of the cluster is unknown; pass the address of a member with --servers",
-        ))
     } else if is_rejected && document.cluster_id.is_none() {
         let problem = match config.token {
             Some(_) => "the token was rejected",
@@ -123,15 +113,9 @@ async fn status(args: Status, context: Context) -> Outcome {
     } else {
         Err(Failure::new(
             Exit::Unavailable,
-            "the cluster has no leader or no ready server",
+            "no server that responds is ready and knows a leader; see the reasons above, or pass other members with --servers",
         ))
     }
-}
-
-/// Whether the response is from a node that was removed from its cluster.
-fn is_outsider(cluster: &GetResponse) -> bool {
-    let is_other = |member: &Member| member.node_id != cluster.node_id;
-    cluster.node_id != 0 && !cluster.members.is_empty() && cluster.members.iter().all(is_other)
 }
 
 async fn upgrade(args: Upgrade, context: Context) -> Outcome {

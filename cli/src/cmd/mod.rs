@@ -19,9 +19,11 @@ mod queue;
 mod run;
 mod scatter;
 mod schedule;
+mod sharing;
 mod submit;
 mod why;
 mod work;
+mod workers;
 
 use crate::context::Context;
 use crate::errors::Outcome;
@@ -40,6 +42,7 @@ pub(crate) enum Command {
     Jobs(jobs::Jobs),
     Batch(batch::Batch),
     Schedule(schedule::Schedules),
+    Workers(workers::Workers),
     Why(why::Diagnosis),
     Election(election::Election),
     Cluster(cluster::Cluster),
@@ -73,6 +76,7 @@ impl Command {
             Self::Config(config) => config.run(context),
             Self::Completions(completions) => completions.run(),
             Self::Schedule(schedule) => schedule.run(context),
+            Self::Workers(workers) => workers.run(context),
             Self::Why(why) => why.run(context),
         }
     }

@@ -179,6 +179,8 @@ struct Set {
     /// Keep dead jobs in their queue
     #[arg(long, conflicts_with = "dead_letter")]
     no_dead_letter: bool,
+    #[command(flatten, next_help_heading = "Limits, fairness and workers")]
+    sharing: super::sharing::QueueOptions,
 }
 
 impl Queue {
@@ -303,6 +305,7 @@ impl Set {
         if self.dead_letter.is_some() || self.no_dead_letter {
             settings.dead_letter.clone_from(&self.dead_letter);
         }
+        self.sharing.apply(&mut settings);
         Ok(client.configure(&self.queue, settings).await?)
     }
 }

@@ -84,6 +84,8 @@ struct Set {
     /// Label of each job; can be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::label)]
     label: Vec<(Arc<str>, Arc<str>)>,
+    #[command(flatten, next_help_heading = "Limits, fairness and resources")]
+    sharing: super::sharing::JobOptions,
 }
 
 impl Schedules {
@@ -123,6 +125,7 @@ impl Command {
                 (job.payload, job.payload_is_json) = payload_of(&set.payload);
                 job.priority = set.priority;
                 job.max_attempts = set.max_attempts;
+                set.sharing.apply(&mut job);
                 job.labels = set.label;
                 let mut schedule = Schedule::new(&set.cron, set.queue, job);
                 schedule.timezone = set.timezone.into();

@@ -102,6 +102,12 @@ pub(crate) struct Submit {
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::label)]
     label: Vec<(Arc<str>, Arc<str>)>,
 
+    #[command(
+        flatten,
+        next_help_heading = "Limits, fairness and resources (keys can have placeholders)"
+    )]
+    sharing: super::sharing::JobOptions,
+
     /// Make the jobs a batch and seal it; with --key, the same command continues the batch after a failure
     #[arg(long, help_heading = "Batch", conflicts_with = "dedupe")]
     batch: bool,
@@ -167,7 +173,12 @@ impl Submit {
         let mut labels = self.label.clone();
         labels.sort();
         let template = self.template.as_deref().map(Template::parse).transpose();
-        let dedupe = self.dedupe.as_deref().map(Text::parse).transpose();
+        let text = |text: &Option<String>| {
+            text.as_deref()
+                .map(Text::parse)
+                .transpose()
+                .map_err(Failure::usage)
+        };
         let mut common = NewJob::default();
         common.priority = self.priority;
         let from_now = |ms| LogTime(clock::wall_ms()).saturating_add_ms(ms);
@@ -187,9 +198,12 @@ impl Submit {
         common.rules = rules.boxed();
         common.max_attempts = self.max_attempts;
         common.labels = labels;
+        self.sharing.apply(&mut common);
         Ok(Jobs {
             template: template.map_err(Failure::usage)?,
-            dedupe: dedupe.map_err(Failure::usage)?,
+            dedupe: text(&self.dedupe)?,
+            concurrency_key: text(&self.sharing.concurrency_key)?,
+            fairness_key: text(&self.sharing.fairness_key)?,
             common,
         })
     }

@@ -10,11 +10,13 @@ use quorate_core::output::Destination;
 use quorate_core::runtime::settings::WorkFlags;
 use quorate_core::runtime::{ContainerSpec, Pattern, Settings, Shutdown, ops, telemetry};
 use quorate_core::types::Name;
+use quorate_work_queue::Resource;
 use quorate_work_queue::agent::{self, DisplayMode, JobExecutor, StdoutUse, User, supervisor};
 use quorate_work_queue::server::VERSION;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 macro_rules! examples {
@@ -94,10 +96,13 @@ pub(crate) struct Work {
     /// Jobs to execute concurrently
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     slots: u32,
+    /// A resource of this worker, such as gpu=1 or codec=av1,h264; can be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse::resource)]
+    provides: Vec<(Arc<str>, Resource)>,
     /// Duration of leases instead of the queue's setting; a shorter one detects a dead worker earlier
     #[arg(long, value_name = "TIME", value_parser = crate::parse::time)]
     lease: Option<Duration>,
-    /// Name of this worker in lists; by default the host name and the process ID
+    /// Name of this worker, to which its resources and a quarantine belong; by default the host name and the process ID
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
     /// Pass this variable to the command, with the worker's value or this one; can be repeated
@@ -189,6 +194,7 @@ impl Work {
         };
         let mut config = agent::Config::new(self.queue.as_str(), task);
         config.slots = self.slots as usize;
+        config.provides = self.provides.into_iter().collect();
         config.lease = self.lease;
         config.grace = self.kill_grace;
         config.drain = settings.shutdown_grace_ms.duration();

@@ -11,8 +11,10 @@ use std::sync::Arc;
 pub(crate) struct Jobs {
     /// Template of the payload. Without one, the item is the payload.
     pub(crate) template: Option<Template>,
-    /// Template of the dedupe key.
+    /// Templates of the keys.
     pub(crate) dedupe: Option<Text>,
+    pub(crate) concurrency_key: Option<Text>,
+    pub(crate) fairness_key: Option<Text>,
     /// The fields that all jobs have in common.
     pub(crate) common: NewJob,
 }
@@ -43,12 +45,17 @@ impl Jobs {
                 limits::PAYLOAD_BYTES_MAX
             ));
         }
-        let dedupe_key = self
-            .dedupe
-            .as_ref()
-            .map(|text| text.fill(item))
-            .transpose()?;
+        let key = |text: &Option<Text>| {
+            text.as_ref()
+                .map(|text| text.fill(item).map(Arc::from))
+                .transpose()
+        };
         let mut job = self.common.clone();
+        if job.sharing.is_some() {
+            let sharing = job.sharing_mut();
+            (sharing.concurrency_key, sharing.fairness_key) =
+                (key(&self.concurrency_key)?, key(&self.fairness_key)?);
+        }
         job.payload = payload;
         job.payload_is_json = payload_is_json;
         job.inputs = item
@@ -57,7 +64,7 @@ impl Jobs {
             .and_then(|file| file.blob.clone())
             .into_iter()
             .collect();
-        job.dedupe_key = dedupe_key.map(Arc::from);
+        job.dedupe_key = key(&self.dedupe)?;
         job.batch = batch.map(|batch| (batch, item.index));
         Ok(job)
     }
@@ -96,6 +103,8 @@ mod tests {
         Jobs {
             template: None,
             dedupe: Some(Text::parse("k-{item}").unwrap()),
+            concurrency_key: None,
+            fairness_key: None,
             common,
         }
     }

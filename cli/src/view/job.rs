@@ -5,7 +5,9 @@ use super::{Item, details, rest};
 use crate::output::{Document, Render};
 use crate::table::Table;
 use quorate_work_queue::api::rest as api;
-use quorate_work_queue::machine::{Attempt, EventKind, JobView, Progress, QueueEvent};
+use quorate_work_queue::machine::{
+    Attempt, AttemptOutcome, EventKind, JobView, Progress, QueueEvent,
+};
 use serde::Serialize;
 
 /// Returns what users know a job by: its first file, or the beginning of its payload.
@@ -56,6 +58,13 @@ impl Render for JobView {
             .field_if("dead because", given(&self.dead_reason))
             .field_if("cancel", self.cancel_requested.then_some("requested"))
             .field_if("dedupe key", self.job.dedupe_key.as_ref());
+        let sharing = self.job.sharing();
+        table
+            .field_if("concurrency key", sharing.concurrency_key.as_ref())
+            .field_if("fairness key", sharing.fairness_key.as_ref())
+            .field_if("weight", sharing.weight)
+            .field_if("requires", super::worker::resources(&sharing.requires))
+            .field_if("idempotent", sharing.idempotent.then_some(true));
         if let Some((batch, index)) = self.job.batch {
             table.field("batch", &format!("{batch} at {index}"));
         }
@@ -71,7 +80,13 @@ impl Render for JobView {
         table
             .field_if("progress", self.progress.as_ref().map(progress))
             .field_if("result", result.map(excerpt));
-        if let Some(last) = self.attempts.last() {
+        let is_completed = |attempt: &&Attempt| attempt.outcome == Some(AttemptOutcome::Completed);
+        if let Some(last) = self
+            .attempts
+            .iter()
+            .find(is_completed)
+            .or(self.attempts.last())
+        {
             // The table below shortens it on a narrow terminal.
             let error = given(&last.error).filter(|_| self.dead_reason.is_empty());
             table
@@ -129,9 +144,7 @@ impl Render for QueueEvent {
                     attempt.map_or_else(String::new, |attempt| format!(" (attempt {attempt})"));
                 format!("{}  {}  {}{attempt}", instant(job.at), job.job, job.state)
             }
-            EventKind::Reset => {
-                "some events are missing, because they are no longer stored".to_owned()
-            }
+            EventKind::Reset => "some events are missing; read the present state".to_owned(),
             _ => "waiting for events".to_owned(),
         };
         let mut table = Table::fields();
@@ -155,6 +168,7 @@ fn attempts(attempts: &[Attempt]) -> Table {
         let reason = match (&*attempt.error, attempt.exit_code, attempt.signal) {
             ("", _, Some(signal)) => format!("signal {signal}"),
             ("", Some(code), _) if code != 0 => format!("exit code {code}"),
+            ("", ..) if attempt.speculative => "a copy of the previous attempt".to_owned(),
             (error, _, _) => error.to_owned(),
         };
         let time = attempt

@@ -9,6 +9,7 @@ mod queue;
 mod reason;
 mod schedule;
 mod text;
+mod worker;
 
 pub(crate) use backup::{BackupDocument, NewClusterDocument, SurvivorDocument};
 pub(crate) use batch::{bar_line, total};

@@ -17,6 +17,11 @@ fn oldest(queue: &QueueView) -> String {
     }
 }
 
+fn rate(per_second: Option<f64>, burst: Option<u32>) -> Option<String> {
+    let burst = burst.map(|burst| format!(", burst {burst}"));
+    Some(format!("{}/s{}", per_second?, burst.unwrap_or_default()))
+}
+
 impl Document for QueueView {
     fn document(&self) -> impl Serialize {
         rest::<api::Queue, _>(self)
@@ -69,7 +74,34 @@ impl Render for QueueView {
             .field("retention", &retention)
             .field("order", &word(settings.order))
             .field("ageing", &or_off(settings.ageing_ms))
-            .field_if("dead letters", settings.dead_letter.as_ref());
+            .field_if("dead letters", settings.dead_letter.as_ref())
+            .field("fairness", &word(settings.fairness))
+            .field_if("concurrency", settings.concurrency.max)
+            .field_if("concurrency per key", settings.concurrency.per_key)
+            .field_if("rate", rate(settings.rate.per_second, settings.rate.burst))
+            .field_if(
+                "rate per key",
+                rate(
+                    settings.rate.per_key.per_second,
+                    settings.rate.per_key.burst,
+                ),
+            )
+            .field_if("jobs per key", settings.max_jobs_per_key)
+            .field_if("payloads per key", settings.max_bytes_per_key.map(size));
+        if let Some(rule) = settings.quarantine {
+            let text = format!(
+                "for {} after {}",
+                duration(rule.duration_ms),
+                count(rule.failures, "failure")
+            );
+            table.field("quarantine", &text);
+        }
+        if let Some(rule) = settings.speculation {
+            table.field(
+                "speculation",
+                &format!("quantile {}, budget {}", rule.quantile, rule.budget),
+            );
+        }
         table
     }
 }

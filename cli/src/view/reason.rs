@@ -61,8 +61,12 @@ impl Reason {
     }
 
     pub(crate) fn of_job(job: JobView) -> Vec<Self> {
-        let mut state = match job.attempts.last() {
-            Some(attempt) if attempt.outcome.is_none() => {
+        let mut state = match job
+            .attempts
+            .iter()
+            .find(|attempt| attempt.outcome.is_none())
+        {
+            Some(attempt) if !job.state.is_final() => {
                 format!("running on {} for {}", attempt.worker, age(attempt.started))
             }
             _ if job.dead_reason.is_empty() => word(job.state),

@@ -26,6 +26,7 @@ async fn lease(queue: &Queue, name: &str) -> (JobId, LeaseId) {
         max: 1,
         lease_ms: Some(600_000),
         heartbeat: 0,
+        provides: Default::default(),
     };
     let reply = queue
         .service()

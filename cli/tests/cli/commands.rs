@@ -705,3 +705,64 @@ fn submit_points_to_the_command_that_watches_a_single_job() {
         "{output:?}"
     );
 }
+
+#[test]
+fn a_broken_worker_is_quarantined_and_the_commands_show_why() {
+    let dev = Dev::start();
+    let run = |words: &str| dev.json(&Vec::from_iter(words.split(' ')));
+    let queue = run(
+        "queue set q --quarantine 1 --quarantine-for 1h --backoff-initial 100ms --backoff-max 100ms --max-attempts 1000 --rate 100 --concurrency 2",
+    );
+    assert_eq!(
+        queue["quarantine"],
+        json!({ "failures": 1, "duration_ms": 3_600_000 })
+    );
+    let queue = run("queue set q --concurrency off --fairness weighted");
+    assert_eq!(
+        (&queue["concurrency"]["max"], &queue["rate"]["per_second"]),
+        (&json!(null), &json!(100.0))
+    );
+    run("submit q a --requires gpu=1 --requires codec=av1 --fairness-key of-{item} --weight 2");
+    let job = run("jobs list q")["items"][0].take();
+    assert_eq!(
+        (&job["fairness_key"], &job["requires"]),
+        (&json!("of-a"), &json!({ "codec": ["av1"], "gpu": 1 }))
+    );
+    assert!(
+        text(&dev.ends(0, &["why", "q"]).stdout).contains("no worker provides codec=av1 gpu=1")
+    );
+
+    let start = |name, command| {
+        dev.worker(
+            name,
+            &[
+                "q",
+                "--name",
+                name,
+                "--provides",
+                "gpu=1",
+                "--provides",
+                "codec=av1,h264",
+                "--",
+                command,
+            ],
+        )
+    };
+    let _bad = start("bad", "false");
+    let deadline = Instant::now() + PATIENCE;
+    while run("jobs list q")["items"][0]["failures"] == 0 {
+        assert!(Instant::now() < deadline, "the job does not fail");
+    }
+    let _good = start("good", "true");
+    dev.ends(0, &["jobs", "watch", job["id"].as_str().unwrap()]);
+    assert!(text(&dev.ends(0, &["workers", "list"]).stdout).contains("quarantined"));
+    assert!(
+        text(&dev.ends(0, &["workers", "get", "bad"]).stdout)
+            .contains("other workers completed 1 job")
+    );
+    assert_eq!(run("workers release q bad")["queues"][0]["state"], "active");
+    assert_eq!(
+        run("workers quarantine q good")["queues"][0]["state"],
+        "quarantined"
+    );
+}

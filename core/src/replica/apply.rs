@@ -108,8 +108,8 @@ impl<M: StateMachine> Replica<M> {
             leader_term
                 .leader_state
                 .event_applied(&self.state.machine, event, now);
-            if let Some(key) = M::signaled_key(event) {
-                self.wait_queues.wake(key);
+            if let Some(object) = M::signaled_object(event) {
+                self.wait_queues.wake(object);
             }
         }
     }
@@ -171,7 +171,7 @@ impl<M: StateMachine> Replica<M> {
         let (machine, pending, config) = (&self.state.machine, &mut self.pending, &self.config);
         let mut refused = Vec::new();
         wait_queues.take_woken(
-            |command| machine.wait_key(command).is_some(),
+            |command| machine.wait_key(command),
             |WaitingOp { id, op, until }, place| {
                 let waiter = ReplyTarget::Waiting {
                     id,

@@ -1,12 +1,12 @@
 //! Operations that would find nothing now, such as a request for work from an empty queue, and whose callers can wait.
 //!
-//! They wait in one queue per key and are served in order of arrival. When an event makes a key active, the first
-//! operation of its queue is proposed. As long as all proposed operations find something, the number doubles each time.
-//! An operation that finds nothing returns to its old position.
+//! They wait in one queue for each object and are served in order of arrival. When an event makes a queue active, its first
+//! operation that would find something is proposed. As long as all proposed operations find something, the number doubles each
+//! time. An operation that finds nothing returns to its old position. The search examines one operation of each class.
 
 use super::request::RequestId;
 use crate::machine::{Op, WaitKey};
-use crate::types::MonoInstant;
+use crate::types::{MonoInstant, Name};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The limit on the operations of one queue that are proposed at a time. Each one that finds nothing uses space in the
@@ -19,7 +19,8 @@ const WAITING_MAX: usize = 65_536;
 /// A position in a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct QueuePosition {
-    key: WaitKey,
+    key: Name,
+    class: u64,
     number: u64,
 }
 
@@ -33,7 +34,10 @@ pub(super) struct WaitingOp<C> {
 
 #[derive(Debug)]
 struct WaitQueue<C> {
-    waiting: BTreeMap<u64, WaitingOp<C>>,
+    /// The operations by number, each with its class.
+    waiting: BTreeMap<u64, (u64, WaitingOp<C>)>,
+    /// The number of operations in each class.
+    classes: BTreeMap<u64, usize>,
     /// The number of operations to propose next.
     burst: usize,
     /// The number of proposed operations that are not applied yet.
@@ -44,19 +48,36 @@ impl<C> Default for WaitQueue<C> {
     fn default() -> Self {
         Self {
             waiting: BTreeMap::new(),
+            classes: BTreeMap::new(),
             burst: 1,
             woken: 0,
         }
     }
 }
 
-/// The queues of all keys.
+impl<C> WaitQueue<C> {
+    fn insert(&mut self, number: u64, class: u64, waiting_op: WaitingOp<C>) {
+        *self.classes.entry(class).or_default() += 1;
+        self.waiting.insert(number, (class, waiting_op));
+    }
+
+    fn remove(&mut self, number: u64) -> Option<WaitingOp<C>> {
+        let (class, waiting_op) = self.waiting.remove(&number)?;
+        match self.classes.get_mut(&class) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(self.classes.remove(&class)),
+        }
+        Some(waiting_op)
+    }
+}
+
+/// The queues of all objects.
 #[derive(Debug)]
 pub(super) struct WaitQueues<C> {
-    queues: BTreeMap<WaitKey, WaitQueue<C>>,
+    queues: BTreeMap<Name, WaitQueue<C>>,
     places: BTreeMap<RequestId, QueuePosition>,
     deadlines: BTreeSet<(MonoInstant, RequestId)>,
-    active: BTreeSet<WaitKey>,
+    active: BTreeSet<Name>,
     /// The requests whose operations are in flight, and whether their callers have disconnected since then.
     in_flight: BTreeMap<RequestId, bool>,
     last_number: u64,
@@ -84,7 +105,7 @@ impl<C> WaitQueues<C> {
     /// Adds an operation to the end of the queue of `key`, or at its old position.
     pub(super) fn add(
         &mut self,
-        key: WaitKey,
+        WaitKey { object: key, class }: WaitKey,
         waiting_op: WaitingOp<C>,
         old: Option<QueuePosition>,
     ) {
@@ -99,6 +120,7 @@ impl<C> WaitQueues<C> {
             waiting_op.id,
             QueuePosition {
                 key: key.clone(),
+                class,
                 number,
             },
         );
@@ -106,22 +128,21 @@ impl<C> WaitQueues<C> {
         self.queues
             .entry(key)
             .or_default()
-            .waiting
-            .insert(number, waiting_op);
+            .insert(number, class, waiting_op);
     }
 
-    /// Marks a key as active, because its operations may now find something.
-    pub(super) fn wake(&mut self, key: WaitKey) {
+    /// Marks the queue of an object as active, because its operations may now find something.
+    pub(super) fn wake(&mut self, key: Name) {
         if self.queues.contains_key(&key) {
             self.active.insert(key);
         }
     }
 
-    /// Passes the operations that must be proposed now to `take`, in order. `wait_key` returns whether an operation would
-    /// still find nothing. If that is true for the first one of a queue, its key becomes inactive.
+    /// Passes the operations that must be proposed now to `take`, in order. `wait_key` returns the key of an operation that
+    /// would still find nothing. If that holds for all classes of a queue, it becomes inactive.
     pub(super) fn take_woken(
         &mut self,
-        mut wait_key: impl FnMut(&C) -> bool,
+        mut wait_key: impl FnMut(&C) -> Option<WaitKey>,
         mut take: impl FnMut(WaitingOp<C>, QueuePosition),
     ) {
         let active = std::mem::take(&mut self.active);
@@ -134,14 +155,22 @@ impl<C> WaitQueues<C> {
                 self.active.insert(key);
                 continue;
             }
-            for _ in 0..queue.burst {
-                let Some(first) = queue.waiting.first_entry() else {
-                    break;
-                };
-                if wait_key(&first.get().op.command) {
-                    break;
+            let (mut from, mut idle) = (0, BTreeSet::new());
+            while queue.woken < queue.burst
+                && idle.len() < queue.classes.len()
+                && let Some((&number, &(class, _))) = queue
+                    .waiting
+                    .range(from..)
+                    .find(|(_, (class, _))| !idle.contains(class))
+                && let Some(waiting_op) = queue.remove(number)
+            {
+                from = number + 1;
+                // The class may have changed since the operation began to wait.
+                if let Some(WaitKey { class, .. }) = wait_key(&waiting_op.op.command) {
+                    idle.insert(class);
+                    queue.insert(number, class, waiting_op);
+                    continue;
                 }
-                let (number, waiting_op) = first.remove_entry();
                 self.places.remove(&waiting_op.id);
                 self.deadlines.remove(&(waiting_op.until, waiting_op.id));
                 self.in_flight.insert(waiting_op.id, false);
@@ -150,6 +179,7 @@ impl<C> WaitQueues<C> {
                     waiting_op,
                     QueuePosition {
                         key: key.clone(),
+                        class,
                         number,
                     },
                 );
@@ -172,16 +202,19 @@ impl<C> WaitQueues<C> {
         self.tidy(&place.key);
     }
 
-    /// Records that a proposed operation has found nothing. Its key becomes inactive, and the next time only one
-    /// operation is proposed. Returns whether the caller still waits.
+    /// Records that a proposed operation has found nothing. Its queue becomes inactive unless other classes wait, and the
+    /// next time only one operation is proposed. Returns whether the caller still waits.
     pub(super) fn found_nothing(&mut self, id: RequestId, place: Option<&QueuePosition>) -> bool {
         let gone = self.settle(id);
         if let Some(place) = place {
             if let Some(queue) = self.queues.get_mut(&place.key) {
                 queue.woken = queue.woken.saturating_sub(1);
                 queue.burst = 1;
+                match queue.classes.keys().any(|class| *class != place.class) {
+                    true => self.active.insert(place.key.clone()),
+                    false => self.active.remove(&place.key),
+                };
             }
-            self.active.remove(&place.key);
             self.tidy(&place.key);
         }
         !gone
@@ -206,11 +239,7 @@ impl<C> WaitQueues<C> {
 
     fn take(&mut self, id: RequestId) -> Option<WaitingOp<C>> {
         let place = self.places.remove(&id)?;
-        let waiting_op = self
-            .queues
-            .get_mut(&place.key)?
-            .waiting
-            .remove(&place.number)?;
+        let waiting_op = self.queues.get_mut(&place.key)?.remove(place.number)?;
         self.deadlines.remove(&(waiting_op.until, id));
         self.tidy(&place.key);
         Some(waiting_op)
@@ -245,7 +274,7 @@ impl<C> WaitQueues<C> {
         ids
     }
 
-    fn tidy(&mut self, key: &WaitKey) {
+    fn tidy(&mut self, key: &Name) {
         if self
             .queues
             .get(key)
@@ -261,7 +290,7 @@ impl<C> WaitQueues<C> {
 mod tests {
     use super::*;
     use crate::machine::Origin;
-    use crate::types::{Name, Principal};
+    use crate::types::Principal;
 
     fn waiting_op(id: u64, until: u64) -> WaitingOp<u64> {
         let origin = Origin::Client {
@@ -281,7 +310,7 @@ mod tests {
     fn woken(wait_queues: &mut WaitQueues<u64>) -> Vec<(RequestId, QueuePosition)> {
         let mut out = Vec::new();
         wait_queues.take_woken(
-            |_| false,
+            |_| None,
             |waiting_op, place| out.push((waiting_op.id, place)),
         );
         out
@@ -295,7 +324,7 @@ mod tests {
     fn a_queue_is_served_in_order_and_in_growing_bursts_while_all_operations_find_something() {
         let key = Name::new("q").unwrap();
         let mut wait_queues = WaitQueues::default();
-        (1..=9).for_each(|id| wait_queues.add(key.clone(), waiting_op(id, 100), None));
+        (1..=9).for_each(|id| wait_queues.add(key.clone().into(), waiting_op(id, 100), None));
         assert!(
             woken(&mut wait_queues).is_empty(),
             "no event has occurred yet"
@@ -322,11 +351,11 @@ mod tests {
     fn an_operation_that_finds_nothing_returns_to_its_position_and_its_key_becomes_inactive() {
         let key = Name::new("q").unwrap();
         let mut wait_queues = WaitQueues::default();
-        (1..=3).for_each(|id| wait_queues.add(key.clone(), waiting_op(id, 100), None));
+        (1..=3).for_each(|id| wait_queues.add(key.clone().into(), waiting_op(id, 100), None));
         wait_queues.wake(key.clone());
         let (id, place) = woken(&mut wait_queues).remove(0);
         assert!(wait_queues.found_nothing(id, Some(&place)));
-        wait_queues.add(key.clone(), waiting_op(id.0, 100), Some(place));
+        wait_queues.add(key.clone().into(), waiting_op(id.0, 100), Some(place));
         assert!(woken(&mut wait_queues).is_empty());
         wait_queues.wake(key);
         assert_eq!(
@@ -337,10 +366,31 @@ mod tests {
     }
 
     #[test]
+    fn an_operation_that_finds_nothing_holds_back_only_those_of_its_present_class() {
+        let object = Name::new("q").unwrap();
+        let key = |class| WaitKey {
+            object: object.clone(),
+            class,
+        };
+        let mut wait_queues = WaitQueues::default();
+        for (id, class) in [(1, 7), (2, 7), (3, 8), (4, 8), (5, 9)] {
+            wait_queues.add(key(class), waiting_op(id, 100), None);
+        }
+        wait_queues.wake(object.clone());
+        let (mut examined, mut woken) = (Vec::new(), Vec::new());
+        let wait_key = |id: &u64| {
+            examined.push(*id);
+            (*id < 4).then(|| key(7))
+        };
+        wait_queues.take_woken(wait_key, |waiting_op, _| woken.push(waiting_op.id.0));
+        assert_eq!((examined, woken), (vec![1, 3, 4], vec![4]));
+    }
+
+    #[test]
     fn operations_of_disconnected_callers_and_expired_operations_are_removed() {
         let key = Name::new("q").unwrap();
         let mut wait_queues = WaitQueues::default();
-        (1..=4).for_each(|id| wait_queues.add(key.clone(), waiting_op(id, 100 + id), None));
+        (1..=4).for_each(|id| wait_queues.add(key.clone().into(), waiting_op(id, 100 + id), None));
         wait_queues.wake(key.clone());
         let (id, place) = woken(&mut wait_queues).remove(0);
         wait_queues.forget(id);

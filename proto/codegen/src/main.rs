@@ -42,6 +42,7 @@ fn generate(include: &Path, out: &Path) -> anyhow::Result<()> {
         .bytes(".")
         // Few jobs have them.
         .boxed(".quorate.queue.v1.NewJob.rules")
+        .boxed(".quorate.queue.v1.NewJob.sharing")
         .boxed(".quorate.queue.v1.Complete.log")
         .boxed(".quorate.queue.v1.Fail.log")
         .out_dir(out)

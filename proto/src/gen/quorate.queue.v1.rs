@@ -64,7 +64,7 @@ pub struct OpenStreamResponse {
     pub stream: u64,
 }
 /// Absent fields mean the default.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Settings {
     #[prost(uint64, optional, tag = "1")]
     pub lease_ms: ::core::option::Option<u64>,
@@ -100,12 +100,59 @@ pub struct Settings {
     /// The queue to which dead jobs move.
     #[prost(string, optional, tag = "13")]
     pub dead_letter: ::core::option::Option<::prost::alloc::string::String>,
+    /// Limits on the number of live leases, for the queue and for each concurrency key.
+    #[prost(uint32, optional, tag = "14")]
+    pub concurrency_max: ::core::option::Option<u32>,
+    #[prost(uint32, optional, tag = "15")]
+    pub concurrency_per_key: ::core::option::Option<u32>,
+    /// Limits on the attempts that begin in a second, and on those that begin at once. A burst defaults to one second.
+    #[prost(double, optional, tag = "16")]
+    pub rate_per_second: ::core::option::Option<f64>,
+    #[prost(uint32, optional, tag = "17")]
+    pub rate_burst: ::core::option::Option<u32>,
+    #[prost(double, optional, tag = "18")]
+    pub rate_per_key_per_second: ::core::option::Option<f64>,
+    #[prost(uint32, optional, tag = "19")]
+    pub rate_per_key_burst: ::core::option::Option<u32>,
+    #[prost(enumeration = "Fairness", tag = "20")]
+    pub fairness: i32,
+    /// Limits on the number and the size of the waiting and running jobs with the same fairness key.
+    #[prost(uint64, optional, tag = "21")]
+    pub max_jobs_per_key: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "22")]
+    pub max_bytes_per_key: ::core::option::Option<u64>,
+    /// If absent, only operators quarantine workers.
+    #[prost(message, optional, tag = "23")]
+    pub quarantine: ::core::option::Option<Quarantine>,
+    /// If absent, no job gets a copy.
+    #[prost(message, optional, tag = "24")]
+    pub speculation: ::core::option::Option<Speculation>,
+}
+/// The rule by which a worker that fails jobs receives no more of them.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Quarantine {
+    /// The number of its failed attempts in a row whose jobs other workers have completed. Absent is 3.
+    #[prost(uint32, optional, tag = "1")]
+    pub failures: ::core::option::Option<u32>,
+    /// The time until its probation. Absent is 60000.
+    #[prost(uint64, optional, tag = "2")]
+    pub duration_ms: ::core::option::Option<u64>,
+}
+/// The rule by which an idempotent job that runs for unusually long gets a copy on an idle worker.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct Speculation {
+    /// A job gets its copy when it has run for longer than this share of the last 100 idempotent jobs. Absent is 0.95.
+    #[prost(double, optional, tag = "1")]
+    pub quantile: ::core::option::Option<f64>,
+    /// The maximum number of copies, as a share of all other attempts. Absent is 0.1.
+    #[prost(double, optional, tag = "2")]
+    pub budget: ::core::option::Option<f64>,
 }
 /// A rule that holds back a job, a queue or a schedule.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Waiting {
-    /// `paused`, `delayed`, `dependency`, `position`, `no_worker`, `batch`, `cancelling`, `overlap` or `quota`. Later versions
-    /// add rules.
+    /// `paused`, `delayed`, `dependency`, `position`, `no_worker`, `batch`, `cancelling`, `overlap`, `quota`, `concurrency`,
+    /// `rate`, `fairness`, `resources` or `quarantine`. Later versions add rules.
     #[prost(string, tag = "1")]
     pub rule: ::prost::alloc::string::String,
     /// Human-readable explanation.
@@ -147,13 +194,13 @@ pub struct Queue {
     /// Age of the oldest ready job.
     #[prost(uint64, tag = "6")]
     pub oldest_age_ms: u64,
-    /// The reasons why no job starts although jobs wait.
+    /// The limits that hold ready jobs back, and the reasons if no job runs although jobs wait.
     #[prost(message, repeated, tag = "7")]
     pub waiting: ::prost::alloc::vec::Vec<Waiting>,
     #[prost(bool, tag = "8")]
     pub draining: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConfigureQueueRequest {
     #[prost(string, tag = "1")]
     pub queue: ::prost::alloc::string::String,
@@ -309,6 +356,39 @@ pub struct NewJob {
     pub traceparent: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(message, optional, boxed, tag = "11")]
     pub rules: ::core::option::Option<::prost::alloc::boxed::Box<JobRules>>,
+    #[prost(message, optional, boxed, tag = "12")]
+    pub sharing: ::core::option::Option<::prost::alloc::boxed::Box<Sharing>>,
+}
+/// How a job shares its queue and the workers with other jobs.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Sharing {
+    /// The limits per key of the queue apply to the jobs with the same key together.
+    #[prost(string, optional, tag = "1")]
+    pub concurrency_key: ::core::option::Option<::prost::alloc::string::String>,
+    /// The owner of the job. With weighted fairness, owners take turns.
+    #[prost(string, optional, tag = "2")]
+    pub fairness_key: ::core::option::Option<::prost::alloc::string::String>,
+    /// The number of jobs that the owner starts in a turn, from 1 to 1000. Absent is 1.
+    #[prost(uint32, optional, tag = "3")]
+    pub weight: ::core::option::Option<u32>,
+    /// Only a worker that provides these resources receives the job.
+    #[prost(message, repeated, tag = "4")]
+    pub requires: ::prost::alloc::vec::Vec<Resource>,
+    /// Whether two attempts may run at the same time, see `Speculation`.
+    #[prost(bool, tag = "5")]
+    pub idempotent: bool,
+}
+/// A resource that a job requires or a worker provides. It has either a quantity or labels.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Resource {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// An amount that a job uses up while it runs.
+    #[prost(uint64, optional, tag = "2")]
+    pub quantity: ::core::option::Option<u64>,
+    /// Properties that any number of jobs can use. A worker must have all that a job names.
+    #[prost(string, repeated, tag = "3")]
+    pub labels: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The options that few jobs have.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -440,6 +520,9 @@ pub struct Attempt {
     /// As in `Complete` and `Fail`.
     #[prost(message, optional, tag = "12")]
     pub log: ::core::option::Option<Blob>,
+    /// Whether the attempt is a copy, which began while the previous one was still running.
+    #[prost(bool, tag = "13")]
+    pub speculative: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProgressReport {
@@ -565,7 +648,7 @@ pub struct SkipChildRequest {
     #[prost(fixed64, tag = "1")]
     pub job: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LeaseRequest {
     #[prost(string, tag = "1")]
     pub queue: ::prost::alloc::string::String,
@@ -588,6 +671,9 @@ pub struct LeaseRequest {
     /// have no numbers. Only later heartbeats can show that the response was lost.
     #[prost(uint64, tag = "7")]
     pub heartbeat: u64,
+    /// All resources of the worker, including those that its jobs use.
+    #[prost(message, repeated, tag = "8")]
+    pub provides: ::prost::alloc::vec::Vec<Resource>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Lease {
@@ -793,13 +879,16 @@ pub struct HeartbeatResponse {
     #[prost(fixed64, repeated, tag = "3")]
     pub cancelled: ::prost::alloc::vec::Vec<u64>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OpenSessionRequest {
     #[prost(string, tag = "1")]
     pub worker: ::prost::alloc::string::String,
     /// The queue that the worker asks for work; empty if there are several.
     #[prost(string, tag = "2")]
     pub queue: ::prost::alloc::string::String,
+    /// As in `LeaseRequest`.
+    #[prost(message, repeated, tag = "3")]
+    pub provides: ::prost::alloc::vec::Vec<Resource>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpenSessionResponse {
@@ -826,7 +915,7 @@ pub struct WorkRequest {
     #[prost(message, optional, tag = "4")]
     pub settle: ::core::option::Option<WorkSettle>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WorkHello {
     #[prost(string, tag = "1")]
     pub queue: ::prost::alloc::string::String,
@@ -843,6 +932,9 @@ pub struct WorkHello {
     /// Number of the last heartbeat that the session sent before this stream.
     #[prost(uint64, tag = "6")]
     pub heartbeat: u64,
+    /// As in `LeaseRequest`.
+    #[prost(message, repeated, tag = "7")]
+    pub provides: ::prost::alloc::vec::Vec<Resource>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WorkSettle {
@@ -896,6 +988,106 @@ pub struct WorkRenewed {
     /// Set instead if nothing was renewed.
     #[prost(message, optional, tag = "3")]
     pub error: ::core::option::Option<Error>,
+}
+/// All sessions with the same name.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Worker {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub provides: ::prost::alloc::vec::Vec<Resource>,
+    /// The amounts that its jobs use.
+    #[prost(message, repeated, tag = "3")]
+    pub used: ::prost::alloc::vec::Vec<Resource>,
+    /// The number of open sessions. Without one, the worker has stopped.
+    #[prost(uint32, tag = "4")]
+    pub sessions: u32,
+    /// When its first session was opened, in milliseconds since the Unix epoch.
+    #[prost(uint64, tag = "5")]
+    pub started_ms: u64,
+    /// When it last opened or closed a session, or received a job.
+    #[prost(uint64, tag = "6")]
+    pub seen_ms: u64,
+    /// Up to 100 of its live leases.
+    #[prost(message, repeated, tag = "7")]
+    pub jobs: ::prost::alloc::vec::Vec<WorkerJob>,
+    #[prost(message, repeated, tag = "8")]
+    pub queues: ::prost::alloc::vec::Vec<WorkerQueue>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WorkerJob {
+    #[prost(fixed64, tag = "1")]
+    pub job: u64,
+    #[prost(fixed64, tag = "2")]
+    pub lease: u64,
+    #[prost(string, tag = "3")]
+    pub queue: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub started_ms: u64,
+}
+/// The outcomes and the state of a worker in one queue.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WorkerQueue {
+    #[prost(string, tag = "1")]
+    pub queue: ::prost::alloc::string::String,
+    #[prost(enumeration = "WorkerState", tag = "2")]
+    pub state: i32,
+    /// Human-readable reason for the quarantine or the probation.
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
+    /// When the worker entered its state.
+    #[prost(uint64, tag = "4")]
+    pub since_ms: u64,
+    /// When the probation begins. A quarantine by an operator has no end.
+    #[prost(uint64, optional, tag = "5")]
+    pub until_ms: ::core::option::Option<u64>,
+    /// Number of live leases.
+    #[prost(uint32, tag = "6")]
+    pub running: u32,
+    #[prost(uint64, tag = "7")]
+    pub completed: u64,
+    /// Number of attempts that failed or stalled.
+    #[prost(uint64, tag = "8")]
+    pub failed: u64,
+    /// Number of leases that expired.
+    #[prost(uint64, tag = "9")]
+    pub lost: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetWorkerRequest {
+    #[prost(string, tag = "1")]
+    pub worker: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListWorkersRequest {
+    #[prost(uint32, tag = "1")]
+    pub page_size: u32,
+    #[prost(string, tag = "2")]
+    pub page_token: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListWorkersResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub items: ::prost::alloc::vec::Vec<Worker>,
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QuarantineWorkerRequest {
+    #[prost(string, tag = "1")]
+    pub queue: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub worker: ::prost::alloc::string::String,
+    /// Shown to other operators. It may be empty.
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseWorkerRequest {
+    #[prost(string, tag = "1")]
+    pub queue: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub worker: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Join {
@@ -1189,6 +1381,37 @@ pub struct ListSchedulesResponse {
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
+pub enum Fairness {
+    /// As NONE.
+    Unspecified = 0,
+    None = 1,
+    /// Within a priority, the fairness keys take turns, and each starts as many jobs as its weight.
+    Weighted = 2,
+}
+impl Fairness {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "FAIRNESS_UNSPECIFIED",
+            Self::None => "FAIRNESS_NONE",
+            Self::Weighted => "FAIRNESS_WEIGHTED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "FAIRNESS_UNSPECIFIED" => Some(Self::Unspecified),
+            "FAIRNESS_NONE" => Some(Self::None),
+            "FAIRNESS_WEIGHTED" => Some(Self::Weighted),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
 pub enum Order {
     /// As FIFO.
     Unspecified = 0,
@@ -1370,6 +1593,40 @@ impl AttemptOutcome {
             "ATTEMPT_OUTCOME_UNCLAIMED" => Some(Self::Unclaimed),
             "ATTEMPT_OUTCOME_STALLED" => Some(Self::Stalled),
             "ATTEMPT_OUTCOME_CANCELLED" => Some(Self::Cancelled),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum WorkerState {
+    Unspecified = 0,
+    Active = 1,
+    /// It receives no jobs.
+    Quarantined = 2,
+    /// It receives one job at a time, until it completes one.
+    Probation = 3,
+}
+impl WorkerState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "WORKER_STATE_UNSPECIFIED",
+            Self::Active => "WORKER_STATE_ACTIVE",
+            Self::Quarantined => "WORKER_STATE_QUARANTINED",
+            Self::Probation => "WORKER_STATE_PROBATION",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "WORKER_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "WORKER_STATE_ACTIVE" => Some(Self::Active),
+            "WORKER_STATE_QUARANTINED" => Some(Self::Quarantined),
+            "WORKER_STATE_PROBATION" => Some(Self::Probation),
             _ => None,
         }
     }
@@ -2096,6 +2353,95 @@ pub mod queues_client {
                 .insert(GrpcMethod::new("quorate.queue.v1.Queues", "Work"));
             self.inner.streaming(req, path, codec).await
         }
+        pub async fn get_worker(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetWorkerRequest>,
+        ) -> std::result::Result<tonic::Response<super::Worker>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/GetWorker",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "GetWorker"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn list_workers(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListWorkersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListWorkersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/ListWorkers",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "ListWorkers"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Stops granting the jobs of a queue to a worker until it is released. Its leases continue.
+        pub async fn quarantine_worker(
+            &mut self,
+            request: impl tonic::IntoRequest<super::QuarantineWorkerRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/QuarantineWorker",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "QuarantineWorker"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Ends the quarantine or the probation of a worker.
+        pub async fn release_worker(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReleaseWorkerRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/ReleaseWorker",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "ReleaseWorker"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn get_job(
             &mut self,
             request: impl tonic::IntoRequest<super::GetJobRequest>,
@@ -2678,6 +3024,27 @@ pub mod queues_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::WorkRequest>>,
         ) -> std::result::Result<tonic::Response<Self::WorkStream>, tonic::Status>;
+        async fn get_worker(
+            &self,
+            request: tonic::Request<super::GetWorkerRequest>,
+        ) -> std::result::Result<tonic::Response<super::Worker>, tonic::Status>;
+        async fn list_workers(
+            &self,
+            request: tonic::Request<super::ListWorkersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListWorkersResponse>,
+            tonic::Status,
+        >;
+        /// Stops granting the jobs of a queue to a worker until it is released. Its leases continue.
+        async fn quarantine_worker(
+            &self,
+            request: tonic::Request<super::QuarantineWorkerRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
+        /// Ends the quarantine or the probation of a worker.
+        async fn release_worker(
+            &self,
+            request: tonic::Request<super::ReleaseWorkerRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
         async fn get_job(
             &self,
             request: tonic::Request<super::GetJobRequest>,
@@ -3789,6 +4156,184 @@ pub mod queues_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/GetWorker" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetWorkerSvc<T: Queues>(pub Arc<T>);
+                    impl<T: Queues> tonic::server::UnaryService<super::GetWorkerRequest>
+                    for GetWorkerSvc<T> {
+                        type Response = super::Worker;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetWorkerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::get_worker(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetWorkerSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/ListWorkers" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListWorkersSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::ListWorkersRequest>
+                    for ListWorkersSvc<T> {
+                        type Response = super::ListWorkersResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListWorkersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::list_workers(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListWorkersSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/QuarantineWorker" => {
+                    #[allow(non_camel_case_types)]
+                    struct QuarantineWorkerSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::QuarantineWorkerRequest>
+                    for QuarantineWorkerSvc<T> {
+                        type Response = super::Done;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::QuarantineWorkerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::quarantine_worker(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = QuarantineWorkerSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/ReleaseWorker" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReleaseWorkerSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::ReleaseWorkerRequest>
+                    for ReleaseWorkerSvc<T> {
+                        type Response = super::Done;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReleaseWorkerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::release_worker(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReleaseWorkerSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -135,6 +135,7 @@ pub const TARGETS: &[Target] = &[
                 max: 2,
                 lease_ms: Some(1),
                 heartbeat: 0,
+                provides: Default::default(),
             };
             let query = queue::Query::Jobs {
                 queue: queue.clone(),
@@ -157,7 +158,7 @@ pub const TARGETS: &[Target] = &[
                 },
                 QueueCommand::Configure {
                     queue: queue.clone(),
-                    settings: Settings::default(),
+                    settings: Settings::default().into(),
                 },
                 QueueCommand::PutSchedule {
                     name: queue.clone(),

@@ -1,12 +1,13 @@
-//! Checks the jobs of the planner at the end of a run, by the times of their enqueues, attempts and outcomes.
+//! Checks the jobs of the planner and the tenant at the end of a run, by the times of their enqueues, attempts and outcomes.
 
-use super::actors::planner::{MISSED, OVERLAP, PLANS, SELECTED};
-use quorate_core::types::LogTime;
+use super::actors::planner::{MISSED, OLDER_THAN_MS, OVERLAP, PLANS, SELECTED};
+use quorate_core::types::{LogTime, number_of};
 use quorate_work_queue::machine::{
-    Dedupe, DedupeUntil, DependencyId, JobId, JobView, OnDeadDependency, Order, QueueView,
-    Settings, State, limits,
+    Attempt, AttemptOutcome, Dedupe, DedupeUntil, DependencyId, JobId, JobView, OnDeadDependency,
+    Order, QueueView, Settings, State, limits,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The period of the planner's schedules.
 const PERIOD_MS: u64 = 1_000;
@@ -30,7 +31,14 @@ impl Audit {
         for job in jobs {
             if let Some(origin) = &job.origin {
                 copies.entry(origin.job).or_default().push(job.id);
-                let is_right = job.queue.as_str() != PLANS || label(job, SELECTED).is_some();
+                let is_old = |old: &JobView| {
+                    old.id == origin.job
+                        && job.enqueued.saturating_ms_since(old.enqueued) >= OLDER_THAN_MS
+                };
+                let is_right = job.queue.as_str() != PLANS
+                    || (label(job, SELECTED).is_some()
+                        && !origin.error.is_empty()
+                        && jobs.iter().any(is_old));
                 self.check("redrive", is_right, job.id, "no redrive has selected it");
             }
         }
@@ -143,6 +151,133 @@ impl Audit {
             self.check("retention", end > now, job.id, "its retention has ended");
         }
     }
+
+    /// Checks the rates and the quota of a queue.
+    pub(crate) fn limits(&mut self, jobs: &[JobView], settings: &Settings) {
+        let (rate, all) = (settings.rate, attempts(jobs));
+        for (place, (job, last)) in all.iter().enumerate() {
+            let key = &job.job.sharing().concurrency_key;
+            let is_within = |per_second: Option<f64>, burst: Option<u32>, is_of_key: bool| {
+                let earlier = all[..=place].iter().rev();
+                let earlier = earlier
+                    .filter(|(other, _)| !is_of_key || other.job.sharing().concurrency_key == *key);
+                (1..).zip(earlier).all(|(count, (_, first)): (u32, _)| {
+                    let ms = last.started.saturating_ms_since(first.started) as f64;
+                    f64::from(count.saturating_sub(burst.unwrap_or(0))) * 1_000.0
+                        <= per_second.unwrap_or(0.0) * ms
+                })
+            };
+            let holds = is_within(rate.per_second, rate.burst, false)
+                && (key.is_none() || is_within(rate.per_key.per_second, rate.per_key.burst, true));
+            self.check("P19", holds, job.id, "it exceeded a rate");
+        }
+        for (place, job) in jobs.iter().enumerate() {
+            let is_held = |other: &&JobView| {
+                owner(other) == owner(job) && other.finished.is_none_or(|end| end > job.enqueued)
+            };
+            let held = jobs[..place].iter().filter(is_held).count() as u64;
+            self.check(
+                "P19",
+                Some(held) < settings.max_jobs_per_key,
+                job.id,
+                "it exceeded a quota",
+            );
+        }
+    }
+
+    /// Checks that each other key had at most one turn while a job was ready and its own key started no job.
+    pub(crate) fn turns(&mut self, jobs: &[JobView]) {
+        let all = attempts(jobs);
+        for (place, (job, _)) in all
+            .iter()
+            .enumerate()
+            .filter(|(_, (_, attempt))| attempt.number == 1)
+        {
+            let waited = |(other, attempt): &&(&JobView, &Attempt)| {
+                owner(other) != owner(job) && attempt.lease.token().0 > number_of(job.id.0)
+            };
+            let mut passed = BTreeMap::<_, u32>::new();
+            for (other, _) in all[..place].iter().rev().take_while(waited) {
+                let count = passed.entry(owner(other)).or_default();
+                *count += 1;
+                let is_one_turn = Some(*count) <= other.job.sharing().weight;
+                self.check(
+                    "P20",
+                    is_one_turn,
+                    job.id,
+                    "another key had more than one turn before it",
+                );
+            }
+        }
+    }
+
+    /// Checks that no job was completed after its cancellation.
+    pub(crate) fn cancellations(&mut self, jobs: &[JobView], cancelled: &BTreeSet<JobId>) {
+        for job in jobs.iter().filter(|job| cancelled.contains(&job.id)) {
+            let is_cancelled = job.state == State::Cancelled || job.cancel_requested;
+            self.check("cancellation", is_cancelled, job.id, "it is not cancelled");
+        }
+    }
+
+    /// Checks that no attempt began during a quarantine of its worker.
+    pub(crate) fn quarantines(
+        &mut self,
+        jobs: &[JobView],
+        seen: &BTreeSet<(Arc<str>, LogTime, LogTime)>,
+    ) {
+        for (job, attempt) in attempts(jobs) {
+            let mut own = seen.iter().filter(|(worker, ..)| *worker == attempt.worker);
+            let is_during =
+                own.any(|(_, since, until)| *since < attempt.started && attempt.started < *until);
+            self.check(
+                "P21",
+                !is_during,
+                job.id,
+                "a quarantined worker received it",
+            );
+        }
+    }
+
+    /// Checks the outcomes and the budget of copies. Returns their number.
+    pub(crate) fn copies(&mut self, jobs: &[JobView], settings: &Settings) -> u64 {
+        let (budget, mut copies) = (settings.speculation.map_or(0.0, |it| it.budget), 0_u32);
+        for (all, (job, attempt)) in (1..).zip(attempts(jobs)) {
+            copies += u32::from(attempt.speculative);
+            let may_copy = job.job.sharing().idempotent
+                && f64::from(copies) <= 1.001 + budget * f64::from(all - copies);
+            self.check(
+                "P4",
+                may_copy || !attempt.speculative,
+                job.id,
+                "it must not have a copy",
+            );
+            let completed = job
+                .attempts
+                .iter()
+                .filter(|one| one.outcome == Some(AttemptOutcome::Completed));
+            self.check(
+                "P6",
+                completed.count() <= 1,
+                job.id,
+                "both of its copies were recorded",
+            );
+        }
+        copies.into()
+    }
+}
+
+/// Returns all attempts in the order of their starts.
+fn attempts(jobs: &[JobView]) -> Vec<(&JobView, &Attempt)> {
+    let mut all = Vec::from_iter(
+        jobs.iter()
+            .flat_map(|job| job.attempts.iter().map(move |attempt| (job, attempt))),
+    );
+    all.sort_by_key(|(_, attempt)| attempt.lease);
+    all
+}
+
+fn owner(job: &JobView) -> Option<&str> {
+    job.job.sharing().fairness_key.as_deref()
 }
 
 fn label<'a>(job: &'a JobView, key: &str) -> Option<&'a str> {

@@ -5,9 +5,10 @@
 
 use super::rng::Rng;
 use super::workload::Record;
-use quorate_core::types::Name;
+use quorate_core::types::{LogTime, Name};
 use quorate_work_queue::machine::{BatchId, JobId, LeaseId, State};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// True time in nanoseconds since the start of the run.
 pub(crate) type SimTime = u64;
@@ -67,6 +68,12 @@ pub(crate) struct Ledger {
     tokens: BTreeMap<LeaseId, JobId>,
     /// The acknowledged jobs of the planner whose deadline had passed before their enqueue.
     pub(crate) overdue: Vec<JobId>,
+    /// The quarantines that the tenant has seen: the worker, the beginning and the end.
+    pub(crate) quarantines: BTreeSet<(Arc<str>, LogTime, LogTime)>,
+    /// The jobs of the tenant whose cancellation was acknowledged.
+    pub(crate) cancelled: BTreeSet<JobId>,
+    /// Number of attempts that were copies.
+    pub(crate) copies: u64,
     violations: BTreeSet<Violation>,
     /// Number of acknowledged enqueue requests.
     enqueued: u64,
@@ -90,6 +97,8 @@ impl Record for Ledger {
 
     fn summary(&self) -> Vec<(&'static str, u64)> {
         vec![
+            ("quarantines", self.quarantines.len() as u64),
+            ("copies", self.copies),
             ("enqueued", self.enqueued),
             ("granted", self.granted),
             ("completed", self.completed),

@@ -199,7 +199,7 @@ mod tests {
             for at in [0, 1_000_000, 777_777_777, 60_000_000_000] {
                 let back = clock.true_at(clock.mono(at));
                 assert!(
-                    back <= at && at - back <= 2_000_000,
+                    clock.mono(back) >= clock.mono(at) && at.abs_diff(back) <= 64,
                     "drift {drift}: {at} became {back}"
                 );
             }

@@ -1,10 +1,10 @@
-//! The simulation of the work queue. It has producers, workers, a client that builds batches, a planner, a reader, and a ledger
+//! The simulation of the work queue. It has producers, workers, a client that builds batches, a planner, a tenant, a reader, and a ledger
 //! that checks the promises.
 
-use super::actors::planner;
 use super::actors::{
-    self, Actor, Batcher, Janitor, Marked, Marker, Planner, Producer, Reader, Worker,
+    self, Actor, Batcher, Janitor, Marked, Marker, Producer, Reader, Tenant, Worker,
 };
+use super::actors::{planner, tenant};
 use super::audit::Audit;
 use super::ledger::{FinalJob, Ledger, SimTime};
 use super::node::Clock;
@@ -38,7 +38,8 @@ impl Workload for Queue {
         }
         actors.push(Actor::Batcher(Batcher::new(21)));
         actors.push(Actor::Reader(Reader::new()));
-        actors.push(Actor::Planner(Planner::default()));
+        actors.push(Actor::Planner(Box::default()));
+        actors.push(Actor::Tenant(Tenant::default()));
         actors
     }
 
@@ -104,6 +105,13 @@ impl Workload for Queue {
             audit.starts(&planned, &plans.settings);
             audit.ends(&kept, &brief, &ledger.overdue);
         }
+        audit.turns(&read(tenant::FAIR).1);
+        if let (Some(queue), jobs) = read(tenant::LIMITED) {
+            audit.cancellations(&jobs, &ledger.cancelled);
+            audit.limits(&jobs, &queue.settings);
+            audit.quarantines(&jobs, &ledger.quarantines);
+            ledger.copies = audit.copies(&jobs, &queue.settings);
+        }
         for (promise, what) in audit.broken {
             ledger.report_violation(promise, what);
         }
@@ -120,7 +128,7 @@ impl Marked for Queue {
         settings.added = added;
         Command::Configure {
             queue: marked,
-            settings,
+            settings: settings.into(),
         }
     }
 

@@ -103,6 +103,8 @@ pub struct Config {
     pub task: JobExecutor,
     /// Maximum number of concurrent jobs.
     pub slots: usize,
+    /// The resources of the worker.
+    pub provides: crate::Resources,
     /// Duration of leases, instead of the queue's setting.
     pub lease: Option<Duration>,
     /// Parent of the directories of all attempts. It must belong to this user, and no other user may write to it. It is
@@ -141,6 +143,7 @@ impl Config {
             worker: crate::worker::default_name(),
             task,
             slots: 1,
+            provides: crate::Resources::new(),
             lease: None,
             work_dir: std::env::temp_dir().join("quorate-work"),
             env: Vec::new(),
@@ -247,8 +250,8 @@ pub async fn run(
     shutdown: CancellationToken,
 ) -> Result<WorkerReport, StartError> {
     let task = match &config.task {
-        JobExecutor::Http(url) => Runner::Http(Endpoint::new(url)?),
-        JobExecutor::Command(argv) => Runner::Command(setup(&config, argv)?),
+        JobExecutor::Http(url) => Runner::Http(Box::new(Endpoint::new(url)?)),
+        JobExecutor::Command(argv) => Runner::Command(Box::new(setup(&config, argv)?)),
     };
     let blobs = match &task {
         Runner::Command(setup) => setup.blobs.clone(),
@@ -259,6 +262,7 @@ pub async fn run(
     let mut worker = Worker::new(queue, &config.queue)
         .name(config.worker)
         .slots(config.slots)
+        .provides(config.provides)
         .drain(drain)
         // The engine drops a handler after its grace period. The handler itself must kill the command before.
         .grace(config.grace + STOP_MARGIN)
@@ -374,8 +378,8 @@ struct JobHandler {
 }
 
 enum Runner {
-    Command(Setup),
-    Http(Endpoint),
+    Command(Box<Setup>),
+    Http(Box<Endpoint>),
 }
 
 #[async_trait]

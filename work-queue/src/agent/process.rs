@@ -21,7 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 /// that was started with sudo, can keep the pipe open.
 const OUTPUT_END_MAX: Duration = Duration::from_millis(500);
 
-/// The end of the output that is kept for the log of a failed attempt.
+/// The end of the output that is kept for the log of an attempt.
 const LOG_BYTES_MAX: usize = 1 << 20;
 
 /// A running command. All its processes are killed on drop.

@@ -33,7 +33,9 @@ macro_rules! items {
 items! {
     NewJob, pb::NewJob: |job| {
         job.labels.len() + job.inputs.len() + job.rules.as_ref().map_or(0, |rules| 1 + rules.depends_on.len())
+            + job.sharing.as_ref().map_or(0, |sharing| 1 + sharing.requires.items())
     };
+    pb::Resource: |resource| resource.labels.len();
     Settle: |settle| match &settle.settlement {
         Settlement::Complete(completion) => completion.outputs.len(),
         Settlement::Fail(_) | Settlement::Release => 0,
@@ -44,11 +46,14 @@ items! {
     };
     Command: |command| match command {
         Command::Enqueue { jobs, .. } => jobs.items(),
-        Command::Settle { settle, .. } => settle.items(),
+        Command::Settle { settle, then } => settle.items() + then.as_ref().map_or(0, |then| then.provides.items()),
         _ => 0,
     };
     pb::EnqueueStreamRequest: |request| request.jobs.items();
-    pb::WorkRequest: |request| request.settle.as_ref().map_or(0, |settle| settle.settle.items());
+    pb::WorkRequest: |request| {
+        request.settle.as_ref().map_or(0, |settle| settle.settle.items())
+            + request.hello.as_ref().map_or(0, |hello| hello.provides.items())
+    };
 }
 
 #[cfg(test)]

@@ -1,11 +1,53 @@
-//! Applies the passage of time: delayed jobs become ready, deadlines pass, retention ends, schedules become due, and sweeps
-//! continue.
+//! Applies the passage of time: delayed jobs become ready, deadlines pass, retention ends, schedules become due, buckets refill,
+//! quarantines end, and sweeps continue.
 
+use super::limit::BucketKey;
+use super::rows::QueueId;
 use super::store::{Ctx, QueueStateMachine, Sweep};
 use super::types::State;
 use quorate_core::types::LogTime;
+use std::sync::Arc;
+
+/// An object that changes at a time.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Alarm {
+    Bucket(BucketKey),
+    Worker(Arc<str>),
+    Stragglers(QueueId),
+}
 
 impl QueueStateMachine {
+    /// Changes the time of an alarm.
+    pub(super) fn move_alarm(
+        &mut self,
+        old: Option<LogTime>,
+        new: Option<LogTime>,
+        alarm: impl Fn() -> Alarm,
+    ) {
+        if old != new {
+            if let Some(old) = old {
+                self.alarms.remove(&(old, alarm()));
+            }
+            self.alarms.extend(new.map(|new| (new, alarm())));
+        }
+    }
+
+    fn advance_alarms(&mut self, ctx: &mut Ctx<'_>) {
+        for _ in 0..self.capacity.steps {
+            match self
+                .alarms
+                .first()
+                .filter(|(at, _)| *at <= ctx.time)
+                .cloned()
+            {
+                Some((_, Alarm::Bucket(place))) => self.refill(ctx, &place),
+                Some((_, Alarm::Worker(name))) => self.review_worker(ctx, &name),
+                Some((_, Alarm::Stragglers(queue))) => self.mark_stragglers(ctx, queue),
+                None => break,
+            }
+        }
+    }
+
     /// Executes what is due at the time of the log entry, in at most `capacity.steps` steps of each kind.
     pub(super) fn advance_steps(&mut self, ctx: &mut Ctx<'_>) {
         self.steps_left = self.capacity.operation_steps;
@@ -13,6 +55,7 @@ impl QueueStateMachine {
             .begin_entry(&mut self.header.revision, *ctx.token_last);
         self.windows.expire(ctx.time, self.capacity.steps);
         self.advance_schedules(ctx);
+        self.advance_alarms(ctx);
         let mut left = self.capacity.steps;
         while left > 0
             && let Some((due, queue)) = self.timers.first().copied()
@@ -65,7 +108,8 @@ impl QueueStateMachine {
         let timer = self.timers.first().map(|(due, _)| *due);
         let batch = self.batch_due.first().map(|(due, _)| *due);
         let schedule = self.schedule_timers.first().map(|(due, _)| *due);
-        [timer, batch, schedule, self.windows.next_end()]
+        let alarm = self.alarms.first().map(|(due, _)| *due);
+        [timer, batch, schedule, alarm, self.windows.next_end()]
             .into_iter()
             .flatten()
             .min()

@@ -11,7 +11,7 @@ use super::index::{IndexedFields, step};
 use super::planted::{self, Bug};
 use super::rows::{Batch, Job, JobFlags, QueueId, count_mut, join_memory};
 use super::store::{Ctx, QueueStateMachine, Sweep};
-use super::types::{BatchId, BatchState, Counts, JobId, NewJob, OnDead, Reply, State};
+use super::types::{BatchId, BatchState, Counts, JobId, NewJob, OnDead, Reply, Sharing, State};
 use quorate_core::error::Error;
 use quorate_core::text::count;
 use quorate_core::types::Name;
@@ -102,6 +102,11 @@ impl QueueStateMachine {
             index.open_batches += 1;
             index.held_bytes += bytes;
         }
+        if let Some((queue, job)) = batch.join.as_deref() {
+            self.index_mut(*queue)
+                .lanes
+                .count(&job.sharing().requires, true);
+        }
         self.memory += batch.memory();
         (counts, skipped) == (batch.counts, batch.skipped)
             && self.batches.insert(id, batch).is_none()
@@ -123,7 +128,12 @@ impl QueueStateMachine {
             OverQuota,
             "queue {name} has no space for the join job, because its limit is {max} bytes; wait for its workers, or raise max_bytes"
         );
-        Ok(())
+        // The quota of its key may have room again when the join is enqueued.
+        let sharing = Sharing {
+            requires: job.sharing().requires.clone(),
+            ..Sharing::default()
+        };
+        self.check_quotas(queue, [(&sharing, 0)])
     }
 
     fn release_join(&mut self, queue: QueueId, job: &NewJob) {
@@ -131,6 +141,7 @@ impl QueueStateMachine {
         let index = self.index_mut(queue);
         step(&mut index.held_bytes, job.bytes() as u64, false);
         step(&mut index.open_batches, 1, false);
+        index.lanes.count(&job.sharing().requires, false);
     }
 
     pub(super) fn seal_batch(

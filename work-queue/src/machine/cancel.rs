@@ -1,8 +1,9 @@
 //! `CancelJob`: cancels a waiting job immediately. The lease of a leased job is revoked: the next heartbeat notifies
 //! the holder, and the lease ends when the holder settles it or at its expiry.
 
+use super::planted::{self, Bug};
 use super::store::{Ctx, QueueStateMachine};
-use super::types::{JobId, Reply, RevokeCause, State};
+use super::types::{JobId, Reply, State};
 use quorate_core::error::Error;
 
 impl QueueStateMachine {
@@ -30,7 +31,8 @@ impl QueueStateMachine {
                     job.at = now;
                 });
             }
-            State::Leased => self.revoke(ctx, id, RevokeCause::Cancelled),
+            State::Leased if planted::is_active(Bug::CancellationLost) => {}
+            State::Leased => self.revoke_all(ctx, id),
         }
     }
 

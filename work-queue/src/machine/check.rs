@@ -2,7 +2,7 @@
 
 use super::rows::Job;
 use super::store::QueueStateMachine;
-use super::types::{AttemptOutcome, JobId, LeaseId, SessionId};
+use super::types::{AttemptOutcome, JobId, LeaseId, SessionId, State};
 use quorate_core::error::{Code, Error};
 
 /// The state of a lease.
@@ -66,6 +66,11 @@ pub(super) fn ended(job: &Job, lease: LeaseId, outcome: AttemptOutcome) -> Error
         AttemptOutcome::Completed | AttemptOutcome::Failed | AttemptOutcome::Released => {
             let detail =
                 format!("lease {lease} was already settled as {outcome}; the first outcome counts");
+            return Error::new(Code::AlreadySettled, detail);
+        }
+        AttemptOutcome::Cancelled if job.state == State::Completed => {
+            let detail =
+                format!("another attempt has completed the job of lease {lease}; stop its work");
             return Error::new(Code::AlreadySettled, detail);
         }
         AttemptOutcome::Cancelled => {

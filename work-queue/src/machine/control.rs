@@ -8,7 +8,7 @@ use super::index::WAITING_END;
 use super::planted::{self, Bug};
 use super::rows::{QueueId, QueueSweep};
 use super::store::{Ctx, QueueStateMachine, Sweep};
-use super::types::{Reply, Settings};
+use super::types::{NewJob, Reply, Settings};
 use quorate_core::error::{Code, Error};
 use quorate_core::types::Name;
 
@@ -16,13 +16,25 @@ use quorate_core::types::Name;
 const PURGE_RETRY_AFTER_MS: u64 = 100;
 
 impl QueueStateMachine {
-    pub(super) fn configure(&mut self, name: &Name, settings: Settings) -> Result<Reply, Error> {
+    pub(super) fn configure(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        name: &Name,
+        settings: Settings,
+    ) -> Result<Reply, Error> {
         if let Some(dead_letter) = &settings.dead_letter {
             self.check_dead_letter(name, dead_letter)?;
             self.queue_or_new(dead_letter)?;
         }
         let id = self.queue_or_new(name)?;
-        self.queue_mut(id).settings = settings;
+        let old = std::mem::replace(&mut self.queue_mut(id).settings, settings);
+        if old.speculation != self.queue(id).settings.speculation {
+            self.reset_stragglers(id);
+        }
+        self.apply_limits(id, &old);
+        if self.index(id).counts.unfinished() > 0 {
+            self.emit_ready(ctx, id);
+        }
         self.update_timer(id);
         Ok(Reply::Done)
     }
@@ -40,7 +52,7 @@ impl QueueStateMachine {
         }
         queue.paused = paused;
         queue.draining &= paused;
-        if self.index(id).first_ready().is_some() {
+        if self.index(id).counts.unfinished() > 0 {
             self.emit_ready(ctx, id);
         }
         Ok(Reply::Done)
@@ -80,7 +92,7 @@ impl QueueStateMachine {
     pub(super) fn delete_queue(&mut self, ctx: &mut Ctx<'_>, name: &Name) -> Result<Reply, Error> {
         let id = self.queue_id(name)?;
         let index = self.index(id);
-        let busy = index.counts.unfinished();
+        let busy = index.counts.unfinished().max(index.slots);
         ensure!(
             busy == 0,
             NotEmpty,
@@ -147,12 +159,18 @@ impl QueueStateMachine {
 
     fn sweep_deleted(&mut self, ctx: &mut Ctx<'_>, id: QueueId, steps: usize) -> usize {
         for taken in 0..steps {
-            if self.windows.remove_one(id) {
+            if self.windows.remove_one(id)
+                || self.remove_bucket(id)
+                || self.remove_record(ctx.time, id)
+            {
                 continue;
             }
             let Some(job) = self.index(id).any() else {
                 if let Some(due) = self.index(id).deadline {
                     self.timers.remove(&(due, id));
+                }
+                for priority in 0..=NewJob::PRIORITY_MAX {
+                    self.turns.remove(&(id, (priority, None)));
                 }
                 self.index.remove(&id);
                 self.history.forget_queue(id);

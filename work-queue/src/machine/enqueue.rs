@@ -3,7 +3,7 @@
 use super::planted::{self, Bug};
 use super::rows::{Job, JobFlags, JobLinks, JobOptions, QueueId};
 use super::store::{Ctx, QueueStateMachine};
-use super::types::{BatchId, BatchState, Dedupe, JobId, NewJob, Reply, State};
+use super::types::{BatchId, BatchState, Dedupe, JobId, NewJob, Reply, Sharing, State};
 use bytes::Bytes;
 use quorate_core::error::{Code, Error};
 use quorate_core::text::count;
@@ -11,7 +11,7 @@ use quorate_core::types::{LogTime, Name};
 use std::collections::BTreeSet;
 
 /// Retry hint for an enqueue to a full queue.
-const FULL_RETRY_AFTER_MS: u64 = 1_000;
+pub(super) const FULL_RETRY_AFTER_MS: u64 = 1_000;
 
 impl QueueStateMachine {
     pub(super) fn enqueue(
@@ -105,7 +105,7 @@ impl QueueStateMachine {
         let queue = self.names.get(name).copied();
         let mut seen = BTreeSet::new();
         let (mut new_jobs, mut new_bytes) = (0, 0);
-        let mut dependent = Vec::new();
+        let (mut dependent, mut shared) = (Vec::new(), Vec::new());
         for job in jobs {
             let is_unique = job.batch.is_some() || job.dedupe_key.is_some();
             let is_repeated = is_unique && !seen.insert((job.batch, &job.dedupe_key));
@@ -119,11 +119,27 @@ impl QueueStateMachine {
                 dependent.push(job);
             }
             new_jobs += 1;
-            new_bytes += job.bytes() as u64;
+            let bytes = job.bytes() as u64;
+            new_bytes += bytes;
+            shared.extend(job.sharing.as_deref().map(|sharing| (sharing, bytes)));
         }
         self.check_dependencies(&dependent)?;
         let queue = queue.filter(|_| new_jobs > 0);
-        queue.map_or(Ok(()), |queue| self.check_room(queue, new_jobs, new_bytes))
+        queue.map_or(Ok(()), |queue| {
+            self.check_room(queue, new_jobs, new_bytes)?;
+            self.check_quotas(queue, shared)
+        })
+    }
+
+    /// Fails if a queue does not accept one job of this size.
+    pub(super) fn check_job(
+        &self,
+        queue: QueueId,
+        sharing: &Sharing,
+        bytes: u64,
+    ) -> Result<(), Error> {
+        self.check_room(queue, 1, bytes)?;
+        self.check_quotas(queue, [(sharing, bytes)])
     }
 
     /// Fails if a queue is draining.
@@ -141,12 +157,7 @@ impl QueueStateMachine {
     }
 
     /// Fails if a queue is draining, or has no room for this number of jobs and bytes.
-    pub(super) fn check_room(
-        &self,
-        queue: QueueId,
-        new_jobs: u64,
-        new_bytes: u64,
-    ) -> Result<(), Error> {
+    fn check_room(&self, queue: QueueId, new_jobs: u64, new_bytes: u64) -> Result<(), Error> {
         self.check_not_draining(queue)?;
         let (row, index) = (self.queue(queue), self.index(queue));
         let (name, settings) = (&row.name, &row.settings);

@@ -204,7 +204,10 @@ impl QueueStateMachine {
                 .into_iter()
                 .flatten()
                 .map(|kind| QueueEvent {
-                    position: now,
+                    // A client that disconnects after the reset must still receive the state of its job.
+                    position: after
+                        .filter(|_| kind == EventKind::Reset && job.is_some())
+                        .unwrap_or(now),
                     kind,
                 })
                 .collect()

@@ -1,12 +1,13 @@
 //! Data derived from the jobs of one queue. Snapshots do not contain it, and a restore rebuilds it.
 //!
 //! One ordered set contains every job of the queue under its state, so that a job is in exactly one state by
-//! construction. The first ready key is the next job to lease (by priority, then in the order of enqueueing), and lists
-//! by state are ranges.
+//! construction. Lists by state are ranges. Among *plain* jobs, which have no keys and requirements, the first ready key is the
+//! next job to lease. `lanes` orders the other ready jobs.
 
 use super::dependency::Resolution;
+use super::lanes::Lanes;
 use super::planted::{self, Bug};
-use super::rows::{Job, JobFlags, count_mut};
+use super::rows::{Job, JobFlags, LiveLease, count_mut};
 use super::types::{Counts, JobId, Retention, State};
 use quorate_core::hash;
 use quorate_core::table::DenseTable;
@@ -14,24 +15,23 @@ use quorate_core::types::{LogTime, NUMBER_BITS, Slot, number_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Classes of keys: one for each priority of ready jobs, then one for each other state.
-const CLASSES: std::ops::Range<u8> = 0..22;
-
-/// End of the classes of ready jobs.
-pub(super) const READY_END: u64 = 16 << NUMBER_BITS;
+/// Classes of keys: one for each priority of plain ready jobs, the same for the other ready jobs, then one for each other state.
+const CLASSES: std::ops::Range<u8> = 0..38;
+const KEYED: u8 = 16;
+const READY_CLASSES: u8 = 32;
 
 /// End of the classes of waiting jobs, which are ready, delayed or blocked.
-pub(super) const WAITING_END: u64 = 18 << NUMBER_BITS;
+pub(super) const WAITING_END: u64 = 34 << NUMBER_BITS;
 
 fn class(state: State, priority: u8) -> u8 {
     match state {
         State::Ready => priority,
-        State::Delayed => 16,
-        State::Blocked => 17,
-        State::Leased => 18,
-        State::Completed => 19,
-        State::Dead => 20,
-        State::Cancelled => 21,
+        State::Delayed => 32,
+        State::Blocked => 33,
+        State::Leased => 34,
+        State::Completed => 35,
+        State::Dead => 36,
+        State::Cancelled => 37,
     }
 }
 
@@ -41,7 +41,7 @@ const FINAL: [State; 3] = [State::Completed, State::Dead, State::Cancelled];
 /// Jobs by a time.
 type Timeline = BTreeSet<(LogTime, JobId)>;
 
-fn toggle<T: Ord>(set: &mut BTreeSet<T>, item: T, add: bool) {
+pub(super) fn toggle<T: Ord>(set: &mut BTreeSet<T>, item: T, add: bool) {
     if add {
         set.insert(item);
     } else {
@@ -54,12 +54,16 @@ fn key(class: u8, number: u64) -> u64 {
     (u64::from(class) << NUMBER_BITS) + number
 }
 
+fn occupies(grant: &LiveLease) -> bool {
+    !(planted::is_active(Bug::SlotFreedEarly) && grant.revoking.is_some())
+}
+
 /// The fields of a job that the index depends on. They are compared before and after a change of its row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct IndexedFields {
-    id: JobId,
+    pub(super) id: JobId,
     pub(super) state: State,
-    priority: u8,
+    pub(super) priority: u8,
     at: LogTime,
     weight: u64,
     /// The approximate memory of the job in bytes.
@@ -68,9 +72,14 @@ pub(super) struct IndexedFields {
     pub(super) skipped: bool,
     /// Whether the job may be removed before its retention ends if too many are stored.
     evictable: bool,
-    deadline: Option<LogTime>,
+    pub(super) deadline: Option<LogTime>,
     has_begun: bool,
-    has_moved: bool,
+    pub(super) has_moved: bool,
+    is_keyed: bool,
+    /// The number of live leases, each of which occupies a slot.
+    pub(super) slots: u32,
+    /// The start of the attempt, if it may get a copy.
+    copyable: Option<LogTime>,
     /// See [`Job::unmet`].
     pub(super) unmet: u64,
 }
@@ -93,6 +102,9 @@ impl IndexedFields {
             deadline: job.deadline(),
             has_begun: job.run.is_some(),
             has_moved,
+            is_keyed: job.sharing().is_keyed(),
+            slots: job.grants().map(|grant| u32::from(occupies(grant))).sum(),
+            copyable: job.copyable(),
             unmet: job.unmet(),
         }
     }
@@ -116,14 +128,17 @@ impl IndexedFields {
     }
 
     fn key(&self) -> u64 {
-        key(class(self.state, self.priority), number_of(self.id.0))
+        let place = self.priority + if self.is_keyed { KEYED } else { 0 };
+        key(class(self.state, place), number_of(self.id.0))
     }
 
     /// Returns a hash for the digest of the state.
     pub(super) fn mix(&self) -> u64 {
         let state = u64::from(class(self.state, self.priority));
-        let flags =
-            u64::from(self.retired) | u64::from(self.skipped) << 1 | u64::from(self.has_moved) << 2;
+        let flags = u64::from(self.slots) << 62
+            | u64::from(self.retired)
+            | u64::from(self.skipped) << 1
+            | u64::from(self.has_moved) << 2;
         [
             self.id.0,
             state,
@@ -147,13 +162,23 @@ pub(super) struct QueueIndex {
     delayed: Timeline,
     /// Jobs that wait for their first attempt, by their deadline.
     expiring: Timeline,
-    /// Ready jobs that have a deadline, by priority and deadline.
+    /// Plain ready jobs that have a deadline, by priority and deadline.
     urgent: BTreeSet<(u8, LogTime, JobId)>,
     /// For each final state: retired jobs that are removed only after their retention, by the time at which they became final.
     retired: [Timeline; 3],
     /// For each final state: retired jobs that are removed earlier if too many are stored.
     kept: [Timeline; 3],
     pub(super) counts: Counts,
+    /// The number of live leases.
+    pub(super) slots: u64,
+    /// The jobs with keys or requirements.
+    pub(super) lanes: Lanes,
+    /// Running jobs that may get a copy, by the start of their attempt.
+    pub(super) copyable: Timeline,
+    /// The time of this queue's alarm for stragglers.
+    pub(super) straggler_alarm: Option<LogTime>,
+    /// The workers that have requested work.
+    pub(super) workers: BTreeSet<Arc<str>>,
     /// Number of jobs that count towards `max_jobs`: all except those in `kept`.
     pub(super) held_jobs: u64,
     /// Size of these jobs, and of join jobs that are not enqueued yet.
@@ -199,6 +224,10 @@ impl QueueIndex {
 
     fn account(&mut self, fields: &IndexedFields, add: bool) {
         step(count_mut(&mut self.counts, fields.state), 1, add);
+        step(&mut self.slots, fields.slots.into(), add);
+        if let Some(started) = fields.copyable {
+            toggle(&mut self.copyable, (started, fields.id), add);
+        }
         if fields.evictable {
             step(&mut self.kept_bytes, fields.weight, add);
         } else {
@@ -209,7 +238,7 @@ impl QueueIndex {
             if !fields.has_begun {
                 toggle(&mut self.expiring, (deadline, fields.id), add);
             }
-            if fields.state == State::Ready {
+            if fields.state == State::Ready && !fields.is_keyed {
                 toggle(
                     &mut self.urgent,
                     (fields.priority, deadline, fields.id),
@@ -230,19 +259,20 @@ impl QueueIndex {
         toggle(timed, (fields.at, fields.id), add);
     }
 
-    /// Returns the oldest ready job of the highest priority.
-    pub(super) fn first_ready(&self) -> Option<JobId> {
-        self.first_from(0, READY_END).map(|key| self.job_of(key))
+    /// Returns the oldest plain ready job of the highest priority from this one on, with its priority.
+    pub(super) fn first_plain(&self, priority: u8) -> Option<(u8, JobId)> {
+        let key = self.first_from(key(priority, 0), key(KEYED, 0))?;
+        Some((u8::try_from(key >> NUMBER_BITS).ok()?, self.job_of(key)))
     }
 
-    /// Returns the jobs in a state, oldest first. The priority applies only to ready jobs.
+    /// Returns the jobs in a state, oldest first. Of the ready ones, it returns the plain jobs with this priority.
     pub(super) fn in_state(&self, state: State, priority: u8) -> impl Iterator<Item = JobId> {
         let class = class(state, priority);
         self.keys(key(class, 0), key(class + 1, 0))
             .map(|key| self.job_of(key))
     }
 
-    /// Returns the ready jobs of a priority that have a deadline, earliest first.
+    /// Returns the plain ready jobs of a priority that have a deadline, earliest first.
     pub(super) fn urgent(&self, priority: u8) -> impl Iterator<Item = JobId> {
         let jobs = self
             .urgent
@@ -319,9 +349,9 @@ impl QueueIndex {
         next
     }
 
-    /// Returns the first ready job of each priority. The oldest ready job is among them.
+    /// Returns the first ready job of each class. The oldest ready job is among them.
     pub(super) fn ready_heads(&self) -> impl Iterator<Item = JobId> {
-        (0..16).filter_map(|priority| self.in_state(State::Ready, priority).next())
+        (0..READY_CLASSES).filter_map(|class| self.in_state(State::Ready, class).next())
     }
 
     /// Returns the first `max` jobs after `after`, by number, in this state or in all states.
@@ -330,7 +360,7 @@ impl QueueIndex {
         let mut page: Vec<JobId> = CLASSES
             .filter(|of| match state {
                 None => true,
-                Some(State::Ready) => *of < 16,
+                Some(State::Ready) => *of < READY_CLASSES,
                 Some(state) => *of == class(state, 0),
             })
             .flat_map(|of| {

@@ -82,7 +82,7 @@ impl QueueLeaderState {
     /// Updates the timers of a lease that was granted, extended, revoked or ended.
     fn watch(&mut self, machine: &QueueStateMachine, lease: LeaseId, now: MonoInstant) {
         let job = machine.live_job(lease);
-        let Some((job, grant)) = job.and_then(|job| Some((job, *job.grant()?))) else {
+        let Some((job, grant)) = job.and_then(|job| Some((job, *job.grant(lease)?))) else {
             self.leases.stop(lease);
             self.stalls.stop(lease);
             self.unclaimed.remove(&lease);
@@ -187,7 +187,7 @@ fn is_same(a: &Progress, b: &Progress) -> bool {
 fn sender(machine: &QueueStateMachine, renewal: &Renewal) -> SessionId {
     match renewal.leases.as_slice() {
         [lease] if renewal.session == SessionId::NONE && renewal.progress_only => {
-            let grant = machine.live_job(*lease).and_then(Job::grant);
+            let grant = machine.live_grant(*lease);
             grant.map_or(SessionId::NONE, |grant| grant.session)
         }
         _ => renewal.session,

@@ -1,17 +1,19 @@
 //! Grants, extends and revokes leases, and stores the checkpoints of their holders.
 
 use super::planted::{self, Bug};
-use super::rows::{AttemptRow, LiveLease, QueueId};
+use super::rows::{AttemptRow, JobFlags, LiveLease, QueueId};
 use super::settle::LeaseEnd;
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{
     AttemptOutcome, Event, ExpireCause, JobId, Lease, LeaseId, LeaseRequest, Reply, RevokeCause,
-    SessionId, State, limits,
+    SessionId, Sharing, State, limits,
 };
 use bytes::Bytes;
 use quorate_core::error::Error;
 use std::collections::BTreeSet;
-use std::sync::Arc;
+
+/// The number of resources and labels that are compared with a worker in the time of one step.
+const ITEMS_PER_STEP: usize = 50;
 
 impl QueueStateMachine {
     /// Rejects a request for work, or returns its queue and session. Opens a session if the request names none.
@@ -27,6 +29,8 @@ impl QueueStateMachine {
             None => self.open_session(ctx, &request.worker, self.index(queue).slot)?,
         };
         self.use_session(ctx, session);
+        let worker = self.worker_of(session).clone();
+        self.see_worker(&worker, ctx.time, Some(queue), &request.provides);
         Ok((queue, session))
     }
 
@@ -38,8 +42,6 @@ impl QueueStateMachine {
         (queue, session): (QueueId, SessionId),
     ) -> Vec<Lease> {
         let row = self.queue(queue);
-        let (is_paused, order, ageing_ms) =
-            (row.paused, row.settings.order, row.settings.ageing_ms);
         let lease_ms = request.lease_ms.unwrap_or(row.settings.lease_ms);
         if row.asked != Some(ctx.time) {
             self.queue_mut(queue).asked = Some(ctx.time);
@@ -51,13 +53,10 @@ impl QueueStateMachine {
 
         let mut leases = Vec::new();
         let mut bytes = 0;
-        while !is_paused
-            && leases.len() < max
-            && bytes < limits::ANSWER_BYTES_MAX
-            && self.steps_left > 0
-        {
-            self.steps_left -= 1;
-            let Some(id) = self.next_ready(queue, order, ageing_ms) else {
+        while leases.len() < max && bytes < limits::ANSWER_BYTES_MAX && self.steps_left > 0 {
+            let steps = 1 + self.index(queue).lanes.size() / ITEMS_PER_STEP;
+            self.steps_left = self.steps_left.saturating_sub(steps);
+            let Some(id) = self.next_job(queue, &self.requester(queue, request)) else {
                 let leased = || {
                     self.index(queue)
                         .page(Some(State::Leased), JobId(0), 1)
@@ -91,22 +90,32 @@ impl QueueStateMachine {
                 revoking: None,
                 checkpoint: 0,
             };
-            self.grant(ctx, id, grant, &request.worker);
+            self.grant(ctx, id, grant);
             leases.push(self.view(id, grant.lease, lease_ms));
         }
         leases
     }
 
-    fn grant(&mut self, ctx: &mut Ctx<'_>, id: JobId, grant: LiveLease, worker: &Arc<str>) {
-        let now = ctx.time;
+    /// Leases a ready job, or a copy of a running one.
+    fn grant(&mut self, ctx: &mut Ctx<'_>, id: JobId, grant: LiveLease) {
+        let (now, job, worker) = (
+            ctx.time,
+            self.job(id),
+            self.worker_of(grant.session).clone(),
+        );
+        let (queue, priority, shared) = (job.queue, job.priority, job.shared().cloned());
+        let (sharing, is_copy) = (shared.as_deref().unwrap_or(Sharing::NONE), !job.waits());
         let mut forgotten = None;
         self.change(ctx, id, |job| {
-            job.state = State::Leased;
-            job.at = now;
             let run = job.run.get_or_insert_default();
-            assert!(run.grant.is_none(), "a job has one live lease");
             run.deliveries = run.deliveries.saturating_add(1);
-            run.grant = Some(grant);
+            if is_copy {
+                assert_eq!(run.copied, 0, "a job has one copy");
+                (run.copy, run.copied) = (Some(Box::new(grant)), run.deliveries);
+            } else {
+                assert!(run.grant.is_none(), "a ready job has no live lease");
+                (run.grant, job.state, job.at) = (Some(grant), State::Leased, now);
+            }
             if run.tried.len() >= limits::ATTEMPTS_KEPT_MAX {
                 forgotten = Some(run.tried.remove(0).lease);
             }
@@ -118,7 +127,7 @@ impl QueueStateMachine {
                 number: run.deliveries,
                 lease: grant.lease,
                 session: grant.session,
-                worker: worker.clone(),
+                worker,
                 started: now,
                 ended: None,
                 failure: None,
@@ -128,7 +137,20 @@ impl QueueStateMachine {
             self.leases.remove(&lease);
         }
         self.leases.insert(grant.lease, id);
-        self.hold(grant.session, grant.lease);
+        self.hold(&grant, queue, &sharing.requires);
+        self.take_token(now, queue, None);
+        if let Some(key) = &sharing.concurrency_key {
+            self.take_token(now, queue, Some(key));
+        }
+        if !is_copy {
+            self.take_turn(queue, priority, sharing);
+        }
+        self.count_attempt(queue, is_copy);
+        // A suspect worker may have left this job to others, and the budget may now allow a copy.
+        let settings = &self.queue(queue).settings;
+        if settings.quarantine.is_some() || settings.speculation.is_some() {
+            self.emit_ready(ctx, queue);
+        }
         ctx.events.push(Event::Lease(grant.lease));
     }
 
@@ -136,30 +158,37 @@ impl QueueStateMachine {
     fn view(&self, id: JobId, lease: LeaseId, lease_ms: u64) -> Lease {
         let job = self.job(id);
         let run = job.run.as_deref();
-        let new = job.as_enqueued();
+        let new = job.extra.as_ref().map(|extra| &extra.options);
         Lease {
             id: lease,
             job: id,
             queue: self.queue(job.queue).name.clone(),
             attempt: job.attempts(),
             lease_ms,
-            payload: new.payload,
-            payload_is_json: new.payload_is_json,
-            inputs: new.inputs,
-            labels: new.labels,
+            payload: job.payload.clone(),
+            payload_is_json: job.flags.has(JobFlags::JSON),
+            inputs: new.map(|new| new.inputs.clone()).unwrap_or_default(),
+            labels: new.map(|new| new.labels.clone()).unwrap_or_default(),
             checkpoint: run.and_then(|run| run.checkpoint.clone()),
-            traceparent: new.traceparent,
+            traceparent: new.and_then(|new| new.traceparent.clone()),
             joins: job.joins(),
-            batch: new.batch,
+            batch: job.batch(),
         }
     }
 
-    /// Changes the live lease of a job.
-    fn change_grant(&mut self, ctx: &mut Ctx<'_>, id: JobId, edit: impl FnOnce(&mut LiveLease)) {
-        self.change(ctx, id, |job| {
-            let run = job.run.as_mut();
+    /// Changes a live lease.
+    fn change_grant(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        lease: LeaseId,
+        edit: impl FnOnce(&mut LiveLease),
+    ) {
+        self.change(ctx, self.leases[&lease], |job| {
+            let run = job.run.as_mut().expect("a leased job has a run");
+            let mut grants = run.grant.iter_mut().chain(run.copy.as_deref_mut());
             edit(
-                run.and_then(|run| run.grant.as_mut())
+                grants
+                    .find(|grant| grant.lease == lease)
                     .expect("the lease is live"),
             );
         });
@@ -183,11 +212,12 @@ impl QueueStateMachine {
             });
         }
         ensure!(
-            job.grant().is_none_or(|grant| grant.revoking.is_none()),
+            job.grant(lease)
+                .is_none_or(|grant| grant.revoking.is_none()),
             LeaseExpired,
             "lease {lease} made no progress and is being revoked; settle it or stop its work"
         );
-        self.change_grant(ctx, id, |grant| {
+        self.change_grant(ctx, lease, |grant| {
             grant.lease_ms = grant.lease_ms.max(lease_ms);
             grant.extensions = grant.extensions.saturating_add(1);
         });
@@ -210,14 +240,17 @@ impl QueueStateMachine {
     ) -> Result<Reply, Error> {
         let id = self.live(lease, session)?;
         let job = self.job(id);
+        if job.state == State::Completed {
+            return Err(super::check::ended(job, lease, AttemptOutcome::Cancelled));
+        }
         let cancel_requested = self.is_cancelled(job);
-        let last = job.grant().map_or(0, |grant| grant.checkpoint);
+        let last = job.grant(lease).map_or(0, |grant| grant.checkpoint);
         if number == 0 || number >= last || planted::is_active(Bug::CheckpointGoesBack) {
             self.change(ctx, id, |job| {
                 let run = job.run.as_mut().expect("a leased job has a run");
                 run.checkpoint = Some(data);
             });
-            self.change_grant(ctx, id, |grant| grant.checkpoint = last.max(number));
+            self.change_grant(ctx, lease, |grant| grant.checkpoint = last.max(number));
         }
         Ok(Reply::LeaseUpdated {
             cancel_requested,
@@ -247,8 +280,7 @@ impl QueueStateMachine {
                 (None, ExpireCause::Unlisted) => AttemptOutcome::Unclaimed,
                 (None, ExpireCause::Revoked) => continue,
             };
-            let id = self.leases[lease];
-            self.end_lease(ctx, id, LeaseEnd::Expired(outcome));
+            self.end_lease(ctx, *lease, LeaseEnd::Expired(outcome));
             ended += 1;
         }
         Reply::Count(ended)
@@ -267,20 +299,22 @@ impl QueueStateMachine {
                 .live_grant(*lease)
                 .is_some_and(|grant| grant.revoking.is_none())
             {
-                self.revoke(ctx, self.leases[lease], cause);
+                self.revoke(ctx, *lease, cause);
                 revoked += 1;
             }
         }
         Reply::Count(revoked)
     }
 
-    /// Revokes the live lease of a job.
-    pub(super) fn revoke(&mut self, ctx: &mut Ctx<'_>, id: JobId, cause: RevokeCause) {
-        let mut lease = LeaseId::default();
-        self.change_grant(ctx, id, |grant| {
-            grant.revoking = Some(cause);
-            lease = grant.lease;
-        });
+    /// Revokes the live leases of a job that is cancelled or completed.
+    pub(super) fn revoke_all(&mut self, ctx: &mut Ctx<'_>, id: JobId) {
+        for lease in Vec::from_iter(self.job(id).grants().map(|grant| grant.lease)) {
+            self.revoke(ctx, lease, RevokeCause::Cancelled);
+        }
+    }
+
+    fn revoke(&mut self, ctx: &mut Ctx<'_>, lease: LeaseId, cause: RevokeCause) {
+        self.change_grant(ctx, lease, |grant| grant.revoking = Some(cause));
         ctx.events.push(Event::Lease(lease));
     }
 }

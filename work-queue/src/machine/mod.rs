@@ -4,8 +4,8 @@
 //! has. `store` contains the tables and the functions through which jobs change, `rows` their rows, and `index` what is
 //! derived from the jobs of a queue. The other modules execute the commands, answer queries and write snapshots.
 //!
-//! Invariants, asserted in release builds: a job is in exactly one state and has at most one live lease; counts never fall
-//! below zero and match after a restore; IDs are never reused; a join is fired once.
+//! Invariants, asserted in release builds: a job is in exactly one state and has at most one live lease and one copy;
+//! counts never fall below zero and match after a restore; IDs are never reused; a join is fired once.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 mod advance;
@@ -21,8 +21,10 @@ mod enqueue;
 mod evict;
 mod history;
 mod index;
+mod lanes;
 mod leader_state;
 mod lease;
+mod limit;
 #[cfg(feature = "next-level")]
 mod next_level;
 mod order;
@@ -36,11 +38,13 @@ mod schedule;
 mod session;
 mod settle;
 mod snapshot;
+mod speculation;
 mod store;
 #[cfg(test)]
 mod tests;
 pub mod types;
 mod waiting;
+mod worker;
 
 pub use leader_state::QueueLeaderState;
 pub use store::QueueStateMachine;
@@ -49,7 +53,7 @@ pub use types::*;
 use quorate_core::codec::CodecError;
 use quorate_core::error::Error;
 use quorate_core::machine::{ApplyContext, Growth, StateMachine, WaitKey};
-use quorate_core::types::{LogTime, Slot};
+use quorate_core::types::{LogTime, Name};
 use rows::{QUEUE_MEMORY, SESSION_MEMORY};
 
 impl StateMachine for QueueStateMachine {
@@ -117,7 +121,7 @@ impl StateMachine for QueueStateMachine {
         #[cfg(feature = "next-level")]
         self.header.next_level.count(ctx.level);
         match command {
-            Command::Configure { queue, settings } => self.configure(&queue, settings),
+            Command::Configure { queue, settings } => self.configure(ctx, &queue, *settings),
             Command::DeleteQueue { queue } => self.delete_queue(ctx, &queue),
             Command::Pause { queue } => self.pause(ctx, &queue, true),
             Command::Resume { queue } => self.pause(ctx, &queue, false),
@@ -141,10 +145,11 @@ impl StateMachine for QueueStateMachine {
                 number,
                 data,
             } => self.checkpoint(ctx, lease, session, number, data),
-            Command::OpenSession { worker, queue } => {
-                let slot = queue.as_ref().map(Slot::of).unwrap_or_default();
-                self.open_session(ctx, &worker, slot).map(Reply::Session)
-            }
+            Command::OpenSession {
+                worker,
+                queue,
+                provides,
+            } => self.introduce(ctx, &worker, queue.as_ref(), &provides),
             Command::CloseSession { session } => self.close_session(ctx, session),
             Command::CancelJob { job } => self.cancel_job(ctx, job),
             Command::RetryJob { job } => self.retry_job(ctx, job),
@@ -169,6 +174,12 @@ impl StateMachine for QueueStateMachine {
                 due,
                 next,
             } => Ok(self.tick(ctx, name, version, due, next)),
+            Command::QuarantineWorker {
+                queue,
+                worker,
+                reason,
+            } => self.quarantine(ctx, &queue, &worker, Some(reason)),
+            Command::ReleaseWorker { queue, worker } => self.quarantine(ctx, &queue, &worker, None),
             #[cfg(feature = "next-level")]
             Command::Mark { mark } => Ok(Reply::Count(self.header.next_level.mark(mark))),
         }
@@ -199,14 +210,21 @@ impl StateMachine for QueueStateMachine {
         if request.max == 0 || self.session_of(request).is_err() {
             return None;
         }
-        let finds = self
-            .names
-            .get(&request.queue)
-            .is_some_and(|id| !self.queue(*id).paused && self.index(*id).first_ready().is_some());
-        (!finds).then(|| request.queue.clone())
+        let object = request.queue.clone();
+        let Some(&queue) = self.names.get(&object) else {
+            let class = request.provides.class();
+            return Some(WaitKey { object, class });
+        };
+        let requester = self.requester(queue, request);
+        let class = || requester.class(self.queue(queue).settings.speculation.is_some());
+        let finds = self.next_job(queue, &requester).is_some();
+        (!finds).then(|| WaitKey {
+            object,
+            class: class(),
+        })
     }
 
-    fn signaled_key(event: &Event) -> Option<WaitKey> {
+    fn signaled_object(event: &Event) -> Option<Name> {
         match event {
             Event::Ready { queue } => Some(queue.clone()),
             _ => None,

@@ -1,9 +1,11 @@
-//! The order in which ready jobs are leased: priorities, ageing and deadlines.
+//! The choice of the job that a worker receives: limits, priorities, ageing, fairness and deadlines.
 
+use super::lanes::{NEVER, Policy as _, by_priority};
 use super::planted::{self, Bug};
 use super::rows::{Job, QueueId};
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{JobId, NewJob, Order, State};
+use super::worker::Requester;
 
 /// Returns the place of a job among the first jobs of the other priorities. Lower ranks come first. A rank does not change with
 /// time, because all jobs age at the same rate.
@@ -16,31 +18,68 @@ fn rank(job: &Job, ageing_ms: u64) -> (u64, u8) {
 }
 
 impl QueueStateMachine {
-    /// Returns the job to lease next.
-    pub(super) fn next_ready(&self, queue: QueueId, order: Order, ageing_ms: u64) -> Option<JobId> {
-        let index = self.index(queue);
-        // The job that would be leased competes for its priority. An older one that stays would win every turn.
-        let first = |oldest: JobId| match order {
-            Order::Fifo => oldest,
-            Order::Deadline if planted::is_active(Bug::DeadlineOrderIgnored) => oldest,
-            Order::Deadline => index
-                .urgent(self.job(oldest).priority)
-                .next()
-                .unwrap_or(oldest),
-        };
-        match ageing_ms {
-            0 => index.first_ready().map(first),
-            _ => index
-                .ready_heads()
-                .map(first)
-                .min_by_key(|id| rank(self.job(*id), ageing_ms)),
+    /// Returns the job that a worker receives next. It is ready, or a straggler if the worker can run no ready job.
+    pub(super) fn next_job(&self, queue: QueueId, requester: &Requester<'_>) -> Option<JobId> {
+        let is_open = self.policy(queue).allows(None, self.index(queue).slots);
+        let is_paused = self.queue(queue).paused && !planted::is_active(Bug::PauseIgnored);
+        if is_paused || !is_open || !requester.may_start() {
+            return None;
+        }
+        match self.next_ready(queue, requester) {
+            Some(id) if requester.is_trusted() => Some(id),
+            Some(id) => (!self.must_leave(self.job(id), requester)).then_some(id),
+            None => self.next_straggler(queue, requester),
         }
     }
 
+    fn next_ready(&self, queue: QueueId, requester: &Requester<'_>) -> Option<JobId> {
+        let (index, policy) = (self.index(queue), self.policy(queue));
+        // The job that would be leased competes for its priority. An older one that stays would win every turn.
+        let plain = |from: u8| {
+            let (priority, oldest) = index.first_plain(from)?;
+            let urgent = policy
+                .is_by_deadline()
+                .then(|| index.urgent(priority).next());
+            let urgent = urgent
+                .flatten()
+                .and_then(|id| Some((self.job(id).deadline()?, id)));
+            Some((
+                priority,
+                policy.turn(&(priority, None)),
+                urgent.unwrap_or((NEVER, oldest)),
+            ))
+        };
+        let ageing_ms = self.queue(queue).settings.ageing_ms;
+        let priorities = if ageing_ms == 0 { 1 } else { usize::MAX };
+        let keyed = index
+            .lanes
+            .firsts(priorities, |requires| requester.fits(requires));
+        let all = by_priority(plain).take(priorities).chain(keyed);
+        if ageing_ms == 0 {
+            return all.min().map(|(_, _, (_, id))| id);
+        }
+        let mut firsts = [None; NewJob::PRIORITY_MAX as usize + 1];
+        for candidate in all {
+            let first = &mut firsts[usize::from(candidate.0)];
+            *first = Some(candidate.min(first.unwrap_or(candidate)));
+        }
+        let firsts = firsts.into_iter().flatten().map(|(_, _, (_, id))| id);
+        firsts.min_by_key(|id| rank(self.job(*id), ageing_ms))
+    }
+
     /// Returns the number of jobs that come before a ready job, or `max` if there are more. With both ageing and the order by
-    /// deadline, it is an estimate.
+    /// deadline, it is an estimate. It counts the plain jobs for a plain job, and otherwise those with the same key and requirements.
     pub(super) fn jobs_ahead(&self, id: JobId, job: &Job, max: usize) -> usize {
         let (index, settings) = (self.index(job.queue), &self.queue(job.queue).settings);
+        if job.sharing().is_keyed() {
+            let (rank, policy) = (
+                (job.deadline().unwrap_or(NEVER), id),
+                self.policy(job.queue),
+            );
+            return index
+                .lanes
+                .ahead(job.sharing(), job.priority, rank, &policy, max);
+        }
         let ready = |priority| index.in_state(State::Ready, priority);
         let rank = |job| rank(job, settings.ageing_ms);
         let is_before = |other: &JobId| rank(self.job(*other)) < rank(job);

@@ -65,5 +65,25 @@ quorate_core::planted_bugs! {
         FilterIgnored,
         /// A dry run of a redrive changes jobs.
         DryRunMoves,
+        /// P19: a limit on concurrency allows one more lease.
+        LimitExceeded,
+        /// P19: a lease frees its slot when it is revoked.
+        SlotFreedEarly,
+        /// P19: a bucket contains one more token.
+        BurstTooLarge,
+        /// P19: running jobs do not use up the resources of their worker.
+        ResourcesNotUsedUp,
+        /// P19: a fairness key can exceed its quota.
+        QuotaIgnored,
+        /// P20: each turn of a fairness key has one more job.
+        TurnTooLong,
+        /// P21: a quarantined worker receives jobs.
+        QuarantinedWorkerServed,
+        /// P6: the slower attempt of a straggler is not cancelled, and can complete the job again.
+        BothCopiesRecorded,
+        /// A paused queue grants leases.
+        PauseIgnored,
+        /// The cancellation of a running job has no effect.
+        CancellationLost,
     }
 }

@@ -2,11 +2,11 @@
 
 use super::index::QueueIndex;
 use super::leader_state::QueueLeaderState;
-use super::rows::{AttemptRow, Batch, ExecutionState, Job, QueueId};
+use super::rows::{Batch, ExecutionState, Job, QueueId};
 use super::store::QueueStateMachine;
 use super::types::{
     Answer, AttemptOutcome, BatchId, BatchView, ChildView, JobId, JobView, Query, QueueView,
-    ScheduleView, State, limits,
+    ScheduleView, State, WorkerView, limits,
 };
 use quorate_core::error::Error;
 use quorate_core::text::count;
@@ -100,6 +100,10 @@ impl QueueStateMachine {
                 now,
             ))),
             Query::Schedules { after, limit } => self.schedules_page(after, limit, now),
+            Query::Worker { worker } => {
+                Answer::Worker(Box::new(self.worker_view(&worker, self.worker(&worker)?)))
+            }
+            Query::Workers { after, limit } => self.workers_page(after, limit),
         })
     }
 
@@ -171,6 +175,24 @@ impl QueueStateMachine {
         Answer::Schedules(page, None)
     }
 
+    fn workers_page(&self, after: Option<Arc<str>>, limit: u32) -> Answer {
+        let from = (
+            after.map_or(Bound::Unbounded, Bound::Excluded),
+            Bound::Unbounded,
+        );
+        let (mut page, mut bytes) = (Vec::<WorkerView>::new(), 0);
+        for (name, row) in self.workers.range(from) {
+            if page.len() == page_len(limit) || bytes >= limits::ANSWER_BYTES_MAX {
+                let last = page.last().map(|view| view.name.clone());
+                return Answer::Workers(page, last);
+            }
+            let view = self.worker_view(name, row);
+            bytes += quorate_core::codec::encode(&view).len();
+            page.push(view);
+        }
+        Answer::Workers(page, None)
+    }
+
     fn queue_view(&self, id: QueueId, now: LogTime) -> QueueView {
         let (row, index) = (self.queue(id), self.index(id));
         QueueView {
@@ -204,10 +226,6 @@ impl QueueStateMachine {
         let none = ExecutionState::default();
         let run = job.run.as_deref().unwrap_or(&none);
         let outcome = run.outcome.as_deref();
-        let mut attempts = Vec::from_iter(run.tried.iter().map(AttemptRow::view));
-        if let (Some(last), Some(outcome)) = (attempts.last_mut(), outcome) {
-            last.log = outcome.log.as_deref().cloned();
-        }
         JobView {
             id,
             queue: self.queue(job.queue).name.clone(),
@@ -219,9 +237,10 @@ impl QueueStateMachine {
             failures: run.failures,
             losses: run.losses,
             releases: run.releases,
-            attempts,
+            attempts: run.tried.iter().map(|tried| tried.view(run)).collect(),
             progress: run
                 .grant
+                .filter(|_| job.state == State::Leased)
                 .and_then(|grant| leader.progress(grant.lease).cloned()),
             result: outcome.map(|outcome| outcome.result.clone()),
             result_is_json: outcome.is_some_and(|outcome| outcome.result_is_json),
@@ -241,7 +260,7 @@ fn dead_reason(job: &Job, run: &ExecutionState) -> String {
     if job.state != State::Dead {
         return String::new();
     }
-    let Some(last) = run.tried.last() else {
+    let Some(last) = run.decisive() else {
         return match job.links().and_then(|links| links.failed) {
             Some(dependency) => format!("its dependency {dependency} is dead or cancelled"),
             None => "it had not begun by its deadline".to_owned(),
@@ -267,7 +286,7 @@ fn dead_reason(job: &Job, run: &ExecutionState) -> String {
 }
 
 fn finished(job: &Job, run: &ExecutionState) -> Option<LogTime> {
-    let last = run.tried.last().and_then(|tried| tried.ended);
+    let last = run.decisive().and_then(|tried| tried.ended);
     match job.state {
         State::Completed | State::Dead => Some(last.map_or(job.at, |(at, _)| at)),
         State::Cancelled => Some(job.at),

@@ -54,7 +54,9 @@ impl QueueStateMachine {
         if let Some(name) = self.queue(job.queue).settings.dead_letter.clone()
             && can_move(job)
             && let Ok(queue) = self.queue_or_new(&name)
-            && self.check_room(queue, 1, self.job(id).weight()).is_ok()
+            && self
+                .check_job(queue, self.job(id).sharing(), self.job(id).weight())
+                .is_ok()
         {
             if planted::is_active(Bug::DeadLetterTwice) {
                 self.enqueue_copy(ctx, id, queue, None);
@@ -133,7 +135,7 @@ impl QueueStateMachine {
                 self.can_retry(id)
             };
             if is_eligible && is_selected(redrive, job, now) {
-                match to.map_or(Ok(()), |to| self.check_room(to, 1, job.weight())) {
+                match to.map_or(Ok(()), |to| self.check_job(to, job.sharing(), job.weight())) {
                     Err(error) if count == 0 => return Err(error),
                     // The next request receives the error.
                     Err(_) => {

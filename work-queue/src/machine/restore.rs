@@ -18,11 +18,7 @@ impl QueueStateMachine {
             if let Some(grant) = self.live_grant(lease) {
                 longest_ms = longest_ms.max(grant.lease_ms);
                 // After a release, the holder would receive `already_settled` instead of `lease_expired`.
-                let (job, end) = (
-                    self.leases[&lease],
-                    LeaseEnd::Expired(AttemptOutcome::Unclaimed),
-                );
-                self.end_lease(ctx, job, end);
+                self.end_lease(ctx, lease, LeaseEnd::Expired(AttemptOutcome::Unclaimed));
             }
         }
         let sessions = Vec::from_iter(self.sessions.iter().map(|(session, _)| *session));

@@ -7,10 +7,11 @@
 //! `snapshot.rs`), and enums grow at the end.
 
 use super::planted::{self, Bug};
+use super::speculation::Stragglers;
 use super::types::{
     Attempt, AttemptOutcome, BatchId, BatchState, Completion, Counts, Dedupe, DedupeUntil,
     DependencyId, Failure, JobId, JobRules, LeaseId, NewJob, OnDead, Origin, RevokeCause,
-    SessionId, Settings, State,
+    SessionId, Settings, Sharing, State,
 };
 use bytes::Bytes;
 use quorate_core::types::{LogTime, Name};
@@ -25,11 +26,12 @@ pub(super) const BATCH_MEMORY: usize = 512;
 const JOB_MEMORY: usize = 256;
 const OPTIONS_MEMORY: usize = 384;
 const LINKS_MEMORY: usize = 192;
+const SHARING_MEMORY: usize = 768;
 const EXECUTION_MEMORY: usize = 256;
 const ATTEMPT_MEMORY: usize = 256;
 
 /// The approximate memory of a label, a dependency or a reference to a file, in addition to its texts.
-const PAIR_MEMORY: usize = 128;
+pub(super) const PAIR_MEMORY: usize = 128;
 
 /// Number of a queue. A job row contains it instead of the queue's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -54,6 +56,7 @@ pub(super) struct Queue {
     pub(super) draining: bool,
     /// The revision at which the queue was created or restored from a backup. Earlier positions belong to other events.
     pub(super) first_revision: u64,
+    pub(super) stragglers: Stragglers,
 }
 
 /// Work on all jobs of a queue that is spread over many log entries.
@@ -146,9 +149,9 @@ pub(super) struct JobLinks {
 /// The state of a job that was leased at least once.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ExecutionState {
-    /// The live lease.
+    /// The live lease. A completed job has one while its slower attempt is being revoked.
     pub(super) grant: Option<LiveLease>,
-    /// The most recent attempts, oldest first. Only the last one can be live.
+    /// The most recent attempts, oldest first.
     pub(super) tried: Vec<AttemptRow>,
     /// Number of leases granted so far.
     pub(super) deliveries: u32,
@@ -157,6 +160,10 @@ pub(super) struct ExecutionState {
     pub(super) releases: u32,
     pub(super) checkpoint: Option<Bytes>,
     pub(super) outcome: Option<Box<Completion>>,
+    /// The second live lease, while two attempts run.
+    pub(super) copy: Option<Box<LiveLease>>,
+    /// The number of the attempt that was a copy, or 0. A job gets only one.
+    pub(super) copied: u32,
 }
 
 /// A live lease.
@@ -225,6 +232,21 @@ impl Job {
         self.extra
             .as_ref()
             .map_or(JobRules::NONE, |extra| extra.options.rules())
+    }
+
+    /// Returns the options for sharing, unless they are the default.
+    pub(super) fn shared(&self) -> Option<&Arc<Sharing>> {
+        self.extra.as_ref()?.options.sharing.as_ref()
+    }
+
+    pub(super) fn sharing(&self) -> &Sharing {
+        self.shared().map_or(Sharing::NONE, |sharing| sharing)
+    }
+
+    /// Returns the size of the job as it was enqueued.
+    pub(super) fn enqueued_bytes(&self) -> u64 {
+        let options = self.option(|options| Some(options.bytes()));
+        (self.payload.len() + options.unwrap_or(0)) as u64
     }
 
     pub(super) fn links(&self) -> Option<&JobLinks> {
@@ -307,7 +329,7 @@ impl Job {
 
     /// Returns the end of the last attempt of a delayed job, or the time of its enqueue.
     pub(super) fn delayed_since(&self) -> LogTime {
-        let ended = self.run.as_ref().and_then(|run| run.tried.last()?.ended);
+        let ended = self.run.as_ref().and_then(|run| run.decisive()?.ended);
         ended.map_or(self.enqueued, |(at, _)| at)
     }
 
@@ -335,14 +357,22 @@ impl Job {
         self.extra.as_ref()?.joins
     }
 
-    pub(super) fn grant(&self) -> Option<&LiveLease> {
-        self.run.as_ref().and_then(|run| run.grant.as_ref())
+    /// Returns the live leases.
+    pub(super) fn grants(&self) -> impl Iterator<Item = &LiveLease> {
+        let run = self.run.as_deref();
+        let both = run.map_or([None; 2], |run| [run.grant.as_ref(), run.copy.as_deref()]);
+        both.into_iter().flatten()
     }
 
-    /// Whether the job was cancelled while it is leased.
+    /// Returns a lease if it is live.
+    pub(super) fn grant(&self, lease: LeaseId) -> Option<&LiveLease> {
+        self.grants().find(|grant| grant.lease == lease)
+    }
+
+    /// Whether the job was cancelled or completed while an attempt runs.
     pub(super) fn cancel_requested(&self) -> bool {
-        let revoking = self.grant().and_then(|grant| grant.revoking);
-        revoking == Some(RevokeCause::Cancelled)
+        self.grants()
+            .any(|grant| grant.revoking == Some(RevokeCause::Cancelled))
     }
 
     pub(super) fn tried(&self, lease: LeaseId) -> Option<&AttemptRow> {
@@ -384,7 +414,11 @@ fn options_overhead(options: &NewJob) -> usize {
         .rules
         .as_ref()
         .map_or(0, |rules| 2 + rules.depends_on.len());
-    OPTIONS_MEMORY + PAIR_MEMORY * (options.labels.len() + options.inputs.len() + rules)
+    let sharing = options.sharing.as_ref();
+    let sharing = sharing.map_or(0, |sharing| {
+        SHARING_MEMORY + PAIR_MEMORY * sharing.requires.items()
+    });
+    OPTIONS_MEMORY + PAIR_MEMORY * (options.labels.len() + options.inputs.len() + rules) + sharing
 }
 
 /// Returns the approximate memory of a job that is not enqueued yet, such as a join job, in bytes.
@@ -393,6 +427,18 @@ pub(super) fn join_memory(join: &NewJob) -> u64 {
 }
 
 impl ExecutionState {
+    /// Returns the attempt that has determined the state of a job without a lease. It is the last one, unless two ran together.
+    pub(super) fn decisive(&self) -> Option<&AttemptRow> {
+        let mut tried = self.tried.iter().rev();
+        let last = tried.next()?;
+        let rank = |tried: &AttemptRow| {
+            let ended = tried.ended;
+            ended.map(|(at, outcome)| (outcome == AttemptOutcome::Completed, at))
+        };
+        let twin = tried.next().filter(|_| last.number == self.copied);
+        Some(twin.filter(|twin| rank(twin) > rank(last)).unwrap_or(last))
+    }
+
     fn overhead(&self) -> usize {
         let outcome = self.outcome.as_ref();
         let outputs = outcome.map_or(0, |outcome| outcome.outputs.len());
@@ -422,8 +468,11 @@ impl AttemptRow {
     }
 
     /// Returns the attempt as queries show it.
-    pub(super) fn view(&self) -> Attempt {
+    pub(super) fn view(&self, run: &ExecutionState) -> Attempt {
         let failure = self.failure.as_deref();
+        let is_completed = matches!(self.ended, Some((_, AttemptOutcome::Completed)));
+        let outcome = run.outcome.as_ref().filter(|_| is_completed);
+        let log = outcome.and_then(|outcome| outcome.log.as_deref());
         Attempt {
             number: self.number,
             lease: self.lease,
@@ -435,7 +484,10 @@ impl AttemptRow {
             exit_code: failure.and_then(|failure| failure.exit_code),
             signal: failure.and_then(|failure| failure.signal),
             log_tail: failure.map_or_else(|| Arc::from(""), |failure| failure.log_tail.clone()),
-            log: failure.and_then(|failure| failure.log.as_deref().cloned()),
+            log: log
+                .or(failure.and_then(|failure| failure.log.as_deref()))
+                .cloned(),
+            speculative: self.number == run.copied,
         }
     }
 }

@@ -239,10 +239,10 @@ impl QueueStateMachine {
                 format!("the previous job {job} is not final"),
             )
         });
-        let full = self
-            .names
-            .get(queue)
-            .and_then(|queue| self.check_room(*queue, 1, job.bytes() as u64).err());
+        let full = self.names.get(queue).and_then(|queue| {
+            self.check_job(*queue, job.sharing(), job.bytes() as u64)
+                .err()
+        });
         running
             .into_iter()
             .chain(full.map(|error| (Rule::Quota, error.detail)))

@@ -1,13 +1,13 @@
 //! Sessions. Each is one incarnation of a worker.
 
-use super::rows::{Job, LiveLease, Session};
+use super::rows::{Job, LiveLease, QueueId, Session};
 use super::settle::LeaseEnd;
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{
-    AttemptOutcome, Event, LeaseId, LeaseRequest, Reply, SessionId, Settlement, State,
+    AttemptOutcome, Event, LeaseId, LeaseRequest, Reply, Resources, SessionId, Settlement,
 };
 use quorate_core::error::Error;
-use quorate_core::types::Slot;
+use quorate_core::types::{Name, Slot};
 use std::sync::Arc;
 
 impl QueueStateMachine {
@@ -38,8 +38,23 @@ impl QueueStateMachine {
             self.link_session(id, session),
             "a new session has a new ID: {id}"
         );
+        self.change_worker(worker, ctx.time, |row| row.sessions += 1);
         ctx.events.push(Event::Session(id));
         Ok(id)
+    }
+
+    /// Opens a session before the first request for work.
+    pub(super) fn introduce(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        worker: &Arc<str>,
+        queue: Option<&Name>,
+        provides: &Resources,
+    ) -> Result<Reply, Error> {
+        let session = self.open_session(ctx, worker, queue.map(Slot::of).unwrap_or_default())?;
+        let queue = queue.and_then(|queue| self.names.get(queue)).copied();
+        self.see_worker(worker, ctx.time, queue, provides);
+        Ok(Reply::Session(session))
     }
 
     /// Inserts a session with everything that is derived from it. Returns false if there is one with its ID.
@@ -74,7 +89,7 @@ impl QueueStateMachine {
                 } else {
                     LeaseEnd::Settled(Settlement::Release)
                 };
-                self.end_lease(ctx, job, end);
+                self.end_lease(ctx, lease, end);
             }
         }
         self.end_session(ctx, session);
@@ -107,26 +122,30 @@ impl QueueStateMachine {
         }
     }
 
-    /// Adds a lease to its session.
-    pub(super) fn hold(&mut self, session: SessionId, lease: LeaseId) {
+    /// Adds a lease of a job with these requirements to its session and its worker.
+    pub(super) fn hold(&mut self, grant: &LiveLease, queue: QueueId, requires: &Resources) {
+        let session = grant.session;
         if let Some(row) = self.sessions.get(&session) {
             self.idle.remove(&(row.used, session));
         }
-        self.holds.entry(session).or_default().insert(lease);
+        self.holds.entry(session).or_default().insert(grant.lease);
+        self.count_usage(session, queue, requires, true);
     }
 
-    /// Removes a lease that has ended from its session.
-    pub(super) fn unhold(&mut self, session: SessionId, lease: LeaseId) {
+    /// Removes a lease that has ended from its session and its worker.
+    pub(super) fn unhold(&mut self, grant: &LiveLease, queue: QueueId, requires: &Resources) {
+        let session = grant.session;
         let Some(held) = self.holds.get_mut(&session) else {
             return;
         };
-        held.remove(&lease);
+        held.remove(&grant.lease);
         if held.is_empty() {
             self.holds.remove(&session);
             if let Some(row) = self.sessions.get(&session) {
                 self.idle.insert((row.used, session));
             }
         }
+        self.count_usage(session, queue, requires, false);
     }
 
     fn end_session(&mut self, ctx: &mut Ctx<'_>, session: SessionId) {
@@ -137,6 +156,7 @@ impl QueueStateMachine {
         if let Some(row) = self.sessions.remove(&session) {
             self.idle.remove(&(row.used, session));
             self.memory -= row.worker.len() as u64;
+            self.leave_worker(&row.worker, ctx.time);
             ctx.events.push(Event::Session(session));
         }
     }
@@ -148,13 +168,12 @@ impl QueueStateMachine {
 
     /// Returns the state of a live lease.
     pub(super) fn live_grant(&self, lease: LeaseId) -> Option<&LiveLease> {
-        self.live_job(lease)?.grant()
+        self.live_job(lease)?.grant(lease)
     }
 
     /// Returns the job of a live lease.
     pub(super) fn live_job(&self, lease: LeaseId) -> Option<&Job> {
         let job = self.jobs.get(self.leases.get(&lease)?)?;
-        (job.state == State::Leased && job.grant().is_some_and(|grant| grant.lease == lease))
-            .then_some(job)
+        job.grant(lease).map(|_| job)
     }
 }

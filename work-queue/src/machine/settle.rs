@@ -5,6 +5,8 @@
 //!   holder or that of the revocation.
 //! - After a cancel, the job ends cancelled. A completion is rejected with `already_settled` and its result is dropped. A
 //!   failure or a release is accepted. Each of them confirms that the holder has stopped, and ends the lease immediately.
+//! - Of two attempts that run together, the first completion counts, and cancels the other attempt. Any other end of the first
+//!   one leaves the job to the second, and is not charged.
 
 use super::backoff;
 use super::check::{self, LeaseStatus};
@@ -12,7 +14,8 @@ use super::planted::{self, Bug};
 use super::rows::{AttemptRow, Job};
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{
-    AttemptOutcome, Event, JobId, LeaseRequest, Reply, Settle, Settled, Settlement, State, limits,
+    AttemptOutcome, Event, JobId, LeaseId, LeaseRequest, Reply, Settle, Settled, Settlement,
+    Sharing, State, limits,
 };
 use crate::check::settlement as check_settlement;
 use quorate_core::error::Error;
@@ -49,16 +52,14 @@ impl QueueStateMachine {
         check_settlement(&mut settlement)?;
         match self.lease_status(lease, settle.session)? {
             LeaseStatus::Live(id) if self.is_cancelled(self.job(id)) => {
-                self.end_lease(ctx, id, LeaseEnd::Expired(AttemptOutcome::Cancelled));
-                ensure!(
-                    !matches!(settlement, Settlement::Complete(_)),
-                    AlreadySettled,
-                    "the job of lease {lease} was cancelled; its result is not recorded"
-                );
-                Ok(())
+                let is_completion = matches!(settlement, Settlement::Complete(_));
+                let rejection = is_completion
+                    .then(|| check::ended(self.job(id), lease, AttemptOutcome::Cancelled));
+                self.end_lease(ctx, lease, LeaseEnd::Expired(AttemptOutcome::Cancelled));
+                rejection.map_or(Ok(()), Err)
             }
-            LeaseStatus::Live(id) => {
-                self.end_lease(ctx, id, LeaseEnd::Settled(settlement));
+            LeaseStatus::Live(_) => {
+                self.end_lease(ctx, lease, LeaseEnd::Settled(settlement));
                 Ok(())
             }
             LeaseStatus::Ended(id, outcome) => {
@@ -98,37 +99,62 @@ impl QueueStateMachine {
         stale || revived
     }
 
-    /// Ends the live lease of a job: records the outcome, counts the attempt, and sets the next state of the job.
-    pub(super) fn end_lease(&mut self, ctx: &mut Ctx<'_>, id: JobId, end: LeaseEnd) {
-        let now = ctx.time;
+    /// Ends a live lease: records the outcome, counts the attempt, and sets the next state of the job.
+    pub(super) fn end_lease(&mut self, ctx: &mut Ctx<'_>, lease: LeaseId, end: LeaseEnd) {
+        let (now, id) = (ctx.time, self.leases[&lease]);
+        let (outcome, done, failure) = match end {
+            LeaseEnd::Settled(Settlement::Complete(done)) => {
+                (AttemptOutcome::Completed, Some(Box::new(done)), None)
+            }
+            LeaseEnd::Settled(Settlement::Fail(failure)) if failure.is_release() => {
+                (AttemptOutcome::Released, None, Some(Box::new(failure)))
+            }
+            LeaseEnd::Settled(Settlement::Fail(failure)) => {
+                (AttemptOutcome::Failed, None, Some(Box::new(failure)))
+            }
+            LeaseEnd::Settled(Settlement::Release) => (AttemptOutcome::Released, None, None),
+            LeaseEnd::Expired(outcome) => (outcome, None, None),
+        };
         let job = self.job(id);
-        let grant = *job.grant().expect("the job is leased");
-        let is_cancelled = self.is_cancelled(job);
-        let settings = self.queue(job.queue).settings.clone();
+        let grant = *job.grant(lease).expect("the lease is live");
+        let (queue, shared, is_cancelled) =
+            (job.queue, job.shared().cloned(), self.is_cancelled(job));
+        let sharing = shared.as_deref().unwrap_or(Sharing::NONE);
+        let has_twin = job.grants().count() > 1;
+        let settings = self.queue(queue).settings.clone();
         let max_attempts = job.option(|options| options.max_attempts);
         let max_attempts = max_attempts.unwrap_or(settings.max_attempts);
-        self.unhold(grant.session, grant.lease);
-        ctx.events.push(Event::Lease(grant.lease));
+        let tried = job.tried(lease).expect("the attempt is stored");
+        let (worker, duration_ms) = (tried.worker.clone(), now.saturating_ms_since(tried.started));
+        self.judge(now, (queue, id), (&worker, outcome), self.faults(job));
+        if sharing.idempotent && done.is_some() {
+            self.record_duration(queue, duration_ms);
+        }
+        self.unhold(&grant, queue, &sharing.requires);
+        ctx.events.push(Event::Lease(lease));
+        if shared.is_some() || settings.concurrency.max.is_some() || settings.quarantine.is_some() {
+            self.emit_ready(ctx, queue);
+        }
+        if !sharing.requires.is_empty() {
+            self.wake_queues_of(ctx, &worker);
+        }
         self.change(ctx, id, |job| {
             let run = job.run.as_mut().expect("a leased job has a run");
-            run.grant = None;
-            let (outcome, failure) = match end {
-                LeaseEnd::Settled(Settlement::Complete(done)) => {
-                    run.outcome = Some(Box::new(done));
-                    run.checkpoint = None;
-                    (AttemptOutcome::Completed, None)
-                }
-                LeaseEnd::Settled(Settlement::Fail(failure)) => {
-                    let outcome = if failure.is_release() {
-                        AttemptOutcome::Released
-                    } else {
-                        AttemptOutcome::Failed
-                    };
-                    (outcome, Some(Box::new(failure)))
-                }
-                LeaseEnd::Settled(Settlement::Release) => (AttemptOutcome::Released, None),
-                LeaseEnd::Expired(outcome) => (outcome, None),
-            };
+            let copy = run.copy.take().map(|copy| *copy);
+            run.grant = run
+                .grant
+                .into_iter()
+                .chain(copy)
+                .find(|other| other.lease != lease);
+            let tried = run.tried.iter_mut().rfind(|tried| tried.lease == lease);
+            let tried = tried.expect("the attempt is stored");
+            (tried.ended, tried.failure) = (Some((now, outcome)), failure);
+            let failure = &tried.failure;
+            if done.is_some() {
+                (run.outcome, run.checkpoint) = (done, None);
+            } else if has_twin || job.state == State::Completed {
+                return;
+            }
             let mut uncounted = 0;
             let (charged, max) = match outcome {
                 AttemptOutcome::Completed | AttemptOutcome::Cancelled => (&mut uncounted, u32::MAX),
@@ -165,10 +191,13 @@ impl QueueStateMachine {
                     State::Delayed
                 }
             };
-            let tried = run.tried.last_mut().expect("the attempt is stored");
-            tried.ended = Some((now, outcome));
-            tried.failure = failure;
         });
+        if has_twin
+            && outcome == AttemptOutcome::Completed
+            && !planted::is_active(Bug::BothCopiesRecorded)
+        {
+            self.revoke_all(ctx, id);
+        }
     }
 }
 

@@ -7,15 +7,19 @@
 use super::dedupe::WindowKey;
 use super::dependency::Resolution;
 use super::history::History;
+use super::lanes::Flow;
+use super::limit::{Bucket, BucketKey, Turn};
 use super::rows::{Batch, Job, Queue, QueueId, Session};
 use super::schedule::ScheduleRow;
 use super::store::{Header, QueueStateMachine};
 use super::types::{BatchId, DependencyId, JobId, SessionId};
+use super::worker::Worker;
 use quorate_core::codec::{self, CodecError};
 use quorate_core::hash;
 use quorate_core::types::{LogTime, Name};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
+use std::sync::Arc;
 
 /// One record of a slice. Rows are borrowed to write them, and owned after they were read.
 #[derive(Serialize, Deserialize)]
@@ -29,6 +33,9 @@ enum Record<'a> {
     Window(WindowKey, Cow<'a, (JobId, LogTime)>),
     Resolution(DependencyId, Cow<'a, (Resolution, JobId)>),
     Schedule(Name, Cow<'a, ScheduleRow>),
+    Bucket(BucketKey, Cow<'a, Bucket>),
+    Turn((QueueId, Flow), Cow<'a, Turn>),
+    Worker(Arc<str>, Cow<'a, Worker>),
 }
 
 impl QueueStateMachine {
@@ -40,6 +47,9 @@ impl QueueStateMachine {
         self.windows.rows.snapshot_begin();
         self.resolutions.snapshot_begin();
         self.schedules.snapshot_begin();
+        self.buckets.snapshot_begin();
+        self.turns.snapshot_begin();
+        self.workers.snapshot_begin();
         self.snapshot = Some((self.header, self.fold()));
     }
 
@@ -59,6 +69,10 @@ impl QueueStateMachine {
         }
         let _is_complete = rows!(queues, Queue)
             && rows!(sessions, Session)
+            && rows!(workers, Worker)
+            // The lanes of jobs depend on buckets and turns.
+            && rows!(buckets, Bucket)
+            && rows!(turns, Turn)
             && rows!(jobs, Job)
             && rows!(batches, Batch)
             && rows!(windows.rows, Window)
@@ -80,6 +94,12 @@ impl QueueStateMachine {
                 Record::Window(key, row) => self.windows.insert(key, *row),
                 Record::Resolution(id, row) => self.resolutions.insert(id, *row).is_none(),
                 Record::Schedule(name, row) => self.link_schedule(name, row.into_owned()),
+                Record::Bucket(key, row) => self.link_bucket(key, *row),
+                Record::Turn(flow, mut row) => {
+                    row.to_mut().ready = 0;
+                    self.turns.insert(flow, *row).is_none()
+                }
+                Record::Worker(name, row) => self.link_worker(name, row.into_owned()),
             };
             if !is_valid {
                 return Err(malformed("a row contradicts the rows before it"));
@@ -117,6 +137,10 @@ impl QueueStateMachine {
             self.resolutions.len() as u64,
             self.schedules.len() as u64,
             self.header.revision,
+            self.buckets.len() as u64,
+            self.turns.len() as u64,
+            self.workers.len() as u64,
+            self.alarms.len() as u64,
         ]
         .into_iter()
         .fold(0, hash::fold)

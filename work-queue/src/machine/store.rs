@@ -4,16 +4,21 @@
 //! compare the row before and after the change, and update all derived data: index, counts, timers, and the batch of the
 //! job. Snapshots are restored through the same `link` functions that add new rows.
 
+use super::advance::Alarm;
 use super::dedupe::Windows;
 use super::dependency::{self, Resolution};
 use super::history::History;
 use super::index::{IndexedFields, QueueIndex};
+use super::lanes::Flow;
+use super::limit::{Bucket, BucketKey, Turn};
 use super::planted::{self, Bug};
 use super::rows::{Batch, Job, JobFlags, Queue, QueueId, QueueSweep, Session};
 use super::schedule::ScheduleRow;
 use super::types::{
-    BatchId, DependencyId, Event, JobId, LeaseId, NewJob, SessionId, Settings, State, limits,
+    BatchId, DependencyId, Event, JobId, LeaseId, NewJob, SessionId, Settings, Sharing, State,
+    limits,
 };
+use super::worker::{Usage, Worker};
 use quorate_core::error::{Code, Error};
 use quorate_core::machine::ApplyContext;
 use quorate_core::table::{DenseTable, Table};
@@ -94,6 +99,9 @@ pub struct QueueStateMachine {
     /// Jobs and batches that have ended, with the last job that depends on them and was updated.
     pub(super) resolutions: Table<DependencyId, (Resolution, JobId)>,
     pub(super) schedules: Table<Name, ScheduleRow>,
+    pub(super) buckets: Table<BucketKey, Bucket>,
+    pub(super) turns: Table<(QueueId, Flow), Turn>,
+    pub(super) workers: Table<Arc<str>, Worker>,
 
     // Data derived from the above.
     pub(super) names: BTreeMap<Name, QueueId>,
@@ -118,11 +126,14 @@ pub struct QueueStateMachine {
     pub(super) dependents: BTreeSet<(DependencyId, JobId)>,
     /// Schedules by the time of their next tick.
     pub(super) schedule_timers: BTreeSet<(LogTime, Name)>,
+    pub(super) alarms: BTreeSet<(LogTime, Alarm)>,
+    /// The usage of each worker that has live leases.
+    pub(super) usage: BTreeMap<Arc<str>, Usage>,
     /// Remaining [`Capacity::operation_steps`] of the log entry that is being applied.
     pub(super) steps_left: usize,
     /// XOR of the hashes of all jobs.
     pub(super) mix: u64,
-    /// Approximate memory of the jobs, batches and schedules, and of the texts of the sessions, in bytes.
+    /// Approximate memory of the jobs, batches, schedules, buckets and workers, and of the texts of the sessions, in bytes.
     pub(super) memory: u64,
 
     /// The last changes of jobs. Snapshots do not contain them.
@@ -184,6 +195,7 @@ impl QueueStateMachine {
             paused_at: LogTime(0),
             draining: false,
             first_revision: self.header.revision,
+            stragglers: Default::default(),
         };
         let is_new = self.link_queue(id, queue);
         assert!(is_new, "a new queue has a new name: {name}");
@@ -254,12 +266,12 @@ impl QueueStateMachine {
             return false;
         };
         let is_held = job
-            .grant()
-            .is_none_or(|grant| self.sessions.contains_key(&grant.session));
+            .grants()
+            .all(|grant| self.sessions.contains_key(&grant.session));
         let is_leased = job.state == State::Leased;
         if self.jobs.contains_key(&id)
             || !is_held
-            || is_leased != job.grant().is_some()
+            || (is_leased != job.grants().next().is_some() && job.state != State::Completed)
             || job.priority > NewJob::PRIORITY_MAX
             || (job.flags.has(JobFlags::RETIRED) && !job.state.is_final())
         {
@@ -271,9 +283,14 @@ impl QueueStateMachine {
             index.dedupe.insert(key.clone(), id);
         }
         dependency::relink(&mut self.dependents, id, &job, 0, job.unmet());
-        self.reindex(job.queue, None, Some(IndexedFields::of(id, &job)));
-        if let Some(grant) = job.grant() {
-            self.hold(grant.session, grant.lease);
+        self.reindex(
+            job.queue,
+            shared(&job),
+            None,
+            Some(IndexedFields::of(id, &job)),
+        );
+        for grant in job.grants() {
+            self.hold(grant, job.queue, &job.sharing().requires);
         }
         for tried in job.run.iter().flat_map(|run| &run.tried) {
             self.leases.insert(tried.lease, id);
@@ -300,13 +317,13 @@ impl QueueStateMachine {
             .batch()
             .is_some_and(|(batch, _)| self.batches.get(&batch).is_some_and(|batch| !batch.closed))
             && !planted::is_active(Bug::UnjoinedChildrenRemoved);
-        job.flags
-            .set(JobFlags::RETIRED, job.state.is_final() && !needed);
+        let has_ended = job.state.is_final() && job.grants().next().is_none();
+        job.flags.set(JobFlags::RETIRED, has_ended && !needed);
         if job.state != State::Dead {
             job.flags.set(JobFlags::SKIPPED, false);
         }
         let after = IndexedFields::of(id, job);
-        let (batch, joins) = (job.batch(), job.joins());
+        let (batch, joins, sharing) = (job.batch(), job.joins(), shared(job));
         let is_new_state = before.state != after.state;
         if is_new_state {
             job.changes = job.changes.saturating_add(1);
@@ -319,7 +336,7 @@ impl QueueStateMachine {
         if let Some(key) = job.free_key() {
             self.index_mut(queue).dedupe.remove(&key);
         }
-        self.reindex(queue, Some(before), Some(after));
+        self.reindex(queue, sharing, Some(before), Some(after));
         if before.resolution() != after.resolution() {
             self.resolve(id.into(), after.resolution());
         }
@@ -352,9 +369,12 @@ impl QueueStateMachine {
             .jobs
             .remove(&id)
             .expect("a job is looked up before it is removed");
-        assert!(job.grant().is_none(), "a leased job is not removed: {id}");
+        assert!(
+            job.grants().next().is_none(),
+            "a leased job is not removed: {id}"
+        );
         let fields = IndexedFields::of(id, &job);
-        self.reindex(job.queue, Some(fields), None);
+        self.reindex(job.queue, shared(&job), Some(fields), None);
         for tried in job.run.iter().flat_map(|run| &run.tried) {
             self.leases.remove(&tried.lease);
         }
@@ -421,6 +441,7 @@ impl QueueStateMachine {
     fn reindex(
         &mut self,
         queue: QueueId,
+        shared: Option<(Arc<Sharing>, u64)>,
         before: Option<IndexedFields>,
         after: Option<IndexedFields>,
     ) {
@@ -428,6 +449,14 @@ impl QueueStateMachine {
             return;
         }
         self.index_mut(queue).replace(before, after);
+        if let Some((sharing, bytes)) = shared {
+            if sharing.is_keyed() {
+                self.reindex_keyed(queue, (&sharing, bytes), (before, after));
+            }
+            if sharing.idempotent {
+                self.update_straggler_alarm(queue);
+            }
+        }
         for fields in [before, after].into_iter().flatten() {
             self.mix ^= fields.mix();
         }
@@ -449,4 +478,9 @@ impl QueueStateMachine {
             }
         }
     }
+}
+
+/// Returns how a job shares its queue and the size with which it was enqueued, unless it has the default options.
+fn shared(job: &Job) -> Option<(Arc<Sharing>, u64)> {
+    Some((job.shared()?.clone(), job.enqueued_bytes()))
 }

@@ -1,15 +1,25 @@
 //! The answer to "why is this job waiting?". Each rule that holds a job back adds its reason here.
 
 use super::dependency::masked;
+use super::lanes::Policy as _;
 use super::rows::{Job, JobFlags, Queue, QueueId};
 use super::store::QueueStateMachine;
-use super::types::{AttemptOutcome, BatchState, DependencyId, JobId, Rule, State, Waiting};
+use super::types::{
+    AttemptOutcome, BatchState, DependencyId, JobId, Rule, State, Waiting, WorkerState,
+};
 use quorate_core::text::count;
 use quorate_core::types::LogTime;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Time within which a worker that waits for work leases a ready job.
 const LEASE_DELAY_MS: u64 = 1_000;
+
+/// The number of workers that are compared with the requirements of a job. With more of them, the answer omits these rules.
+const WORKERS_MAX: usize = 1_000;
+
+/// The number of different requirements that the reasons of a queue describe.
+const SAMPLES_MAX: usize = 3;
 
 /// Returns the time between two instants, in whole seconds unless it is shorter.
 fn between(from: LogTime, to: LogTime) -> String {
@@ -52,7 +62,7 @@ fn no_worker(queue: &Queue, leased: u64, ready: LogTime, now: LogTime) -> Waitin
 
 fn delayed(job: &Job, until: LogTime, now: LogTime) -> Waiting {
     let left = between(now, until);
-    let last = job.run.as_ref().and_then(|run| run.tried.last());
+    let last = job.run.as_ref().and_then(|run| run.decisive());
     let detail = match last.map(|tried| (tried.number, tried.ended)) {
         None => format!("scheduled to be ready in {left}"),
         Some((number, Some((_, AttemptOutcome::Released)))) => {
@@ -107,15 +117,17 @@ impl QueueStateMachine {
                     format!("behind {at_least}{}", count(ahead as u64, "ready job")),
                 ));
             }
-            // The requests of workers for a paused queue are not logged.
-            if !queue.paused {
-                reasons.push(no_worker(
-                    queue,
-                    self.index(job.queue).counts.leased,
-                    job.at,
-                    now,
-                ));
+            reasons.extend(
+                self.turns_ahead(job, ahead_max)
+                    .map(|detail| reason(Rule::Fairness, detail)),
+            );
+            let obstacles = self.obstacles_of(job, now, WORKERS_MAX.min(ahead_max));
+            // The requests of workers that find nothing are not logged.
+            if !queue.paused && obstacles.is_empty() {
+                let leased = self.index(job.queue).counts.leased;
+                reasons.push(no_worker(queue, leased, job.at, now));
             }
+            reasons.extend(obstacles);
         } else if job.state == State::Delayed {
             reasons.push(delayed(job, job.at, now));
         } else if let Some(until) = job
@@ -125,6 +137,113 @@ impl QueueStateMachine {
             reasons.push(delayed(job, until, now));
         }
         reasons
+    }
+
+    /// Describes the fairness keys whose turns come before that of a ready job.
+    fn turns_ahead(&self, job: &Job, max: usize) -> Option<String> {
+        let (index, policy, sharing) =
+            (self.index(job.queue), self.policy(job.queue), job.sharing());
+        let turn = policy.turn(&(job.priority, sharing.fairness_key.clone()));
+        let keys = index
+            .lanes
+            .flows_ahead(&sharing.requires, job.priority, turn, max);
+        let has_plain = index.in_state(State::Ready, job.priority).next().is_some();
+        let keys = keys + usize::from(has_plain && policy.turn(&(job.priority, None)) < turn);
+        let at_least = if keys >= max { "at least " } else { "" };
+        (keys > 0).then(|| {
+            format!(
+                "its turn comes after that of {at_least}{}",
+                count(keys as u64, "other fairness key")
+            )
+        })
+    }
+
+    /// Returns the limits that hold a ready job back, and the reason if none of up to `workers_max` workers can run it.
+    fn obstacles_of(&self, job: &Job, now: LogTime, workers_max: usize) -> Vec<Waiting> {
+        let (index, policy) = (self.index(job.queue), self.policy(job.queue));
+        let (queue, key) = (
+            &self.queue(job.queue).name,
+            job.sharing().concurrency_key.as_ref(),
+        );
+        let of_key = key.map(|key| {
+            (
+                Some(key),
+                index.lanes.slots(key),
+                format!("concurrency key {key:?}"),
+            )
+        });
+        let mut reasons = Vec::new();
+        for (key, slots, subject) in [(None, index.slots, format!("queue {queue}"))]
+            .into_iter()
+            .chain(of_key)
+        {
+            if let Some(limit) = policy.reached_limit(key, slots) {
+                let detail = format!(
+                    "{subject} has {}, and its limit is {limit}",
+                    count(slots, "lease")
+                );
+                reasons.push((Rule::Concurrency, detail));
+            }
+            if let Some(until) = policy.empty_until(key) {
+                let left = between(now, until);
+                reasons.push((
+                    Rule::Rate,
+                    format!("{subject} has reached its rate; its next job can start in {left}"),
+                ));
+            }
+        }
+        if index.workers.len() <= workers_max {
+            reasons.extend(self.missing_worker(job));
+        }
+        let since = job.at.min(now);
+        reasons
+            .into_iter()
+            .map(|(rule, detail)| Waiting {
+                rule,
+                detail,
+                since,
+            })
+            .collect()
+    }
+
+    /// Returns the reason if resources or quarantines keep all known workers from running a ready job.
+    fn missing_worker(&self, job: &Job) -> Option<(Rule, String)> {
+        let (requires, idle) = (&job.sharing().requires, BTreeMap::new());
+        let (mut quarantined, mut busy) = (None, 0_u64);
+        for name in &self.index(job.queue).workers {
+            let worker = self.workers.get(name)?;
+            let record = worker.queues.get(&job.queue)?;
+            if !worker.provides.cover(requires, &idle) {
+                continue;
+            } else if record.state == WorkerState::Quarantined {
+                quarantined = Some((name, record));
+            } else if !worker
+                .provides
+                .cover(requires, &self.usage(name).quantities)
+            {
+                busy += 1;
+            } else if worker.sessions > 0 {
+                return None;
+            }
+        }
+        Some(match quarantined {
+            _ if busy > 0 => (
+                Rule::Resources,
+                format!("other jobs use the {requires} of {}", count(busy, "worker")),
+            ),
+            Some((name, record)) => (
+                Rule::Quarantine,
+                format!(
+                    "worker {name} is quarantined, because {}; release it, or start another one",
+                    record.reason()
+                ),
+            ),
+            None if requires.is_empty() => return None,
+            None => (
+                Rule::Resources,
+                format!("no worker provides {requires}; start one that does"),
+            ),
+        })
     }
 
     /// Describes a dependency that a job waits for.
@@ -147,15 +266,29 @@ impl QueueStateMachine {
         )
     }
 
-    /// Returns the reasons why no job of a queue starts although jobs wait.
+    /// Returns the limits that hold ready jobs of a queue back, and the reasons if no job runs although jobs wait.
     pub(super) fn queue_waiting(&self, id: QueueId, now: LogTime) -> Vec<Waiting> {
         let (queue, index) = (self.queue(id), self.index(id));
         let counts = index.counts;
         let mut reasons = Vec::from_iter(paused(queue).filter(|_| counts.waiting() > 0));
-        if counts.leased > 0 {
+        let plain = index.first_plain(0).map(|(_, id)| id);
+        let mut unhindered = None;
+        for ready in plain
+            .into_iter()
+            .chain(index.lanes.samples().take(SAMPLES_MAX))
+        {
+            let obstacles = self.obstacles_of(self.job(ready), now, WORKERS_MAX);
+            unhindered = unhindered.or(obstacles.is_empty().then_some(ready));
+            for obstacle in obstacles {
+                if reasons.iter().all(|known| known.detail != obstacle.detail) {
+                    reasons.push(obstacle);
+                }
+            }
+        }
+        if counts.leased > 0 || (counts.ready > 0 && unhindered.is_none()) {
             return reasons;
         }
-        if let Some(ready) = index.first_ready() {
+        if let Some(ready) = unhindered {
             let reason = no_worker(queue, 0, self.job(ready).at, now);
             // Otherwise, a worker may be about to lease the job.
             if !queue.paused && now.saturating_ms_since(reason.since) >= LEASE_DELAY_MS {

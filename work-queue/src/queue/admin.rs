@@ -4,7 +4,7 @@ use super::{Batch, Queue};
 use crate::check::within;
 use crate::machine::{
     Answer, BatchId, BatchView, ChildView, Command, JobId, JobView, Query, QueueView, Redrive,
-    State, limits,
+    State, WorkerView, limits,
 };
 use quorate_core::error::Error;
 use quorate_core::text;
@@ -117,6 +117,43 @@ impl Queue {
     pub async fn batches(&self, limit: usize) -> Result<Vec<BatchView>, Error> {
         let query = |after: Option<BatchId>, limit| Query::Batches { after, limit };
         self.list(limit, query, Answer::batches).await
+    }
+
+    /// Returns the first `limit` workers by name.
+    pub async fn workers(&self, limit: usize) -> Result<Vec<WorkerView>, Error> {
+        let query = |after, limit| Query::Workers { after, limit };
+        self.list(limit, query, Answer::workers).await
+    }
+
+    /// Returns a worker with its resources, jobs, outcomes and quarantines.
+    pub async fn worker(&self, name: &str) -> Result<WorkerView, Error> {
+        self.query(Query::Worker {
+            worker: name.into(),
+        })
+        .await?
+        .worker()
+    }
+
+    /// Stops granting the jobs of a queue to a worker until it is released. Its leases continue.
+    pub async fn quarantine_worker(
+        &self,
+        queue: &str,
+        worker: &str,
+        reason: &str,
+    ) -> Result<(), Error> {
+        let (queue, worker, reason) = (Name::new(queue)?, worker.into(), reason.into());
+        self.done(Command::QuarantineWorker {
+            queue,
+            worker,
+            reason,
+        })
+        .await
+    }
+
+    /// Ends the quarantine or the probation of a worker.
+    pub async fn release_worker(&self, queue: &str, worker: &str) -> Result<(), Error> {
+        let (queue, worker) = (Name::new(queue)?, worker.into());
+        self.done(Command::ReleaseWorker { queue, worker }).await
     }
 
     /// Reads the pages of a list until it ends or has `limit` items.

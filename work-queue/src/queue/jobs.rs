@@ -2,7 +2,7 @@
 
 use super::Queue;
 use crate::machine::{
-    Blob, Dedupe, Dependency, DependencyId, JobId, NewJob, OnDeadDependency, limits,
+    Blob, Dedupe, Dependency, DependencyId, JobId, NewJob, OnDeadDependency, Resources, limits,
     unexpected_reply,
 };
 use bytes::Bytes;
@@ -129,6 +129,31 @@ impl JobBuilder {
     /// Sets the number of failed attempts after which the job is dead. Defaults to the queue's setting.
     pub fn max_attempts(self, attempts: u32) -> Self {
         self.with(|job| job.max_attempts = Some(attempts))
+    }
+
+    /// Sets the key to which the queue's limits `per_key` on concurrency and rate apply.
+    pub fn concurrency_key(self, key: &str) -> Self {
+        self.with(|job| job.sharing_mut().concurrency_key = Some(key.into()))
+    }
+
+    /// Sets the owner of the job, for weighted fairness and for the queue's quotas per key.
+    pub fn fairness_key(self, key: &str) -> Self {
+        self.with(|job| job.sharing_mut().fairness_key = Some(key.into()))
+    }
+
+    /// Sets the number of jobs that the owner starts in each turn, from 1 to 1,000. Default 1.
+    pub fn weight(self, weight: u32) -> Self {
+        self.with(|job| job.sharing_mut().weight = Some(weight))
+    }
+
+    /// Lets only a worker that [provides](crate::Worker::provides) these resources receive the job.
+    pub fn requires(self, resources: Resources) -> Self {
+        self.with(|job| job.sharing_mut().requires = resources)
+    }
+
+    /// Allows a second attempt while a slow one still runs, if the queue has [`Speculation`](crate::Speculation).
+    pub fn idempotent(self) -> Self {
+        self.with(|job| job.sharing_mut().idempotent = true)
     }
 
     /// Adds an input file from [`Blobs`](crate::Blobs).

@@ -209,7 +209,11 @@ impl Queue {
     /// Creates a queue or replaces all its settings. Without this, the first job creates the queue with the default settings.
     pub async fn configure(&self, queue: &str, settings: Settings) -> Result<(), Error> {
         let queue = Name::new(queue)?;
-        self.done(Command::Configure { queue, settings }).await
+        self.done(Command::Configure {
+            queue,
+            settings: settings.into(),
+        })
+        .await
     }
 
     /// Returns a queue with its settings, its counts by state, and the age of its oldest ready job.

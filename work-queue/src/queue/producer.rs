@@ -12,7 +12,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tokio_stream::wrappers::ReceiverStream;
 
 /// Maximum number of jobs that are not acknowledged.
 const WINDOW_JOBS: usize = 16_384;
@@ -107,8 +106,11 @@ impl Producer {
 
 /// Sends jobs until the last producer is dropped, then waits for the requests in flight.
 async fn run(name: Name, queue: Queue, from: mpsc::Receiver<Item>) {
-    ReceiverStream::new(from)
-        .ready_chunks(REQUEST_JOBS_MAX)
+    let ready = |mut from: mpsc::Receiver<Item>| async move {
+        let mut items = Vec::with_capacity(from.len().min(REQUEST_JOBS_MAX));
+        (from.recv_many(&mut items, REQUEST_JOBS_MAX).await > 0).then_some((items, from))
+    };
+    stream::unfold(from, ready)
         .flat_map(|items| stream::iter(jobs::split(items, |item| item.job.bytes())))
         .map(|items| enqueue(&queue, &name, items))
         .buffer_unordered(REQUESTS_MAX)

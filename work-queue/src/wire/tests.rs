@@ -92,6 +92,44 @@ fn rules() -> impl Strategy<Value = Box<JobRules>> {
         .boxed()
 }
 
+fn resources() -> impl Strategy<Value = Resources> {
+    let resource = prop_oneof![
+        any::<u64>().prop_map(Resource::Quantity),
+        vec(text(), 0..3).prop_map(Resource::Labels)
+    ];
+    vec((text(), resource), 0..3)
+        .prop_map(Resources::from_iter)
+        .boxed()
+}
+
+prop_compose! {
+    fn sharing()(
+        (concurrency_key, fairness_key, requires) in (of(text()), of(text()), resources()),
+        (weight, idempotent) in any::<(Option<u32>, bool)>(),
+    ) -> Arc<Sharing> {
+        Arc::new(Sharing { concurrency_key, fairness_key, weight, requires, idempotent })
+    }
+}
+
+prop_compose! {
+    fn limited()(
+        [max, per_key, burst, key_burst] in any::<[Option<u32>; 4]>(),
+        (per_second, key_per_second) in (of(0.0..9.0), of(0.0..9.0)),
+        [max_jobs_per_key, max_bytes_per_key] in any::<[Option<u64>; 2]>(),
+        fairness in select(vec![Fairness::None, Fairness::Weighted]),
+        (quarantine, speculation) in (of(any::<(u32, u64)>()), of((0.0..1.0, 0.0..1.0))),
+    ) -> Settings {
+        Settings {
+            concurrency: Concurrency { max, per_key },
+            rate: Rate { per_second, burst, per_key: KeyRate { per_second: key_per_second, burst: key_burst } },
+            fairness, max_jobs_per_key, max_bytes_per_key,
+            quarantine: quarantine.map(|(failures, duration_ms)| Quarantine { failures, duration_ms }),
+            speculation: speculation.map(|(quantile, budget)| Speculation { quantile, budget }),
+            ..Settings::default()
+        }
+    }
+}
+
 fn waiting() -> impl Strategy<Value = Vec<Waiting>> {
     let waiting = (
         select(vec![Rule::Paused, Rule::NoWorker]),
@@ -132,11 +170,11 @@ prop_compose! {
         (payload, payload_is_json, inputs, priority) in (data(), any::<bool>(), blobs(), any::<u8>()),
         (not_before, dedupe_key, max_attempts) in (of(time()), of(text()), of(any::<u32>())),
         batch in of(place()),
-        (labels, traceparent, rules) in (labels(), of(text()), of(rules())),
+        (labels, traceparent, rules, sharing) in (labels(), of(text()), of(rules()), of(sharing().boxed())),
     ) -> NewJob {
         NewJob {
             payload, payload_is_json, inputs, priority, not_before, dedupe_key, max_attempts, batch,
-            labels, traceparent, rules,
+            labels, traceparent, rules, sharing,
         }
     }
 }
@@ -146,13 +184,12 @@ prop_compose! {
         (lease_ms, stall_ms, max_attempts) in any::<(u64, u64, u32)>(),
         (initial_ms, max_ms) in any::<(u64, u64)>(),
         (max_jobs, max_bytes, ageing_ms, completed, dead, cancelled) in any::<(u64, u64, u64, u64, u64, u64)>(),
-        order in select(vec![Order::Fifo, Order::Deadline]), dead_letter in of(name()),
+        order in select(vec![Order::Fifo, Order::Deadline]), dead_letter in of(name()), limited in limited().boxed(),
     ) -> Settings {
         Settings {
             lease_ms, stall_ms, max_attempts, backoff: BackoffSettings { initial_ms, max_ms }, max_jobs,
             max_bytes, retention_ms: Retention { completed, dead, cancelled }, order, ageing_ms, dead_letter,
-            #[cfg(feature = "next-level")]
-            added: Default::default(),
+            ..limited
         }
     }
 }
@@ -160,9 +197,9 @@ prop_compose! {
 prop_compose! {
     fn lease_request()(
         queue in name(), worker in text(), session in of(session_id()), max in 1..=u32::MAX,
-        lease_ms in of(any::<u64>()), heartbeat in any::<u64>(),
+        lease_ms in of(any::<u64>()), heartbeat in any::<u64>(), provides in resources(),
     ) -> LeaseRequest {
-        LeaseRequest { queue, worker, session, max, lease_ms, heartbeat }
+        LeaseRequest { queue, worker, session, max, lease_ms, heartbeat, provides }
     }
 }
 
@@ -200,7 +237,10 @@ fn on_dead() -> impl Strategy<Value = OnDead> {
 
 fn queue_command() -> impl Strategy<Value = Command> {
     prop_oneof![
-        (name(), settings()).prop_map(|(queue, settings)| Command::Configure { queue, settings }),
+        (name(), settings()).prop_map(|(queue, settings)| Command::Configure {
+            queue,
+            settings: settings.into()
+        }),
         name().prop_map(|queue| Command::DeleteQueue { queue }),
         name().prop_map(|queue| Command::Pause { queue }),
         name().prop_map(|queue| Command::Resume { queue }),
@@ -235,7 +275,19 @@ fn lease_command() -> impl Strategy<Value = Command> {
                 data,
             }
         ),
-        (text(), of(name())).prop_map(|(worker, queue)| Command::OpenSession { worker, queue }),
+        (text(), of(name()), resources()).prop_map(|(worker, queue, provides)| {
+            Command::OpenSession {
+                worker,
+                queue,
+                provides,
+            }
+        }),
+        (name(), text(), text()).prop_map(|(queue, worker, reason)| Command::QuarantineWorker {
+            queue,
+            worker,
+            reason
+        }),
+        (name(), text()).prop_map(|(queue, worker)| Command::ReleaseWorker { queue, worker }),
         session_id().prop_map(|session| Command::CloseSession { session }),
     ]
 }
@@ -370,7 +422,7 @@ prop_compose! {
         (ended, outcome, error) in (of(time()), of(outcome()), text()),
         (exit_code, signal, log_tail) in (of(any::<i32>()), of(any::<i32>()), text()), mut logs in blobs(),
     ) -> Attempt {
-        Attempt { number, lease, worker, started, ended, outcome, error, exit_code, signal, log_tail, log: logs.pop() }
+        Attempt { speculative: number % 2 == 1, number, lease, worker, started, ended, outcome, error, exit_code, signal, log_tail, log: logs.pop() }
     }
 }
 
@@ -497,6 +549,8 @@ fn check_command(command: Command) {
         Command::Drain { .. } => check_method::<_, pb::DrainQueueRequest>(command),
         Command::PutSchedule { .. } => check_method::<_, pb::PutScheduleRequest>(command),
         Command::DeleteSchedule { .. } => check_method::<_, pb::DeleteScheduleRequest>(command),
+        Command::QuarantineWorker { .. } => check_method::<_, pb::QuarantineWorkerRequest>(command),
+        Command::ReleaseWorker { .. } => check_method::<_, pb::ReleaseWorkerRequest>(command),
         other => panic!("{other:?}"),
     }
 }
@@ -515,6 +569,8 @@ fn check_query(query: Query) {
         Query::Events { .. } => check_method::<_, pb::ListEventsRequest>(query),
         Query::Schedule { .. } => check_method::<_, pb::GetScheduleRequest>(query),
         Query::Schedules { .. } => check_method::<_, pb::ListSchedulesRequest>(query),
+        Query::Worker { .. } => check_method::<_, pb::GetWorkerRequest>(query),
+        Query::Workers { .. } => check_method::<_, pb::ListWorkersRequest>(query),
     }
 }
 
@@ -569,6 +625,23 @@ proptest! {
         check_method::<_, pb::ListJobsResponse>(Answer::Jobs(vec![job], id.map(JobId)));
         check_method::<_, pb::ListBatchesResponse>(Answer::Batches(vec![batch], id.map(BatchId)));
         check_method::<_, pb::BatchResultsResponse>(Answer::BatchResults(children, from));
+    }
+
+    #[test]
+    fn workers(
+        (queue, provides, used, job, lease) in (name(), resources(), resources(), job_id(), lease_id()),
+        (started, seen, since, until) in (time(), time(), time(), of(time())),
+        ([sessions, running], [completed, failed, lost]) in any::<([u32; 2], [u64; 3])>(),
+        state in select(vec![WorkerState::Active, WorkerState::Quarantined, WorkerState::Probation]),
+    ) {
+        let (name, reason) = (Arc::<str>::from("w"), "r".to_owned());
+        check_query(Query::Worker { worker: name.clone() });
+        check_query(Query::Workers { after: Some(name.clone()), limit: 1 });
+        let jobs = vec![WorkerJob { job, lease, queue: queue.clone(), started }];
+        let queues = vec![WorkerQueue { queue, state, reason, since, until, running, completed, failed, lost }];
+        let view = WorkerView { name: name.clone(), provides, used, sessions, started, seen, jobs, queues };
+        check_method::<_, pb::Worker>(Answer::Worker(Box::new(view.clone())));
+        check_method::<_, pb::ListWorkersResponse>(Answer::Workers(vec![view], Some(name)));
     }
 
     #[test]

@@ -15,7 +15,7 @@ pub use job::Job;
 pub use tokio_util::sync::CancellationToken;
 
 use crate::check;
-use crate::machine::{Lease, LeaseId, NewJob, Settlement};
+use crate::machine::{Lease, LeaseId, NewJob, Resources, Settlement};
 use crate::queue::Queue;
 use crate::service::ClusterInfo;
 use crate::wire::Wire as _;
@@ -91,6 +91,7 @@ pub struct Worker {
     name: String,
     worker: String,
     slots: usize,
+    provides: Resources,
     lease: Option<Duration>,
     drain: Duration,
     grace: Duration,
@@ -107,6 +108,7 @@ impl Worker {
             name: name.to_owned(),
             worker: default_name(),
             slots: 1,
+            provides: Resources::new(),
             lease: None,
             drain: Duration::from_secs(30),
             grace: Duration::from_secs(5),
@@ -123,7 +125,15 @@ impl Worker {
         self
     }
 
-    /// Sets the name of the worker in lists and attempts. Defaults to the host name and process ID.
+    /// Sets the resources of the worker. It receives a job only while it has a free slot and all that the job
+    /// [requires](crate::JobBuilder::requires).
+    #[must_use]
+    pub fn provides(mut self, resources: Resources) -> Self {
+        self.provides = resources;
+        self
+    }
+
+    /// Sets the name of the worker. Workers with the same name share their resources and their quarantine. Defaults to the host name and process ID.
     #[must_use]
     pub fn name(mut self, worker: impl Into<String>) -> Self {
         self.worker = worker.into();
@@ -261,7 +271,9 @@ impl Worker {
         let lease_ms = self.lease.map(lease_ms);
         lease_ms.map_or(Ok(()), check::lease_ms)?;
         check::text("worker", &self.worker)?;
+        check::resources("provides", &self.provides)?;
         let hello = pb::WorkHello {
+            provides: self.provides.clone().into_pb(),
             queue: queue.into_pb(),
             worker: self.worker.clone(),
             lease_ms,

@@ -12,7 +12,9 @@
 //! stream releases nothing, because a broken connection does not prove that the worker is gone.
 
 use crate::check::within;
-use crate::machine::{Command, Lease, LeaseRequest, Renewal, Reply, SessionId, Settle, limits};
+use crate::machine::{
+    Command, Lease, LeaseRequest, Renewal, Reply, Resources, SessionId, Settle, limits,
+};
 use crate::service::{QueueService, RequestContext};
 use crate::wire::{Wire as _, read};
 use futures::future::BoxFuture;
@@ -92,6 +94,7 @@ struct WorkSession<C> {
     caller: RequestContext,
     queue: Name,
     worker: Arc<str>,
+    provides: Resources,
     session: SessionId,
     lease_ms: Option<u64>,
     /// How long a request for work waits.
@@ -122,12 +125,16 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
         })?;
         let queue = read::<Name, _>("hello.queue", hello.queue)?;
         let worker: Arc<str> = hello.worker.into();
+        let provides: Resources = read("hello.provides", hello.provides)?;
+        // The stream stores them for its whole life.
+        crate::check::resources("hello.provides", &provides)?;
         let session = match hello.session {
             Some(session) if session != 0 => SessionId(session),
             _ => {
                 let command = Command::OpenSession {
                     worker: Arc::clone(&worker),
                     queue: Some(queue.clone()),
+                    provides: provides.clone(),
                 };
                 let opened = service.execute(&caller, command).await;
                 let opened = opened.and_then(Reply::session);
@@ -141,6 +148,7 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
             caller,
             queue,
             worker,
+            provides,
             session,
             lease_ms: hello.lease_ms,
             wait: Duration::from_millis(heartbeat_ms / 2).clamp(WORK_WAIT_MIN, WORK_WAIT_MAX),
@@ -319,6 +327,7 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
             max,
             lease_ms: self.lease_ms,
             heartbeat: self.heartbeat,
+            provides: self.provides.clone(),
         })
     }
 }

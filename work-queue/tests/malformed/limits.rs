@@ -1,4 +1,4 @@
-//! Requests that use unimplemented features, are too large, or have the wrong type.
+//! Requests that have invalid limits or selectors, are too large, or have the wrong type.
 
 use super::{JSON, check};
 use crate::container::Container;
@@ -8,33 +8,42 @@ use quorate_proto::queue as pb;
 use serde_json::json;
 
 #[tokio::test]
-async fn features_that_are_not_implemented_are_rejected_by_name() {
+async fn invalid_limits_weights_and_selectors_are_rejected_by_name() {
     let container = Container::start(false).await;
     let mut cases = Vec::new();
-    for field in ["weight", "requires", "concurrency_key", "fairness_key"] {
-        for (path, body) in [
-            ("/v1/queues/q/jobs", json!({ field: 1 })),
-            (
-                "/v1/queues/q/jobs",
-                json!({ "jobs": [{}, { field: null }] }),
-            ),
-            (
-                "/v1/batches",
-                json!({ "queue": "q", "join": { field: [] } }),
-            ),
-        ] {
-            cases.push(("POST", path, body.to_string(), field));
-        }
+    for (field, value) in [
+        ("weight", json!(-1)),
+        ("weight", json!(0)),
+        ("weight", json!(1.5)),
+        ("fairness_key", json!("")),
+        ("requires", json!(["gpu"])),
+        ("requires", json!({ "gpu": -1 })),
+        ("requires", json!({ "gpu": { "at_least": 1 } })),
+        ("requires", json!({ "gpu": ">=1" })),
+        ("requires", json!({ "codec": [] })),
+        ("requires", json!({ "": 1 })),
+    ] {
+        let job = json!({ "payload": 1, field: value });
+        let batch = json!({ "queue": "q", "join": job });
+        cases.push(("POST", "/v1/queues/q/jobs", job.to_string(), field));
+        cases.push(("POST", "/v1/batches", batch.to_string(), field));
     }
-    for field in ["rate", "concurrency"] {
+    for (field, value) in [
+        ("rate", json!({ "per_second": -1 })),
+        ("rate", json!({ "per_key": { "burst": 1 } })),
+        ("concurrency", json!({ "max": 0 })),
+        ("fairness", json!("strict")),
+        ("quarantine", json!({ "failures": 0 })),
+        ("speculation", json!({ "budget": 2 })),
+    ] {
         cases.push((
             "PUT",
             "/v1/queues/q",
-            json!({ field: {} }).to_string(),
+            json!({ field: value }).to_string(),
             field,
         ));
     }
-    let body = json!({ "worker": "w", "provides": ["gpu"] });
+    let body = json!({ "worker": "w", "provides": { "gpu": true } });
     cases.push(("POST", "/v1/queues/q/leases", body.to_string(), "provides"));
     for (method, path, body, field) in cases {
         let answer = container
@@ -44,10 +53,6 @@ async fn features_that_are_not_implemented_are_rejected_by_name() {
         let detail = answer.json()["detail"].to_string();
         assert_eq!(answer.status, 400, "{path} {body}: {detail}");
         assert!(detail.contains(field), "{path} {body}: {detail}");
-        assert!(
-            detail.contains("not implemented yet"),
-            "{path} {body}: {detail}"
-        );
     }
 }
 

@@ -1,5 +1,5 @@
 //! Proves that every malformed request gets the right status and error code and a detail that names the mistake, and
-//! that unimplemented features are rejected.
+//! that invalid limits and selectors are rejected.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 mod bodies;

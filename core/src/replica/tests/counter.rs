@@ -225,13 +225,13 @@ impl StateMachine for Counter {
     fn wait_key(&self, command: &Command) -> Option<WaitKey> {
         match command {
             Command::Take(name) if self.values.get(name).copied().unwrap_or(0) == 0 => {
-                Some(name.clone())
+                Some(name.clone().into())
             }
             _ => None,
         }
     }
 
-    fn signaled_key(event: &Event) -> Option<WaitKey> {
+    fn signaled_object(event: &Event) -> Option<Name> {
         match event {
             Event::Ready(name) => Some(name.clone()),
             _ => None,

@@ -79,7 +79,7 @@ impl Batcher {
                 self.insist(
                     Command::Configure {
                         queue: batch_queue(),
-                        settings,
+                        settings: settings.into(),
                     },
                     effects,
                 );

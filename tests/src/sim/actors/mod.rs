@@ -1,5 +1,6 @@
 //! The simulated clients of the queue: producers that retry with a key, workers with leases and heartbeats, a client
-//! that builds batches, a planner with schedules and dependencies, and a reader that looks for stale responses.
+//! that builds batches, a planner with schedules and dependencies, a tenant of queues with limits, and a
+//! reader that looks for stale responses.
 //!
 //! Each is a small state machine that receives a signal and returns [`Effects`]. It sees only its own clock. The faults
 //! of the run can crash it or lose its responses.
@@ -10,6 +11,7 @@ mod marker;
 pub(crate) mod planner;
 mod producer;
 mod reader;
+pub(crate) mod tenant;
 mod worker;
 
 pub(crate) use batcher::Batcher;
@@ -18,6 +20,7 @@ pub(crate) use marker::{Marked, Marker};
 pub(crate) use planner::Planner;
 pub(crate) use producer::Producer;
 pub(crate) use reader::Reader;
+pub(crate) use tenant::Tenant;
 pub(crate) use worker::Worker;
 
 use crate::sim::ledger::{Ledger, SimTime};
@@ -32,6 +35,7 @@ use quorate_work_queue::machine::{
     Answer, BatchId, Command, Lease, LeaseId, LeaseRequest, NewJob, OnDead, Query,
     QueueStateMachine, Renewal, Renewed, Reply, SessionId, Settings, Settle, Settlement, State,
 };
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,7 +80,8 @@ pub(crate) enum Actor {
     Reader(Reader),
     Marker(Marker<Queue>),
     Janitor(Janitor),
-    Planner(Planner),
+    Planner(Box<Planner>),
+    Tenant(Tenant),
 }
 
 impl Actor {
@@ -90,6 +95,7 @@ impl Actor {
             Self::Marker(marker) => marker.signal(signal, effects),
             Self::Janitor(janitor) => janitor.signal(&signal, effects),
             Self::Planner(planner) => planner.signal(signal, effects),
+            Self::Tenant(tenant) => tenant.signal(signal, effects),
         }
     }
 }
@@ -100,6 +106,8 @@ pub(super) struct RetriedCall<P: Workload = Queue> {
     pub(super) call: workload::Call<P::Machine>,
     /// The number of the call.
     pub(super) number: u64,
+    /// The time of the next repetition. Earlier timers are ignored, because each would start another series of repetitions.
+    due: Cell<SimTime>,
 }
 
 impl<P: Workload> RetriedCall<P> {
@@ -108,14 +116,25 @@ impl<P: Workload> RetriedCall<P> {
         number: u64,
         effects: &mut workload::Effects<'_, P>,
     ) -> Self {
-        let insisting = Self { call, number };
+        let insisting = Self {
+            call,
+            number,
+            due: Cell::new(0),
+        };
         insisting.send(effects);
         insisting
     }
 
     pub(super) fn send(&self, effects: &mut workload::Effects<'_, P>) {
-        effects.calls.push((self.number, self.call.clone()));
-        effects.timers.push((CALL_MS, self.number));
+        if effects.at >= self.due.get() {
+            effects.calls.push((self.number, self.call.clone()));
+            self.repeat_after(CALL_MS, effects);
+        }
+    }
+
+    fn repeat_after(&self, ms: u64, effects: &mut workload::Effects<'_, P>) {
+        self.due.set(effects.at + ms * 1_000_000);
+        effects.timers.push((ms, self.number));
     }
 
     /// Returns whether the outcome is known. If not, schedules a repetition.
@@ -132,9 +151,7 @@ impl<P: Workload> RetriedCall<P> {
             }))
         );
         if again {
-            effects
-                .timers
-                .push((20 + effects.rng.below(60), self.number));
+            self.repeat_after(20 + effects.rng.below(60), effects);
         }
         !again
     }

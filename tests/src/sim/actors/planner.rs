@@ -1,4 +1,4 @@
-//! A client that uses schedules, deadlines, dependencies, dedupe keys, dead letters, redrives, retention and drains, and follows
+//! A client that uses schedules, deadlines, dependencies, dedupe keys, dead letters, redrives, retention, pauses and drains, and follows
 //! the events of its queue and of single jobs. It is also the worker of this queue. `audit` checks the jobs at the end of the run.
 
 use super::*;
@@ -25,6 +25,9 @@ const DRAINED: &str = "drained";
 pub(crate) const SELECTED: &str = "selected";
 pub(crate) const MISSED: &str = "missed";
 pub(crate) const OVERLAP: &str = "overlap";
+
+/// The age of the jobs that redrives select.
+pub(crate) const OLDER_THAN_MS: u64 = 100;
 
 /// The numbers of the timer for the next command, of the timer for the next queries, and of the calls that are not repeated.
 const NEXT: u64 = 0;
@@ -206,6 +209,8 @@ impl Planner {
                     (Some(State::Ready), Some(queue), Some(2), Some(10));
                 redrive.dry_run = rng.chance(400);
                 redrive.label = (!redrive.dry_run).then(|| (SELECTED.into(), "".into()));
+                (redrive.error_contains, redrive.older_than_ms) =
+                    (Some("simul".into()), OLDER_THAN_MS);
                 Command::Redrive {
                     queue: name(LETTERS),
                     redrive,
@@ -232,6 +237,15 @@ impl Planner {
                     [LogTime(1), self.now.saturating_add_ms(400)].map(job),
                 )
             }
+            11 => {
+                self.script = vec![
+                    Command::Resume {
+                        queue: queue.clone(),
+                    },
+                    Command::lease(self.request()),
+                ];
+                Command::Pause { queue }
+            }
             _ => {
                 let settlement = match rng.chance(200) {
                     true => Settlement::Fail(Failure::dead("simulated")),
@@ -242,20 +256,23 @@ impl Planner {
                     session: None,
                     settlement,
                 });
-                let (session, lease_ms) = (self.session.take(), Some(LEASE_MS));
-                let request = LeaseRequest {
-                    queue,
-                    worker: "planner".into(),
-                    session,
-                    max: 1,
-                    lease_ms,
-                    heartbeat: 0,
-                };
                 Command::Settle {
                     settle: Vec::from_iter(settle),
-                    then: Some(request),
+                    then: Some(self.request()),
                 }
             }
+        }
+    }
+
+    fn request(&mut self) -> LeaseRequest {
+        LeaseRequest {
+            queue: name(PLANS),
+            worker: "planner".into(),
+            session: self.session.take(),
+            max: 1,
+            lease_ms: Some(LEASE_MS),
+            heartbeat: 0,
+            provides: Default::default(),
         }
     }
 
@@ -330,7 +347,16 @@ impl Planner {
                     ..
                 },
             ) => {
-                (self.session, self.lease) = (Some(session), leases.first().map(|lease| lease.id));
+                if matches!(self.script.last(), Some(Command::Resume { .. })) && !leases.is_empty()
+                {
+                    effects
+                        .ledger
+                        .report_violation("pause", "a paused queue granted a lease".to_owned());
+                }
+                (self.session, self.lease) = (
+                    Some(session),
+                    leases.first().map(|lease| lease.id).or(self.lease),
+                );
             }
             _ => {}
         }
@@ -355,9 +381,9 @@ fn setup(rng: &mut Rng) -> Vec<Command> {
     (plans.max_attempts, plans.dead_letter) = (1, Some(name(LETTERS)));
     (plans.order, plans.ageing_ms) = rng.pick(&[(Order::Deadline, 0), (Order::Fifo, 100)]);
     brief.retention_ms.cancelled = 100;
-    let configure = |queue, settings| Command::Configure {
+    let configure = |queue, settings: Settings| Command::Configure {
         queue: name(queue),
-        settings,
+        settings: settings.into(),
     };
     let schedule = |queue, missed, overlap| {
         let mut schedule = Box::new(Schedule::new("* * * * * *", name(queue), NewJob::default()));

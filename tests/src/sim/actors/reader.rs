@@ -27,9 +27,9 @@ impl Reader {
                     while self.asked.len() > 64 {
                         self.asked.pop_first();
                     }
-                    effects
-                        .calls
-                        .push((self.next, Call::Query(Query::Job { job })));
+                    let wait_ms = effects.rng.pick(&[0, 0, 0, 200]);
+                    let call = Call::Wait(Query::WaitJob { job, wait_ms }, wait_ms);
+                    effects.calls.push((self.next, call));
                 }
             }
             Signal::Answer(number, CallResult::Answered(result)) => {

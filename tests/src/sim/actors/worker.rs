@@ -214,6 +214,7 @@ impl Worker {
         let command = match self.session.take() {
             Some(session) => Command::CloseSession { session },
             None => Command::OpenSession {
+                provides: Default::default(),
                 worker: format!("worker-{}", self.actor).into(),
                 queue: Some(queue()),
             },
@@ -353,6 +354,7 @@ impl Worker {
             max: 2,
             lease_ms: Some(LEASE_MS),
             heartbeat: self.heartbeats,
+            provides: Default::default(),
         };
         effects.calls.push((
             number,

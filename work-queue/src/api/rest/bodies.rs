@@ -5,8 +5,8 @@ use super::json::{Base64, shown};
 use crate::check::within;
 use crate::machine::{
     BatchId, Blob, Command, Completion, Dedupe, Dependency, Failure, JobId, JobRules, LeaseId,
-    Missed, NewJob, OnDead, OnDeadDependency, Overlap, Schedule, SessionId, Settle, Settlement,
-    State,
+    Missed, NewJob, OnDead, OnDeadDependency, Overlap, Resource, Resources, Schedule, SessionId,
+    Settle, Settlement, Sharing, State,
 };
 use crate::wire::{Wire, read};
 use bytes::Bytes;
@@ -79,6 +79,59 @@ impl DependencyIn {
     }
 }
 
+/// Resources by name.
+#[derive(Default, Deserialize, Serialize, ToSchema)]
+#[schema(as = Resources)]
+pub(super) struct ResourcesIn(BTreeMap<String, ResourceIn>);
+
+/// The value of a resource.
+#[derive(Deserialize, Serialize, ToSchema)]
+#[serde(
+    untagged,
+    expecting = r#"write a resource as a whole number of 0 or more, a label, or a list of labels, such as {"gpu":1,"codec":["av1"]}"#
+)]
+#[schema(as = Resource)]
+enum ResourceIn {
+    /// An amount that a job uses up while it runs.
+    Quantity(#[serde(deserialize_with = "integer")] u64),
+    /// One label.
+    Label(String),
+    /// Properties that any number of jobs can use. A worker must have all that a job names.
+    Labels(Vec<String>),
+}
+
+impl From<ResourcesIn> for Resources {
+    fn from(resources: ResourcesIn) -> Self {
+        let read = |resource| match resource {
+            ResourceIn::Quantity(amount) => Resource::Quantity(amount),
+            ResourceIn::Label(label) => Resource::Labels(vec![label.into()]),
+            ResourceIn::Labels(labels) => {
+                Resource::Labels(labels.into_iter().map(Arc::from).collect())
+            }
+        };
+        resources
+            .0
+            .into_iter()
+            .map(|(name, resource)| (name.into(), read(resource)))
+            .collect()
+    }
+}
+
+impl From<Resources> for ResourcesIn {
+    fn from(resources: Resources) -> Self {
+        let show = |resource| match resource {
+            Resource::Quantity(amount) => ResourceIn::Quantity(amount),
+            Resource::Labels(labels) => ResourceIn::Labels(labels.into_pb()),
+        };
+        Self(
+            resources
+                .into_iter()
+                .map(|(name, resource)| (name.to_string(), show(resource)))
+                .collect(),
+        )
+    }
+}
+
 /// Declares a struct with the fields of a job and additional ones. Serde cannot combine `flatten` with
 /// `deny_unknown_fields`.
 macro_rules! jobs {
@@ -118,6 +171,16 @@ macro_rules! jobs {
             /// Labels to filter lists by.
             #[serde(default)]
             #[schema(value_type = BTreeMap<String, String>)] labels: BTreeMap<Arc<str>, Arc<str>>,
+            /// The limits `per_key` of the queue apply to the jobs with the same key together.
+            #[schema(value_type = Option<String>, min_length = 1, max_length = 1024)] concurrency_key: Option<Arc<str>>,
+            /// The owner of the job. With weighted fairness, owners take turns.
+            #[schema(value_type = Option<String>, min_length = 1, max_length = 1024)] fairness_key: Option<Arc<str>>,
+            /// The number of jobs that the owner starts in a turn. Default 1.
+            #[serde(default, deserialize_with = "integer")] #[schema(minimum = 1, maximum = 1000)] weight: Option<u32>,
+            /// Only a worker that provides these resources receives the job.
+            #[serde(default)] requires: ResourcesIn,
+            /// Whether the job may get a second attempt while a slow one still runs.
+            #[serde(default)] idempotent: bool,
         }
 
         impl $name {
@@ -145,6 +208,14 @@ macro_rules! jobs {
                     labels: self.labels.into_iter().collect(),
                     traceparent: None,
                     rules: rules.boxed(),
+                    sharing: Sharing {
+                        concurrency_key: self.concurrency_key,
+                        fairness_key: self.fairness_key,
+                        weight: self.weight,
+                        requires: self.requires.into(),
+                        idempotent: self.idempotent,
+                    }
+                    .shared(),
                 })
             }
         }
@@ -176,6 +247,7 @@ impl From<NewJob> for JobIn {
         let (payload, payload_base64) = shown(Some(job.payload), job.payload_is_json);
         let (batch, index) = job.batch.unzip();
         let rules = *job.rules.unwrap_or_default();
+        let sharing = job.sharing.map(Arc::unwrap_or_clone).unwrap_or_default();
         let show = |Dependency { id, on_dead }| DependencyIn::WithPolicy {
             id: id.to_string(),
             on_dead,
@@ -194,6 +266,11 @@ impl From<NewJob> for JobIn {
             batch,
             index,
             labels: job.labels.into_iter().collect(),
+            concurrency_key: sharing.concurrency_key,
+            fairness_key: sharing.fairness_key,
+            weight: sharing.weight,
+            requires: sharing.requires.into(),
+            idempotent: sharing.idempotent,
         }
     }
 }
@@ -310,6 +387,8 @@ bodies! {
         lease_ms: Option<u64>,
         /// How long to wait if there is no work, up to 60000. Default 0.
         #[serde(default, deserialize_with = "integer")] #[schema(maximum = 60_000)] wait_ms: u64,
+        /// All resources of the worker, including those that its jobs use.
+        #[serde(default)] provides: ResourcesIn,
         /// Leases to complete before the request for work.
         #[serde(default)] complete: Vec<Complete>,
         /// Leases to fail before the request for work.
@@ -357,6 +436,13 @@ bodies! {
         data_base64: Option<Base64>,
         /// The session that holds the lease. Verified if present.
         session: Option<SessionId>,
+    }
+
+    /// The quarantine of a worker by an operator.
+    #[derive(Default)]
+    QuarantineWorker {
+        /// Shown to other operators. Truncated to 1 KiB.
+        #[serde(default)] reason: String,
     }
 
     /// A heartbeat of a worker.

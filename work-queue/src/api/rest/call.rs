@@ -11,28 +11,6 @@ use quorate_core::runtime::api::{header, identify};
 use serde::Serialize;
 use std::sync::Arc;
 
-/// Fields that are specified but not implemented. The error for them states this.
-const UNIMPLEMENTED: [&str; 7] = [
-    "concurrency",
-    "concurrency_key",
-    "fairness_key",
-    "provides",
-    "rate",
-    "requires",
-    "weight",
-];
-
-fn explain(error: Error) -> Error {
-    let field = error.detail.split_once("unknown field `");
-    let field = field.and_then(|(_, rest)| rest.split('`').next());
-    match field.filter(|field| UNIMPLEMENTED.contains(field)) {
-        Some(field) => Error::invalid(format!(
-            "{field}: the field is not implemented yet; leave it out"
-        )),
-        None => error,
-    }
-}
-
 /// The context of a request.
 pub(super) struct Call {
     pub(super) api: Api,
@@ -51,7 +29,7 @@ impl<B: FromRequest<Api, Rejection = Error>> FromRequest<Api> for Received<B> {
     async fn from_request(request: Request, api: &Api) -> Result<Self, Error> {
         let traceparent = header(request.headers(), "traceparent")?.map(Arc::from);
         let (request, caller) = identify(request).await?;
-        let body = B::from_request(request, api).await.map_err(explain)?;
+        let body = B::from_request(request, api).await?;
         let api = api.clone();
         let call = Call {
             api,

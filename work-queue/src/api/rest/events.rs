@@ -57,7 +57,7 @@ pub(super) struct ServerSentEvent {
 /// Returns the changes of the jobs of a queue as server-sent events.
 ///
 /// Each event `job` states that a job has entered a state. Without `Last-Event-ID`, the first event is `start`. An event `reset`
-/// states that events are missing, because the history does not reach back far enough.
+/// states that events are missing, because the history does not reach back far enough, or the queue was recreated or restored.
 #[utoipa::path(get, path = "/v1/queues/{queue}/events", tag = "queues", params(EventsQuery),
     responses((status = 200, content_type = "text/event-stream", body = ServerSentEvent)))]
 pub(super) async fn queue_events(

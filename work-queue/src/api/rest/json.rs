@@ -1,11 +1,11 @@
 //! The JSON of queues, jobs, leases and batches, for REST and the command line. Each field is declared with its source.
 
-use super::bodies::JobIn;
+use super::bodies::{JobIn, ResourcesIn};
 use super::instant::Instant;
 use crate::machine::{
     AttemptOutcome, BatchId, BatchState, BatchView, Blob, ChildView, Counts, EventKind, JobId,
     JobView, LeaseId, Missed, OnDead, Overlap, Position, Progress, QueueEvent, QueueView, Rule,
-    ScheduleView, Settings, State,
+    ScheduleView, Settings, State, WorkerState, WorkerView,
 };
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -94,7 +94,7 @@ shows! {
         bytes: u64,
         /// Age of the oldest ready job; 0 if there is none.
         oldest_age_ms: u64,
-        /// The reasons why no job starts although jobs wait.
+        /// The limits that hold ready jobs back, and the reasons if no job runs although jobs wait.
         waiting: Vec<Waiting> = all(queue.waiting),
     }
 
@@ -221,6 +221,52 @@ shows! {
         #[schema(value_type = String)] log_tail: Arc<str>,
         /// The output of the process, in the blob store.
         log: Option<Blob>,
+        /// Whether the attempt is a copy, which began while the previous one was still running.
+        speculative: bool,
+    }
+
+    /// All sessions with the same name.
+    pub Worker of WorkerView: |worker| {
+        #[schema(value_type = String)] name: Arc<str>,
+        provides: ResourcesIn = worker.provides.into(),
+        /// The amounts that its jobs use.
+        used: ResourcesIn = worker.used.into(),
+        /// The number of open sessions. Without one, the worker has stopped.
+        sessions: u32,
+        /// When its first session was opened.
+        started_at: Instant = Instant(worker.started),
+        /// When it last opened or closed a session, or received a job.
+        seen_at: Instant = Instant(worker.seen),
+        /// Up to 100 of its live leases.
+        jobs: Vec<WorkerJob> = all(worker.jobs),
+        queues: Vec<WorkerQueue> = all(worker.queues),
+    }
+
+    /// A job that a worker runs.
+    WorkerJob of crate::machine::WorkerJob: |job| {
+        job_id: JobId = job.job,
+        lease_id: LeaseId = job.lease,
+        queue: Name,
+        started_at: Instant = Instant(job.started),
+    }
+
+    /// The outcomes and the state of a worker in one queue.
+    WorkerQueue of crate::machine::WorkerQueue: |record| {
+        queue: Name,
+        state: WorkerState,
+        /// Human-readable reason for the quarantine or the probation.
+        reason: String,
+        /// When the worker entered its state.
+        since: Instant = Instant(record.since),
+        /// When the probation begins. A quarantine by an operator has no end.
+        until: Option<Instant> = record.until.map(Instant),
+        /// Number of live leases.
+        running: u32,
+        completed: u64,
+        /// Number of attempts that failed or stalled.
+        failed: u64,
+        /// Number of leases that expired.
+        lost: u64,
     }
 
     /// A leased job.
@@ -355,7 +401,7 @@ shows! {
         /// Age of the oldest ready job; 0 if there is none.
         oldest_age_ms: u64 = queue.0.oldest_age_ms,
         /// Number of workers that would be busy now: ready and leased jobs divided by slots, rounded up. The ready jobs
-        /// of a paused queue do not count, because they are not leased.
+        /// of a paused queue do not count, because they are not leased. Neither do those beyond `concurrency.max`.
         desired_workers: u64 = desired_workers(&queue.0, queue.1),
     }
 }
@@ -366,7 +412,13 @@ fn all<V, T: From<V>>(items: Vec<V>) -> Vec<T> {
 
 fn desired_workers(queue: &QueueView, slots: u64) -> u64 {
     let ready = if queue.paused { 0 } else { queue.counts.ready };
-    ready.saturating_add(queue.counts.leased).div_ceil(slots)
+    let max = queue.settings.concurrency.max.map_or(u64::MAX, u64::from);
+    let leased = queue.counts.leased;
+    ready
+        .saturating_add(leased)
+        .min(max)
+        .max(leased)
+        .div_ceil(slots)
 }
 
 /// A page of a list.

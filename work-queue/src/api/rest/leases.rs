@@ -86,6 +86,7 @@ impl Call {
             max: body.max.unwrap_or(1),
             lease_ms: body.lease_ms,
             heartbeat: 0,
+            provides: body.provides.into(),
         };
         let settlements = settlements(body.complete, body.fail, body.release)?;
         let (settled, leased) = self

@@ -12,7 +12,7 @@ mod leases;
 mod routes;
 
 pub use blobs::BlobStore;
-pub use json::{Attempt, Batch, BatchResult, Event, Job, Queue, Schedule, Waiting};
+pub use json::{Attempt, Batch, BatchResult, Event, Job, Queue, Schedule, Waiting, Worker};
 
 use super::Api;
 use axum::Router;
@@ -38,6 +38,7 @@ use utoipa::{OpenApi as _, PartialSchema as _};
         (name = "queues", description = "Settings, counts and control"),
         (name = "jobs", description = "Adding jobs and looking at them"),
         (name = "leases", description = "Taking, keeping and settling work"),
+        (name = "workers", description = "Workers and their quarantine"),
         (name = "batches", description = "Fan-out and join"),
         (name = "schedules", description = "Jobs at the ticks of a cron expression"),
         (name = "blobs", description = "Files"),
@@ -62,9 +63,9 @@ fn openapi() -> OpenApi {
         };
         item.parameters = Some(names.map(parameter).collect());
         // The macro cannot describe that a JSON body may be absent.
-        if path.ends_with("/release")
-            && let Some(release) = &mut item.post
-            && let Some(RefOr::T(body)) = &mut release.request_body
+        if (path.ends_with("/release") || path.ends_with("/quarantine"))
+            && let Some(post) = &mut item.post
+            && let Some(RefOr::T(body)) = &mut post.request_body
         {
             body.required = None;
         }

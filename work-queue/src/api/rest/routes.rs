@@ -4,7 +4,7 @@ use super::bodies::*;
 use super::call::{Received, Shown};
 use super::json::{
     Batch, BatchResult, Count, Enqueued, Job, Kept, Page, Queue, Redriven, Renewed, Scaling,
-    Schedule,
+    Schedule, Worker,
 };
 use super::leases::{Leased, SettledMany, kept};
 use crate::api::Api;
@@ -19,6 +19,7 @@ use quorate_core::error::{Code, Error};
 use quorate_core::runtime::extract::{Json, OptionalJson, Path, Query as Params, Raw};
 use quorate_core::types::Name;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use utoipa::PartialSchema as _;
 use utoipa::openapi::{RefOr, Schema};
 
@@ -31,12 +32,12 @@ macro_rules! body {
 }
 
 /// A row consists of the method, the path, the name of the operation, its parameters, its response, and the code that
-/// produces it. The path parameter is written in `()`, the query string in `[]`, and the body in `{}`.
+/// produces it. The path parameters are written in `()`, the query string in `[]`, and the body in `{}`.
 macro_rules! routes {
     ($($tag:literal {$(
         $(#[$doc:meta])*
         $method:ident $path:literal $name:ident
-        $(($id:ident: $id_type:ident))? $([$query:ident: $query_type:ident])? $({$body:ident: $extract:ident<$type:ident>})?
+        $(($($id:ident: $id_type:ident),+))? $([$query:ident: $query_type:ident])? $({$body:ident: $extract:ident<$type:ident>})?
         -> $($status:literal)+ $response:ty: |$call:ident| $result:expr;
     )*})*) => {
         $($(
@@ -45,7 +46,7 @@ macro_rules! routes {
                 responses($((status = $status, body = $response)),+))]
             fn $name() -> MethodRouter<Api> {
                 axum::routing::$method(
-                    |$(Path($id): Path<$id_type>,)? $(Params($query): Params<$query_type>,)?
+                    |$(Path(($($id,)+)): Path<($($id_type,)+)>,)? $(Params($query): Params<$query_type>,)?
                      received: Received<body!($method $($extract $type)?)>| async move {
                         let $call = received.0;
                         $(let $extract($body) = received.1;)?
@@ -66,7 +67,7 @@ macro_rules! routes {
 
         /// Returns the schemas of the parameters in paths.
         pub(super) fn parameter_types() -> BTreeMap<&'static str, RefOr<Schema>> {
-            BTreeMap::from_iter([$($($((stringify!($id), <$id_type>::schema()),)?)*)*])
+            BTreeMap::from_iter([$($($($((stringify!($id), <$id_type>::schema()),)+)?)*)*])
         }
     };
 }
@@ -81,7 +82,7 @@ routes! {
             call.show(Query::Queue { queue }, Answer::queue).await;
         /// Creates a queue or replaces its settings.
         put "/v1/queues/{queue}" configure_queue (queue: Name) {settings: Json<Settings>} -> 200 Queue: |call|
-            call.change(Command::Configure { queue: queue.clone(), settings }, Query::Queue { queue }, Answer::queue).await;
+            call.change(Command::Configure { queue: queue.clone(), settings: settings.into() }, Query::Queue { queue }, Answer::queue).await;
         /// Deletes a queue. Fails unless all of its jobs are final.
         delete "/v1/queues/{queue}" delete_queue (queue: Name) -> 204 (): |call| {
             call.execute(Command::DeleteQueue { queue }).await?.done()?;
@@ -174,6 +175,26 @@ routes! {
             let Heartbeat { session, leases } = body;
             let renewal = Renewal { session, number: 0, leases, progress: Vec::new(), progress_only: false };
             Ok(Renewed::from(call.api.service.renew(&call.caller, renewal).await?).into())
+        };
+    }
+    "workers" {
+        /// Lists workers by name.
+        get "/v1/workers" list_workers [page: PageQuery] -> 200 Page<Worker>: |call|
+            call.show(Query::Workers { after: start(page.page_token)?, limit: page.page_size }, Answer::workers).await;
+        /// Returns a worker with its resources, jobs, outcomes and quarantines.
+        get "/v1/workers/{worker}" get_worker (worker: String) -> 200 Worker: |call|
+            call.show(Query::Worker { worker: worker.into() }, Answer::worker).await;
+        /// Stops granting the jobs of a queue to a worker until it is released. Its leases continue.
+        post "/v1/queues/{queue}/workers/{worker}/quarantine" quarantine_worker (queue: Name, worker: String)
+            {body: OptionalJson<QuarantineWorker>} -> 200 Worker: |call| {
+            let worker = Arc::<str>::from(worker);
+            let command = Command::QuarantineWorker { queue, worker: worker.clone(), reason: body.reason.into() };
+            call.change(command, Query::Worker { worker }, Answer::worker).await
+        };
+        /// Ends the quarantine or the probation of a worker.
+        post "/v1/queues/{queue}/workers/{worker}/release" release_worker (queue: Name, worker: String) -> 200 Worker: |call| {
+            let worker = Arc::<str>::from(worker);
+            call.change(Command::ReleaseWorker { queue, worker: worker.clone() }, Query::Worker { worker }, Answer::worker).await
         };
     }
     "batches" {

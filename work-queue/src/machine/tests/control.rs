@@ -37,7 +37,7 @@ fn a_full_queue_rejects_new_jobs_with_a_retry_hint_and_still_finds_duplicates() 
     };
     rig.run(Command::Configure {
         queue: name("q"),
-        settings,
+        settings: settings.into(),
     })
     .unwrap();
     let keyed = NewJob {
@@ -79,7 +79,11 @@ fn the_remedy_for_a_full_queue_depends_on_its_dead_jobs() {
         ..Settings::default()
     };
     let queue = name("q");
-    rig.run(Command::Configure { queue, settings }).unwrap();
+    rig.run(Command::Configure {
+        queue,
+        settings: settings.into(),
+    })
+    .unwrap();
     rig.enqueue(vec![job("a"), job("b")]);
     for remedy in [
         "; wait for its workers, retry or cancel its 1 dead job, or raise max_jobs",

@@ -42,6 +42,7 @@ fn new_job() -> NewJob {
         labels: vec![(text("a"), text("b"))],
         traceparent: Some(text("t")),
         rules: None,
+        sharing: None,
     }
 }
 
@@ -57,6 +58,7 @@ fn full_request() -> LeaseRequest {
     LeaseRequest {
         lease_ms: Some(1_000),
         heartbeat: 4,
+        provides: Default::default(),
         ..request(Some(SessionId(5)), 2)
     }
 }
@@ -101,7 +103,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             "configure",
             Command::Configure {
                 queue: queue.clone(),
-                settings: Settings::default(),
+                settings: Settings::default().into(),
             },
         ),
         (
@@ -183,6 +185,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         (
             "open_session",
             Command::OpenSession {
+                provides: Default::default(),
                 worker: text("w"),
                 queue: Some(name("q")),
             },

@@ -28,7 +28,7 @@ impl TestLeader {
         };
         rig.run(Command::Configure {
             queue: name("q"),
-            settings,
+            settings: settings.into(),
         })
         .unwrap();
         rig.enqueue(vec![job("a")]);
@@ -123,6 +123,7 @@ fn a_pending_renewal_defers_the_expiry() {
 fn a_renewal_of_another_session_defers_and_renews_nothing() {
     let (mut leader, _, lease) = TestLeader::with_lease(0);
     let Reply::Session(other) = leader.run(Command::OpenSession {
+        provides: Default::default(),
         worker: text("other"),
         queue: None,
     }) else {

@@ -152,6 +152,7 @@ fn ids_have_the_slot_of_their_queue_and_tokens_have_none() {
         panic!("no batch")
     };
     let open = |queue| Command::OpenSession {
+        provides: Default::default(),
         worker: text("w"),
         queue,
     };
@@ -434,6 +435,7 @@ fn at_the_limit_the_least_recently_used_session_without_leases_is_closed() {
     rig.lease(Some(third), 0);
     assert_eq!(
         code(rig.run(Command::OpenSession {
+            provides: Default::default(),
             worker: text("w"),
             queue: None
         })),
@@ -498,7 +500,7 @@ fn a_queue_has_the_reason_why_none_of_its_jobs_runs() {
 fn only_a_request_for_work_that_would_find_nothing_waits() {
     let mut rig = Rig::new();
     let lease = Command::lease(request(None, 1));
-    assert_eq!(rig.machine.wait_key(&lease), Some(name("q")));
+    assert_eq!(rig.machine.wait_key(&lease), Some(name("q").into()));
     assert_eq!(
         rig.machine
             .wait_key(&Command::lease(request(Some(SessionId(9)), 1))),
@@ -512,11 +514,11 @@ fn only_a_request_for_work_that_would_find_nothing_waits() {
     assert!(
         rig.events
             .iter()
-            .any(|event| QueueStateMachine::signaled_key(event) == Some(name("q")))
+            .any(|event| QueueStateMachine::signaled_object(event) == Some(name("q")))
     );
     assert_eq!(rig.machine.wait_key(&lease), None);
     rig.run(Command::Pause { queue: name("q") }).unwrap();
-    assert_eq!(rig.machine.wait_key(&lease), Some(name("q")));
+    assert_eq!(rig.machine.wait_key(&lease), Some(name("q").into()));
     assert_eq!(
         QueueStateMachine::wait_timeout_reply(&lease),
         Reply::Settled {

@@ -15,6 +15,7 @@ mod model;
 mod restore;
 mod rules;
 mod schedules;
+mod sharing;
 mod snapshots;
 
 use super::*;
@@ -213,6 +214,7 @@ pub(super) fn request(session: Option<SessionId>, max: u32) -> LeaseRequest {
         max,
         lease_ms: None,
         heartbeat: 0,
+        provides: Default::default(),
     }
 }
 

@@ -30,7 +30,7 @@ fn batch(rig: &mut Rig) -> BatchId {
 fn configure(rig: &mut Rig, queue: &str, settings: Settings) -> Result<Reply, Error> {
     rig.run(Command::Configure {
         queue: name(queue),
-        settings,
+        settings: settings.into(),
     })
 }
 

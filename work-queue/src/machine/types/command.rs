@@ -3,6 +3,7 @@
 use super::ids::{BatchId, JobId, LeaseId, SessionId};
 use super::job::{Blob, NewJob, OnDead, Settings, blobs_bytes};
 use super::redrive::Redrive;
+use super::resources::Resources;
 use super::schedule::Schedule;
 use bytes::Bytes;
 use quorate_core::machine::Growth;
@@ -26,6 +27,8 @@ pub struct LeaseRequest {
     /// Number of the last heartbeat that was sent before this request; 0 if there was none or heartbeats are not
     /// numbered. Only later heartbeats can show that the response was lost.
     pub heartbeat: u64,
+    /// All resources of the worker, including those that its jobs use.
+    pub provides: Resources,
 }
 
 /// The outcome of a completed job.
@@ -148,7 +151,10 @@ pub struct Settle {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Creates a queue or changes its settings.
-    Configure { queue: Name, settings: Settings },
+    Configure {
+        queue: Name,
+        settings: Box<Settings>,
+    },
     /// Deletes a queue. Fails unless all of its jobs are final.
     DeleteQueue { queue: Name },
     /// Stops granting leases until the queue is resumed.
@@ -189,6 +195,7 @@ pub enum Command {
     OpenSession {
         worker: Arc<str>,
         queue: Option<Name>,
+        provides: Resources,
     },
     /// Closes the session of a worker and releases its leases.
     CloseSession { session: SessionId },
@@ -239,6 +246,14 @@ pub enum Command {
         due: Option<LogTime>,
         next: LogTime,
     },
+    /// Stops granting the jobs of a queue to a worker until it is released. Its leases continue.
+    QuarantineWorker {
+        queue: Name,
+        worker: Arc<str>,
+        reason: Arc<str>,
+    },
+    /// Ends the quarantine or the probation of a worker.
+    ReleaseWorker { queue: Name, worker: Arc<str> },
     /// Stores a number and returns the previous one.
     #[cfg(feature = "next-level")]
     Mark {
@@ -269,6 +284,7 @@ impl Command {
             Self::Configure { .. }
             | Self::PutSchedule { .. }
             | Self::Checkpoint { .. }
+            | Self::QuarantineWorker { .. }
             | Self::OpenSession { .. } => Growth::Continues,
             Self::Settle { settle, .. } if settle.is_empty() => Growth::Continues,
             Self::Settle { .. } => Growth::Completes,
@@ -289,6 +305,7 @@ impl Command {
             | Self::ForgetSessions { .. }
             | Self::Drain { .. }
             | Self::DeleteSchedule { .. }
+            | Self::ReleaseWorker { .. }
             | Self::Evict { .. } => Growth::Removes,
             #[cfg(feature = "next-level")]
             Self::Mark { .. } => Growth::Removes,
@@ -306,6 +323,8 @@ impl Command {
             | Self::Purge { queue }
             | Self::Redrive { queue, .. }
             | Self::Enqueue { queue, .. }
+            | Self::QuarantineWorker { queue, .. }
+            | Self::ReleaseWorker { queue, .. }
             | Self::CreateBatch { queue, .. } => Target::Queue(queue),
             Self::Settle {
                 then: Some(request),
@@ -371,6 +390,6 @@ pub enum ExpireCause {
 pub enum RevokeCause {
     /// No progress for `stall_ms`.
     Stalled,
-    /// The job was cancelled.
+    /// The job was cancelled, or its other attempt has completed it.
     Cancelled,
 }

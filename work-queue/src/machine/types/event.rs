@@ -6,7 +6,7 @@ use quorate_core::types::Name;
 /// An effect of an applied entry, for requests that wait and for the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The queue has ready jobs.
+    /// A worker of the queue may now find a job.
     Ready { queue: Name },
     /// The lease was granted, extended, revoked or ended.
     Lease(LeaseId),

@@ -3,6 +3,7 @@
 use super::ids::BatchId;
 use super::retention::Retention;
 use super::rules::JobRules;
+use super::sharing::{Concurrency, Fairness, Quarantine, Rate, Sharing, Speculation};
 use bytes::Bytes;
 use quorate_core::types::{LogTime, Name, integer};
 use serde::{Deserialize, Serialize};
@@ -55,6 +56,8 @@ pub struct NewJob {
     pub traceparent: Option<Arc<str>>,
     /// The deadline, the duration of the dedupe key, and the dependencies.
     pub rules: Option<Box<JobRules>>,
+    /// The keys for limits and fairness, and the required resources.
+    pub sharing: Option<Arc<Sharing>>,
 }
 
 impl NewJob {
@@ -68,6 +71,16 @@ impl NewJob {
         self.rules.as_deref().unwrap_or(JobRules::NONE)
     }
 
+    /// Returns how the job shares its queue, which may be the default.
+    pub fn sharing(&self) -> &Sharing {
+        self.sharing.as_deref().unwrap_or(Sharing::NONE)
+    }
+
+    /// Returns the options for sharing, in order to change them.
+    pub fn sharing_mut(&mut self) -> &mut Sharing {
+        Arc::make_mut(self.sharing.get_or_insert_default())
+    }
+
     /// Returns the size of the payload and of all texts, which counts towards `max_bytes` of the queue.
     pub fn bytes(&self) -> usize {
         let text = |text: &Option<Arc<str>>| text.as_ref().map_or(0, |text| text.len());
@@ -77,6 +90,7 @@ impl NewJob {
             + text(&self.dedupe_key)
             + text(&self.traceparent)
             + self.rules().depends_on.len() * DEPENDENCY_BYTES
+            + self.sharing().bytes()
     }
 }
 
@@ -107,6 +121,7 @@ impl Default for NewJob {
             labels: Vec::new(),
             traceparent: None,
             rules: None,
+            sharing: None,
         }
     }
 }
@@ -183,6 +198,27 @@ pub struct Settings {
     pub ageing_ms: u64,
     /// The queue to which dead jobs move. Jobs of batches stay.
     pub dead_letter: Option<Name>,
+    pub concurrency: Concurrency,
+    pub rate: Rate,
+    pub fairness: Fairness,
+    /// Maximum number of waiting and running jobs with the same `fairness_key`.
+    #[serde(deserialize_with = "integer")]
+    #[cfg_attr(
+        feature = "server",
+        schema(minimum = 1, maximum = 9_007_199_254_740_992_u64)
+    )]
+    pub max_jobs_per_key: Option<u64>,
+    /// Maximum size of these jobs as they were enqueued, in bytes.
+    #[serde(deserialize_with = "integer")]
+    #[cfg_attr(
+        feature = "server",
+        schema(minimum = 1, maximum = 9_007_199_254_740_992_u64)
+    )]
+    pub max_bytes_per_key: Option<u64>,
+    /// If absent, only operators quarantine workers.
+    pub quarantine: Option<Quarantine>,
+    /// If absent, no job gets a copy.
+    pub speculation: Option<Speculation>,
     /// A setting that exists only at the next machine level.
     #[cfg(feature = "next-level")]
     #[cfg_attr(feature = "server", schema(ignore))]
@@ -202,6 +238,13 @@ impl Default for Settings {
             order: Order::Fifo,
             ageing_ms: 0,
             dead_letter: None,
+            concurrency: Concurrency::default(),
+            rate: Rate::default(),
+            fairness: Fairness::None,
+            max_jobs_per_key: None,
+            max_bytes_per_key: None,
+            quarantine: None,
+            speculation: None,
             #[cfg(feature = "next-level")]
             added: Default::default(),
         }

@@ -71,3 +71,16 @@ pub const SCHEDULES_MAX: usize = 10_000;
 pub const TICK_LATE_MS: u64 = 60_000;
 /// Number of events that a replica stores for all queues together, in 1.25 MiB.
 pub const EVENTS_KEPT_MAX: usize = 32_768;
+/// Maximum number of resources of a job or worker, of labels of a resource, and length of their names.
+pub const RESOURCES_MAX: usize = 16;
+pub const RESOURCE_LABELS_MAX: usize = 32;
+pub const RESOURCE_NAME_BYTES_MAX: usize = 128;
+/// Maximum number of resources and labels in all different requirements of the jobs of a queue that wait, run or are dead. Each
+/// lease compares them with its worker.
+pub const REQUIREMENTS_MAX: usize = 4_000;
+/// Maximum weight of a fairness key. The other keys wait for its whole turn.
+pub const WEIGHT_MAX: u32 = 1_000;
+/// Maximum value of a limit on concurrency, a rate, or a burst.
+pub const LIMIT_MAX: u32 = 1_000_000;
+/// The lowest rate for each second, which is less than one job a day.
+pub const RATE_MIN: f64 = 0.000_01;

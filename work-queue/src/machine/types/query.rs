@@ -4,6 +4,7 @@ use super::history::{QueueEvent, Subject};
 use super::ids::{BatchId, JobId, Position};
 use super::schedule::ScheduleView;
 use super::view::{BatchView, ChildView, Counts, JobView, QueueView, State};
+use super::worker::WorkerView;
 use quorate_core::types::Name;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -53,6 +54,10 @@ pub enum Query {
     Schedule { name: Name },
     /// Schedules after this name.
     Schedules { after: Option<Name>, limit: u32 },
+    /// One worker.
+    Worker { worker: Arc<str> },
+    /// Workers after this name.
+    Workers { after: Option<Arc<str>>, limit: u32 },
 }
 
 impl Query {
@@ -104,4 +109,8 @@ pub enum Answer {
     Schedule(Box<ScheduleView>),
     /// A page, and the `after` value of the next page.
     Schedules(Vec<ScheduleView>, Option<Name>),
+    /// One worker.
+    Worker(Box<WorkerView>),
+    /// A page, and the `after` value of the next page.
+    Workers(Vec<WorkerView>, Option<Arc<str>>),
 }

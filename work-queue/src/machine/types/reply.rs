@@ -6,6 +6,7 @@ use super::job::Blob;
 use super::query::Answer;
 use super::schedule::ScheduleView;
 use super::view::{BatchView, ChildView, JobView, QueueView};
+use super::worker::WorkerView;
 use bytes::Bytes;
 use quorate_core::error::{Code, Error};
 use quorate_core::types::Name;
@@ -118,5 +119,7 @@ contents! {
         events: (Vec<QueueEvent>, Option<Position>) = Self::Events(events, next) => (events, next);
         schedule: ScheduleView = Self::Schedule(schedule) => *schedule;
         schedules: (Vec<ScheduleView>, Option<Name>) = Self::Schedules(schedules, next) => (schedules, next);
+        worker: WorkerView = Self::Worker(worker) => *worker;
+        workers: (Vec<WorkerView>, Option<Arc<str>>) = Self::Workers(workers, next) => (workers, next);
     }
 }

@@ -92,6 +92,16 @@ pub enum Rule {
     Overlap,
     /// The queue of the schedule is full or draining.
     Quota,
+    /// The queue or the concurrency key has as many leases as its limit allows.
+    Concurrency,
+    /// The queue or the concurrency key has reached its rate.
+    Rate,
+    /// Other fairness keys have their turns first.
+    Fairness,
+    /// No worker provides the required resources, or their jobs use them.
+    Resources,
+    /// The workers that could run the job are quarantined.
+    Quarantine,
 }
 
 /// A job before it moved to another queue.
@@ -128,6 +138,8 @@ pub struct Attempt {
     pub log_tail: Arc<str>,
     /// The output of the process, in the blob store.
     pub log: Option<Blob>,
+    /// Whether the attempt is a copy, which began while the previous one was still running.
+    pub speculative: bool,
 }
 
 /// How an attempt ended.
@@ -148,7 +160,7 @@ pub enum AttemptOutcome {
     Unclaimed,
     /// The worker reported no progress for `stall_ms`.
     Stalled,
-    /// The job was cancelled.
+    /// The job was cancelled, or its other attempt has completed it.
     Cancelled,
 }
 
@@ -279,7 +291,7 @@ pub struct QueueView {
     pub bytes: u64,
     /// Age of the oldest ready job.
     pub oldest_age_ms: u64,
-    /// The reasons why no job starts although jobs wait. Empty while workers are busy with the queue, unless it is paused.
+    /// The limits that hold ready jobs back, and the reasons if no job runs although jobs wait.
     pub waiting: Vec<Waiting>,
     /// Whether the queue rejects new jobs until it is empty.
     pub draining: bool,

@@ -57,6 +57,13 @@ pub(super) struct QueueIn {
     ageing_ms: u64,
     dead_letter: Option<Name>,
     draining: bool,
+    concurrency: Concurrency,
+    rate: Rate,
+    fairness: Fairness,
+    max_jobs_per_key: Option<u64>,
+    max_bytes_per_key: Option<u64>,
+    quarantine: Option<Quarantine>,
+    speculation: Option<Speculation>,
     #[cfg(feature = "next-level")]
     pub(super) added: u64,
     pub(super) counts: CountsIn,
@@ -83,6 +90,13 @@ impl From<QueueIn> for QueueView {
                 order: queue.order,
                 ageing_ms: queue.ageing_ms,
                 dead_letter: queue.dead_letter,
+                concurrency: queue.concurrency,
+                rate: queue.rate,
+                fairness: queue.fairness,
+                max_jobs_per_key: queue.max_jobs_per_key,
+                max_bytes_per_key: queue.max_bytes_per_key,
+                quarantine: queue.quarantine,
+                speculation: queue.speculation,
                 #[cfg(feature = "next-level")]
                 added: quorate_core::next_level::Added(queue.added),
             }),
@@ -175,6 +189,7 @@ pub(super) struct AttemptIn {
     pub(super) signal: Option<i32>,
     pub(super) log_tail: String,
     log: Option<Blob>,
+    speculative: bool,
 }
 
 impl From<AttemptIn> for Attempt {
@@ -202,6 +217,7 @@ impl From<AttemptIn> for Attempt {
             signal: attempt.signal,
             log_tail: attempt.log_tail.into(),
             log: attempt.log,
+            speculative: attempt.speculative,
         })
     }
 }
@@ -251,6 +267,11 @@ pub(super) struct JobIn {
     depends_on: Vec<DependencyIn>,
     origin: Option<OriginIn>,
     moved_to: Option<JobId>,
+    concurrency_key: Option<Arc<str>>,
+    fairness_key: Option<Arc<str>>,
+    weight: Option<u32>,
+    requires: BTreeMap<Arc<str>, u64>,
+    idempotent: bool,
 }
 
 impl From<JobIn> for JobView {
@@ -266,6 +287,7 @@ impl From<JobIn> for JobView {
             on_dead,
         };
         rules.depends_on = job.depends_on.into_iter().map(dependency).collect();
+        let requires = job.requires.into_iter();
         literal!(JobView {
             id: job.id.parse().unwrap(),
             queue: job.queue,
@@ -282,6 +304,16 @@ impl From<JobIn> for JobView {
                 labels: labels_in(job.labels),
                 traceparent: job.traceparent.map(Arc::from),
                 rules: rules.boxed(),
+                sharing: literal!(Sharing {
+                    concurrency_key: job.concurrency_key,
+                    fairness_key: job.fairness_key,
+                    weight: job.weight,
+                    requires: requires
+                        .map(|(name, amount)| (name, Resource::Quantity(amount)))
+                        .collect(),
+                    idempotent: job.idempotent,
+                })
+                .shared(),
             }),
             enqueued: instant(&job.enqueued_at),
             finished: job.finished_at.as_deref().map(instant),

@@ -1,10 +1,11 @@
 //! Compares the machine with the naive model, over random sequences of commands with time, expiry, batches, retries,
-//! dependencies, schedules, and snapshots that are restored midway. Guards P5 to P8 and P15 to P18 for the machine: it must do
+//! dependencies, schedules, and snapshots that are restored midway. Guards P5 to P8 and P15 to P21 for the machine: it must do
 //! only what the model allows.
 
 mod naive;
 mod pair;
 mod rules;
+mod sharing;
 mod steps;
 
 use pair::Pair;
@@ -27,6 +28,8 @@ proptest! {
         prop_assert_eq!(copy.next_deadline(), pair.rig.machine.next_deadline());
         prop_assert_eq!(&copy.index, &pair.rig.machine.index);
         prop_assert_eq!(&copy.dependents, &pair.rig.machine.dependents);
+        prop_assert_eq!(&copy.usage, &pair.rig.machine.usage);
+        prop_assert_eq!(&copy.alarms, &pair.rig.machine.alarms);
         prop_assert_eq!(copy.memory_bytes(), pair.rig.machine.memory_bytes());
     }
 }

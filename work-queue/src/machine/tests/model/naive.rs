@@ -4,6 +4,7 @@
 
 use super::super::*;
 use super::rules::ModelSchedule;
+use super::sharing::Shares;
 use std::collections::BTreeMap;
 
 /// Number of final jobs that a queue keeps in these tests.
@@ -15,6 +16,14 @@ pub(super) struct Try {
     pub(super) session: SessionId,
     pub(super) outcome: Option<AttemptOutcome>,
     said: Option<Settlement>,
+    pub(super) worker: usize,
+    pub(super) started: u64,
+    pub(super) ended: u64,
+    pub(super) revoking: Option<RevokeCause>,
+    pub(super) extensions: u32,
+    /// The number of its last checkpoint.
+    checkpoint: u64,
+    pub(super) is_straggler: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -31,11 +40,8 @@ pub(super) struct ModelJob {
     pub(super) releases: u32,
     pub(super) result: Option<Bytes>,
     pub(super) cancel: bool,
-    pub(super) revoking: Option<RevokeCause>,
-    pub(super) extensions: u32,
+    pub(super) is_copied: bool,
     checkpoint: Option<Bytes>,
-    /// The number of the last checkpoint of the live lease.
-    checkpoint_number: u64,
     pub(super) joins: Option<BatchId>,
     pub(super) skipped: bool,
     /// Start of its retention.
@@ -59,6 +65,7 @@ pub(super) struct ModelQueue {
     pub(super) paused: bool,
     pub(super) draining: bool,
     pub(super) incarnation: u32,
+    pub(super) shares: Shares,
 }
 
 #[derive(Clone, Debug)]
@@ -87,6 +94,8 @@ pub(super) struct Naive {
     pub(super) jobs: Vec<ModelJob>,
     pub(super) batches: Vec<ModelBatch>,
     pub(super) sessions: Vec<SessionId>,
+    /// The worker of each session that was ever opened.
+    pub(super) workers: BTreeMap<SessionId, usize>,
     /// Dedupe keys with a window: the incarnation of the queue, the key, the job, and the end.
     pub(super) windows: Vec<(u32, Arc<str>, JobId, u64)>,
     /// All jobs and batches that were ever completed.
@@ -102,6 +111,19 @@ fn is_over(state: State) -> bool {
     matches!(state, State::Completed | State::Dead | State::Cancelled)
 }
 
+impl ModelJob {
+    fn is_running(&self) -> bool {
+        self.tries.iter().any(|one| one.outcome.is_none())
+    }
+
+    fn revoke(&mut self) {
+        self.cancel = true;
+        self.tries
+            .iter_mut()
+            .for_each(|one| one.revoking = Some(RevokeCause::Cancelled));
+    }
+}
+
 impl Naive {
     pub(super) fn queue(&mut self, number: usize) -> &mut ModelQueue {
         if !self.queues.contains_key(&number) {
@@ -111,6 +133,7 @@ impl Naive {
                 paused: false,
                 draining: false,
                 incarnation: self.incarnations,
+                shares: Shares::default(),
             };
             self.queues.insert(number, queue);
         }
@@ -164,13 +187,13 @@ impl Naive {
         }
         self.check_dependencies(&new)?;
         if !new.is_empty() {
-            self.check_room(queue, new.len())?;
+            self.check_room(queue, &new)?;
         }
         self.queue(queue);
         Ok(known)
     }
 
-    pub(super) fn check_room(&self, queue: usize, new: usize) -> Expected<()> {
+    pub(super) fn check_room(&self, queue: usize, new: &[&NewJob]) -> Expected<()> {
         let Some(row) = self.queues.get(&queue) else {
             return Ok(());
         };
@@ -178,10 +201,10 @@ impl Naive {
             .jobs
             .iter()
             .filter(|job| job.queue == queue && !self.is_kept(job));
-        if row.draining || (held.count() + new) as u64 > row.settings.max_jobs {
+        if row.draining || (held.count() + new.len()) as u64 > row.settings.max_jobs {
             return Err(Code::OverQuota);
         }
-        Ok(())
+        self.check_quotas(queue, new)
     }
 
     pub(super) fn add(&mut self, id: JobId, queue: usize, new: NewJob, joins: Option<BatchId>) {
@@ -214,10 +237,8 @@ impl Naive {
             releases: 0,
             result: None,
             cancel: false,
-            revoking: None,
-            extensions: 0,
+            is_copied: false,
             checkpoint: None,
-            checkpoint_number: 0,
             joins,
             skipped: false,
             retired: None,
@@ -240,13 +261,14 @@ impl Naive {
     }
 
     pub(super) fn grant(&mut self, lease: &Lease, session: SessionId) {
+        let (now, worker) = (self.now, self.workers[&session]);
+        self.start(lease.job, worker);
         let job = self.job(lease.job).unwrap();
-        assert_eq!(job.state, State::Ready);
-        job.state = State::Leased;
+        match job.state {
+            State::Leased => job.is_copied = true,
+            _ => (job.state, job.at) = (State::Leased, now),
+        }
         job.holds_key &= job.new.rules().dedupe != Some(Dedupe::Until(DedupeUntil::Begun));
-        job.extensions = 0;
-        job.checkpoint_number = 0;
-        job.revoking = None;
         assert_eq!(lease.payload, job.new.payload);
         assert_eq!(lease.checkpoint, job.checkpoint);
         assert_eq!(lease.attempt as usize, job.tries.len() + 1);
@@ -261,6 +283,13 @@ impl Naive {
             session,
             outcome: None,
             said: None,
+            worker,
+            started: now,
+            ended: 0,
+            revoking: None,
+            extensions: 0,
+            checkpoint: 0,
+            is_straggler: false,
         });
     }
 
@@ -292,13 +321,13 @@ impl Naive {
         }
     }
 
-    /// Returns the job of a lease. Fails if the lease is not live.
-    fn live(&mut self, lease: LeaseId, session: Option<SessionId>) -> Expected<&mut ModelJob> {
-        let (id, n) = self.find(lease, session)?;
+    /// Returns the job and the attempt of a lease. Fails if the lease is not live.
+    fn live(&mut self, lease: LeaseId) -> Expected<(&mut ModelJob, usize)> {
+        let (id, n) = self.find(lease, None)?;
         let job = self.job(id).unwrap();
         match job.tries[n].outcome {
             Some(outcome) => Err(Self::ended(job, n, outcome)),
-            None => Ok(job),
+            None => Ok((job, n)),
         }
     }
 
@@ -321,7 +350,7 @@ impl Naive {
         }
         let is_complete = matches!(said, Settlement::Complete(_));
         if job.cancel {
-            self.end(id, AttemptOutcome::Cancelled, None, delay);
+            self.end(settle.lease, AttemptOutcome::Cancelled, None, delay);
             return if is_complete {
                 Err(Code::AlreadySettled)
             } else {
@@ -338,28 +367,46 @@ impl Naive {
             Settlement::Fail(_) => AttemptOutcome::Failed,
             Settlement::Release => AttemptOutcome::Released,
         };
-        self.end(id, outcome, Some(said), delay);
+        self.end(settle.lease, outcome, Some(said), delay);
         Ok(())
     }
 
-    /// Ends the live lease of a job.
+    /// Ends a live lease.
     pub(super) fn end(
         &mut self,
-        id: JobId,
+        lease: LeaseId,
         outcome: AttemptOutcome,
         said: Option<Settlement>,
         delay: &dyn Fn(JobId) -> Option<u64>,
     ) {
-        let now = self.now;
+        let (now, (id, n)) = (self.now, self.find(lease, None).unwrap());
         let queue = self.job(id).unwrap().queue;
         let settings = self.queue(queue).settings.clone();
         let job = self.job(id).unwrap();
         let max = job.new.max_attempts.unwrap_or(settings.max_attempts);
-        let attempt = job.tries.last_mut().unwrap();
-        attempt.outcome = Some(outcome);
+        let attempt = &mut job.tries[n];
+        (attempt.outcome, attempt.ended) = (Some(outcome), now);
         attempt.said.clone_from(&said);
-        if let Some(Settlement::Fail(failure)) = &said {
-            job.error = Some(failure.error.clone());
+        // The last attempt that has an error counts, which need not be the last one to end.
+        job.error = job
+            .tries
+            .iter()
+            .rev()
+            .find_map(|one| match &one.said {
+                Some(Settlement::Fail(failure)) => Some(failure.error.clone()),
+                _ => None,
+            })
+            .or(job.error.take());
+        self.judge(id, n);
+        let job = self.job(id).unwrap();
+        if job.state == State::Completed {
+            return self.settled(id);
+        }
+        if job.is_running() && outcome != AttemptOutcome::Completed {
+            return;
+        }
+        if job.is_running() {
+            job.revoke();
         }
         let mut backoff = None;
         job.state = match outcome {
@@ -420,7 +467,6 @@ impl Naive {
 
     /// Starts the retention of a job after a change of its state, unless its batch needs it.
     pub(super) fn settled(&mut self, id: JobId) {
-        let now = self.now;
         let closed = |batches: &[ModelBatch], id: BatchId| {
             batches.iter().any(|batch| batch.id == id && batch.closed)
         };
@@ -431,7 +477,7 @@ impl Naive {
             .new
             .batch
             .is_some_and(|(batch, _)| !closed(&self.batches, batch));
-        job.retired = (is_over(job.state) && !needed).then_some(now);
+        job.retired = (is_over(job.state) && !needed && !job.is_running()).then_some(job.at);
         if job.state != State::Dead {
             job.skipped = false;
         }
@@ -479,10 +525,7 @@ impl Naive {
         let job = self.job(id).unwrap();
         match job.state {
             State::Completed | State::Cancelled => {}
-            State::Leased => {
-                job.cancel = true;
-                job.revoking = Some(RevokeCause::Cancelled);
-            }
+            State::Leased => job.revoke(),
             State::Ready | State::Delayed | State::Blocked | State::Dead => {
                 job.state = State::Cancelled;
                 job.at = now;
@@ -518,12 +561,12 @@ impl Naive {
     }
 
     pub(super) fn extend(&mut self, lease: LeaseId) -> Expected<bool> {
-        let job = self.live(lease, None)?;
-        match job.revoking {
+        let (job, n) = self.live(lease)?;
+        match job.tries[n].revoking {
             Some(RevokeCause::Cancelled) => Ok(true),
             Some(RevokeCause::Stalled) => Err(Code::LeaseExpired),
             None => {
-                job.extensions += 1;
+                job.tries[n].extensions += 1;
                 Ok(false)
             }
         }
@@ -535,10 +578,13 @@ impl Naive {
         number: u64,
         data: Bytes,
     ) -> Expected<bool> {
-        let job = self.live(lease, None)?;
-        if number == 0 || number >= job.checkpoint_number {
+        let (job, n) = self.live(lease)?;
+        if job.state == State::Completed {
+            return Err(Code::AlreadySettled);
+        }
+        if number == 0 || number >= job.tries[n].checkpoint {
             job.checkpoint = Some(data);
-            job.checkpoint_number = job.checkpoint_number.max(number);
+            job.tries[n].checkpoint = job.tries[n].checkpoint.max(number);
         }
         Ok(job.cancel)
     }
@@ -550,26 +596,25 @@ impl Naive {
         cause: ExpireCause,
         delay: &dyn Fn(JobId) -> Option<u64>,
     ) -> u64 {
-        let Ok(job) = self.live(lease, None) else {
+        let Ok((job, n)) = self.live(lease) else {
             return 0;
         };
-        let outcome = match (job.revoking, cause) {
-            _ if job.extensions != extensions => return 0,
+        let outcome = match (job.tries[n].revoking, cause) {
+            _ if job.tries[n].extensions != extensions => return 0,
             (Some(RevokeCause::Stalled), _) => AttemptOutcome::Stalled,
             (Some(RevokeCause::Cancelled), _) => AttemptOutcome::Cancelled,
             (None, ExpireCause::Silent) => AttemptOutcome::Lost,
             (None, ExpireCause::Unlisted) => AttemptOutcome::Unclaimed,
             (None, ExpireCause::Revoked) => return 0,
         };
-        let id = job.id;
-        self.end(id, outcome, None, delay);
+        self.end(lease, outcome, None, delay);
         1
     }
 
     pub(super) fn stall(&mut self, lease: LeaseId) -> u64 {
-        match self.live(lease, None) {
-            Ok(job) if job.revoking.is_none() => {
-                job.revoking = Some(RevokeCause::Stalled);
+        match self.live(lease) {
+            Ok((job, n)) if job.tries[n].revoking.is_none() => {
+                job.tries[n].revoking = Some(RevokeCause::Stalled);
                 1
             }
             _ => 0,
@@ -748,7 +793,7 @@ impl Naive {
         for (child, state) in children {
             if is_over(state) {
                 let child = self.job(child).unwrap();
-                (child.retired, child.at) = (Some(now), now);
+                (child.retired, child.at) = ((!child.is_running()).then_some(now), now);
             } else {
                 self.cancel(child);
             }
@@ -842,6 +887,7 @@ impl Naive {
             self.remove(id);
         }
         self.forget_batches();
+        self.advance_shares();
     }
 
     /// Removes batches after their retention, once their children are removed.

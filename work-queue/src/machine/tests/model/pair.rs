@@ -3,7 +3,7 @@
 use super::super::*;
 use super::naive::{Expected, KEPT_MAX, ModelJob, Naive};
 use super::rules::ModelSchedule;
-use super::steps::{SPARE, Spec, Step, queue_name, settlement};
+use super::steps::{SPARE, Spec, Step, WORKERS, queue_name, resources, settlement};
 use quorate_core::types::number_of;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,6 +41,16 @@ fn copy(rig: &Rig) -> impl Fn(JobId) -> JobId + '_ {
             .find(|(_, job)| is_copy(job))
             .expect("the job has moved (P17)")
             .0
+    }
+}
+
+/// Returns the request of a worker.
+fn request_of(worker: usize, queue: usize, session: Option<SessionId>, max: u32) -> LeaseRequest {
+    LeaseRequest {
+        queue: queue_name(queue),
+        worker: text(&worker.to_string()),
+        provides: resources(worker),
+        ..request(session, max)
     }
 }
 
@@ -146,6 +156,7 @@ impl Pair {
             batch,
             labels: vec![(text("priority"), text(&spec.priority.to_string()))],
             rules: rules.boxed(),
+            sharing: spec.sharing.clone(),
             ..NewJob::default()
         }
     }
@@ -272,6 +283,10 @@ impl Pair {
 
     fn enqueue(&mut self, queue: usize, specs: &[Spec]) {
         let jobs: Vec<_> = specs.iter().map(|spec| self.new_job(spec)).collect();
+        self.enqueue_jobs(queue, jobs);
+    }
+
+    fn enqueue_jobs(&mut self, queue: usize, jobs: Vec<NewJob>) {
         let expected = self.model.enqueue(queue, &jobs);
         let command = Command::Enqueue {
             queue: queue_name(queue),
@@ -303,17 +318,25 @@ impl Pair {
     }
 
     /// Compares the leases of a response with those of the model.
-    fn granted(&mut self, queue: usize, max: u32, session: SessionId, leases: &[Lease]) {
+    fn granted(
+        &mut self,
+        (queue, worker): (usize, usize),
+        max: u32,
+        session: SessionId,
+        leases: &[Lease],
+    ) {
         self.model.queue(queue);
         if !self.model.sessions.contains(&session) {
             self.model.sessions.push(session);
+            self.model.workers.insert(session, worker);
             self.sessions.push(session);
         }
         for lease in leases {
-            assert_eq!(
-                Some(lease.job),
-                self.model.next(queue),
-                "by priority, then in order of arrival (P7)"
+            let choices = self.model.choices(queue, worker);
+            assert!(
+                choices.contains(&Some(lease.job)),
+                "in order and within the limits (P7, P19, P21): {} {choices:?}",
+                lease.job
             );
             let is_newer = |other: &LeaseId| number_of(other.0) < number_of(lease.id.0);
             assert!(self.leases.iter().all(is_newer), "tokens only grow (P3)");
@@ -321,16 +344,63 @@ impl Pair {
             self.leases.push(lease.id);
         }
         if leases.len() < max as usize {
-            assert_eq!(self.model.next(queue), None, "ready jobs are leased");
+            assert!(
+                self.model.choices(queue, worker).contains(&None),
+                "ready jobs are leased"
+            );
         }
     }
 
-    fn lease(&mut self, queue: usize, max: u32, session: Option<usize>) {
+    fn straggle(&mut self, queue: usize) {
+        let mut settings = self
+            .model
+            .queues
+            .get(&queue)
+            .map(|row| row.settings.clone())
+            .unwrap_or_default();
+        settings.speculation = Some(Speculation {
+            quantile: 0.5,
+            budget: 0.5,
+        });
+        self.step(&Step::Configure(queue, settings));
+        let sharing = Sharing {
+            idempotent: true,
+            ..Sharing::default()
+        }
+        .shared();
+        for round in 0..6 {
+            self.enqueue_jobs(
+                queue,
+                vec![NewJob {
+                    priority: 0,
+                    sharing: sharing.clone(),
+                    ..job("a")
+                }],
+            );
+            self.step(&Step::Lease(queue, 1, None, 0));
+            if let Some(&lease) = self.leases.last().filter(|_| round < 5) {
+                let (session, settlement) = (None, complete("done"));
+                self.settle_all(
+                    vec![Settle {
+                        lease,
+                        session,
+                        settlement,
+                    }],
+                    None,
+                );
+                self.settle_model();
+            }
+        }
+        self.step(&Step::Pass(1));
+        self.step(&Step::Lease(queue, 3, None, 1));
+    }
+
+    fn lease(&mut self, queue: usize, max: u32, session: Option<usize>, worker: usize) {
         let session = session.and_then(|n| pick(&self.sessions, n));
-        let request = LeaseRequest {
-            queue: queue_name(queue),
-            ..request(session, max)
-        };
+        let worker = session
+            .and_then(|session| self.model.workers.get(&session))
+            .map_or(worker, |known| *known);
+        let request = request_of(worker, queue, session, max);
         let open = session.is_none_or(|session| self.model.sessions.contains(&session));
         let wait_key = self
             .rig
@@ -344,7 +414,7 @@ impl Pair {
             }) => {
                 assert!(open);
                 assert_eq!(wait_key, max > 0 && leases.is_empty());
-                self.granted(queue, max, session, &leases);
+                self.granted((queue, worker), max, session, &leases);
             }
             other => {
                 assert!(!open && !wait_key);
@@ -376,10 +446,8 @@ impl Pair {
 
     fn settle_all(&mut self, settle: Vec<Settle>, then: Option<usize>) {
         self.last = settle.last().cloned().or(self.last.take());
-        let request = then.map(|queue| LeaseRequest {
-            queue: queue_name(queue),
-            ..request(None, 1)
-        });
+        let worker = self.leases.len() % WORKERS;
+        let request = then.map(|queue| request_of(worker, queue, None, 1));
         let command = Command::Settle {
             settle: settle.clone(),
             then: request,
@@ -393,7 +461,7 @@ impl Pair {
             self.review();
         }
         if let Some((session, leases)) = leased {
-            self.granted(then.unwrap(), 1, session, &leases);
+            self.granted((then.unwrap(), worker), 1, session, &leases);
         }
         self.rig.drain();
     }
@@ -407,12 +475,8 @@ impl Pair {
             ExpireCause::Unlisted,
             ExpireCause::Revoked,
         ][usize::from(cause)];
-        let known = self
-            .model
-            .jobs
-            .iter()
-            .find(|job| job.tries.iter().any(|t| t.lease == lease));
-        let extensions = known.map_or(0, |job| job.extensions) + u32::from(!current);
+        let known = self.model.running().find(|(_, one)| one.lease == lease);
+        let extensions = known.map_or(0, |(_, one)| one.extensions) + u32::from(!current);
         let command = Command::ExpireLeases {
             leases: vec![(lease, extensions)],
             cause,
@@ -634,11 +698,11 @@ impl Pair {
                 if settings.dead_letter.is_some() {
                     model.queue(SPARE);
                 }
-                model.queue(queue).settings = settings.clone();
+                model.configure(queue, settings.clone());
                 agree(
                     self.done(Command::Configure {
                         queue: queue_name(queue),
-                        settings,
+                        settings: settings.into(),
                     }),
                     Ok(()),
                 );
@@ -662,14 +726,14 @@ impl Pair {
                     return;
                 }
                 agree(got, Ok(()));
-                for (id, cancel) in held(model, session) {
+                for (lease, _, cancel) in held(model, session) {
                     let outcome = if cancel {
                         AttemptOutcome::Cancelled
                     } else {
                         AttemptOutcome::Released
                     };
                     let said = (!cancel).then_some(Settlement::Release);
-                    model.end(id, outcome, said, &Self::delay(rig));
+                    model.end(lease, outcome, said, &Self::delay(rig));
                 }
                 model.sessions.retain(|other| *other != session);
             }
@@ -694,7 +758,22 @@ impl Pair {
     pub(super) fn step(&mut self, step: &Step) {
         match step {
             Step::Enqueue(queue, specs) => self.enqueue(*queue, specs),
-            Step::Lease(queue, max, session) => self.lease(*queue, *max, *session),
+            Step::Lease(queue, max, session, worker) => self.lease(*queue, *max, *session, *worker),
+            Step::Straggle(queue) => self.straggle(*queue),
+            &Step::Quarantine(number, worker, is_quarantined) => {
+                let expected = self.model.quarantine(number, worker, is_quarantined);
+                let (queue, worker, reason) =
+                    (queue_name(number), text(&worker.to_string()), text(""));
+                let command = match is_quarantined {
+                    true => Command::QuarantineWorker {
+                        queue,
+                        worker,
+                        reason,
+                    },
+                    false => Command::ReleaseWorker { queue, worker },
+                };
+                agree(self.done(command), expected);
+            }
             Step::Settle(picks, then) => self.settle(picks, *then),
             Step::SettleByOther(n) => {
                 if let (Some(lease), Some(session)) =
@@ -804,9 +883,9 @@ impl Pair {
         let mut sessions = std::mem::take(&mut self.model.sessions);
         sessions.sort();
         for session in sessions {
-            for (id, cancel) in held(&self.model, session) {
+            for (lease, id, cancel) in held(&self.model, session) {
                 self.model
-                    .end(id, AttemptOutcome::Unclaimed, None, &|_| None);
+                    .end(lease, AttemptOutcome::Unclaimed, None, &|_| None);
                 if cancel {
                     self.model.cancel(id);
                 }
@@ -822,7 +901,7 @@ impl Pair {
         for (job, position) in seen {
             if let Some(events) = watch(&self.rig, job, Some(position)) {
                 assert_eq!(events[0].kind, EventKind::Reset);
-                assert!(events[0].position > position, "revisions only grow");
+                assert!(events[1].position > position, "revisions only grow");
             }
         }
     }
@@ -891,12 +970,32 @@ impl Pair {
             assert_eq!(page.iter().map(|view| view.id).collect::<Vec<_>>(), ids);
             // With both, the position is an estimate.
             let is_exact = row.settings.ageing_ms == 0 || row.settings.order == Order::Fifo;
-            let order = self.model.order(number);
+            let order = self
+                .model
+                .order(number, |job| !job.new.sharing().is_keyed());
             for view in page {
                 let job = jobs().find(|job| job.id == view.id).unwrap();
                 compare(&view, job);
-                let ahead = order.iter().position(|id| *id == job.id);
+                let ahead = order.iter().position(|other| other.id == job.id);
                 compare_rules(&view.waiting, job, row.paused, ahead.filter(|_| is_exact));
+                if job.state == State::Ready {
+                    let names = |rule| view.waiting.iter().any(|waiting| waiting.rule == rule);
+                    assert_eq!(
+                        (names(Rule::Concurrency), names(Rule::Rate)),
+                        self.model.is_limited(job)
+                    );
+                }
+            }
+            for (worker, record) in &row.shares.workers {
+                let worker = ask(Query::Worker {
+                    worker: text(&worker.to_string()),
+                });
+                let mut queues = worker.and_then(Answer::worker).unwrap().queues.into_iter();
+                let shown = queues.find(|one| one.queue == queue_name(number)).unwrap();
+                assert_eq!(
+                    (shown.state, shown.until),
+                    (record.state, record.until.map(LogTime))
+                );
             }
         }
         for id in &self.batches {
@@ -942,19 +1041,12 @@ impl Pair {
     }
 }
 
-fn held(model: &Naive, session: SessionId) -> Vec<(JobId, bool)> {
-    let mut held: Vec<_> = model
-        .jobs
-        .iter()
-        .filter(|job| {
-            job.state == State::Leased && job.tries.last().is_some_and(|t| t.session == session)
-        })
-        .map(|job| (job.tries.last().unwrap().lease, job.id, job.cancel))
-        .collect();
+/// Returns the live leases of a session with their jobs, and whether they are cancelled.
+fn held(model: &Naive, session: SessionId) -> Vec<(LeaseId, JobId, bool)> {
+    let own = model.running().filter(|(_, one)| one.session == session);
+    let mut held = Vec::from_iter(own.map(|(job, one)| (one.lease, job.id, job.cancel)));
     held.sort();
-    held.into_iter()
-        .map(|(_, id, cancel)| (id, cancel))
-        .collect()
+    held
 }
 
 fn compare(view: &JobView, job: &ModelJob) {

@@ -14,13 +14,17 @@ pub(super) struct ModelSchedule {
 }
 
 impl Naive {
-    /// Returns the ready jobs of a queue in the order in which they would be leased.
-    pub(super) fn order(&self, queue: usize) -> Vec<JobId> {
+    /// Returns the selected ready jobs of a queue in the order in which they would be leased without fairness.
+    pub(super) fn order(
+        &self,
+        queue: usize,
+        is_selected: impl Fn(&ModelJob) -> bool,
+    ) -> Vec<&ModelJob> {
         let settings = &self.queues[&queue].settings;
         let mut ready: Vec<_> = self
             .jobs
             .iter()
-            .filter(|job| job.queue == queue && job.state == State::Ready)
+            .filter(|job| job.queue == queue && job.state == State::Ready && is_selected(job))
             .collect();
         // The priority in units of time, minus the age.
         let aged = |job: &&&ModelJob| {
@@ -47,19 +51,11 @@ impl Naive {
                     .filter(|other| other.new.priority == job.new.priority);
                 equal.all(|other| (deadline(job), job.id) <= (deadline(other), other.id))
             };
-            let next = ready.iter().filter(is_first).min_by_key(aged).unwrap().id;
-            ready.retain(|job| job.id != next);
+            let next = *ready.iter().filter(is_first).min_by_key(aged).unwrap();
+            ready.retain(|job| job.id != next.id);
             order.push(next);
         }
         order
-    }
-
-    /// Returns the job that must be leased next.
-    pub(super) fn next(&self, queue: usize) -> Option<JobId> {
-        self.order(queue)
-            .first()
-            .copied()
-            .filter(|_| !self.queues[&queue].paused)
     }
 
     /// Returns the job whose window contains the dedupe key of a new job.
@@ -246,7 +242,8 @@ impl Naive {
         ids.sort();
         ids.truncate(redrive.max.map_or(usize::MAX, |max| max as usize));
         for (count, id) in (0..).zip(&ids) {
-            if let Some(Err(code)) = to.map(|to| self.check_room(to, 1)) {
+            let new = self.job(*id).unwrap().new.clone();
+            if let Some(Err(code)) = to.map(|to| self.check_room(to, &[&new])) {
                 return if count == 0 { Err(code) } else { Ok(count) };
             }
             let from = now

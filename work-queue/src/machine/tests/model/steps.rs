@@ -14,7 +14,11 @@ pub(super) const SPARE: usize = QUEUES;
 #[derive(Clone, Debug)]
 pub(super) enum Step {
     Enqueue(usize, Vec<Spec>),
-    Lease(usize, u32, Option<usize>),
+    Lease(usize, u32, Option<usize>, usize),
+    /// Quarantines a worker, or releases it.
+    Quarantine(usize, usize, bool),
+    /// Runs enough idempotent jobs for speculation, and lets two workers lease another one.
+    Straggle(usize),
     Settle(Vec<(usize, u8)>, Option<usize>),
     SettleByOther(usize),
     Again,
@@ -58,6 +62,71 @@ pub(super) struct Spec {
     pub(super) deadline: Option<u64>,
     pub(super) dedupe: Option<Dedupe>,
     pub(super) depends_on: Vec<(usize, OnDeadDependency)>,
+    pub(super) sharing: Option<Arc<Sharing>>,
+}
+
+/// Number of workers.
+pub(super) const WORKERS: usize = 3;
+
+/// Returns the resources of a worker, which are also those that jobs require.
+pub(super) fn resources(worker: usize) -> Resources {
+    match worker {
+        0 => Resources::new()
+            .quantity("gpu", 2)
+            .labels("codec", ["av1", "h264"]),
+        1 => Resources::new().quantity("gpu", 1),
+        _ => Resources::new(),
+    }
+}
+
+fn sharing() -> impl Strategy<Value = Option<Arc<Sharing>>> {
+    let keys = (
+        prop::option::of(0..2_u32),
+        prop::option::weighted(0.7, 1..3_u32),
+    );
+    let sharing = (keys, select(vec![0, 1, 1, 2, 2, 2]), any::<bool>());
+    prop::option::weighted(0.5, sharing).prop_map(|sharing| {
+        let ((concurrency, weight), requires, idempotent) = sharing?;
+        let key = |number: u32| text(&number.to_string());
+        Sharing {
+            concurrency_key: concurrency.map(key),
+            fairness_key: weight.map(key),
+            weight,
+            requires: resources(requires),
+            idempotent,
+        }
+        .shared()
+    })
+}
+
+/// Returns default settings with random limits. Each bucket gets a token every second, and stores two.
+fn limits() -> impl Strategy<Value = Settings> {
+    let some = |values| prop::option::weighted(0.3, values);
+    let flags = [0.2, 0.2, 0.5, 0.2].map(prop::bool::weighted);
+    (some(2..4_u32), some(1..3_u32), some(1..3_u32), flags).prop_map(
+        |(max, per_key, failures, [has_rate, has_key_rate, is_fair, has_quota])| Settings {
+            concurrency: Concurrency { max, per_key },
+            rate: Rate {
+                per_second: has_rate.then_some(1.0),
+                burst: has_rate.then_some(2),
+                per_key: KeyRate {
+                    per_second: has_key_rate.then_some(1.0),
+                    burst: has_key_rate.then_some(2),
+                },
+            },
+            fairness: if is_fair {
+                Fairness::Weighted
+            } else {
+                Fairness::None
+            },
+            max_jobs_per_key: has_quota.then_some(3),
+            quarantine: failures.map(|failures| Quarantine {
+                failures,
+                duration_ms: 5_000,
+            }),
+            ..Settings::default()
+        },
+    )
 }
 
 pub(super) fn spec() -> impl Strategy<Value = Spec> {
@@ -88,17 +157,21 @@ pub(super) fn spec() -> impl Strategy<Value = Spec> {
                 1..3,
             ),
         ),
+        sharing(),
     )
         .prop_map(
-            |(priority, delay, key, place, max_attempts, deadline, dedupe, depends_on)| Spec {
-                deadline,
-                dedupe,
-                depends_on: depends_on.unwrap_or_default(),
-                priority,
-                delay,
-                key: key.filter(|_| place.is_none()),
-                place,
-                max_attempts,
+            |(priority, delay, key, place, max_attempts, deadline, dedupe, depends_on, sharing)| {
+                Spec {
+                    sharing,
+                    deadline,
+                    dedupe,
+                    depends_on: depends_on.unwrap_or_default(),
+                    priority,
+                    delay,
+                    key: key.filter(|_| place.is_none()),
+                    place,
+                    max_attempts,
+                }
             },
         )
 }
@@ -112,9 +185,17 @@ fn settings() -> impl Strategy<Value = Settings> {
         order,
         select(vec![0, 300]),
         any::<bool>(),
+        limits(),
     )
         .prop_map(
-            |(max_jobs, [completed, dead, cancelled], order, ageing_ms, has_dead_letter)| {
+            |(
+                max_jobs,
+                [completed, dead, cancelled],
+                order,
+                ageing_ms,
+                has_dead_letter,
+                limits,
+            )| {
                 Settings {
                     max_jobs,
                     retention_ms: Retention {
@@ -124,9 +205,14 @@ fn settings() -> impl Strategy<Value = Settings> {
                     },
                     max_attempts: 2,
                     order,
-                    ageing_ms,
+                    // The model does not know whose turn it is, and so which job competes for its priority.
+                    ageing_ms: if limits.fairness == Fairness::None {
+                        ageing_ms
+                    } else {
+                        0
+                    },
                     dead_letter: has_dead_letter.then(|| queue_name(SPARE)),
-                    ..Settings::default()
+                    ..limits
                 }
             },
         )
@@ -170,7 +256,9 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
     let on_dead = prop_oneof![Just(OnDead::Hold), Just(OnDead::Join), Just(OnDead::Cancel)];
     prop_oneof![
         12 => (queue.clone(), prop::collection::vec(spec(), 1..4)).prop_map(|(q, s)| Step::Enqueue(q, s)),
-        14 => (queue.clone(), 0..4_u32, prop::option::of(any.clone())).prop_map(|(q, n, s)| Step::Lease(q, n, s)),
+        14 => (queue.clone(), 0..4_u32, prop::option::of(any.clone()), 0..WORKERS).prop_map(|(q, n, s, w)| Step::Lease(q, n, s, w)),
+        1 => (queue.clone(), 0..WORKERS, prop::bool::weighted(0.4)).prop_map(|(q, w, is)| Step::Quarantine(q, w, is)),
+        1 => queue.clone().prop_map(Step::Straggle),
         16 => (prop::collection::vec((any.clone(), 0..9_u8), 1..3), prop::option::of(queue.clone()))
             .prop_map(|(s, q)| Step::Settle(s, q)),
         1 => any.clone().prop_map(Step::SettleByOther),
@@ -190,12 +278,12 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => queue.clone().prop_map(Step::Purge),
         1 => queue.clone().prop_map(Step::Drain),
         4 => (0..=SPARE, redrive()).prop_map(|(q, r)| Step::Redrive(q, r)),
-        1 => (0..3_u32).prop_map(|n| Step::Lease(SPARE, n, None)),
+        1 => (0..3_u32).prop_map(|n| Step::Lease(SPARE, n, None, 0)),
         2 => (select(vec![20, 30]), missed, overlap, prop::bool::weighted(0.1), prop::bool::weighted(0.1))
             .prop_map(|(s, m, o, p, delete)| if delete { Step::DeleteSchedule } else { Step::PutSchedule(s, m, o, p) }),
         2 => Just(Step::Tick),
         1 => queue.clone().prop_map(Step::Delete),
-        3 => (queue.clone(), settings()).prop_map(|(q, s)| Step::Configure(q, s)),
+        5 => (queue.clone(), settings()).prop_map(|(q, s)| Step::Configure(q, s)),
         1 => any.clone().prop_map(Step::CloseSession),
         1 => any.clone().prop_map(Step::Forget),
         6 => prop_oneof![Just(1_u64), Just(400), Just(2_000), Just(9_000), Just(70_000)].prop_map(Step::Pass),

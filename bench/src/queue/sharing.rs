@@ -1,0 +1,136 @@
+//! `--sharing`: the cost of limits, fairness and resources.
+//!
+//! The limits are checked for each job, but are too high to hold one back. Each load has a new cluster.
+
+use super::phases::Until;
+use super::{JOBS_MAX, QUEUE, WorkQueue, check_accounting, connect, settings};
+use crate::output::{columns, note, row};
+use anyhow::Result;
+use quorate_work_queue::{Fairness, Resources, Sharing, limits};
+use serde::Serialize;
+use std::sync::Arc;
+
+/// The number of concurrency keys, and of fairness keys.
+const KEYS: u32 = 100;
+const OWNERS: u32 = 10;
+
+/// The number of jobs that no worker can run.
+const UNMATCHED: u32 = 100_000;
+
+/// The loads: their names, whether their jobs have keys, and their jobs that no worker can run.
+const LOADS: [(&str, bool, u32); 3] = [
+    ("plain jobs", false, 0),
+    ("limits, fairness and resources", true, 0),
+    (
+        "plain jobs behind 100,000 that cannot run",
+        false,
+        UNMATCHED,
+    ),
+];
+
+/// The medians of a load, in jobs per second.
+#[derive(Debug, Serialize)]
+pub(super) struct Rates {
+    load: &'static str,
+    enqueue: f64,
+    cycle: f64,
+    /// For both phases, one after the other.
+    total: f64,
+}
+
+/// Returns the options of the jobs, and the resources of a worker.
+pub(super) fn keys() -> (Vec<Arc<Sharing>>, Resources) {
+    let options = |key: u32| {
+        let mut sharing = Sharing::default();
+        sharing.concurrency_key = Some(format!("key-{key}").into());
+        sharing.fairness_key = Some(format!("owner-{}", key % OWNERS).into());
+        sharing.weight = Some(1 + key % OWNERS);
+        sharing.requires = Resources::new().quantity("cpu", u64::from(1 + key / OWNERS % 2));
+        Arc::new(sharing)
+    };
+    (
+        (0..KEYS).map(options).collect(),
+        Resources::new().quantity("cpu", 1 << 20),
+    )
+}
+
+pub(super) async fn measure(options: &WorkQueue, rounds: u32) -> Result<Vec<Rates>> {
+    let mut results = LOADS.map(|_| Vec::new());
+    for round in 1..=rounds {
+        for ((name, is_keyed, unmatched), results) in LOADS.into_iter().zip(&mut results) {
+            note(format!("round {round}: {name}"));
+            results.push(
+                run(
+                    &WorkQueue {
+                        is_keyed,
+                        ..options.clone()
+                    },
+                    unmatched,
+                )
+                .await?,
+            );
+        }
+    }
+    let medians = |((load, ..), results): ((&'static str, bool, u32), Vec<[f64; 3]>)| {
+        let [enqueue, cycle, total] = [0, 1, 2].map(|phase| {
+            let mut rates = Vec::from_iter(results.iter().map(|rates| rates[phase]));
+            rates.sort_by(f64::total_cmp);
+            rates[rates.len() / 2]
+        });
+        Rates {
+            load,
+            enqueue,
+            cycle,
+            total,
+        }
+    };
+    Ok(LOADS.into_iter().zip(results).map(medians).collect())
+}
+
+async fn run(options: &WorkQueue, unmatched: u32) -> Result<[f64; 3]> {
+    let nodes = options.start().await?;
+    let queue = connect(&nodes)?;
+    if options.is_keyed {
+        let (mut settings, max) = (settings(), Some(limits::LIMIT_MAX));
+        (settings.concurrency.max, settings.concurrency.per_key) = (max, max);
+        (settings.rate.per_second, settings.rate.per_key.per_second) =
+            (max.map(f64::from), max.map(f64::from));
+        (settings.fairness, settings.max_jobs_per_key) = (Fairness::Weighted, Some(JOBS_MAX));
+        queue.configure(QUEUE, settings).await?;
+    }
+    let job = queue
+        .job(QUEUE, "")
+        .requires(Resources::new().quantity("gpu", 1))
+        .build()?;
+    for jobs in quorate_work_queue::requests((0..unmatched).map(|_| job.clone())) {
+        queue.add(QUEUE, jobs).await?;
+    }
+    let load = options.new_load(options.transport(&nodes).await?, JOBS_MAX);
+    let enqueue = load.enqueue(Until::Jobs(options.jobs)).await?;
+    let cycle = load.drain(enqueue.jobs).await?.per_second;
+    check_accounting(load.ledger.accounting())?;
+    Ok([
+        enqueue.per_second,
+        cycle,
+        1.0 / (1.0 / enqueue.per_second + 1.0 / cycle),
+    ])
+}
+
+#[allow(clippy::ptr_arg, reason = "the type of the report")]
+pub(super) fn table(loads: &Vec<Rates>) -> String {
+    let mut rows = vec![row![
+        "",
+        "enqueue/s",
+        "lease + complete/s",
+        "both/s",
+        "ratio",
+        "aim"
+    ]];
+    for load in loads {
+        let [enqueue, cycle, total] =
+            [load.enqueue, load.cycle, load.total].map(|rate| format!("{rate:.0}"));
+        let ratio = format!("{:.2}x", load.total / loads[0].total);
+        rows.push(row![load.load, enqueue, cycle, total, ratio, ">= 0.9x"]);
+    }
+    columns(1, &rows)
+}

@@ -1,0 +1,360 @@
+//! Limits on concurrency and rate, the turns of fairness keys, and their quotas.
+//!
+//! A rate is a token bucket in the form of the generic cell rate algorithm: a bucket stores the time at which it is full again. An
+//! alarm ends the state "empty", so that the choice of the next job does not depend on the time, and waiting workers are woken.
+//!
+//! Fairness is deficit round robin (Shreedhar and Varghese, 1995) in which each job costs one and the quantum is the weight. The
+//! round is ordered by the revision at which a key has joined it or has ended its last turn.
+
+use super::advance::Alarm;
+use super::enqueue::FULL_RETRY_AFTER_MS;
+use super::index::IndexedFields;
+use super::lanes::{Flow, Lanes, Policy};
+use super::planted::{self, Bug};
+use super::rows::QueueId;
+use super::store::{Ctx, QueueStateMachine};
+use super::types::{Fairness, Order, Settings, Sharing, State, limits};
+use quorate_core::error::{Code, Error};
+use quorate_core::table::Table;
+use quorate_core::types::LogTime;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+const NANOS_PER_MS: u64 = 1_000_000;
+
+/// The approximate memory of a bucket in addition to its key.
+const BUCKET_MEMORY: usize = 256;
+
+/// A queue, and one of its concurrency keys or none.
+pub(super) type BucketKey = (QueueId, Option<Arc<str>>);
+
+/// A token bucket that is not known to be full.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Bucket {
+    /// The time in nanoseconds at which it is full.
+    full_ns: u64,
+    is_empty: bool,
+    /// The time at which an empty bucket has a token. Another one is then removed if it is full.
+    alarm: LogTime,
+}
+
+/// The place of a flow in the round. A flow with a key has one while it has ready jobs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Turn {
+    number: u64,
+    /// The jobs that it may still start in the turn that it has begun.
+    deficit: u32,
+    /// The number of its ready jobs. A restore counts them again.
+    pub(super) ready: u64,
+}
+
+/// The rules of one queue.
+pub(super) struct QueuePolicy<'a> {
+    queue: QueueId,
+    settings: &'a Settings,
+    buckets: &'a Table<BucketKey, Bucket>,
+    turns: &'a Table<(QueueId, Flow), Turn>,
+}
+
+impl QueuePolicy<'_> {
+    /// Returns the time at which the bucket of a key or of the queue has a token, if it has none.
+    pub(super) fn empty_until(&self, key: Option<&Arc<str>>) -> Option<LogTime> {
+        bucket_size(self.settings, key.is_some())?;
+        let bucket = self.buckets.get(&(self.queue, key.cloned()))?;
+        bucket.is_empty.then_some(bucket.alarm)
+    }
+
+    /// Returns the limit of a key or of the queue, if this number of live leases has reached it.
+    pub(super) fn reached_limit(&self, key: Option<&Arc<str>>, slots: u64) -> Option<u32> {
+        let limits = self.settings.concurrency;
+        let limit = key.map_or(limits.max, |_| limits.per_key);
+        let extra = u64::from(planted::is_active(Bug::LimitExceeded));
+        limit.filter(|limit| slots >= u64::from(*limit) + extra)
+    }
+
+    /// Whether a job may start, for a key or for the queue with this number of live leases.
+    pub(super) fn allows(&self, key: Option<&Arc<str>>, slots: u64) -> bool {
+        self.reached_limit(key, slots).is_none() && self.empty_until(key).is_none()
+    }
+}
+
+impl Policy for QueuePolicy<'_> {
+    fn is_by_deadline(&self) -> bool {
+        self.settings.order == Order::Deadline && !planted::is_active(Bug::DeadlineOrderIgnored)
+    }
+
+    fn is_fair(&self) -> bool {
+        self.settings.fairness == Fairness::Weighted
+    }
+
+    fn turn(&self, flow: &Flow) -> u64 {
+        let turn = self
+            .is_fair()
+            .then(|| self.turns.get(&(self.queue, flow.clone())));
+        turn.flatten().map_or(0, |turn| turn.number)
+    }
+
+    fn is_open(&self, key: &Arc<str>, slots: u64) -> bool {
+        self.allows(Some(key), slots)
+    }
+}
+
+/// Returns the nanoseconds between two tokens and the number of tokens, if the keys or the queue have a rate.
+fn bucket_size(settings: &Settings, is_of_key: bool) -> Option<(u64, u64)> {
+    let rate = settings.rate;
+    let (per_second, burst) = match is_of_key {
+        true => (rate.per_key.per_second?, rate.per_key.burst),
+        false => (rate.per_second?, rate.burst),
+    };
+    let burst = burst.map_or(round_up(per_second), u64::from);
+    Some((round_up(1e9 / per_second), burst.max(1)))
+}
+
+/// Rounds up. IEEE 754 makes the result the same on all replicas.
+#[allow(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "a float cast saturates"
+)]
+pub(super) fn round_up(number: f64) -> u64 {
+    number.ceil() as u64
+}
+
+fn bucket_memory(key: &BucketKey) -> u64 {
+    (BUCKET_MEMORY + key.1.as_ref().map_or(0, |key| key.len())) as u64
+}
+
+impl QueueStateMachine {
+    pub(super) fn policy(&self, queue: QueueId) -> QueuePolicy<'_> {
+        QueuePolicy {
+            queue,
+            settings: &self.queue(queue).settings,
+            buckets: &self.buckets,
+            turns: &self.turns,
+        }
+    }
+
+    fn update_lanes(&mut self, queue: QueueId, update: impl FnOnce(&mut Lanes, &QueuePolicy<'_>)) {
+        let (Some(row), Some(index)) = (self.queues.get(&queue), self.index.get_mut(&queue)) else {
+            return;
+        };
+        let policy = QueuePolicy {
+            queue,
+            settings: &row.settings,
+            buckets: &self.buckets,
+            turns: &self.turns,
+        };
+        update(&mut index.lanes, &policy);
+    }
+
+    /// Updates the lanes and the round for a job of this size that has keys or requirements.
+    pub(super) fn reindex_keyed(
+        &mut self,
+        queue: QueueId,
+        (sharing, bytes): (&Sharing, u64),
+        (before, after): (Option<IndexedFields>, Option<IndexedFields>),
+    ) {
+        let [was, is] =
+            [before, after].map(|fields| fields.filter(|fields| fields.state == State::Ready));
+        if let Some(fields) = was.xor(is)
+            && sharing.fairness_key.is_some()
+        {
+            let flow = (queue, (fields.priority, sharing.fairness_key.clone()));
+            match self.turns.get_mut(&flow) {
+                Some(turn) if is.is_some() => turn.ready += 1,
+                Some(turn) if turn.ready > 1 => turn.ready -= 1,
+                Some(_) => drop(self.turns.remove(&flow)),
+                None => {
+                    let (number, deficit, ready) = (self.header.revision, 0, 1);
+                    self.turns.insert(
+                        flow,
+                        Turn {
+                            number,
+                            deficit,
+                            ready,
+                        },
+                    );
+                }
+            }
+        }
+        self.update_lanes(queue, |lanes, policy| {
+            lanes.replace((sharing, bytes), (before, after), policy);
+        });
+    }
+
+    /// Charges a job that was just leased to the turn of its flow.
+    pub(super) fn take_turn(&mut self, queue: QueueId, priority: u8, sharing: &Sharing) {
+        if !self.policy(queue).is_fair() {
+            return;
+        }
+        let key = (queue, (priority, sharing.fairness_key.clone()));
+        if key.1.1.is_none() && !self.turns.contains_key(&key) {
+            self.turns.insert(key.clone(), Turn::default());
+        }
+        let Some(turn) = self.turns.get_mut(&key) else {
+            return;
+        };
+        // The turn of the jobs without a key lasts for one job, because it is not removed with the last of them.
+        let weight = sharing.weight.filter(|_| key.1.1.is_some());
+        let weight = weight.unwrap_or(1) + u32::from(planted::is_active(Bug::TurnTooLong));
+        let deficit = if turn.deficit == 0 {
+            weight
+        } else {
+            turn.deficit
+        };
+        turn.deficit = deficit.saturating_sub(1);
+        if turn.deficit == 0 {
+            let number = self.header.revision;
+            turn.number = number;
+            self.index_mut(queue).lanes.update_turn(&key.1, number);
+        }
+    }
+
+    /// Takes a token from the bucket of a key or of the queue.
+    pub(super) fn take_token(&mut self, now: LogTime, queue: QueueId, key: Option<&Arc<str>>) {
+        let Some((interval_ns, burst)) = bucket_size(&self.queue(queue).settings, key.is_some())
+        else {
+            return;
+        };
+        let (place, now_ns) = ((queue, key.cloned()), now.0.saturating_mul(NANOS_PER_MS));
+        let known = self.buckets.get_mut(&place);
+        let full_ns = known
+            .as_ref()
+            .map_or(now_ns, |bucket| bucket.full_ns.max(now_ns));
+        let full_ns = full_ns.saturating_add(interval_ns);
+        let spare = burst - 1 + u64::from(planted::is_active(Bug::BurstTooLarge));
+        let token_ns = full_ns.saturating_sub(spare.saturating_mul(interval_ns));
+        let is_empty = token_ns > now_ns;
+        if let Some(bucket) = known.filter(|_| !is_empty) {
+            bucket.full_ns = full_ns;
+            return;
+        }
+        let alarm = LogTime(if is_empty { token_ns } else { full_ns }.div_ceil(NANOS_PER_MS));
+        self.unlink_bucket(&place);
+        self.link_bucket(
+            place,
+            Bucket {
+                full_ns,
+                is_empty,
+                alarm,
+            },
+        );
+        if let Some(key) = key.filter(|_| is_empty) {
+            self.update_lanes(queue, |lanes, policy| lanes.update_key(key, policy));
+        }
+    }
+
+    /// Handles the alarm of a bucket.
+    pub(super) fn refill(&mut self, ctx: &mut Ctx<'_>, place: &BucketKey) {
+        let Some(old) = self.unlink_bucket(place) else {
+            return;
+        };
+        let (alarm, is_empty) = (LogTime(old.full_ns.div_ceil(NANOS_PER_MS)), false);
+        if alarm > ctx.time {
+            self.link_bucket(
+                place.clone(),
+                Bucket {
+                    is_empty,
+                    alarm,
+                    ..old
+                },
+            );
+        }
+        if old.is_empty {
+            if let Some(key) = &place.1 {
+                self.update_lanes(place.0, |lanes, policy| lanes.update_key(key, policy));
+            }
+            self.emit_ready(ctx, place.0);
+        }
+    }
+
+    /// Inserts a bucket with its alarm. Returns false if there is one with its key.
+    pub(super) fn link_bucket(&mut self, place: BucketKey, bucket: Bucket) -> bool {
+        self.memory += bucket_memory(&place);
+        self.alarms
+            .insert((bucket.alarm, Alarm::Bucket(place.clone())));
+        self.buckets.insert(place, bucket).is_none()
+    }
+
+    fn unlink_bucket(&mut self, place: &BucketKey) -> Option<Bucket> {
+        let bucket = self.buckets.remove(place)?;
+        self.memory -= bucket_memory(place);
+        self.alarms
+            .remove(&(bucket.alarm, Alarm::Bucket(place.clone())));
+        Some(bucket)
+    }
+
+    /// Removes a bucket of a queue. Returns false if it has none.
+    pub(super) fn remove_bucket(&mut self, queue: QueueId) -> bool {
+        let first = self.buckets.range((queue, None)..).next();
+        let place = first.map(|(place, _)| place.clone());
+        place.is_some_and(|place| place.0 == queue && self.unlink_bucket(&place).is_some())
+    }
+
+    /// Applies new settings to the jobs of a queue. This takes time for each key. A new rate begins with full buckets.
+    pub(super) fn apply_limits(&mut self, queue: QueueId, old: &Settings) {
+        let order = |new: &Settings| (new.order, new.fairness, new.concurrency.per_key);
+        let new = &self.queue(queue).settings;
+        let (has_new_rate, has_new_order) = (new.rate != old.rate, order(new) != order(old));
+        while has_new_rate && self.remove_bucket(queue) {}
+        if has_new_rate || has_new_order {
+            self.update_lanes(queue, |lanes, policy| lanes.update_all(policy));
+        }
+    }
+
+    /// Fails if new jobs, each with its size, exceed the quota of a fairness key or the limit on different requirements.
+    pub(super) fn check_quotas<'a>(
+        &self,
+        queue: QueueId,
+        jobs: impl IntoIterator<Item = (&'a Sharing, u64)>,
+    ) -> Result<(), Error> {
+        let (row, lanes) = (self.queue(queue), &self.index(queue).lanes);
+        let limits = [
+            row.settings.max_jobs_per_key,
+            row.settings.max_bytes_per_key,
+        ];
+        let (mut added, mut classes) = (BTreeMap::<_, [u64; 2]>::new(), BTreeSet::new());
+        for (sharing, bytes) in jobs {
+            if let Some(key) = sharing
+                .fairness_key
+                .as_ref()
+                .filter(|_| limits != [None; 2])
+            {
+                let added = added.entry(key).or_default();
+                *added = [added[0] + 1, added[1] + bytes];
+            }
+            if !sharing.requires.is_empty() && !lanes.knows(&sharing.requires) {
+                classes.insert(&sharing.requires);
+            }
+        }
+        let (name, max) = (&row.name, limits::REQUIREMENTS_MAX);
+        let full =
+            |detail| Err(Error::new(Code::OverQuota, detail).retry_after_ms(FULL_RETRY_AFTER_MS));
+        if !classes.is_empty()
+            && lanes.size() + classes.iter().map(|new| new.items()).sum::<usize>() > max
+        {
+            return full(format!(
+                "requires: the different requirements in queue {name} would have more than {max} resources and labels; round quantities up, so that more jobs have the same"
+            ));
+        }
+        for (key, added) in added {
+            let held: [u64; 2] = lanes.held(key).into();
+            for (place, what) in ["jobs", "bytes"].into_iter().enumerate() {
+                let (new, max) = (added[place], limits[place].unwrap_or(u64::MAX));
+                ensure!(
+                    new <= max,
+                    TooLarge,
+                    "the request adds {new} {what} for fairness key {key:?}, but the limit of queue {name} is {max}; split the request, or raise max_{what}_per_key"
+                );
+                let needed = held[place] + new;
+                if needed > max && !planted::is_active(Bug::QuotaIgnored) {
+                    return full(format!(
+                        "fairness key {key:?} would have {needed} {what} in queue {name}, but its limit is {max}; wait for its jobs, or raise max_{what}_per_key"
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+}

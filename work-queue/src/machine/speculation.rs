@@ -1,0 +1,152 @@
+//! Speculative copies. An idempotent job that runs for unusually long is a *straggler*, and an idle worker runs it too.
+//!
+//! The first completion is the outcome. The other lease is revoked, and occupies its slot until it has ended.
+
+use super::advance::Alarm;
+use super::limit::round_up;
+use super::rows::{Job, QueueId};
+use super::store::{Ctx, QueueStateMachine};
+use super::types::{JobId, State};
+use super::worker::Requester;
+use quorate_core::types::LogTime;
+use serde::{Deserialize, Serialize};
+use std::collections::VecDeque;
+
+/// The number of durations that are stored, and the number from which they are used.
+const DURATIONS_MAX: usize = 100;
+const DURATIONS_MIN: usize = 5;
+
+/// The credit that a copy costs. A queue begins with the credit for one copy, and saves it for at most ten.
+const COPY: u64 = 1_000_000;
+const CREDIT_MAX: u64 = 10 * COPY;
+
+/// The number of stragglers among which a request looks for one that its worker can run.
+const SEARCH_MAX: usize = 100;
+
+/// The durations and the budget by which a queue copies stragglers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Stragglers {
+    /// The durations of the last completed attempts of idempotent jobs.
+    durations_ms: VecDeque<u64>,
+    /// Their quantile.
+    threshold_ms: Option<u64>,
+    /// The attempts that began before this time are stragglers.
+    before: LogTime,
+    credit: u64,
+}
+
+impl Job {
+    /// Returns the start of the running attempt if it may get a copy.
+    pub(super) fn copyable(&self) -> Option<LogTime> {
+        let run = self.run.as_ref().filter(|_| self.state == State::Leased)?;
+        let may = self.sharing().idempotent && run.copied == 0 && run.grant?.revoking.is_none();
+        may.then_some(self.at)
+    }
+}
+
+impl QueueStateMachine {
+    /// Returns the oldest straggler that a worker may copy.
+    pub(super) fn next_straggler(
+        &self,
+        queue: QueueId,
+        requester: &Requester<'_>,
+    ) -> Option<JobId> {
+        let (row, index, policy) = (self.queue(queue), self.index(queue), self.policy(queue));
+        if row.stragglers.credit < COPY || !requester.is_trusted() {
+            return None;
+        }
+        let may_copy = |id: &JobId| {
+            let (job, sharing) = (self.job(*id), self.job(*id).sharing());
+            let key = sharing.concurrency_key.as_ref();
+            !self.is_cancelled(job)
+                && job
+                    .grants()
+                    .all(|grant| *self.worker_of(grant.session) != *requester.name)
+                && requester.fits(&sharing.requires)
+                && key.is_none_or(|key| policy.allows(Some(key), index.lanes.slots(key)))
+        };
+        let stragglers = index.copyable.range(..(row.stragglers.before, JobId(0)));
+        stragglers
+            .take(SEARCH_MAX)
+            .map(|(_, id)| *id)
+            .find(may_copy)
+    }
+
+    /// Charges a copy to the budget, or credits another attempt.
+    pub(super) fn count_attempt(&mut self, queue: QueueId, is_copy: bool) {
+        if let Some(speculation) = self.queue(queue).settings.speculation {
+            let credit = &mut self.queue_mut(queue).stragglers.credit;
+            *credit = match is_copy {
+                true => *credit - COPY,
+                false => CREDIT_MAX
+                    .min(credit.saturating_add(round_up(speculation.budget * COPY as f64))),
+            };
+        }
+    }
+
+    /// Records the duration of a completed attempt of an idempotent job.
+    pub(super) fn record_duration(&mut self, queue: QueueId, duration_ms: u64) {
+        if self.queue(queue).settings.speculation.is_some() {
+            let durations = &mut self.queue_mut(queue).stragglers.durations_ms;
+            if durations.len() == DURATIONS_MAX {
+                durations.pop_front();
+            }
+            durations.push_back(duration_ms);
+            self.update_threshold(queue);
+        }
+    }
+
+    fn update_threshold(&mut self, queue: QueueId) {
+        let row = self.queue_mut(queue);
+        let mut durations = Vec::from(row.stragglers.durations_ms.clone());
+        let speculation = row
+            .settings
+            .speculation
+            .filter(|_| durations.len() >= DURATIONS_MIN);
+        row.stragglers.threshold_ms = speculation.map(|speculation| {
+            let rank = round_up(speculation.quantile * durations.len() as f64);
+            let rank = usize::try_from(rank)
+                .unwrap_or(usize::MAX)
+                .clamp(1, durations.len());
+            *durations.select_nth_unstable(rank - 1).1
+        });
+        self.update_straggler_alarm(queue);
+    }
+
+    /// Starts again after a change of the settings.
+    pub(super) fn reset_stragglers(&mut self, queue: QueueId) {
+        let row = self.queue_mut(queue);
+        let has_budget = row.settings.speculation.is_some_and(|it| it.budget > 0.0);
+        row.stragglers = Stragglers {
+            credit: if has_budget { COPY } else { 0 },
+            ..Stragglers::default()
+        };
+        self.update_straggler_alarm(queue);
+    }
+
+    /// Sets the alarm to the time at which the next attempt becomes a straggler.
+    pub(super) fn update_straggler_alarm(&mut self, queue: QueueId) {
+        let stragglers = &self.queue(queue).stragglers;
+        let due = stragglers.threshold_ms.and_then(|ms| {
+            let mut others = self
+                .index(queue)
+                .copyable
+                .range((stragglers.before, JobId(0))..);
+            Some(others.next()?.0.saturating_add_ms(ms.saturating_add(1)))
+        });
+        let old = std::mem::replace(&mut self.index_mut(queue).straggler_alarm, due);
+        self.move_alarm(old, due, || Alarm::Stragglers(queue));
+    }
+
+    /// Handles the alarm.
+    pub(super) fn mark_stragglers(&mut self, ctx: &mut Ctx<'_>, queue: QueueId) {
+        let stragglers = &mut self.queue_mut(queue).stragglers;
+        stragglers.before = LogTime(
+            ctx.time
+                .0
+                .saturating_sub(stragglers.threshold_ms.unwrap_or(0)),
+        );
+        self.update_straggler_alarm(queue);
+        self.emit_ready(ctx, queue);
+    }
+}

@@ -1,0 +1,397 @@
+//! Tests what the model does not cover of limits, fairness, resources, quarantine and copies: exact shares, large backlogs, the
+//! waking of workers, and the reasons for waiting.
+
+use super::*;
+
+fn keyed(change: impl FnOnce(&mut Sharing)) -> NewJob {
+    let mut job = job("a");
+    change(job.sharing_mut());
+    job
+}
+
+fn owned(key: &str, weight: u32) -> NewJob {
+    let payload = Bytes::copy_from_slice(key.as_bytes());
+    let job = keyed(|job| (job.fairness_key, job.weight) = (Some(text(key)), Some(weight)));
+    NewJob { payload, ..job }
+}
+
+fn gpus(amount: u64) -> Resources {
+    Resources::new().quantity("gpu", amount)
+}
+
+fn asks(worker: &str, provides: Resources, max: u32) -> Command {
+    let worker = text(worker);
+    Command::lease(LeaseRequest {
+        worker,
+        provides,
+        ..request(None, max)
+    })
+}
+
+impl Rig {
+    fn with(change: impl FnOnce(&mut Settings)) -> Self {
+        let mut rig = Self::new();
+        rig.set(change);
+        rig
+    }
+
+    fn set(&mut self, change: impl FnOnce(&mut Settings)) {
+        let (queue, mut settings) = (name("q"), Settings::default());
+        change(&mut settings);
+        self.run(Command::Configure {
+            queue,
+            settings: settings.into(),
+        })
+        .unwrap();
+    }
+
+    fn take(&mut self, worker: &str, provides: Resources, max: u32) -> Vec<Lease> {
+        self.run(asks(worker, provides, max))
+            .unwrap()
+            .leased()
+            .unwrap()
+            .1
+    }
+
+    /// Lets a worker lease the next job and settle it a millisecond later.
+    fn work(&mut self, worker: &str, settlement: Settlement) {
+        let lease = self.take(worker, Resources::new(), 1).remove(0);
+        self.pass(1);
+        self.settle(lease.id, settlement).unwrap();
+    }
+
+    fn record(&self, worker: &str) -> WorkerQueue {
+        let view = self.ask(Query::Worker {
+            worker: text(worker),
+        });
+        view.and_then(Answer::worker).unwrap().queues.remove(0)
+    }
+
+    /// Returns the state of the worker `bad` with its reason, unless it is active or unknown.
+    fn record_of_bad(&self) -> Option<(WorkerState, String)> {
+        let record = self
+            .machine
+            .workers
+            .get(&text("bad"))
+            .map(|_| self.record("bad"))?;
+        (record.state != WorkerState::Active).then_some((record.state, record.reason))
+    }
+
+    /// Whether a change wakes the workers.
+    fn wakes(&mut self, change: impl FnOnce(&mut Self)) -> bool {
+        self.events.clear();
+        change(self);
+        self.events.contains(&Event::Ready { queue: name("q") })
+    }
+
+    /// Applies the entry that the leader logs when the next step is due, and returns the time until then.
+    fn wait(&mut self) -> u64 {
+        let ms = self
+            .machine
+            .next_deadline()
+            .unwrap()
+            .saturating_ms_since(self.now);
+        assert!(self.wakes(|rig| rig.pass(ms)));
+        ms
+    }
+}
+
+#[test]
+fn keys_share_the_workers_by_their_weights_even_if_fairness_is_set_after_a_flood() {
+    let mut rig = Rig::new();
+    rig.enqueue(vec![owned("a", 1); 1_000]);
+    let late = rig.enqueue(vec![owned("b", 3); 7]);
+    rig.enqueue(vec![job("-"); 2]);
+    rig.set(|settings| settings.fairness = Fairness::Weighted);
+    assert_eq!(
+        details(&rig.view(late[1]).waiting)[..2],
+        [
+            "behind 1 ready job",
+            "its turn comes after that of 2 other fairness keys"
+        ]
+    );
+    let mut order = Vec::new();
+    for _ in 0..14 {
+        order.extend(rig.lease_one().payload);
+        // The round is the same on a node that starts from a snapshot.
+        rig.machine = rig.restored(1 << 20);
+    }
+    assert_eq!(String::from_utf8(order).unwrap(), "-abbb-abbbabaa");
+}
+
+#[test]
+fn jobs_that_cannot_start_cost_a_request_no_steps_and_do_not_hide_later_ones() {
+    let mut rig = Rig::with(|settings| settings.concurrency.per_key = Some(1));
+    let busy = keyed(|job| job.concurrency_key = Some(text("busy")));
+    let needy = rig.enqueue(vec![keyed(|job| job.requires = gpus(1)); 30_000])[0];
+    let held = rig.enqueue(vec![busy; 30_000]);
+    let plain = rig.enqueue(vec![job("a")])[0];
+    let leases = rig.take("cpu", Resources::new(), 3);
+    assert_eq!(
+        Vec::from_iter(leases.iter().map(|lease| lease.job)),
+        [held[0], plain]
+    );
+    assert_eq!(
+        rig.machine.capacity.operation_steps - rig.machine.steps_left,
+        3
+    );
+
+    let reasons = [
+        "concurrency key \"busy\" has 1 lease, and its limit is 1",
+        "no worker provides gpu=1; start one that does",
+    ];
+    assert_eq!(details(&rig.queue().waiting), reasons);
+    assert_eq!(details(&rig.view(held[1]).waiting), reasons[..1]);
+    assert_eq!(details(&rig.view(needy).waiting), reasons[1..]);
+    // The worker has another session in each request.
+    assert_eq!([(); 2].map(|()| rig.take("gpu", gpus(2), 3).len()), [2, 0]);
+    assert_eq!(
+        details(&rig.queue().waiting)[1],
+        "other jobs use the gpu=1 of 1 worker"
+    );
+    let class = |worker, provides| rig.machine.wait_key(&asks(worker, provides, 1)).unwrap();
+    assert_eq!(
+        class("cpu", Resources::new()),
+        class("new", Resources::new())
+    );
+    assert_ne!(class("cpu", Resources::new()), class("gpu", gpus(2)));
+}
+
+#[test]
+fn a_cancelled_job_keeps_its_slot_until_its_lease_has_ended() {
+    let mut rig = Rig::with(|settings| settings.concurrency.max = Some(1));
+    rig.enqueue(vec![job("a"); 2]);
+    let lease = rig.lease_one();
+    rig.run(Command::CancelJob { job: lease.job }).unwrap();
+    assert_eq!(rig.lease(None, 1).1, []);
+    assert!(rig.wakes(|rig| _ = rig.expire(lease.id, ExpireCause::Revoked)));
+    rig.lease_one();
+}
+
+#[test]
+fn a_rate_allows_its_burst_and_then_wakes_the_workers_for_each_token() {
+    let mut rig = Rig::with(|settings| {
+        (settings.rate.per_second, settings.rate.burst) = (Some(0.4), Some(3));
+    });
+    rig.enqueue(vec![job("a"); 20]);
+    assert_eq!(rig.lease(None, 9).1.len(), 3);
+    assert_eq!(
+        details(&rig.queue().waiting),
+        ["queue q has reached its rate; its next job can start in 2s"]
+    );
+    for _ in 0..3 {
+        assert_eq!((rig.wait(), rig.lease(None, 9).1.len()), (2_500, 1));
+    }
+    rig.pass(60_000);
+    assert!(
+        rig.machine.buckets.is_empty(),
+        "a full bucket needs no memory"
+    );
+    assert_eq!(rig.lease(None, 9).1.len(), 3);
+}
+
+#[test]
+fn a_flood_of_one_key_or_of_requirements_is_rejected_and_others_are_not() {
+    let mut rig = Rig::with(|settings| settings.max_bytes_per_key = Some(4));
+    let mut enqueue = |jobs| {
+        rig.run(Command::Enqueue {
+            queue: name("q"),
+            jobs,
+        })
+        .map(drop)
+        .map_err(|error| error.code)
+    };
+    assert_eq!(enqueue(vec![owned("a", 1); 3]), Err(Code::TooLarge));
+    assert_eq!(enqueue(vec![owned("a", 1); 2]), Ok(()));
+    assert_eq!(
+        enqueue(vec![owned("b", 1), owned("a", 1)]),
+        Err(Code::OverQuota)
+    );
+    assert_eq!(enqueue(vec![owned("b", 1); 2]), Ok(()));
+    let needs = |amount| keyed(|job| job.requires = gpus(amount));
+    let max = limits::REQUIREMENTS_MAX as u64;
+    assert_eq!(enqueue((1..=max).map(needs).collect()), Ok(()));
+    assert_eq!(enqueue(vec![needs(max + 1)]), Err(Code::OverQuota));
+    assert_eq!(enqueue(vec![needs(1), owned("c", 1)]), Ok(()));
+    let (queue, join) = (name("q"), Some((name("q"), needs(max + 1))));
+    let create = Command::CreateBatch {
+        queue,
+        join,
+        on_dead: OnDead::Hold,
+        key: None,
+    };
+    assert_eq!(code(rig.run(create)), Code::OverQuota);
+}
+
+#[test]
+fn a_resource_that_becomes_free_wakes_the_other_queues_of_its_worker() {
+    let mut rig = Rig::new();
+    let jobs = vec![keyed(|job| job.requires = gpus(1))];
+    rig.enqueue(jobs.clone());
+    rig.run(Command::Enqueue {
+        queue: name("other"),
+        jobs,
+    })
+    .unwrap();
+    let (queue, provides) = (name("other"), gpus(1));
+    let other = Command::lease(LeaseRequest {
+        queue,
+        provides,
+        ..request(None, 1)
+    });
+    let lease = rig.run(other).unwrap().leased().unwrap().1[0].id;
+    assert_eq!(rig.take("w", gpus(1), 1), []);
+    assert!(rig.wakes(|rig| _ = rig.settle(lease, complete("done"))));
+    assert_eq!(rig.take("w", gpus(1), 1).len(), 1);
+}
+
+#[test]
+fn a_worker_that_fails_what_others_complete_is_quarantined_and_returns_through_probation() {
+    let mut rig = Rig::with(|settings| settings.quarantine = Some(Quarantine::default()));
+    let ids = rig.enqueue(vec![job("a"); 9]);
+    for _ in 0..3 {
+        assert_eq!(rig.record_of_bad(), None);
+        rig.work("bad", fail("broken"));
+        rig.work("good", complete("done"));
+    }
+    let reason = format!(
+        "other workers completed 3 jobs that it had failed, the last of which is {}",
+        ids[2]
+    );
+    assert_eq!(
+        rig.record_of_bad(),
+        Some((WorkerState::Quarantined, reason))
+    );
+    assert_eq!(rig.take("bad", Resources::new(), 2), []);
+
+    // The suspicion ends a minute after the last failure, and the quarantine a minute after the last strike.
+    assert_eq!([rig.wait(), rig.wait()], [59_999, 1]);
+    rig.work("bad", fail("broken"));
+    assert_eq!(rig.record("bad").state, WorkerState::Quarantined);
+    assert_eq!(rig.wait(), 60_000);
+    let leases = rig.take("bad", Resources::new(), 2);
+    assert_eq!(
+        (leases.len(), rig.record("bad").state),
+        (1, WorkerState::Probation)
+    );
+    rig.settle(leases[0].id, complete("repaired")).unwrap();
+    assert_eq!(
+        (
+            rig.record_of_bad(),
+            rig.take("bad", Resources::new(), 2).len()
+        ),
+        (None, 2)
+    );
+}
+
+#[test]
+fn jobs_that_fail_everywhere_quarantine_nobody() {
+    let mut rig = Rig::with(|settings| settings.quarantine = Some(Quarantine::default()));
+    rig.enqueue(vec![job("poison"); 4]);
+    for worker in ["bad", "other"].repeat(10) {
+        rig.work(worker, fail("poison"));
+    }
+    assert_eq!((rig.queue().counts.dead, rig.record_of_bad()), (4, None));
+}
+
+#[test]
+fn a_worker_that_fails_at_once_cannot_use_up_the_attempts_while_the_others_are_busy() {
+    let mut rig = Rig::with(|settings| settings.quarantine = Some(Quarantine::default()));
+    rig.enqueue(vec![job("a"); 2]);
+    rig.take("good", Resources::new(), 1);
+    (0..3).for_each(|_| rig.work("bad", fail("broken")));
+    assert_eq!(rig.take("bad", Resources::new(), 1), []);
+    assert_eq!(rig.wait(), 60_000);
+    assert_eq!(rig.take("bad", Resources::new(), 1).len(), 1);
+}
+
+#[test]
+fn a_stopped_worker_is_removed_after_an_hour_unless_it_is_quarantined() {
+    let mut rig = Rig::with(|_| {});
+    let empty = rig.machine.memory_bytes();
+    let (session, _) = rig.lease(None, 1);
+    let (queue, worker, reason) = (name("q"), text("w"), text("new driver"));
+    rig.run(Command::QuarantineWorker {
+        queue,
+        worker: worker.clone(),
+        reason,
+    })
+    .unwrap();
+    rig.run(Command::CloseSession { session }).unwrap();
+    rig.pass(7_200_000);
+    let id = rig.enqueue(vec![job("a")])[0];
+    let reason = "worker w is quarantined, because an operator quarantined it: new driver; release it, or start another one";
+    assert_eq!(details(&rig.view(id).waiting), [reason]);
+    let release = Command::ReleaseWorker {
+        queue: name("q"),
+        worker: worker.clone(),
+    };
+    assert!(rig.wakes(|rig| _ = rig.run(release)));
+    rig.run(Command::CancelJob { job: id }).unwrap();
+    rig.pass(86_400_000);
+    assert_eq!(
+        (
+            code(rig.ask(Query::Worker { worker })),
+            rig.machine.memory_bytes()
+        ),
+        (Code::NotFound, empty)
+    );
+}
+
+#[test]
+fn a_straggler_gets_one_copy_within_the_budget_and_the_first_completion_counts() {
+    let mut rig = Rig::with(|settings| {
+        settings.speculation = Some(Speculation {
+            quantile: 0.9,
+            budget: 0.01,
+        });
+    });
+    rig.enqueue(vec![keyed(|job| job.idempotent = true); 7]);
+    rig.enqueue(vec![job("not idempotent")]);
+    (0..5).for_each(|_| rig.work("fast", complete("done")));
+    let slow = rig.take("slow", Resources::new(), 3);
+    assert_eq!(rig.take("fast", Resources::new(), 3), []);
+    assert_eq!(rig.wait(), 2);
+    assert_eq!(rig.take("slow", Resources::new(), 3), []);
+    let copies = rig.take("fast", Resources::new(), 3);
+    assert_eq!(
+        Vec::from_iter(copies.iter().map(|copy| (copy.job, copy.attempt))),
+        [(slow[0].job, 2)]
+    );
+
+    rig.settle(copies[0].id, complete("first")).unwrap();
+    rig.machine = rig.restored(100);
+    let (lease, session, data) = (slow[0].id, None, Bytes::new());
+    assert_eq!(
+        code(rig.run(Command::Checkpoint {
+            lease,
+            session,
+            number: 0,
+            data
+        })),
+        Code::AlreadySettled
+    );
+    assert_eq!(
+        rig.record("slow").running,
+        3,
+        "the slot is occupied until the lease has ended"
+    );
+    let error = rig.settle(lease, complete("second")).unwrap_err();
+    assert!(
+        error.detail.starts_with("another attempt has completed"),
+        "{error}"
+    );
+    let view = rig.view(slow[0].job);
+    assert_eq!(
+        (view.state, view.result.as_deref()),
+        (State::Completed, Some(&b"first"[..]))
+    );
+    let attempts = view
+        .attempts
+        .iter()
+        .map(|one| (one.outcome.unwrap(), one.speculative));
+    assert!(attempts.eq([
+        (AttemptOutcome::Cancelled, false),
+        (AttemptOutcome::Completed, true)
+    ]));
+}

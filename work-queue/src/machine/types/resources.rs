@@ -1,0 +1,160 @@
+//! The resources that jobs require and workers provide.
+
+use quorate_core::hash;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+/// The size that counts for a resource in addition to its texts, which is above that of its encoding.
+const RESOURCE_BYTES: usize = 16;
+
+/// The resources that a job requires or a worker provides, by name.
+///
+/// ```
+/// # use quorate_work_queue::Resources;
+/// let resources = Resources::new().quantity("gpu", 1).labels("codec", ["av1", "h264"]);
+/// assert_eq!(resources.to_string(), "codec=av1,h264 gpu=1");
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Resources(Vec<(Arc<str>, Resource)>);
+
+/// The value of a resource.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Resource {
+    /// An amount that a job uses up while it runs.
+    Quantity(u64),
+    /// Properties that any number of jobs can use. A worker must have all that a job names.
+    Labels(Vec<Arc<str>>),
+}
+
+impl Resources {
+    /// Returns no resources.
+    pub const fn new() -> Self {
+        Self(Vec::new())
+    }
+
+    /// Sets an amount that a job uses up while it runs.
+    #[must_use]
+    pub fn quantity(self, name: &str, amount: u64) -> Self {
+        self.with(name, Resource::Quantity(amount))
+    }
+
+    /// Sets properties that any number of jobs can use.
+    #[must_use]
+    pub fn labels<'a>(self, name: &str, labels: impl IntoIterator<Item = &'a str>) -> Self {
+        self.with(
+            name,
+            Resource::Labels(labels.into_iter().map(Arc::from).collect()),
+        )
+    }
+
+    fn with(self, name: &str, resource: Resource) -> Self {
+        self.into_iter().chain([(name.into(), resource)]).collect()
+    }
+
+    /// Returns the resources in the order of their names.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (&Arc<str>, &Resource)> {
+        self.0.iter().map(|(name, resource)| (name, resource))
+    }
+
+    /// Whether there are no resources.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the amounts.
+    pub(crate) fn quantities(&self) -> impl Iterator<Item = (&Arc<str>, u64)> {
+        self.iter().filter_map(|(name, resource)| match resource {
+            Resource::Quantity(amount) => Some((name, *amount)),
+            Resource::Labels(_) => None,
+        })
+    }
+
+    /// Whether these provided resources satisfy a job while other jobs use some of their amounts.
+    pub(crate) fn cover(&self, required: &Self, used: &BTreeMap<Arc<str>, u64>) -> bool {
+        required.iter().all(|(name, required)| {
+            let provided = self.iter().find(|(provided, _)| *provided == name);
+            match (required, provided.map(|(_, resource)| resource)) {
+                (Resource::Quantity(0), _) => true,
+                (Resource::Quantity(amount), Some(Resource::Quantity(total))) => {
+                    *amount <= total.saturating_sub(used.get(name).copied().unwrap_or(0))
+                }
+                (Resource::Labels(labels), Some(Resource::Labels(all))) => {
+                    labels.iter().all(|label| all.binary_search(label).is_ok())
+                }
+                _ => false,
+            }
+        })
+    }
+
+    /// Returns a hash, which is 0 for no resources.
+    pub(crate) fn class(&self) -> u64 {
+        let names = self.iter().map(|(name, _)| name).chain(self.all_labels());
+        let texts = names.map(|text| text.as_bytes()).fold(0, hash::fold_bytes);
+        self.quantities()
+            .map(|(_, amount)| amount)
+            .fold(texts, hash::fold)
+    }
+
+    /// Returns the number of resources and labels.
+    pub(crate) fn items(&self) -> usize {
+        self.0.len() + self.all_labels().count()
+    }
+
+    /// Returns the size that counts towards limits, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        let names = self.iter().map(|(name, _)| name.len() + RESOURCE_BYTES);
+        names
+            .chain(self.all_labels().map(|label| label.len() + 1))
+            .sum()
+    }
+
+    fn all_labels(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.iter().flat_map(|(_, resource)| match resource {
+            Resource::Labels(labels) => labels.as_slice(),
+            Resource::Quantity(_) => &[],
+        })
+    }
+}
+
+impl FromIterator<(Arc<str>, Resource)> for Resources {
+    /// Sorts names and labels, so that equal requirements have equal values. The last value of a name counts.
+    fn from_iter<I: IntoIterator<Item = (Arc<str>, Resource)>>(resources: I) -> Self {
+        let mut all = Vec::from_iter(resources);
+        all.reverse();
+        all.sort_by(|one, other| one.0.cmp(&other.0));
+        all.dedup_by(|one, other| one.0 == other.0);
+        for (_, resource) in &mut all {
+            if let Resource::Labels(labels) = resource {
+                labels.sort();
+                labels.dedup();
+            }
+        }
+        Self(all)
+    }
+}
+
+impl IntoIterator for Resources {
+    type Item = (Arc<str>, Resource);
+    type IntoIter = std::vec::IntoIter<Self::Item>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.0.into_iter()
+    }
+}
+
+impl fmt::Display for Resources {
+    /// Writes `codec=av1,h264 gpu=1`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (place, (name, resource)) in self.iter().enumerate() {
+            let space = if place == 0 { "" } else { " " };
+            match resource {
+                Resource::Quantity(amount) => write!(f, "{space}{name}={amount}")?,
+                Resource::Labels(labels) => write!(f, "{space}{name}={}", labels.join(","))?,
+            }
+        }
+        Ok(())
+    }
+}
