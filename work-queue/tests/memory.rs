@@ -53,7 +53,7 @@ async fn the_allocations_of_a_job_do_not_grow() {
     let payload = "x".repeat(254);
     queue.enqueue("first", &payload).await.unwrap();
 
-    check_allocations("Producer", (5, 6_000), async {
+    check_allocations("Producer", (5, 3_100), async {
         let producer = queue.producer("rust").unwrap();
         for _ in 0..SAMPLE / 64 {
             for _ in 0..64 {
