@@ -36,7 +36,6 @@ async fn check_allocations(what: &str, limits: (usize, usize), work: impl Future
     let used = region.change();
     let count = (used.allocations + used.reallocations) / SAMPLE;
     let bytes = used.bytes_allocated / SAMPLE;
-    println!("{what}: {count} allocations, {bytes} bytes");
     assert!(
         count <= limits.0 && bytes <= limits.1,
         "{what} needs {count} allocations and {bytes} bytes for each job, more than {limits:?}"

@@ -125,7 +125,7 @@ impl Command {
                 (job.payload, job.payload_is_json) = payload_of(&set.payload);
                 job.priority = set.priority;
                 job.max_attempts = set.max_attempts;
-                set.sharing.apply(&mut job);
+                set.sharing.apply(&mut job)?;
                 job.labels = set.label;
                 let mut schedule = Schedule::new(&set.cron, set.queue, job);
                 schedule.timezone = set.timezone.into();

@@ -1,5 +1,6 @@
 //! The options of jobs and queues for limits, fairness and resources.
 
+use crate::errors::{Failure, Outcome};
 use crate::parse::{self, OrOff, or_off};
 use clap::Args;
 use quorate_work_queue::{Fairness, NewJob, Resource, Settings, Sharing};
@@ -27,14 +28,15 @@ pub(super) struct JobOptions {
 }
 
 impl JobOptions {
-    pub(super) fn apply(&self, job: &mut NewJob) {
+    pub(super) fn apply(&self, job: &mut NewJob) -> Outcome {
         let mut sharing = Sharing::default();
         sharing.concurrency_key = self.concurrency_key.as_deref().map(Arc::from);
         sharing.fairness_key = self.fairness_key.as_deref().map(Arc::from);
         sharing.weight = self.weight;
-        sharing.requires = self.requires.iter().cloned().collect();
+        sharing.requires = parse::resources(&self.requires).map_err(Failure::usage)?;
         sharing.idempotent = self.idempotent;
         job.sharing = sharing.shared();
+        Ok(())
     }
 }
 
@@ -97,10 +99,12 @@ impl QueueOptions {
         settings.fairness = self.fairness.unwrap_or(settings.fairness);
         let rate = &mut settings.rate;
         if let Some(OrOff(per_second)) = self.rate {
-            (rate.per_second, rate.burst) = (per_second, self.burst);
+            rate.per_second = per_second;
+            rate.burst = self.burst.or(per_second.and(rate.burst));
         }
         if let Some(OrOff(per_second)) = self.rate_per_key {
-            (rate.per_key.per_second, rate.per_key.burst) = (per_second, self.burst_per_key);
+            rate.per_key.per_second = per_second;
+            rate.per_key.burst = self.burst_per_key.or(per_second.and(rate.per_key.burst));
         }
         if let Some(OrOff(failures)) = self.quarantine {
             let mut rule = settings.quarantine.unwrap_or_default();

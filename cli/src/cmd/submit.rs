@@ -198,7 +198,7 @@ impl Submit {
         common.rules = rules.boxed();
         common.max_attempts = self.max_attempts;
         common.labels = labels;
-        self.sharing.apply(&mut common);
+        self.sharing.apply(&mut common)?;
         Ok(Jobs {
             template: template.map_err(Failure::usage)?,
             dedupe: text(&self.dedupe)?,

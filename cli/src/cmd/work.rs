@@ -168,7 +168,9 @@ impl Work {
             )
         })?;
         let queue = connect::queue_of(settings)?;
-        let config = self.config(settings);
+        let provides = parse::resources(&self.provides).map_err(Failure::usage)?;
+        let mut config = self.config(settings);
+        config.provides = provides;
         let spec = ContainerSpec::new(Pattern::WorkQueue, "work", VERSION);
         ops::serve_worker(spec, settings, config.status.subscribe(), shutdown.token());
         // Without a terminal, stderr contains only the log.
@@ -194,7 +196,6 @@ impl Work {
         };
         let mut config = agent::Config::new(self.queue.as_str(), task);
         config.slots = self.slots as usize;
-        config.provides = self.provides.into_iter().collect();
         config.lease = self.lease;
         config.grace = self.kill_grace;
         config.drain = settings.shutdown_grace_ms.duration();

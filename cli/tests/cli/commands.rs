@@ -711,13 +711,14 @@ fn a_broken_worker_is_quarantined_and_the_commands_show_why() {
     let dev = Dev::start();
     let run = |words: &str| dev.json(&Vec::from_iter(words.split(' ')));
     let queue = run(
-        "queue set q --quarantine 1 --quarantine-for 1h --backoff-initial 100ms --backoff-max 100ms --max-attempts 1000 --rate 100 --concurrency 2",
+        "queue set q --quarantine 1 --quarantine-for 1h --backoff-initial 100ms --backoff-max 100ms --max-attempts 1000 --rate 50 --burst 200 --concurrency 2",
     );
     assert_eq!(
         queue["quarantine"],
         json!({ "failures": 1, "duration_ms": 3_600_000 })
     );
-    let queue = run("queue set q --concurrency off --fairness weighted");
+    let queue = run("queue set q --concurrency off --fairness weighted --rate 100");
+    assert_eq!(queue["rate"]["burst"], 200);
     assert_eq!(
         (&queue["concurrency"]["max"], &queue["rate"]["per_second"]),
         (&json!(null), &json!(100.0))

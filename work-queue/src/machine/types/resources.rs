@@ -146,13 +146,20 @@ impl IntoIterator for Resources {
 }
 
 impl fmt::Display for Resources {
-    /// Writes `codec=av1,h264 gpu=1`.
+    /// Writes `codec=av1,h264 gpu=1`. Labels that look like a number are in double quotes.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (place, (name, resource)) in self.iter().enumerate() {
             let space = if place == 0 { "" } else { " " };
             match resource {
                 Resource::Quantity(amount) => write!(f, "{space}{name}={amount}")?,
-                Resource::Labels(labels) => write!(f, "{space}{name}={}", labels.join(","))?,
+                Resource::Labels(labels) => {
+                    let text = labels.join(",");
+                    let is_number = text
+                        .chars()
+                        .all(|c| c.is_ascii_digit() || "+-.".contains(c));
+                    let quote = if is_number { "\"" } else { "" };
+                    write!(f, "{space}{name}={quote}{text}{quote}")?;
+                }
             }
         }
         Ok(())
