@@ -886,7 +886,8 @@ impl Pair {
             for (lease, id, cancel) in held(&self.model, session) {
                 self.model
                     .end(lease, AttemptOutcome::Unclaimed, None, &|_| None);
-                if cancel {
+                // A job that its other attempt has completed can be evicted when this lease ends.
+                if cancel && self.model.job(id).is_some() {
                     self.model.cancel(id);
                 }
             }
