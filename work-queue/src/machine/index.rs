@@ -312,6 +312,14 @@ impl QueueIndex {
         self.counts.dead - self.kept[1].len() as u64
     }
 
+    /// Returns a job that counts towards the limit of stored jobs although its retention has ended.
+    pub(super) fn expired(&self, now: LogTime, retention: Retention) -> Option<JobId> {
+        FINAL.iter().zip(&self.kept).find_map(|(state, kept)| {
+            let (at, id) = kept.first()?;
+            (at.saturating_add_ms(retention.of(*state)) <= now).then_some(*id)
+        })
+    }
+
     /// Returns the job to remove first if too many are stored, if it has been final for this time.
     pub(super) fn evictable(&self, now: LogTime, kept_ms: u64) -> Option<JobId> {
         let (at, id) = self.kept.iter().filter_map(Timeline::first).min()?;

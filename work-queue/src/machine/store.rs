@@ -472,7 +472,10 @@ impl QueueStateMachine {
             let index = self.index(queue);
             let over = index.kept_jobs() > self.capacity.kept_jobs
                 || index.kept_bytes > self.capacity.kept_bytes;
-            match over.then(|| index.evictable(ctx.time, 0)) {
+            // The timers can be behind, and a job that they are about to remove must not displace another one.
+            let retention = self.queue(queue).settings.retention_ms;
+            let expired = || index.expired(ctx.time, retention);
+            match over.then(|| expired().or_else(|| index.evictable(ctx.time, 0))) {
                 Some(Some(oldest)) => self.remove(ctx, oldest),
                 _ => break,
             }

@@ -222,6 +222,25 @@ fn a_paused_queue_grants_no_leases_and_wakes_waiting_requests_when_it_is_resumed
 }
 
 #[test]
+fn a_job_whose_retention_has_ended_displaces_no_other_one() {
+    let mut rig = Rig::new();
+    let ids = rig.enqueue(vec![job("a"), job("b"), job("c")]);
+    let mut settings = rig.queue().settings.clone();
+    settings.retention_ms.completed = 10;
+    let (queue, settings) = (name("q"), settings.into());
+    rig.run(Command::Configure { queue, settings }).unwrap();
+    rig.run(Command::CancelJob { job: ids[0] }).unwrap();
+    let lease = rig.lease_one();
+    rig.settle(lease.id, complete("x")).unwrap();
+    // Without steps, the timers stay behind.
+    (rig.machine.capacity.steps, rig.machine.capacity.kept_jobs) = (0, 2);
+    rig.pass(10);
+    rig.run(Command::CancelJob { job: ids[2] }).unwrap();
+    assert_eq!(rig.view(ids[0]).state, State::Cancelled);
+    assert_eq!(code(rig.ask(Query::Job { job: ids[1] })), Code::NotFound);
+}
+
+#[test]
 fn the_oldest_completed_jobs_above_the_limit_are_removed_and_dead_ones_stay() {
     let mut rig = Rig::new();
     rig.machine.capacity.kept_jobs = 2;

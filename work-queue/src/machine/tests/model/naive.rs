@@ -503,19 +503,29 @@ impl Naive {
         self.evict(queue);
     }
 
+    fn has_expired(&self, job: &ModelJob) -> bool {
+        let retention = self.queues[&job.queue].settings.retention_ms;
+        let retention = match job.state {
+            State::Completed => retention.completed,
+            State::Dead => retention.dead,
+            _ => retention.cancelled,
+        };
+        job.retired.is_some_and(|at| at + retention <= self.now)
+    }
+
     fn evict(&mut self, queue: usize) {
         loop {
             let mut kept: Vec<_> = self
                 .jobs
                 .iter()
                 .filter(|job| job.queue == queue && self.is_kept(job))
-                .map(|job| (job.retired, job.id))
+                .map(|job| (!self.has_expired(job), job.retired, job.id))
                 .collect();
             if kept.len() <= KEPT_MAX {
                 return;
             }
             kept.sort();
-            let id = kept[0].1;
+            let id = kept[0].2;
             self.jobs.retain(|job| job.id != id);
         }
     }
@@ -872,15 +882,7 @@ impl Naive {
         let gone: Vec<_> = self
             .jobs
             .iter()
-            .filter(|job| {
-                let retention = self.queues[&job.queue].settings.retention_ms;
-                let retention = match job.state {
-                    State::Completed => retention.completed,
-                    State::Dead => retention.dead,
-                    _ => retention.cancelled,
-                };
-                job.retired.is_some_and(|at| at + retention <= now)
-            })
+            .filter(|job| self.has_expired(job))
             .map(|job| job.id)
             .collect();
         for id in gone {
