@@ -4,7 +4,7 @@
 //! `application/problem+json` with the path of the invalid field, limit the size and the duration of the body, and accept
 //! only JSON. A form from a foreign web page is therefore rejected because of its type.
 
-use super::{budget, json_limit};
+use super::{budget, json_decoder};
 use crate::connections::{Connection, Memory};
 use crate::error::{Code, Error};
 use axum::body::Body;
@@ -143,26 +143,16 @@ const BYTE_ORDER_MARK: &str = "\u{feff}";
 /// Parses a JSON object.
 ///
 /// # Errors
-/// The text is invalid or has too many items. The error names the field, whose path is determined only after a failure
-/// because it needs allocations.
+/// The text is invalid or has too many items. The error names the field.
 pub fn json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     let bytes = bytes
         .strip_prefix(BYTE_ORDER_MARK.as_bytes())
         .unwrap_or(bytes);
-    // serde would accept an array as the fields of a struct in order.
-    if bytes.trim_ascii_start().starts_with(b"[") {
-        return Err(Error::invalid("the body is an array; send a JSON object"));
-    }
-    json_limit::decode(bytes)?.map_err(|error| {
+    json_decoder::decode(bytes)?.map_err(|error| {
         if bytes.is_empty() {
             return Error::invalid("the body is empty; send a JSON object");
         }
-        let mut reader = serde_json::Deserializer::from_slice(bytes);
-        let path = serde_path_to_error::deserialize::<_, T>(&mut reader)
-            .err()
-            .map(|error| error.path().to_string())
-            .filter(|path| path != ".");
-        match (error.classify(), path) {
+        match (error.classify(), json_decoder::error_path::<T>(bytes)) {
             (serde_json::error::Category::Data, Some(path)) => {
                 Error::invalid(format!("{path}: {error}"))
             }
@@ -327,7 +317,16 @@ mod tests {
         assert!(refusal(r#"{"jobs":[{"priority":1,"priority":2}]}"#).contains("duplicate field"));
         assert!(refusal(r#"{"jobs":"#).contains("not JSON"));
         assert!(refusal("").contains("empty"));
-        assert!(refusal(&"[".repeat(100_000)).contains("JSON") || !refusal("[").is_empty());
+    }
+
+    #[test]
+    fn an_array_is_not_accepted_as_the_fields_of_an_object() {
+        let error = refusal(r#"{"jobs":[[1,null]]}"#);
+        assert!(
+            error.starts_with("jobs[0]: invalid type: sequence, expected an object"),
+            "{error}"
+        );
+        assert!(refusal("[[]]").contains("expected an object"));
     }
 
     #[test]
@@ -335,7 +334,7 @@ mod tests {
         let jobs: Jobs = json("\u{feff}{\"jobs\":[]}".as_bytes()).unwrap();
         assert!(jobs.jobs.is_empty());
         assert!(refusal("\u{feff}\u{feff}{}").contains("not JSON"));
-        assert!(refusal("\u{feff}[]").contains("array"));
+        assert!(refusal("\u{feff}[]").contains("expected an object"));
     }
 
     #[test]

@@ -43,7 +43,7 @@ mod health;
 pub mod healthcheck;
 pub mod info;
 mod ingress;
-mod json_limit;
+mod json_decoder;
 pub mod listen;
 mod metrics;
 pub mod ops;

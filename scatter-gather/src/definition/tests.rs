@@ -255,6 +255,10 @@ fn bad_definitions() {
             "limits.merge_bytes",
             Box::new(|d| d["limits"] = json!({"merge_bytes": 0})),
         ),
+        (
+            "write the URL of the merge container",
+            Box::new(|d| d["merge"] = json!({"http": ["http://localhost:1", true]})),
+        ),
         ("version", Box::new(|d| d["version"] = json!(0))),
         ("map: ", Box::new(|d| d["map"] = json!("A B"))),
     ];

@@ -90,7 +90,12 @@ pub enum MergeContainer {
     /// The URL.
     Url(String),
     /// The options.
-    Options(HttpOptions),
+    Options(#[serde(deserialize_with = "object")] HttpOptions),
+}
+
+/// Rejects an array, which an untagged enum would accept as the fields of a struct.
+fn object<'de, D: Deserializer<'de>>(reader: D) -> Result<HttpOptions, D::Error> {
+    HttpOptions::deserialize(Map::deserialize(reader)?).map_err(D::Error::custom)
 }
 
 /// The options of `http` and `grpc`.

@@ -1,7 +1,10 @@
-//! Limits the memory into which JSON is decoded. The three bytes `{},` can become a struct of hundreds of bytes.
+//! Decodes the JSON of requests, with two rules that serde does not have.
 //!
-//! Only the type knows which parts of a document are decoded. A payload stays text, however many items it has. The items are
-//! therefore measured while serde decodes them.
+//! The decoded memory is limited, because the three bytes `{},` can become a struct of hundreds of bytes. Only the type knows which
+//! parts of a document are decoded. A payload stays text, however many items it has. The items are therefore measured while serde
+//! decodes them.
+//!
+//! A struct must be an object. Serde would also accept an array of its fields.
 
 use crate::error::{Code, Error};
 use serde::de::{
@@ -10,9 +13,6 @@ use serde::de::{
 };
 use std::cell::Cell;
 use std::fmt;
-
-/// Documents up to this size cannot exceed the limit, and are not measured.
-const UNMEASURED_BYTES: usize = 64 << 10;
 
 /// The limit on the size of all decoded items of lists and objects, without their texts. The largest valid request, a fan-out
 /// with 4,096 shards of 64 replicas, needs 7 MiB.
@@ -23,9 +23,6 @@ const DECODED_BYTES_MAX: usize = 8 << 20;
 /// # Errors
 /// The document has too many items.
 pub(super) fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<serde_json::Result<T>, Error> {
-    if json.len() <= UNMEASURED_BYTES {
-        return Ok(serde_json::from_slice(json));
-    }
     let (mut reader, bytes) = (serde_json::Deserializer::from_slice(json), Cell::new(0));
     let value = T::deserialize(Measured(&mut reader, &bytes));
     if bytes.get() > DECODED_BYTES_MAX {
@@ -33,6 +30,13 @@ pub(super) fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<serde_json::Res
         return Err(Error::new(Code::TooLarge, detail));
     }
     Ok(value.and_then(|value| reader.end().map(|()| value)))
+}
+
+/// Returns the path of the field at which [`decode`] fails. It is determined only after a failure, because it needs allocations.
+pub(super) fn error_path<T: DeserializeOwned>(json: &[u8]) -> Option<String> {
+    let (mut reader, bytes) = (serde_json::Deserializer::from_slice(json), Cell::new(0));
+    let error = serde_path_to_error::deserialize::<_, T>(Measured(&mut reader, &bytes)).err()?;
+    Some(error.path().to_string()).filter(|path| path != ".")
 }
 
 /// A part of a deserializer, and the size of all items so far.
@@ -73,7 +77,31 @@ impl<'de, T: Deserializer<'de>> Deserializer<'de> for Measured<'_, T> {
         deserialize_identifier() deserialize_ignored_any() deserialize_tuple(len: usize)
         deserialize_unit_struct(name: &'static str) deserialize_newtype_struct(name: &'static str)
         deserialize_tuple_struct(name: &'static str, len: usize)
-        deserialize_struct(name: &'static str, fields: Names) deserialize_enum(name: &'static str, variants: Names)
+        deserialize_enum(name: &'static str, variants: Names)
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        _: Names,
+        visitor: V,
+    ) -> Result<V::Value, T::Error> {
+        self.deserialize_map(Object(visitor))
+    }
+}
+
+/// The visitor of a struct. Its errors do not contain the name of the Rust type.
+struct Object<V>(V);
+
+impl<'de, V: Visitor<'de>> Visitor<'de> for Object<V> {
+    type Value = V::Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<V::Value, A::Error> {
+        self.0.visit_map(map)
     }
 }
 
@@ -163,5 +191,10 @@ impl<'de, T: VariantAccess<'de>> VariantAccess<'de> for Measured<'_, T> {
         self.0.newtype_variant_seed(Measured(seed, self.1))
     }
 
-    forward! { tuple_variant(len: usize) struct_variant(fields: Names) }
+    fn struct_variant<V: Visitor<'de>>(self, _: Names, visitor: V) -> Result<V::Value, T::Error> {
+        self.0
+            .struct_variant(&[], Measured(Object(visitor), self.1))
+    }
+
+    forward! { tuple_variant(len: usize) }
 }
