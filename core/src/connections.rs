@@ -111,6 +111,10 @@ impl Connections {
         };
         // Small messages must not wait for more data. A socket that rejects an option is about to fail.
         let _ = stream.set_nodelay(true);
+        // In a burst, the connections must read their requests before later ones displace them.
+        if self.lock().len() > self.max / 2 {
+            tokio::task::yield_now().await;
+        }
         loop {
             if let Some(slot) = self.admit(from.ip()) {
                 return (stream, slot);
@@ -459,6 +463,29 @@ mod tests {
         let _last = admit("10.0.0.5");
         assert_eq!(is_open(&[busy, idle]), [true, false]);
         drop(request);
+    }
+
+    /// A request that has arrived is read before the connections behind it in the queue of the kernel can displace it.
+    #[tokio::test]
+    async fn a_burst_does_not_displace_a_connection_whose_request_has_arrived() {
+        let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let connect = |_| std::net::TcpStream::connect(socket.local_addr().unwrap()).unwrap();
+        let mut clients = Vec::from_iter((0..40).map(connect));
+        std::io::Write::write_all(&mut clients[0], b"GET").unwrap();
+
+        let listener = Connections::new("test", 16, u64::MAX);
+        let (stream, probe) = listener.accept(&socket).await;
+        let connection = Arc::clone(&probe.0);
+        let _reader = tokio::spawn(async move {
+            stream.readable().await.unwrap();
+            connection.authorize();
+            connection.begin_request()
+        });
+        let mut silent = Vec::new();
+        for _ in 1..clients.len() {
+            silent.push(listener.accept(&socket).await.1);
+        }
+        assert!(is_open(&probe) && !is_open(&silent[0]));
     }
 
     /// If all connections are in use, a new one waits until one has ended or is idle.
