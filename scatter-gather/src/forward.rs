@@ -59,8 +59,8 @@ fn plain(name: &HeaderName) -> String {
     name.as_str().replace('_', "-")
 }
 
-/// Whether the body of a request with this method has a meaning. Some servers do not read another body, and then take
-/// it as the next request (RFC 9110, section 9.3.1).
+/// Whether the body of a request with this method has a meaning. With the other methods, some servers do not read the body,
+/// and then parse it as the next request (RFC 9110, section 9.3.1).
 pub(crate) fn has_content(method: &Method) -> bool {
     ![
         Method::GET,

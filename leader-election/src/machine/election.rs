@@ -21,7 +21,7 @@ pub(super) struct Election {
     pub(super) settings: Option<Settings>,
     /// The revision of its last change.
     pub(super) changed: u64,
-    /// Shared with the changes that contain it.
+    /// The current leadership. It is in an `Arc`, because the stored changes of the election share it.
     pub(super) leader: Option<Arc<Leadership>>,
     /// No leader is elected before this time.
     pub(super) locked_until: Option<LogTime>,
@@ -68,7 +68,7 @@ impl Election {
     }
 
     /// Returns the rank of a candidate. The preferred candidate comes first, then the order is by priority and
-    /// by arrival. Candidates that are passed over come last.
+    /// by arrival. Candidates that are *passed over* come last: they have resigned, or an operator has ended their leadership.
     pub(super) fn rank(&self, candidate: &Candidate) -> (bool, bool, Reverse<u32>) {
         let preferred = self.prefers(&candidate.candidate) && !candidate.passed_over;
         (
@@ -90,7 +90,7 @@ impl Election {
         first.filter(|first| !first.passed_over)
     }
 
-    /// Adds a candidate, or updates the one that has this ID. Returns the number of its candidacy.
+    /// Adds a candidate, or updates the one that has this ID. Returns the revision at which it has joined.
     pub(super) fn campaign(
         &mut self,
         step: &mut Step<'_, '_>,
@@ -148,7 +148,7 @@ impl Election {
         leads
     }
 
-    /// Ends the leadership, if there is one. `order` belongs to [`Cause::Forced`].
+    /// Ends the leadership, if there is one. With [`Cause::Forced`], `order` says which operator has forced the end, and why.
     pub(super) fn end(
         &mut self,
         step: &mut Step<'_, '_>,
@@ -159,7 +159,7 @@ impl Election {
         let Some(leader) = self.leader.take() else {
             return false;
         };
-        let (was_ordered, successor) = match &leader.phase {
+        let (is_revoked_by_operator, successor) = match &leader.phase {
             Phase::Leading => (false, None),
             Phase::Draining { to, .. } => (false, Some(to.clone())),
             Phase::Revoking { order, to } => (order.is_some(), to.clone()),
@@ -170,7 +170,7 @@ impl Election {
             _ => 0,
         };
         self.locked_until = (delay_ms > 0).then(|| step.now().saturating_add_ms(delay_ms));
-        if was_ordered || matches!(cause, Cause::Resigned | Cause::Forced) {
+        if is_revoked_by_operator || matches!(cause, Cause::Resigned | Cause::Forced) {
             for Member { candidate, .. } in &mut self.candidates {
                 candidate.passed_over |= candidate.candidate == leader.candidate;
             }
@@ -259,7 +259,8 @@ impl Election {
         step.record(self, ChangeKind::Configured, None, |_| {});
     }
 
-    /// Applies all changes that are due: the end of a transfer's time, an election, and a transfer to a better candidate.
+    /// Applies what is due: revokes a leader whose time to drain is over, elects a leader if there is none, and begins a transfer
+    /// to a better candidate.
     pub(super) fn reconcile(&mut self, step: &mut Step<'_, '_>) {
         let now = step.now();
         let phase = self.leader.as_ref().map(|leader| leader.phase.clone());

@@ -1,4 +1,6 @@
 //! The choice of the job that a worker receives: limits, priorities, ageing, fairness and deadlines.
+//!
+//! A *plain* job has no concurrency key, no fairness key and no requirements. All others are *keyed*, and `lanes` orders them.
 
 use super::lanes::{NEVER, Policy as _, by_priority};
 use super::planted::{self, Bug};
@@ -7,9 +9,9 @@ use super::store::{Ctx, QueueStateMachine};
 use super::types::{JobId, NewJob, Order, State};
 use super::worker::Requester;
 
-/// Returns the place of a job among the first jobs of the other priorities. Lower ranks come first. A rank does not change with
-/// time, because all jobs age at the same rate.
-fn rank(job: &Job, ageing_ms: u64) -> (u64, u8) {
+/// Returns the value by which the first jobs of different priorities are compared: the time of the enqueue plus `ageing_ms` for each
+/// priority level, or only the priority. The lowest one comes first. It does not change with time, because all jobs age equally.
+fn precedence(job: &Job, ageing_ms: u64) -> (u64, u8) {
     if ageing_ms == 0 || planted::is_active(Bug::AgeingIgnored) {
         return (0, job.priority);
     }
@@ -18,7 +20,8 @@ fn rank(job: &Job, ageing_ms: u64) -> (u64, u8) {
 }
 
 impl QueueStateMachine {
-    /// Returns the job that a worker receives next. It is ready, or a straggler if the worker can run no ready job.
+    /// Returns the job that a worker receives next. It is a ready job or, if the worker can run none, a slow running job of
+    /// which it gets a speculative copy.
     pub(super) fn next_job(&self, queue: QueueId, requester: &Requester<'_>) -> Option<JobId> {
         let is_open = self.policy(queue).allows(None, self.index(queue).slots);
         let is_paused = self.queue(queue).paused && !planted::is_active(Bug::PauseIgnored);
@@ -26,15 +29,16 @@ impl QueueStateMachine {
             return None;
         }
         match self.next_ready(queue, requester) {
-            Some(id) if requester.is_trusted() => Some(id),
-            Some(id) => (!self.must_leave(self.job(id), requester)).then_some(id),
+            Some(id) if requester.is_healthy() => Some(id),
+            Some(id) => (!self.must_leave_to_others(self.job(id), requester)).then_some(id),
             None => self.next_straggler(queue, requester),
         }
     }
 
     fn next_ready(&self, queue: QueueId, requester: &Requester<'_>) -> Option<JobId> {
         let (index, policy) = (self.index(queue), self.policy(queue));
-        // The job that would be leased competes for its priority. An older one that stays would win every turn.
+        // A priority is represented by the job that it would lease next, which need not be its oldest one. With ageing, an old job
+        // that is never chosen would otherwise let its priority win every time.
         let plain = |from: u8| {
             let (priority, oldest) = index.first_plain(from)?;
             let urgent = policy
@@ -64,11 +68,11 @@ impl QueueStateMachine {
             *first = Some(candidate.min(first.unwrap_or(candidate)));
         }
         let firsts = firsts.into_iter().flatten().map(|(_, _, (_, id))| id);
-        firsts.min_by_key(|id| rank(self.job(*id), ageing_ms))
+        firsts.min_by_key(|id| precedence(self.job(*id), ageing_ms))
     }
 
     /// Returns the number of jobs that come before a ready job, or `max` if there are more. With both ageing and the order by
-    /// deadline, it is an estimate. It counts the plain jobs for a plain job, and otherwise those with the same key and requirements.
+    /// deadline, it is an estimate. For a plain job, only plain jobs count. For a keyed job, only those of its lane count.
     pub(super) fn jobs_ahead(&self, id: JobId, job: &Job, max: usize) -> usize {
         let (index, settings) = (self.index(job.queue), &self.queue(job.queue).settings);
         if job.sharing().is_keyed() {
@@ -81,8 +85,8 @@ impl QueueStateMachine {
                 .ahead(job.sharing(), job.priority, rank, &policy, max);
         }
         let ready = |priority| index.in_state(State::Ready, priority);
-        let rank = |job| rank(job, settings.ageing_ms);
-        let is_before = |other: &JobId| rank(self.job(*other)) < rank(job);
+        let precedence = |job| precedence(job, settings.ageing_ms);
+        let is_before = |other: &JobId| precedence(self.job(*other)) < precedence(job);
         let others = (0..=NewJob::PRIORITY_MAX).filter(|priority| *priority != job.priority);
         let others = others.flat_map(|priority| ready(priority).take_while(is_before));
 
@@ -92,7 +96,7 @@ impl QueueStateMachine {
             .urgent(job.priority)
             .take_while(|other| by_deadline && *other != id);
         let older = ready(job.priority).take_while(|other| !is_urgent(job) && *other != id);
-        // The filter skips only urgent jobs, of which there are fewer than `max` if it is reached.
+        // This scan is bounded: it runs only if there are fewer than `max` urgent jobs, and skips only those.
         let older = older.filter(|other| !is_urgent(self.job(*other)));
         others.chain(urgent).chain(older).take(max).count()
     }

@@ -52,7 +52,7 @@ impl QueueStateMachine {
         requester: &Requester<'_>,
     ) -> Option<JobId> {
         let (row, index, policy) = (self.queue(queue), self.index(queue), self.policy(queue));
-        if row.stragglers.credit < COPY || !requester.is_trusted() {
+        if row.stragglers.credit < COPY || !requester.is_healthy() {
             return None;
         }
         let may_copy = |id: &JobId| {

@@ -107,7 +107,8 @@ impl Requester<'_> {
         }
     }
 
-    pub(super) fn is_trusted(&self) -> bool {
+    /// Whether it is not quarantined, not on probation, and has no recent series of failures.
+    pub(super) fn is_healthy(&self) -> bool {
         self.state == WorkerState::Active && !self.is_suspect
     }
 
@@ -122,7 +123,7 @@ impl Requester<'_> {
 
     /// Returns a number that is equal for workers that accept the same jobs. It is a worker's own while that depends on its leases.
     pub(super) fn class(&self, is_copying: bool) -> u64 {
-        match !self.is_trusted() || !self.used.is_empty() || (is_copying && self.running > 0) {
+        match !self.is_healthy() || !self.used.is_empty() || (is_copying && self.running > 0) {
             true => hash::of_text(self.name.bytes()),
             false => self.provides.class(),
         }
@@ -235,7 +236,7 @@ impl QueueStateMachine {
 
     /// Whether a worker must leave a ready job to the others, which are busy. A worker that fails everything at once would
     /// otherwise use up all attempts before any other one can complete a job, and would never get a strike.
-    pub(super) fn must_leave(&self, job: &Job, requester: &Requester<'_>) -> bool {
+    pub(super) fn must_leave_to_others(&self, job: &Job, requester: &Requester<'_>) -> bool {
         let last = job.run.as_ref().and_then(|run| run.tried.last());
         requester.is_suspect
             && self.index(job.queue).slots > requester.running.into()
