@@ -1,70 +1,141 @@
 //! A [`Table`](super::Table) for many rows whose keys come from a counter.
 //!
-//! Rows with neighboring keys share a page, and a bitmap shows which of them exist. The tree therefore has up to 64 times
-//! fewer keys and stays in the cache. A row needs little more than its own size, whereas a tree that grows at its end leaves its
-//! nodes half empty.
+//! Rows with neighboring keys share a page, and a bitmap shows which of them exist. Two further levels of pages contain pages, so
+//! that a lookup among a million rows searches a tree of a few keys and then follows three pointers. A row needs little more than its
+//! own size, whereas a tree that grows at its end leaves its nodes half empty.
 
 use super::Snapshot;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 
-/// The number of keys of a page.
-const PAGE_KEYS: u64 = u64::BITS as u64;
+/// The number of entries of a page.
+const PAGE_LEN: u64 = u64::BITS as u64;
+
+/// The number of keys that the three levels of pages cover, from the lowest one.
+const LOW: u64 = PAGE_LEN;
+const MIDDLE: u64 = LOW * PAGE_LEN;
+const HIGH: u64 = MIDDLE * PAGE_LEN;
+
+/// The pages of the highest level by their numbers. No page is empty.
+type Pages<V> = BTreeMap<u64, Page<Page<Page<V>>>>;
 
 /// An ordered map with at most one snapshot in progress. Its methods are those of [`Table`](super::Table).
 #[derive(Clone, Debug)]
 pub struct DenseTable<K, V> {
-    /// No page is empty.
-    pages: BTreeMap<u64, Page<V>>,
+    pages: Pages<V>,
     len: usize,
     snapshot: Option<Snapshot<u64, V>>,
     key: PhantomData<K>,
 }
 
+/// Rows or pages with consecutive numbers. Its methods ignore all but the lowest six bits of a number.
 #[derive(Clone, Debug)]
-struct Page<V> {
-    /// One bit for each key that has a row.
+struct Page<T> {
+    /// One bit for each number that has an entry.
     present: u64,
-    /// The rows in the order of their keys.
-    rows: Vec<V>,
+    /// The entries in the order of their numbers.
+    entries: Vec<T>,
 }
 
-/// Returns the page of a key, and its bit in the page.
-fn locate(key: impl Into<u64>) -> (u64, u64) {
-    let key = key.into();
-    (key / PAGE_KEYS, 1 << (key % PAGE_KEYS))
+fn bit(number: u64) -> u64 {
+    1 << (number % PAGE_LEN)
 }
 
-fn get<V>(pages: &BTreeMap<u64, Page<V>>, key: u64) -> Option<&V> {
-    let (page, bit) = locate(key);
-    let page = pages.get(&page)?;
-    page.rows.get(page.position(bit)?)
+fn get<V>(pages: &Pages<V>, key: u64) -> Option<&V> {
+    let high = pages.get(&(key / HIGH))?;
+    high.get(key / MIDDLE)?.get(key / LOW)?.get(key)
 }
 
-fn rows_from<V>(pages: &BTreeMap<u64, Page<V>>, key: u64) -> impl Iterator<Item = (u64, &V)> {
-    let (first, bit) = locate(key);
-    let pages = pages.range(first..);
-    pages.flat_map(move |(at, page)| page.rows_from(*at, if *at == first { bit } else { 1 }))
+fn rows_from<V>(pages: &Pages<V>, key: u64) -> impl Iterator<Item = (u64, &V)> {
+    pages
+        .range(key / HIGH..)
+        .flat_map(move |(number, high)| high.entries_from(*number, key / MIDDLE))
+        .flat_map(move |(number, middle)| middle.entries_from(number, key / LOW))
+        .flat_map(move |(number, low)| low.entries_from(number, key))
 }
 
-impl<V> Page<V> {
-    /// Returns the number of rows before this bit.
-    fn rank(&self, bit: u64) -> usize {
-        (self.present & (bit - 1)).count_ones() as usize
+impl<T> Default for Page<T> {
+    fn default() -> Self {
+        Self {
+            present: 0,
+            entries: Vec::new(),
+        }
+    }
+}
+
+impl<T> Page<T> {
+    /// Returns the position of an entry, or that at which it would be inserted.
+    fn search(&self, number: u64) -> Result<usize, usize> {
+        let before = (self.present & (bit(number) - 1)).count_ones() as usize;
+        if self.present & bit(number) == 0 {
+            Err(before)
+        } else {
+            Ok(before)
+        }
     }
 
-    fn position(&self, bit: u64) -> Option<usize> {
-        (self.present & bit != 0).then(|| self.rank(bit))
+    fn get(&self, number: u64) -> Option<&T> {
+        self.entries.get(self.search(number).ok()?)
     }
 
-    /// Returns the rows from this bit on, with their keys.
-    fn rows_from(&self, page: u64, bit: u64) -> impl Iterator<Item = (u64, &V)> {
-        let mut left = self.present & !(bit - 1);
-        self.rows[self.rank(bit)..].iter().map(move |row| {
-            let key = page * PAGE_KEYS + u64::from(left.trailing_zeros());
+    fn get_mut(&mut self, number: u64) -> Option<&mut T> {
+        let position = self.search(number).ok()?;
+        self.entries.get_mut(position)
+    }
+
+    /// Inserts an entry and returns the one that it replaces.
+    fn insert(&mut self, number: u64, entry: T) -> Option<T> {
+        let position = match self.search(number) {
+            Ok(position) => return Some(std::mem::replace(&mut self.entries[position], entry)),
+            Err(position) => position,
+        };
+        let len = self.entries.len();
+        if len == self.entries.capacity() {
+            // Growth by half leaves less unused room than the doubling of a `Vec`.
+            self.entries
+                .reserve_exact(len.div_ceil(2).clamp(1, PAGE_LEN as usize - len));
+        }
+        self.entries.insert(position, entry);
+        self.present |= bit(number);
+        None
+    }
+
+    fn remove(&mut self, number: u64) -> Option<T> {
+        let entry = self.entries.remove(self.search(number).ok()?);
+        self.present &= !bit(number);
+        if self.entries.len() <= self.entries.capacity() / 2 {
+            // An entry that outlives its neighbors must not keep their memory.
+            self.entries.shrink_to_fit();
+        }
+        Some(entry)
+    }
+
+    /// Returns the entries from the number `first` on, with their numbers. `own` is the number of this page, which does not end
+    /// before `first`.
+    fn entries_from(&self, own: u64, first: u64) -> impl Iterator<Item = (u64, &T)> {
+        let first = first.max(own * PAGE_LEN);
+        let (Ok(position) | Err(position)) = self.search(first);
+        let mut left = self.present & !(bit(first) - 1);
+        self.entries[position..].iter().map(move |entry| {
+            let number = own * PAGE_LEN + u64::from(left.trailing_zeros());
             left &= left - 1;
-            (key, row)
+            (number, entry)
         })
+    }
+}
+
+impl<T> Page<Page<T>> {
+    /// Changes a page in this one. It is created if it does not exist, and removed if it is empty afterwards.
+    fn change<R>(&mut self, number: u64, change: impl FnOnce(&mut Page<T>) -> R) -> R {
+        let position = self.search(number).unwrap_or_else(|position| {
+            self.insert(number, Page::default());
+            position
+        });
+        let result = change(&mut self.entries[position]);
+        if self.entries[position].present == 0 {
+            self.remove(number);
+        }
+        result
     }
 }
 
@@ -103,51 +174,35 @@ impl<K: Copy + From<u64> + Into<u64>, V: Clone> DenseTable<K, V> {
     /// Returns the row with this key for a change. This copies the row if a snapshot needs its old value.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         self.before_change(*key);
-        let (page, bit) = locate(*key);
-        let page = self.pages.get_mut(&page)?;
-        let position = page.position(bit)?;
-        page.rows.get_mut(position)
+        let key: u64 = (*key).into();
+        let high = self.pages.get_mut(&(key / HIGH))?;
+        high.get_mut(key / MIDDLE)?.get_mut(key / LOW)?.get_mut(key)
     }
 
     /// Inserts a row and returns the one that it replaces.
     pub fn insert(&mut self, key: K, row: V) -> Option<V> {
-        self.before_change(key);
-        let (number, bit) = locate(key);
-        if let Some(page) = self.pages.get_mut(&number) {
-            if let Some(position) = page.position(bit) {
-                return Some(std::mem::replace(&mut page.rows[position], row));
-            }
-            if page.rows.len() == page.rows.capacity() {
-                // Growth by half leaves less unused room than the doubling of a `Vec`.
-                let len = page.rows.len();
-                let room = len.div_ceil(2).min(PAGE_KEYS as usize - len);
-                page.rows.reserve_exact(room);
-            }
-            page.rows.insert(page.rank(bit), row);
-            page.present |= bit;
-        } else {
-            let (present, rows) = (bit, vec![row]);
-            self.pages.insert(number, Page { present, rows });
-        }
-        self.len += 1;
-        None
+        let old = self.change_page(key, |page| page.insert(key.into(), row));
+        self.len += usize::from(old.is_none());
+        old
     }
 
     /// Removes a row and returns it.
     pub fn remove(&mut self, key: &K) -> Option<V> {
-        self.before_change(*key);
-        let (number, bit) = locate(*key);
-        let page = self.pages.get_mut(&number)?;
-        let row = page.rows.remove(page.position(bit)?);
-        page.present &= !bit;
-        if page.rows.is_empty() {
-            self.pages.remove(&number);
-        } else if page.rows.len() <= page.rows.capacity() / 2 {
-            // A row that outlives its neighbors must not keep their memory.
-            page.rows.shrink_to_fit();
+        let old = self.change_page(*key, |page| page.remove((*key).into()));
+        self.len -= usize::from(old.is_some());
+        old
+    }
+
+    /// Inserts or removes the row of a key in its page.
+    fn change_page<R>(&mut self, key: K, change: impl FnOnce(&mut Page<V>) -> R) -> R {
+        self.before_change(key);
+        let key: u64 = key.into();
+        let high = self.pages.entry(key / HIGH).or_default();
+        let result = high.change(key / MIDDLE, |middle| middle.change(key / LOW, change));
+        if high.present == 0 {
+            self.pages.remove(&(key / HIGH));
         }
-        self.len -= 1;
-        Some(row)
+        result
     }
 
     fn before_change(&mut self, key: K) {
@@ -168,8 +223,12 @@ impl<K: Copy + From<u64> + Into<u64>, V: Clone> DenseTable<K, V> {
 
     /// See [`Table::snapshot_begin`](super::Table::snapshot_begin).
     pub fn snapshot_begin(&mut self) {
-        let last_page = self.pages.keys().next_back();
-        self.snapshot = last_page.map(|page| Snapshot::new(page * PAGE_KEYS + (PAGE_KEYS - 1)));
+        let last_key = self.pages.last_key_value().and_then(|(number, high)| {
+            let (number, middle) = high.entries_from(*number, 0).last()?;
+            let (number, low) = middle.entries_from(number, 0).last()?;
+            Some(low.entries_from(number, 0).last()?.0)
+        });
+        self.snapshot = last_key.map(Snapshot::new);
     }
 
     /// See [`Table::snapshot_rows`](super::Table::snapshot_rows).
@@ -217,8 +276,21 @@ mod tests {
         Slice(usize),
     }
 
+    /// Returns keys near the ends of pages of each level.
+    fn key() -> impl Strategy<Value = u64> {
+        prop_oneof![
+            4 => 0..200_u64,
+            1 => MIDDLE - 70..MIDDLE + 70,
+            1 => HIGH - 70..HIGH + 70,
+            1 => u64::MAX - 70..=u64::MAX,
+        ]
+    }
+
+    fn is_half_full<T>(page: &Page<T>) -> bool {
+        page.entries.capacity() < 2 * page.entries.len()
+    }
+
     fn steps() -> impl Strategy<Value = Vec<Step>> {
-        let key = || prop_oneof![4 => 0..200_u64, 1 => u64::MAX - 70..=u64::MAX];
         let step = prop_oneof![
             3 => (key(), 1..80_u64).prop_map(|(key, count)| Step::Insert(key, count)),
             3 => (key(), 1..80_u64).prop_map(|(key, count)| Step::Remove(key, count)),
@@ -243,7 +315,7 @@ mod tests {
     proptest! {
         /// The table behaves like an ordered map, a snapshot contains the rows at its start, and pages are at least half full.
         #[test]
-        fn it_behaves_like_a_map_that_is_copied_for_a_snapshot(steps in steps(), from in 0..220_u64) {
+        fn it_behaves_like_a_map_that_is_copied_for_a_snapshot(steps in steps(), from in key()) {
             let (mut table, mut model) = (DenseTable::<u64, usize>::default(), BTreeMap::new());
             let mut snapshot = VecDeque::new();
             for (value, step) in steps.into_iter().enumerate() {
@@ -275,7 +347,10 @@ mod tests {
                 }
                 prop_assert_eq!((table.len(), table.get(&from)), (model.len(), model.get(&from)));
                 prop_assert!(table.iter_from(from).eq(model.range(from..).map(|(key, row)| (*key, row))));
-                prop_assert!(table.pages.iter().all(|(_, page)| page.rows.capacity() < 2 * page.rows.len()));
+                for high in table.pages.values() {
+                    let mut lowest = high.entries.iter().flat_map(|middle| &middle.entries);
+                    prop_assert!(is_half_full(high) && high.entries.iter().all(is_half_full) && lowest.all(is_half_full));
+                }
             }
         }
     }
