@@ -13,6 +13,8 @@ use std::sync::Arc;
 const LOCK: &str = "lock";
 /// The limit on the free space that is reserved on a volume. Smaller volumes reserve a sixteenth.
 const RESERVE_BYTES_MAX: u64 = 64 << 20;
+/// The size from which the space of a removed file is freed in the background.
+const SLOW_REMOVAL_BYTES: u64 = 4 << 20;
 /// A directory in the root of every ext file system. The data directory can be the root of a volume.
 const LOST_AND_FOUND: &str = "lost+found";
 
@@ -202,7 +204,17 @@ impl Disk for RealDisk {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        fs::remove_file(self.at(name))
+        // The kernel frees a file when it is closed for the last time, which takes over 100 ms for a segment or a snapshot. Another
+        // thread does that, so that the next write does not wait, unless the write may need the space.
+        let is_slow = |open: &RealFile| open.size >= SLOW_REMOVAL_BYTES && !self.is_nearly_full();
+        let open = self.open(name).ok().filter(is_slow);
+        fs::remove_file(self.at(name))?;
+        if let Some(open) = open {
+            // If no thread can be started, this one closes the file.
+            let thread = std::thread::Builder::new().name("quorate-remove".to_owned());
+            let _ = thread.spawn(move || drop(open));
+        }
+        Ok(())
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
