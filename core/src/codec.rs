@@ -14,7 +14,7 @@
 //!
 //! The type of a new field must therefore decode from zeros. [`crate::types::Name`] does not, but an `Option` of it
 //! does. A variant that may gain fields has named ones, or `{}`. Serde's attributes `untagged`, `tag`, `flatten` and
-//! `skip…` do not work.
+//! `skip_serializing_if` do not work.
 //!
 //! This module is the only user of `bincode`, which is complete but unmaintained (RUSTSEC-2025-0141). Its input comes
 //! only from checksummed frames and from peers of the same cluster. Every value begins with the format tag. Decoding

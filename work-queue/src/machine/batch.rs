@@ -7,6 +7,7 @@
 
 use super::dependency::Resolution;
 use super::enqueue;
+use super::group::{Group, Key};
 use super::index::{IndexedFields, step};
 use super::planted::{self, Bug};
 use super::rows::{Batch, Job, JobFlags, QueueId, count_mut, join_memory};
@@ -103,9 +104,7 @@ impl QueueStateMachine {
             index.held_bytes += bytes;
         }
         if let Some((queue, job)) = batch.join.as_deref() {
-            self.index_mut(*queue)
-                .lanes
-                .count(&job.sharing().requires, true);
+            self.count_join(*queue, job, true);
         }
         self.memory += batch.memory();
         (counts, skipped) == (batch.counts, batch.skipped)
@@ -133,7 +132,7 @@ impl QueueStateMachine {
             requires: job.sharing().requires.clone(),
             ..Sharing::default()
         };
-        self.check_quotas(queue, [(&sharing, 0)])
+        self.check_quotas(queue, [(&*Group::new(&sharing.into()), 0)])
     }
 
     fn release_join(&mut self, queue: QueueId, job: &NewJob) {
@@ -141,7 +140,14 @@ impl QueueStateMachine {
         let index = self.index_mut(queue);
         step(&mut index.held_bytes, job.bytes() as u64, false);
         step(&mut index.open_batches, 1, false);
-        index.lanes.count(&job.sharing().requires, false);
+        self.count_join(queue, job, false);
+    }
+
+    fn count_join(&mut self, queue: QueueId, job: &NewJob, add: bool) {
+        let requires = &job.sharing().requires;
+        self.index_mut(queue)
+            .lanes
+            .count(Key::of_class(requires), requires, add);
     }
 
     pub(super) fn seal_batch(

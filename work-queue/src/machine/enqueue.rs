@@ -1,14 +1,16 @@
 //! `Enqueue`: adds all jobs of a request, or none.
 
+use super::group::Group;
 use super::planted::{self, Bug};
 use super::rows::{Job, JobFlags, JobLinks, JobOptions, QueueId};
 use super::store::{Ctx, QueueStateMachine};
-use super::types::{BatchId, BatchState, Dedupe, JobId, NewJob, Reply, Sharing, State};
+use super::types::{BatchId, BatchState, Dedupe, JobId, NewJob, Reply, State};
 use bytes::Bytes;
 use quorate_core::error::{Code, Error};
 use quorate_core::text::count;
 use quorate_core::types::{LogTime, Name};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// Retry hint for an enqueue to a full queue.
 pub(super) const FULL_RETRY_AFTER_MS: u64 = 1_000;
@@ -105,7 +107,7 @@ impl QueueStateMachine {
         let queue = self.names.get(name).copied();
         let mut seen = BTreeSet::new();
         let (mut new_jobs, mut new_bytes) = (0, 0);
-        let (mut dependent, mut shared) = (Vec::new(), Vec::new());
+        let (mut dependent, mut grouped) = (Vec::new(), Vec::new());
         for job in jobs {
             let is_unique = job.batch.is_some() || job.dedupe_key.is_some();
             let is_repeated = is_unique && !seen.insert((job.batch, &job.dedupe_key));
@@ -121,13 +123,18 @@ impl QueueStateMachine {
             new_jobs += 1;
             let bytes = job.bytes() as u64;
             new_bytes += bytes;
-            shared.extend(job.sharing.as_deref().map(|sharing| (sharing, bytes)));
+            if let Some(sharing) = &job.sharing {
+                grouped.push((self.groups.get(sharing).0.clone(), bytes));
+            }
         }
         self.check_dependencies(&dependent)?;
         let queue = queue.filter(|_| new_jobs > 0);
         queue.map_or(Ok(()), |queue| {
             self.check_room(queue, new_jobs, new_bytes)?;
-            self.check_quotas(queue, shared)
+            self.check_quotas(
+                queue,
+                grouped.iter().map(|(group, bytes)| (&**group, *bytes)),
+            )
         })
     }
 
@@ -135,11 +142,11 @@ impl QueueStateMachine {
     pub(super) fn check_job(
         &self,
         queue: QueueId,
-        sharing: &Sharing,
+        group: Option<&Arc<Group>>,
         bytes: u64,
     ) -> Result<(), Error> {
         self.check_room(queue, 1, bytes)?;
-        self.check_quotas(queue, [(sharing, bytes)])
+        self.check_quotas(queue, group.map(|group| (&**group, bytes)))
     }
 
     /// Fails if a queue is draining.
@@ -227,13 +234,14 @@ pub(super) fn new_row(
         options,
         joins,
         links: links.map(Box::new),
+        group: None,
     };
     let is_plain = extra == JobOptions::default();
     let mut row = Job {
         payload,
         enqueued: ctx.time,
         at: ctx.time,
-        extra: (!is_plain).then(|| Box::new(extra)),
+        extra: (!is_plain).then(|| Arc::new(extra)),
         run: None,
         queue,
         state: State::Ready,

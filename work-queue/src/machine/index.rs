@@ -8,7 +8,7 @@ use super::dependency::Resolution;
 use super::lanes::Lanes;
 use super::planted::{self, Bug};
 use super::rows::{Job, JobFlags, LiveLease, count_mut};
-use super::types::{Counts, JobId, Retention, State};
+use super::types::{Counts, JobId, NewJob, Retention, State};
 use quorate_core::hash;
 use quorate_core::table::DenseTable;
 use quorate_core::types::{LogTime, NUMBER_BITS, Slot, number_of};
@@ -16,22 +16,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Classes of keys: one for each priority of plain ready jobs, the same for the other ready jobs, then one for each other state.
-const CLASSES: std::ops::Range<u8> = 0..38;
-const KEYED: u8 = 16;
-const READY_CLASSES: u8 = 32;
+const CLASSES: std::ops::RangeInclusive<u8> = 0..=class(State::Cancelled, 0);
+const KEYED: u8 = NewJob::PRIORITY_MAX + 1;
+const READY_CLASSES: u8 = 2 * KEYED;
 
 /// End of the classes of waiting jobs, which are ready, delayed or blocked.
-pub(super) const WAITING_END: u64 = 34 << NUMBER_BITS;
+pub(super) const WAITING_END: u64 = (class(State::Leased, 0) as u64) << NUMBER_BITS;
 
-fn class(state: State, priority: u8) -> u8 {
+const fn class(state: State, priority: u8) -> u8 {
     match state {
         State::Ready => priority,
-        State::Delayed => 32,
-        State::Blocked => 33,
-        State::Leased => 34,
-        State::Completed => 35,
-        State::Dead => 36,
-        State::Cancelled => 37,
+        State::Delayed => READY_CLASSES,
+        State::Blocked => READY_CLASSES + 1,
+        State::Leased => READY_CLASSES + 2,
+        State::Completed => READY_CLASSES + 3,
+        State::Dead => READY_CLASSES + 4,
+        State::Cancelled => READY_CLASSES + 5,
     }
 }
 

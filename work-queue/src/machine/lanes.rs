@@ -5,14 +5,14 @@
 //! while the limits of its key allow it. It competes in its *flow*, which consists of the jobs with the same priority and fairness
 //! key, and the flows take turns. Each operation takes logarithmic time for each class.
 
+use super::group::{Group, Key};
 use super::index::{IndexedFields, step, toggle};
-use super::types::{JobId, Resources, Sharing, State};
+use super::types::{JobId, Resources, State};
 use quorate_core::types::LogTime;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 /// A priority and a fairness key. Without weighted fairness, all jobs compete as if they had no key.
-pub(super) type Flow = (u8, Option<Arc<str>>);
+pub(super) type Flow = (u8, Option<Key>);
 
 /// The place of a job in its flow: its deadline if that determines the order, and its ID.
 pub(super) type Rank = (LogTime, JobId);
@@ -38,28 +38,27 @@ pub(super) trait Policy {
     /// Returns the place of a flow. Lower numbers come first, and no two flows have the same one.
     fn turn(&self, flow: &Flow) -> u64;
     /// Whether a job may start for a concurrency key with this number of live leases.
-    fn is_open(&self, key: &Arc<str>, slots: u64) -> bool;
+    fn is_open(&self, key: Key, slots: u64) -> bool;
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum LaneKey {
-    Concurrency(Arc<str>),
-    Fairness(Option<Arc<str>>),
+    Concurrency(Key),
+    Fairness(Option<Key>),
 }
 
 impl LaneKey {
-    fn of(sharing: &Sharing) -> Self {
-        match &sharing.concurrency_key {
-            Some(key) => Self::Concurrency(key.clone()),
-            None => Self::Fairness(sharing.fairness_key.clone()),
-        }
+    fn of(group: &Group) -> Self {
+        group
+            .concurrency
+            .map_or(Self::Fairness(group.fairness), Self::Concurrency)
     }
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Lane {
     /// The jobs with their fairness keys.
-    jobs: BTreeMap<JobId, Option<Arc<str>>>,
+    jobs: BTreeMap<JobId, Option<Key>>,
     /// Those that have a deadline.
     urgent: BTreeSet<Rank>,
     /// The job that competes.
@@ -75,7 +74,7 @@ impl Lane {
                 .first_key_value()
                 .map(|(id, key)| ((NEVER, *id), key))?,
         };
-        Some(((priority, key.clone().filter(|_| policy.is_fair())), rank))
+        Some(((priority, key.filter(|_| policy.is_fair())), rank))
     }
 }
 
@@ -85,7 +84,7 @@ struct Heads {
     /// The turn and the jobs of each flow.
     flows: BTreeMap<Flow, (u64, BTreeSet<Rank>)>,
     /// The keys of the flows by priority and turn.
-    turns: BTreeMap<(u8, u64), Option<Arc<str>>>,
+    turns: BTreeMap<(u8, u64), Option<Key>>,
 }
 
 impl Heads {
@@ -96,9 +95,9 @@ impl Heads {
             return;
         }
         if let Some((flow, rank)) = &new {
-            let (_, ranks) = self.flows.entry(flow.clone()).or_insert_with(|| {
+            let (_, ranks) = self.flows.entry(*flow).or_insert_with(|| {
                 let turn = policy.turn(flow);
-                self.turns.insert((priority, turn), flow.1.clone());
+                self.turns.insert((priority, turn), flow.1);
                 (turn, BTreeSet::new())
             });
             ranks.insert(*rank);
@@ -116,6 +115,7 @@ impl Heads {
 
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Class {
+    requires: Resources,
     /// The number of its jobs that wait, run, can be retried, or are joins that are not enqueued yet.
     jobs: u64,
     lanes: BTreeMap<(LaneKey, u8), Lane>,
@@ -125,20 +125,20 @@ struct Class {
 /// The jobs of a queue that have keys or requirements.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Lanes {
-    classes: BTreeMap<Resources, Class>,
+    classes: BTreeMap<Key, Class>,
     /// The number of resources and labels in all classes.
     size: usize,
     /// The number of live leases of each concurrency key that has any.
-    slots: BTreeMap<Arc<str>, u64>,
+    slots: BTreeMap<Key, u64>,
     /// The number and the size of the waiting and running jobs of each fairness key.
-    held: BTreeMap<Arc<str>, (u64, u64)>,
+    held: BTreeMap<Key, (u64, u64)>,
 }
 
 impl Lanes {
     /// Updates the index for a job of this size that was added, changed or removed.
     pub(super) fn replace(
         &mut self,
-        (sharing, bytes): (&Sharing, u64),
+        (group, bytes): (&Group, u64),
         (before, after): (Option<IndexedFields>, Option<IndexedFields>),
         policy: &impl Policy,
     ) {
@@ -147,18 +147,18 @@ impl Lanes {
             let [before, after] = [&before, &after].map(|fields| fields.as_ref().is_some_and(is));
             (before != after).then_some(after)
         };
-        if let Some(key) = &sharing.fairness_key
+        if let Some(key) = group.fairness
             && let Some(add) = changed(|fields| !fields.state.is_final())
         {
-            let held = self.held.entry(key.clone()).or_default();
+            let held = self.held.entry(key).or_default();
             step(&mut held.0, 1, add);
             step(&mut held.1, bytes, add);
             if held.0 == 0 {
-                self.held.remove(key);
+                self.held.remove(&key);
             }
         }
         let [old, new] = [before, after].map(|fields| fields.map_or(0, |fields| fields.slots));
-        let key = sharing.concurrency_key.as_ref();
+        let key = group.concurrency;
         let slots = key.map_or(0, |key| self.add_slots(key, old, new, policy));
 
         let can_run = changed(|fields| {
@@ -166,16 +166,16 @@ impl Lanes {
         });
         let is_ready = changed(|fields| fields.state == State::Ready);
         if can_run == Some(true) {
-            self.count(&sharing.requires, true);
+            self.count(group.class, &group.sharing.requires, true);
         }
         if let Some(add) = is_ready
-            && let Some(class) = self.classes.get_mut(&sharing.requires)
+            && let Some(class) = self.classes.get_mut(&group.class)
             && let Some(fields) = if add { after } else { before }
         {
-            let place = (LaneKey::of(sharing), fields.priority);
-            let lane = class.lanes.entry(place.clone()).or_default();
+            let place = (LaneKey::of(group), fields.priority);
+            let lane = class.lanes.entry(place).or_default();
             match add {
-                true => lane.jobs.insert(fields.id, sharing.fairness_key.clone()),
+                true => lane.jobs.insert(fields.id, group.fairness),
                 false => lane.jobs.remove(&fields.id),
             };
             if let Some(deadline) = fields.deadline {
@@ -188,22 +188,23 @@ impl Lanes {
             }
         }
         if can_run == Some(false) {
-            self.count(&sharing.requires, false);
+            self.count(group.class, &group.sharing.requires, false);
         }
     }
 
     /// Adds a job to its class, or removes it.
-    pub(super) fn count(&mut self, requires: &Resources, add: bool) {
-        match self.classes.get_mut(requires) {
+    pub(super) fn count(&mut self, key: Key, requires: &Resources, add: bool) {
+        match self.classes.get_mut(&key) {
             Some(class) if add || class.jobs > 1 => step(&mut class.jobs, 1, add),
             Some(_) => {
-                self.classes.remove(requires);
+                self.classes.remove(&key);
                 self.size -= requires.items();
             }
             None => {
                 self.classes.insert(
-                    requires.clone(),
+                    key,
                     Class {
+                        requires: requires.clone(),
                         jobs: 1,
                         ..Class::default()
                     },
@@ -214,15 +215,15 @@ impl Lanes {
     }
 
     /// Replaces the `old` slots of a job by `new` ones. Returns the slots of its key.
-    fn add_slots(&mut self, key: &Arc<str>, old: u32, new: u32, policy: &impl Policy) -> u64 {
+    fn add_slots(&mut self, key: Key, old: u32, new: u32, policy: &impl Policy) -> u64 {
         if old == new {
             return self.slots(key);
         }
-        let slots = self.slots.entry(key.clone()).or_default();
+        let slots = self.slots.entry(key).or_default();
         let (before, after) = (*slots, *slots + u64::from(new) - u64::from(old));
         *slots = after;
         if after == 0 {
-            self.slots.remove(key);
+            self.slots.remove(&key);
         }
         if policy.is_open(key, before) != policy.is_open(key, after) {
             self.update_key(key, policy);
@@ -231,10 +232,10 @@ impl Lanes {
     }
 
     /// Opens or closes the lanes of a concurrency key.
-    pub(super) fn update_key(&mut self, key: &Arc<str>, policy: &impl Policy) {
+    pub(super) fn update_key(&mut self, key: Key, policy: &impl Policy) {
         let is_open = policy.is_open(key, self.slots(key));
-        let key = LaneKey::Concurrency(key.clone());
-        let all = (key.clone(), 0)..=(key, u8::MAX);
+        let key = LaneKey::Concurrency(key);
+        let all = (key, 0)..=(key, u8::MAX);
         for class in self.classes.values_mut() {
             for ((_, priority), lane) in class.lanes.range_mut(all.clone()) {
                 class.heads.update(lane, *priority, is_open, policy);
@@ -247,7 +248,7 @@ impl Lanes {
         for Class { heads, .. } in self.classes.values_mut() {
             if let Some((turn, _)) = heads.flows.get_mut(flow) {
                 heads.turns.remove(&(flow.0, std::mem::replace(turn, new)));
-                heads.turns.insert((flow.0, new), flow.1.clone());
+                heads.turns.insert((flow.0, new), flow.1);
             }
         }
     }
@@ -259,7 +260,7 @@ impl Lanes {
             for ((key, priority), lane) in &mut class.lanes {
                 let is_open = match key {
                     LaneKey::Concurrency(key) => {
-                        policy.is_open(key, self.slots.get(key).copied().unwrap_or(0))
+                        policy.is_open(*key, self.slots.get(key).copied().unwrap_or(0))
                     }
                     LaneKey::Fairness(_) => true,
                 };
@@ -275,17 +276,13 @@ impl Lanes {
         priorities: usize,
         fits: impl Fn(&Resources) -> bool,
     ) -> impl Iterator<Item = Candidate> {
-        let classes = self.classes.iter();
-        let classes = classes
-            .filter(move |(requires, class)| !class.heads.turns.is_empty() && fits(requires));
-        classes.flat_map(move |(_, Class { heads, .. })| {
+        let classes = self.classes.values();
+        let classes =
+            classes.filter(move |class| !class.heads.turns.is_empty() && fits(&class.requires));
+        classes.flat_map(move |Class { heads, .. }| {
             let first = |from: u8| {
                 let (&(priority, turn), key) = heads.turns.range((from, 0)..).next()?;
-                Some((
-                    priority,
-                    turn,
-                    *heads.flows[&(priority, key.clone())].1.first()?,
-                ))
+                Some((priority, turn, *heads.flows[&(priority, *key)].1.first()?))
             };
             by_priority(first).take(priorities)
         })
@@ -294,14 +291,14 @@ impl Lanes {
     /// Returns the number of jobs before a ready job in its lane, up to `max`.
     pub(super) fn ahead(
         &self,
-        sharing: &Sharing,
+        group: &Group,
         priority: u8,
         rank: Rank,
         policy: &impl Policy,
         max: usize,
     ) -> usize {
-        let class = self.classes.get(&sharing.requires);
-        let Some(lane) = class.and_then(|class| class.lanes.get(&(LaneKey::of(sharing), priority)))
+        let class = self.classes.get(&group.class);
+        let Some(lane) = class.and_then(|class| class.lanes.get(&(LaneKey::of(group), priority)))
         else {
             return 0;
         };
@@ -315,14 +312,8 @@ impl Lanes {
     }
 
     /// Returns the number of flows with jobs of this class whose turns come before this one, up to `max`.
-    pub(super) fn flows_ahead(
-        &self,
-        requires: &Resources,
-        priority: u8,
-        turn: u64,
-        max: usize,
-    ) -> usize {
-        let turns = self.classes.get(requires).map(|class| &class.heads.turns);
+    pub(super) fn flows_ahead(&self, class: Key, priority: u8, turn: u64, max: usize) -> usize {
+        let turns = self.classes.get(&class).map(|class| &class.heads.turns);
         turns.map_or(0, |turns| {
             turns
                 .range((priority, 0)..(priority, turn))
@@ -343,18 +334,18 @@ impl Lanes {
         self.size
     }
 
-    /// Whether these requirements have a class.
-    pub(super) fn knows(&self, requires: &Resources) -> bool {
-        self.classes.contains_key(requires)
+    /// Whether any job has the requirements of this class.
+    pub(super) fn knows(&self, class: Key) -> bool {
+        self.classes.contains_key(&class)
     }
 
     /// Returns the number of live leases of a concurrency key.
-    pub(super) fn slots(&self, key: &str) -> u64 {
-        self.slots.get(key).copied().unwrap_or(0)
+    pub(super) fn slots(&self, key: Key) -> u64 {
+        self.slots.get(&key).copied().unwrap_or(0)
     }
 
     /// Returns the number and the size of the waiting and running jobs of a fairness key.
-    pub(super) fn held(&self, key: &str) -> (u64, u64) {
-        self.held.get(key).copied().unwrap_or_default()
+    pub(super) fn held(&self, key: Key) -> (u64, u64) {
+        self.held.get(&key).copied().unwrap_or_default()
     }
 }

@@ -12,7 +12,8 @@ use bytes::Bytes;
 use quorate_core::error::Error;
 use std::collections::BTreeSet;
 
-/// The number of resources and labels that are compared with a worker in the time of one step.
+/// Each log entry has a budget of steps, which bounds the time to apply it. The choice of a job costs one step, and one more for each
+/// such number of required resources and labels that must be compared with what the worker provides.
 const ITEMS_PER_STEP: usize = 50;
 
 impl QueueStateMachine {
@@ -46,7 +47,7 @@ impl QueueStateMachine {
         if row.asked != Some(ctx.time) {
             self.queue_mut(queue).asked = Some(ctx.time);
         }
-        let slot = self.index(queue).slot;
+        let hash_slot = self.index(queue).slot;
         let held = self.holds.get(&session).map_or(0, BTreeSet::len);
         let room = limits::LEASES_PER_RENEWAL_MAX.saturating_sub(held);
         let max = usize::try_from(request.max).unwrap_or(usize::MAX).min(room);
@@ -66,7 +67,7 @@ impl QueueStateMachine {
                     && leases.is_empty()
                     && let Some(id) = leased()
                 {
-                    leases.push(self.view(id, LeaseId(ctx.next_id(slot)), lease_ms));
+                    leases.push(self.view(id, LeaseId(ctx.next_id(hash_slot)), lease_ms));
                 }
                 break;
             };
@@ -82,7 +83,7 @@ impl QueueStateMachine {
             }
             bytes += weight;
             let grant = LiveLease {
-                lease: LeaseId(ctx.next_id(slot)),
+                lease: LeaseId(ctx.next_id(hash_slot)),
                 session,
                 lease_ms,
                 extensions: 0,
@@ -103,8 +104,9 @@ impl QueueStateMachine {
             self.job(id),
             self.worker_of(grant.session).clone(),
         );
-        let (queue, priority, shared) = (job.queue, job.priority, job.shared().cloned());
-        let (sharing, is_copy) = (shared.as_deref().unwrap_or(Sharing::NONE), !job.waits());
+        let (queue, priority, group) = (job.queue, job.priority, job.group().cloned());
+        let (group, is_copy) = (group.as_deref(), !job.waits());
+        let sharing = group.map_or(Sharing::NONE, |group| &group.sharing);
         let mut forgotten = None;
         self.change(ctx, id, |job| {
             let run = job.run.get_or_insert_default();
@@ -139,14 +141,15 @@ impl QueueStateMachine {
         self.leases.insert(grant.lease, id);
         self.hold(&grant, queue, &sharing.requires);
         self.take_token(now, queue, None);
-        if let Some(key) = &sharing.concurrency_key {
+        if let Some(key) = group.and_then(|group| group.concurrency) {
             self.take_token(now, queue, Some(key));
         }
         if !is_copy {
-            self.take_turn(queue, priority, sharing);
+            self.take_turn(queue, priority, group);
         }
         self.count_attempt(queue, is_copy);
-        // A suspect worker may have left this job to others, and the budget may now allow a copy.
+        // Waiting workers try again. One that keeps failing may have waited for another to take this job, and this attempt may have
+        // earned the credit for a speculative copy.
         let settings = &self.queue(queue).settings;
         if settings.quarantine.is_some() || settings.speculation.is_some() {
             self.emit_ready(ctx, queue);
@@ -194,8 +197,8 @@ impl QueueStateMachine {
         });
     }
 
-    /// Gives a lease a new duration, counted from now, which is never shorter than the old one. Its holder may rely on
-    /// the old duration until it knows the new one, and a new leader starts its timer with the stored duration.
+    /// Restarts a lease with the longer of `lease_ms` and its current duration. The stored duration must not shrink, because the
+    /// holder may rely on the old one until it gets the response, and a new leader starts its timer with the stored one.
     pub(super) fn extend(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -228,8 +231,8 @@ impl QueueStateMachine {
         })
     }
 
-    /// Stores the state of an attempt for the next one, until the lease has ended. A delayed copy of an older checkpoint
-    /// changes nothing.
+    /// Stores a checkpoint of a live lease, from which the next attempt resumes. A request with a lower number than the last one
+    /// changes nothing. The number 0 means that the worker does not number its checkpoints.
     pub(super) fn checkpoint(
         &mut self,
         ctx: &mut Ctx<'_>,

@@ -8,26 +8,26 @@
 
 use super::advance::Alarm;
 use super::enqueue::FULL_RETRY_AFTER_MS;
+use super::group::{Group, Key};
 use super::index::IndexedFields;
 use super::lanes::{Flow, Lanes, Policy};
 use super::planted::{self, Bug};
 use super::rows::QueueId;
 use super::store::{Ctx, QueueStateMachine};
-use super::types::{Fairness, Order, Settings, Sharing, State, limits};
+use super::types::{Fairness, Order, Settings, State, limits};
 use quorate_core::error::{Code, Error};
 use quorate_core::table::Table;
 use quorate_core::types::LogTime;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
 const NANOS_PER_MS: u64 = 1_000_000;
 
-/// The approximate memory of a bucket in addition to its key.
-const BUCKET_MEMORY: usize = 256;
+/// The approximate memory of a bucket with its alarm.
+const BUCKET_MEMORY: u64 = 256;
 
 /// A queue, and one of its concurrency keys or none.
-pub(super) type BucketKey = (QueueId, Option<Arc<str>>);
+pub(super) type BucketKey = (QueueId, Option<Key>);
 
 /// A token bucket that is not known to be full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,14 +59,14 @@ pub(super) struct QueuePolicy<'a> {
 
 impl QueuePolicy<'_> {
     /// Returns the time at which the bucket of a key or of the queue has a token, if it has none.
-    pub(super) fn empty_until(&self, key: Option<&Arc<str>>) -> Option<LogTime> {
+    pub(super) fn empty_until(&self, key: Option<Key>) -> Option<LogTime> {
         bucket_size(self.settings, key.is_some())?;
-        let bucket = self.buckets.get(&(self.queue, key.cloned()))?;
+        let bucket = self.buckets.get(&(self.queue, key))?;
         bucket.is_empty.then_some(bucket.alarm)
     }
 
     /// Returns the limit of a key or of the queue, if this number of live leases has reached it.
-    pub(super) fn reached_limit(&self, key: Option<&Arc<str>>, slots: u64) -> Option<u32> {
+    pub(super) fn reached_limit(&self, key: Option<Key>, slots: u64) -> Option<u32> {
         let limits = self.settings.concurrency;
         let limit = key.map_or(limits.max, |_| limits.per_key);
         let extra = u64::from(planted::is_active(Bug::LimitExceeded));
@@ -74,7 +74,7 @@ impl QueuePolicy<'_> {
     }
 
     /// Whether a job may start, for a key or for the queue with this number of live leases.
-    pub(super) fn allows(&self, key: Option<&Arc<str>>, slots: u64) -> bool {
+    pub(super) fn allows(&self, key: Option<Key>, slots: u64) -> bool {
         self.reached_limit(key, slots).is_none() && self.empty_until(key).is_none()
     }
 }
@@ -89,13 +89,11 @@ impl Policy for QueuePolicy<'_> {
     }
 
     fn turn(&self, flow: &Flow) -> u64 {
-        let turn = self
-            .is_fair()
-            .then(|| self.turns.get(&(self.queue, flow.clone())));
+        let turn = self.is_fair().then(|| self.turns.get(&(self.queue, *flow)));
         turn.flatten().map_or(0, |turn| turn.number)
     }
 
-    fn is_open(&self, key: &Arc<str>, slots: u64) -> bool {
+    fn is_open(&self, key: Key, slots: u64) -> bool {
         self.allows(Some(key), slots)
     }
 }
@@ -119,10 +117,6 @@ fn bucket_size(settings: &Settings, is_of_key: bool) -> Option<(u64, u64)> {
 )]
 pub(super) fn round_up(number: f64) -> u64 {
     number.ceil() as u64
-}
-
-fn bucket_memory(key: &BucketKey) -> u64 {
-    (BUCKET_MEMORY + key.1.as_ref().map_or(0, |key| key.len())) as u64
 }
 
 impl QueueStateMachine {
@@ -152,15 +146,15 @@ impl QueueStateMachine {
     pub(super) fn reindex_keyed(
         &mut self,
         queue: QueueId,
-        (sharing, bytes): (&Sharing, u64),
+        (group, bytes): (&Group, u64),
         (before, after): (Option<IndexedFields>, Option<IndexedFields>),
     ) {
         let [was, is] =
             [before, after].map(|fields| fields.filter(|fields| fields.state == State::Ready));
         if let Some(fields) = was.xor(is)
-            && sharing.fairness_key.is_some()
+            && group.fairness.is_some()
         {
-            let flow = (queue, (fields.priority, sharing.fairness_key.clone()));
+            let flow = (queue, (fields.priority, group.fairness));
             match self.turns.get_mut(&flow) {
                 Some(turn) if is.is_some() => turn.ready += 1,
                 Some(turn) if turn.ready > 1 => turn.ready -= 1,
@@ -179,24 +173,24 @@ impl QueueStateMachine {
             }
         }
         self.update_lanes(queue, |lanes, policy| {
-            lanes.replace((sharing, bytes), (before, after), policy);
+            lanes.replace((group, bytes), (before, after), policy);
         });
     }
 
     /// Charges a job that was just leased to the turn of its flow.
-    pub(super) fn take_turn(&mut self, queue: QueueId, priority: u8, sharing: &Sharing) {
+    pub(super) fn take_turn(&mut self, queue: QueueId, priority: u8, group: Option<&Group>) {
         if !self.policy(queue).is_fair() {
             return;
         }
-        let key = (queue, (priority, sharing.fairness_key.clone()));
+        let key = (queue, (priority, group.and_then(|group| group.fairness)));
         if key.1.1.is_none() && !self.turns.contains_key(&key) {
-            self.turns.insert(key.clone(), Turn::default());
+            self.turns.insert(key, Turn::default());
         }
         let Some(turn) = self.turns.get_mut(&key) else {
             return;
         };
         // The turn of the jobs without a key lasts for one job, because it is not removed with the last of them.
-        let weight = sharing.weight.filter(|_| key.1.1.is_some());
+        let weight = group.and_then(|group| group.fairness.and(group.sharing.weight));
         let weight = weight.unwrap_or(1) + u32::from(planted::is_active(Bug::TurnTooLong));
         let deficit = if turn.deficit == 0 {
             weight
@@ -212,12 +206,12 @@ impl QueueStateMachine {
     }
 
     /// Takes a token from the bucket of a key or of the queue.
-    pub(super) fn take_token(&mut self, now: LogTime, queue: QueueId, key: Option<&Arc<str>>) {
+    pub(super) fn take_token(&mut self, now: LogTime, queue: QueueId, key: Option<Key>) {
         let Some((interval_ns, burst)) = bucket_size(&self.queue(queue).settings, key.is_some())
         else {
             return;
         };
-        let (place, now_ns) = ((queue, key.cloned()), now.0.saturating_mul(NANOS_PER_MS));
+        let (place, now_ns) = ((queue, key), now.0.saturating_mul(NANOS_PER_MS));
         let known = self.buckets.get_mut(&place);
         let full_ns = known
             .as_ref()
@@ -253,7 +247,7 @@ impl QueueStateMachine {
         let (alarm, is_empty) = (LogTime(old.full_ns.div_ceil(NANOS_PER_MS)), false);
         if alarm > ctx.time {
             self.link_bucket(
-                place.clone(),
+                *place,
                 Bucket {
                     is_empty,
                     alarm,
@@ -262,7 +256,7 @@ impl QueueStateMachine {
             );
         }
         if old.is_empty {
-            if let Some(key) = &place.1 {
+            if let Some(key) = place.1 {
                 self.update_lanes(place.0, |lanes, policy| lanes.update_key(key, policy));
             }
             self.emit_ready(ctx, place.0);
@@ -271,24 +265,22 @@ impl QueueStateMachine {
 
     /// Inserts a bucket with its alarm. Returns false if there is one with its key.
     pub(super) fn link_bucket(&mut self, place: BucketKey, bucket: Bucket) -> bool {
-        self.memory += bucket_memory(&place);
-        self.alarms
-            .insert((bucket.alarm, Alarm::Bucket(place.clone())));
+        self.memory += BUCKET_MEMORY;
+        self.alarms.insert((bucket.alarm, Alarm::Bucket(place)));
         self.buckets.insert(place, bucket).is_none()
     }
 
     fn unlink_bucket(&mut self, place: &BucketKey) -> Option<Bucket> {
         let bucket = self.buckets.remove(place)?;
-        self.memory -= bucket_memory(place);
-        self.alarms
-            .remove(&(bucket.alarm, Alarm::Bucket(place.clone())));
+        self.memory -= BUCKET_MEMORY;
+        self.alarms.remove(&(bucket.alarm, Alarm::Bucket(*place)));
         Some(bucket)
     }
 
     /// Removes a bucket of a queue. Returns false if it has none.
     pub(super) fn remove_bucket(&mut self, queue: QueueId) -> bool {
         let first = self.buckets.range((queue, None)..).next();
-        let place = first.map(|(place, _)| place.clone());
+        let place = first.map(|(place, _)| *place);
         place.is_some_and(|place| place.0 == queue && self.unlink_bucket(&place).is_some())
     }
 
@@ -307,39 +299,36 @@ impl QueueStateMachine {
     pub(super) fn check_quotas<'a>(
         &self,
         queue: QueueId,
-        jobs: impl IntoIterator<Item = (&'a Sharing, u64)>,
+        jobs: impl IntoIterator<Item = (&'a Group, u64)>,
     ) -> Result<(), Error> {
         let (row, lanes) = (self.queue(queue), &self.index(queue).lanes);
         let limits = [
             row.settings.max_jobs_per_key,
             row.settings.max_bytes_per_key,
         ];
-        let (mut added, mut classes) = (BTreeMap::<_, [u64; 2]>::new(), BTreeSet::new());
-        for (sharing, bytes) in jobs {
-            if let Some(key) = sharing
-                .fairness_key
-                .as_ref()
-                .filter(|_| limits != [None; 2])
+        let (mut added, mut classes) = (BTreeMap::new(), BTreeMap::new());
+        for (group, bytes) in jobs {
+            let Group { sharing, class, .. } = group;
+            if let (Some(key), Some(text)) = (group.fairness, &sharing.fairness_key)
+                && limits != [None; 2]
             {
-                let added = added.entry(key).or_default();
+                let (_, added) = added.entry(key).or_insert((text, [0; 2]));
                 *added = [added[0] + 1, added[1] + bytes];
             }
-            if !sharing.requires.is_empty() && !lanes.knows(&sharing.requires) {
-                classes.insert(&sharing.requires);
+            if !sharing.requires.is_empty() && !lanes.knows(*class) {
+                classes.insert(class, sharing.requires.items());
             }
         }
         let (name, max) = (&row.name, limits::REQUIREMENTS_MAX);
         let full =
             |detail| Err(Error::new(Code::OverQuota, detail).retry_after_ms(FULL_RETRY_AFTER_MS));
-        if !classes.is_empty()
-            && lanes.size() + classes.iter().map(|new| new.items()).sum::<usize>() > max
-        {
+        if !classes.is_empty() && lanes.size() + classes.values().sum::<usize>() > max {
             return full(format!(
                 "requires: the different requirements in queue {name} would have more than {max} resources and labels; round quantities up, so that more jobs have the same"
             ));
         }
-        for (key, added) in added {
-            let held: [u64; 2] = lanes.held(key).into();
+        for (digest, (key, added)) in added {
+            let held: [u64; 2] = lanes.held(digest).into();
             for (place, what) in ["jobs", "bytes"].into_iter().enumerate() {
                 let (new, max) = (added[place], limits[place].unwrap_or(u64::MAX));
                 ensure!(

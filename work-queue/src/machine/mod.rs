@@ -19,6 +19,7 @@ mod dedupe;
 mod dependency;
 mod enqueue;
 mod evict;
+mod group;
 mod history;
 mod index;
 mod lanes;

@@ -75,14 +75,12 @@ impl QueueStateMachine {
     /// deadline, it is an estimate. For a plain job, only plain jobs count. For a keyed job, only those of its lane count.
     pub(super) fn jobs_ahead(&self, id: JobId, job: &Job, max: usize) -> usize {
         let (index, settings) = (self.index(job.queue), &self.queue(job.queue).settings);
-        if job.sharing().is_keyed() {
+        if let Some(group) = job.group().filter(|group| group.sharing.is_keyed()) {
             let (rank, policy) = (
                 (job.deadline().unwrap_or(NEVER), id),
                 self.policy(job.queue),
             );
-            return index
-                .lanes
-                .ahead(job.sharing(), job.priority, rank, &policy, max);
+            return index.lanes.ahead(group, job.priority, rank, &policy, max);
         }
         let ready = |priority| index.in_state(State::Ready, priority);
         let precedence = |job| precedence(job, settings.ageing_ms);

@@ -55,7 +55,7 @@ impl QueueStateMachine {
             && can_move(job)
             && let Ok(queue) = self.queue_or_new(&name)
             && self
-                .check_job(queue, self.job(id).sharing(), self.job(id).weight())
+                .check_job(queue, self.job(id).group(), self.job(id).weight())
                 .is_ok()
         {
             if planted::is_active(Bug::DeadLetterTwice) {
@@ -135,7 +135,7 @@ impl QueueStateMachine {
                 self.can_retry(id)
             };
             if is_eligible && is_selected(redrive, job, now) {
-                match to.map_or(Ok(()), |to| self.check_job(to, job.sharing(), job.weight())) {
+                match to.map_or(Ok(()), |to| self.check_job(to, job.group(), job.weight())) {
                     Err(error) if count == 0 => return Err(error),
                     // The next request receives the error.
                     Err(_) => {

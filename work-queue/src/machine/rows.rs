@@ -6,6 +6,7 @@
 //! Snapshots contain these rows in the encoding of `quorate_core::codec`: a row gets new fields only in a new record (see
 //! `snapshot.rs`), and enums grow at the end.
 
+use super::group::Group;
 use super::planted::{self, Bug};
 use super::speculation::Stragglers;
 use super::types::{
@@ -83,7 +84,8 @@ pub(super) struct Job {
     pub(super) enqueued: LogTime,
     /// For a delayed job: when it becomes ready. Otherwise: when it entered its state.
     pub(super) at: LogTime,
-    pub(super) extra: Option<Box<JobOptions>>,
+    /// Jobs with equal options can share them.
+    pub(super) extra: Option<Arc<JobOptions>>,
     pub(super) run: Option<Box<ExecutionState>>,
     pub(super) queue: QueueId,
     pub(super) state: State,
@@ -132,6 +134,9 @@ pub(super) struct JobOptions {
     /// For a join job: its batch.
     pub(super) joins: Option<BatchId>,
     pub(super) links: Option<Box<JobLinks>>,
+    /// It is derived from the options for sharing when the job is stored.
+    #[serde(skip)]
+    pub(super) group: Option<Arc<Group>>,
 }
 
 /// The relations of a job to other jobs and to its schedule.
@@ -234,13 +239,15 @@ impl Job {
             .map_or(JobRules::NONE, |extra| extra.options.rules())
     }
 
-    /// Returns the options for sharing, unless they are the default.
-    pub(super) fn shared(&self) -> Option<&Arc<Sharing>> {
-        self.extra.as_ref()?.options.sharing.as_ref()
+    /// Returns the group of a stored job, unless its options for sharing are the default.
+    pub(super) fn group(&self) -> Option<&Arc<Group>> {
+        self.extra.as_ref()?.group.as_ref()
     }
 
     pub(super) fn sharing(&self) -> &Sharing {
-        self.shared().map_or(Sharing::NONE, |sharing| sharing)
+        self.extra
+            .as_ref()
+            .map_or(Sharing::NONE, |extra| extra.options.sharing())
     }
 
     /// Returns the size of the job as it was enqueued.
@@ -254,8 +261,7 @@ impl Job {
     }
 
     pub(super) fn links_mut(&mut self) -> &mut JobLinks {
-        self.extra
-            .get_or_insert_default()
+        Arc::make_mut(self.extra.get_or_insert_default())
             .links
             .get_or_insert_default()
     }

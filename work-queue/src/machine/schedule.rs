@@ -5,6 +5,7 @@
 //! this record, so that a tick is neither lost nor repeated.
 
 use super::calendar::Calendar;
+use super::group::Group;
 use super::planted::{self, Bug};
 use super::rows::{JobLinks, join_memory};
 use super::store::{Ctx, QueueStateMachine};
@@ -240,8 +241,12 @@ impl QueueStateMachine {
             )
         });
         let full = self.names.get(queue).and_then(|queue| {
-            self.check_job(*queue, job.sharing(), job.bytes() as u64)
-                .err()
+            self.check_job(
+                *queue,
+                job.sharing.as_ref().map(Group::new).as_ref(),
+                job.bytes() as u64,
+            )
+            .err()
         });
         running
             .into_iter()

@@ -125,27 +125,43 @@ impl QueueStateMachine {
     /// Adds a lease of a job with these requirements to its session and its worker.
     pub(super) fn hold(&mut self, grant: &LiveLease, queue: QueueId, requires: &Resources) {
         let session = grant.session;
-        if let Some(row) = self.sessions.get(&session) {
+        let row = self
+            .sessions
+            .get(&session)
+            .expect("a lease has an open session");
+        let held = self.holds.entry(session).or_default();
+        let usage = self.usage.entry(row.worker.clone()).or_default();
+        if held.is_empty() {
             self.idle.remove(&(row.used, session));
+            usage.sessions.insert(session);
         }
-        self.holds.entry(session).or_default().insert(grant.lease);
-        self.count_usage(session, queue, requires, true);
+        held.insert(grant.lease);
+        usage.count(queue, requires, true);
     }
 
     /// Removes a lease that has ended from its session and its worker.
     pub(super) fn unhold(&mut self, grant: &LiveLease, queue: QueueId, requires: &Resources) {
         let session = grant.session;
-        let Some(held) = self.holds.get_mut(&session) else {
+        let row = self
+            .sessions
+            .get(&session)
+            .expect("a lease has an open session");
+        let (Some(held), Some(usage)) = (
+            self.holds.get_mut(&session),
+            self.usage.get_mut(&row.worker),
+        ) else {
             return;
         };
         held.remove(&grant.lease);
+        usage.count(queue, requires, false);
         if held.is_empty() {
             self.holds.remove(&session);
-            if let Some(row) = self.sessions.get(&session) {
-                self.idle.insert((row.used, session));
+            self.idle.insert((row.used, session));
+            usage.sessions.remove(&session);
+            if usage.sessions.is_empty() {
+                self.usage.remove(&row.worker);
             }
         }
-        self.count_usage(session, queue, requires, false);
     }
 
     fn end_session(&mut self, ctx: &mut Ctx<'_>, session: SessionId) {

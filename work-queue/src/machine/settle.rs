@@ -117,9 +117,9 @@ impl QueueStateMachine {
         };
         let job = self.job(id);
         let grant = *job.grant(lease).expect("the lease is live");
-        let (queue, shared, is_cancelled) =
-            (job.queue, job.shared().cloned(), self.is_cancelled(job));
-        let sharing = shared.as_deref().unwrap_or(Sharing::NONE);
+        let (queue, group, is_cancelled) =
+            (job.queue, job.group().cloned(), self.is_cancelled(job));
+        let sharing = group.as_ref().map_or(Sharing::NONE, |group| &group.sharing);
         let has_twin = job.grants().count() > 1;
         let settings = self.queue(queue).settings.clone();
         let max_attempts = job.option(|options| options.max_attempts);
@@ -132,7 +132,7 @@ impl QueueStateMachine {
         }
         self.unhold(&grant, queue, &sharing.requires);
         ctx.events.push(Event::Lease(lease));
-        if shared.is_some() || settings.concurrency.max.is_some() || settings.quarantine.is_some() {
+        if group.is_some() || settings.concurrency.max.is_some() || settings.quarantine.is_some() {
             self.emit_ready(ctx, queue);
         }
         if !sharing.requires.is_empty() {

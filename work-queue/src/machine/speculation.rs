@@ -57,7 +57,7 @@ impl QueueStateMachine {
         }
         let may_copy = |id: &JobId| {
             let (job, sharing) = (self.job(*id), self.job(*id).sharing());
-            let key = sharing.concurrency_key.as_ref();
+            let key = job.group().and_then(|group| group.concurrency);
             !self.is_cancelled(job)
                 && job
                     .grants()

@@ -7,6 +7,7 @@
 use super::advance::Alarm;
 use super::dedupe::Windows;
 use super::dependency::{self, Resolution};
+use super::group::{Group, GroupCache};
 use super::history::History;
 use super::index::{IndexedFields, QueueIndex};
 use super::lanes::Flow;
@@ -15,8 +16,7 @@ use super::planted::{self, Bug};
 use super::rows::{Batch, Job, JobFlags, Queue, QueueId, QueueSweep, Session};
 use super::schedule::ScheduleRow;
 use super::types::{
-    BatchId, DependencyId, Event, JobId, LeaseId, NewJob, SessionId, Settings, Sharing, State,
-    limits,
+    BatchId, DependencyId, Event, JobId, LeaseId, NewJob, SessionId, Settings, State, limits,
 };
 use super::worker::{Usage, Worker};
 use quorate_core::error::{Code, Error};
@@ -138,6 +138,7 @@ pub struct QueueStateMachine {
 
     /// The last changes of jobs. Snapshots do not contain them.
     pub(super) history: History,
+    pub(super) groups: GroupCache,
     /// The header and the digest of a snapshot that is being written or restored.
     pub(super) snapshot: Option<(Header, u64)>,
 }
@@ -260,7 +261,10 @@ impl QueueStateMachine {
 
     /// Inserts a job with everything that is derived from it, except for the counts of its batch. Returns false if it
     /// contradicts another row.
-    pub(super) fn link(&mut self, id: JobId, job: Job) -> bool {
+    pub(super) fn link(&mut self, id: JobId, mut job: Job) -> bool {
+        if let Some(extra) = &mut job.extra {
+            self.groups.join(extra);
+        }
         let index = self.index.get_mut(&job.queue);
         let Some(index) = index.filter(|index| index.slot == Slot::of_id(id.0)) else {
             return false;
@@ -285,7 +289,7 @@ impl QueueStateMachine {
         dependency::relink(&mut self.dependents, id, &job, 0, job.unmet());
         self.reindex(
             job.queue,
-            shared(&job),
+            grouped(&job),
             None,
             Some(IndexedFields::of(id, &job)),
         );
@@ -323,7 +327,7 @@ impl QueueStateMachine {
             job.flags.set(JobFlags::SKIPPED, false);
         }
         let after = IndexedFields::of(id, job);
-        let (batch, joins, sharing) = (job.batch(), job.joins(), shared(job));
+        let (batch, joins, group) = (job.batch(), job.joins(), grouped(job));
         let is_new_state = before.state != after.state;
         if is_new_state {
             job.changes = job.changes.saturating_add(1);
@@ -336,7 +340,7 @@ impl QueueStateMachine {
         if let Some(key) = job.free_key() {
             self.index_mut(queue).dedupe.remove(&key);
         }
-        self.reindex(queue, sharing, Some(before), Some(after));
+        self.reindex(queue, group, Some(before), Some(after));
         if before.resolution() != after.resolution() {
             self.resolve(id.into(), after.resolution());
         }
@@ -374,7 +378,7 @@ impl QueueStateMachine {
             "a leased job is not removed: {id}"
         );
         let fields = IndexedFields::of(id, &job);
-        self.reindex(job.queue, shared(&job), Some(fields), None);
+        self.reindex(job.queue, grouped(&job), Some(fields), None);
         for tried in job.run.iter().flat_map(|run| &run.tried) {
             self.leases.remove(&tried.lease);
         }
@@ -441,7 +445,7 @@ impl QueueStateMachine {
     fn reindex(
         &mut self,
         queue: QueueId,
-        shared: Option<(Arc<Sharing>, u64)>,
+        group: Option<(Arc<Group>, u64)>,
         before: Option<IndexedFields>,
         after: Option<IndexedFields>,
     ) {
@@ -449,11 +453,11 @@ impl QueueStateMachine {
             return;
         }
         self.index_mut(queue).replace(before, after);
-        if let Some((sharing, bytes)) = shared {
-            if sharing.is_keyed() {
-                self.reindex_keyed(queue, (&sharing, bytes), (before, after));
+        if let Some((group, bytes)) = group {
+            if group.sharing.is_keyed() {
+                self.reindex_keyed(queue, (&group, bytes), (before, after));
             }
-            if sharing.idempotent {
+            if group.sharing.idempotent {
                 self.update_straggler_alarm(queue);
             }
         }
@@ -483,7 +487,7 @@ impl QueueStateMachine {
     }
 }
 
-/// Returns how a job shares its queue and the size with which it was enqueued, unless it has the default options.
-fn shared(job: &Job) -> Option<(Arc<Sharing>, u64)> {
-    Some((job.shared()?.clone(), job.enqueued_bytes()))
+/// Returns the group of a job, if it has one, and the size with which the job was enqueued.
+fn grouped(job: &Job) -> Option<(Arc<Group>, u64)> {
+    Some((job.group()?.clone(), job.enqueued_bytes()))
 }

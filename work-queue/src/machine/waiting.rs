@@ -1,6 +1,7 @@
 //! The answer to "why is this job waiting?". Each rule that holds a job back adds its reason here.
 
 use super::dependency::masked;
+use super::group::Key;
 use super::lanes::Policy as _;
 use super::rows::{Job, JobFlags, Queue, QueueId};
 use super::store::QueueStateMachine;
@@ -143,10 +144,11 @@ impl QueueStateMachine {
     fn turns_ahead(&self, job: &Job, max: usize) -> Option<String> {
         let (index, policy, sharing) =
             (self.index(job.queue), self.policy(job.queue), job.sharing());
-        let turn = policy.turn(&(job.priority, sharing.fairness_key.clone()));
-        let keys = index
-            .lanes
-            .flows_ahead(&sharing.requires, job.priority, turn, max);
+        let turn = policy.turn(&(job.priority, sharing.fairness_key.as_deref().map(Key::of)));
+        let keys =
+            index
+                .lanes
+                .flows_ahead(Key::of_class(&sharing.requires), job.priority, turn, max);
         let has_plain = index.in_state(State::Ready, job.priority).next().is_some();
         let keys = keys + usize::from(has_plain && policy.turn(&(job.priority, None)) < turn);
         let at_least = if keys >= max { "at least " } else { "" };
@@ -167,8 +169,8 @@ impl QueueStateMachine {
         );
         let of_key = key.map(|key| {
             (
-                Some(key),
-                index.lanes.slots(key),
+                Some(Key::of(key)),
+                index.lanes.slots(Key::of(key)),
                 format!("concurrency key {key:?}"),
             )
         });

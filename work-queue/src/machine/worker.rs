@@ -81,6 +81,28 @@ pub(super) struct Usage {
     pub(super) quantities: BTreeMap<Arc<str>, u64>,
 }
 
+impl Usage {
+    /// Adds a live lease, or removes it.
+    pub(super) fn count(&mut self, queue: QueueId, requires: &Resources, add: bool) {
+        let leases = self.leases.entry(queue).or_default();
+        *leases = if add { *leases + 1 } else { *leases - 1 };
+        if *leases == 0 {
+            self.leases.remove(&queue);
+        }
+        for (name, amount) in requires.quantities() {
+            let used = self.quantities.entry(name.clone()).or_default();
+            *used = if add {
+                used.saturating_add(amount)
+            } else {
+                used.saturating_sub(amount)
+            };
+            if *used == 0 {
+                self.quantities.remove(name);
+            }
+        }
+    }
+}
+
 static IDLE: Usage = Usage {
     sessions: BTreeSet::new(),
     leases: BTreeMap::new(),
@@ -322,42 +344,6 @@ impl QueueStateMachine {
         self.change_worker(name, now, |row| {
             (row.sessions, row.seen) = (row.sessions.saturating_sub(1), now);
         });
-    }
-
-    /// Adds a live lease to the usage of its worker, or removes it.
-    pub(super) fn count_usage(
-        &mut self,
-        session: SessionId,
-        queue: QueueId,
-        requires: &Resources,
-        add: bool,
-    ) {
-        let name = self.worker_of(session).clone();
-        let usage = self.usage.entry(name.clone()).or_default();
-        super::index::toggle(
-            &mut usage.sessions,
-            session,
-            self.holds.contains_key(&session),
-        );
-        let leases = usage.leases.entry(queue).or_default();
-        *leases = if add { *leases + 1 } else { *leases - 1 };
-        if *leases == 0 {
-            usage.leases.remove(&queue);
-        }
-        for (name, amount) in requires.quantities() {
-            let used = usage.quantities.entry(name.clone()).or_default();
-            *used = if add {
-                used.saturating_add(amount)
-            } else {
-                used.saturating_sub(amount)
-            };
-            if *used == 0 {
-                usage.quantities.remove(name);
-            }
-        }
-        if usage.leases.is_empty() {
-            self.usage.remove(&name);
-        }
     }
 
     /// Records the outcome of an attempt that has just ended for its worker, and the strikes that follow from it. `tried` are the
