@@ -32,7 +32,7 @@ pub use election::{Campaign, Election, Guard, Lost, LostReason};
 #[doc(inline)]
 pub use machine::{
     Candidate, Cause, Change, ChangeKind, ElectionPage, ElectionSummary, ElectionView, Leadership,
-    Order, Phase, Settings, TransferStarted,
+    OperatorAction, Phase, Settings, TransferStarted,
 };
 #[cfg(feature = "client")]
 pub use quorate_core::client::{BearerToken, Config as ClientConfig};

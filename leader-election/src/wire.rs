@@ -9,8 +9,8 @@ use crate::check;
 use crate::client::{Call, Grpc};
 use crate::machine::{
     Answer, Campaign, Campaigned, Candidacy, Candidate, Cause, Change, ChangeKind, Command, Done,
-    ElectionPage, ElectionSummary, ElectionView, Leadership, OpenedSession, Order, Phase, Query,
-    Renewal, Renewed, RenewedSession, SessionId, SessionView, Settings, TransferStarted,
+    ElectionPage, ElectionSummary, ElectionView, Leadership, OpenedSession, OperatorAction, Phase,
+    Query, Renewal, Renewed, RenewedSession, SessionId, SessionView, Settings, TransferStarted,
 };
 use crate::service::{ClusterInfo, Executed, Observed};
 use quorate_core::error::{Code, Error};
@@ -218,7 +218,7 @@ macro_rules! structs {
 }
 
 structs! {
-    Order = Order { by, reason }
+    OperatorAction = Order { by, reason }
     Leadership = Leadership { token, candidate, metadata, priority, since as since_ms, phase }
     Candidate = Candidate {
         candidate as id, priority, metadata, since as since_ms, passed_over, number as candidacy, own

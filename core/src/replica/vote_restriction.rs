@@ -2,10 +2,10 @@
 //! caught up.
 //!
 //! A vote asserts that the candidate's log contains every entry that the voter has acknowledged. A replica with a
-//! suspect log tail can assert this only if the candidate is not behind any member, including this replica, according
+//! suspect log tail can assert this only if the candidate is not behind any voter, including this replica, according
 //! to the positions that all of them have reported since this replica started. If the replica has acknowledged and
-//! lost a committed entry, another member still has that entry, and therefore so does such a candidate. The replica votes
-//! for no other candidate, not even for itself.
+//! lost a committed entry, another voter still has that entry, and therefore so does such a candidate. The replica votes
+//! only for such a candidate. This also applies to its vote for itself.
 //!
 //! The replica starts in a new term, so that no leader of an earlier term continues to count the lost entries as stored
 //! here. The restriction ends when the replica has applied an entry of that term or a later one. The leader of that

@@ -7,7 +7,8 @@ use super::election::Election;
 use super::planted::{self, Bug};
 use super::store::{Ctx, ElectionStateMachine, Step};
 use super::types::{
-    Campaign, Campaigned, Cause, Command, Done, Order, Phase, Reply, SessionId, TransferStarted,
+    Campaign, Campaigned, Cause, Command, Done, OperatorAction, Phase, Reply, SessionId,
+    TransferStarted,
 };
 use quorate_core::error::{Code, Error};
 use quorate_core::types::{FencingToken, Name, Slot};
@@ -341,8 +342,8 @@ impl ElectionStateMachine {
     }
 }
 
-fn order(ctx: &Ctx<'_>, reason: Arc<str>) -> Order {
-    Order {
+fn order(ctx: &Ctx<'_>, reason: Arc<str>) -> OperatorAction {
+    OperatorAction {
         by: Arc::clone(&ctx.principal.0),
         reason,
     }

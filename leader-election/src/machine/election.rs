@@ -6,7 +6,7 @@
 
 use super::store::Step;
 use super::types::{
-    Campaign, Candidate, Cause, ChangeKind, Leadership, Order, Phase, SessionId, Settings,
+    Campaign, Candidate, Cause, ChangeKind, Leadership, OperatorAction, Phase, SessionId, Settings,
 };
 use quorate_core::error::{Code, Error};
 use quorate_core::types::{FencingToken, LogTime, Name};
@@ -153,7 +153,7 @@ impl Election {
         &mut self,
         step: &mut Step<'_, '_>,
         cause: Cause,
-        order: Option<Order>,
+        order: Option<OperatorAction>,
     ) -> bool {
         let holder = self.holder();
         let Some(leader) = self.leader.take() else {
@@ -239,7 +239,7 @@ impl Election {
     }
 
     /// Revokes the lease of the leader. It ends when the holder confirms, or when the expiry timer of the Raft leader fires.
-    pub(super) fn revoke(&mut self, step: &mut Step<'_, '_>, order: Order) {
+    pub(super) fn revoke(&mut self, step: &mut Step<'_, '_>, order: OperatorAction) {
         let to = match self.leader.as_ref().map(|leader| &leader.phase) {
             Some(Phase::Leading) => None,
             Some(Phase::Draining { to, .. }) => Some(to.clone()),
@@ -351,7 +351,7 @@ impl Election {
         self.candidates.is_empty() && self.settings.is_none() && self.locked_until.is_none()
     }
 
-    /// Rejects a token if another one is current. `None` is not checked.
+    /// Fails if `token` differs from that of the current leader. Succeeds if no token is given or there is no leader.
     pub(super) fn check(&self, name: &Name, token: Option<FencingToken>) -> Result<(), Error> {
         let current = self.leader.as_ref().map(|leader| leader.token);
         match (token, current) {
@@ -366,6 +366,6 @@ impl Election {
     }
 }
 
-fn revoking(order: Option<Order>, to: Option<Name>) -> Phase {
+fn revoking(order: Option<OperatorAction>, to: Option<Name>) -> Phase {
     Phase::Revoking { order, to }
 }

@@ -13,7 +13,7 @@ pub use command::{
 pub use query::{Answer, ElectionPage, History, Query, Renewal, Renewed, RenewedSession};
 pub use view::{
     Candidacy, Candidate, Cause, Change, ChangeKind, ElectionSummary, ElectionView, Leadership,
-    Order, Phase, SessionView,
+    OperatorAction, Phase, SessionView,
 };
 
 use quorate_core::error::{Code, Error};

@@ -31,7 +31,7 @@ pub struct Change {
     /// The reason for which a candidate left or a leadership ended.
     pub cause: Option<Cause>,
     /// The operator who ended a leadership by force, and the reason.
-    pub order: Option<Order>,
+    pub order: Option<OperatorAction>,
     /// The token of the leadership that ended.
     pub ended: Option<FencingToken>,
     /// The end of the lock-delay: after this change, no leader is elected before this log time.
@@ -74,7 +74,7 @@ pub enum Phase {
     /// The lease can no longer be renewed. The holder stops, and confirms if it can.
     Revoking {
         /// The operator who revoked it. `None` if the leader did not drain in time for a transfer.
-        order: Option<Order>,
+        order: Option<OperatorAction>,
         /// The successor, in a transfer.
         to: Option<Name>,
     },
@@ -83,7 +83,7 @@ pub enum Phase {
 /// The principal and the reason of an operator's command, for audit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct Order {
+pub struct OperatorAction {
     /// The principal that sent the command.
     pub by: Arc<str>,
     /// The reason.

@@ -465,7 +465,7 @@ fn phase(naive: &naive::Phase) -> Phase {
             until: LogTime(*until),
         },
         naive::Phase::Revoking { asked, to } => Phase::Revoking {
-            order: asked.then(|| Order {
+            order: asked.then(|| OperatorAction {
                 by: text("ann"),
                 reason: text("r"),
             }),
