@@ -323,10 +323,10 @@ mod tests {
     fn an_array_is_not_accepted_as_the_fields_of_an_object() {
         let error = refusal(r#"{"jobs":[[1,null]]}"#);
         assert!(
-            error.starts_with("jobs[0]: invalid type: sequence, expected an object"),
+            error.starts_with("jobs[0]: invalid type: sequence, expected a JSON object"),
             "{error}"
         );
-        assert!(refusal("[[]]").contains("expected an object"));
+        assert!(refusal("[[]]").contains("expected a JSON object"));
     }
 
     #[test]
@@ -334,7 +334,7 @@ mod tests {
         let jobs: Jobs = json("\u{feff}{\"jobs\":[]}".as_bytes()).unwrap();
         assert!(jobs.jobs.is_empty());
         assert!(refusal("\u{feff}\u{feff}{}").contains("not JSON"));
-        assert!(refusal("\u{feff}[]").contains("expected an object"));
+        assert!(refusal("\u{feff}[]").contains("expected a JSON object"));
     }
 
     #[test]
