@@ -10,7 +10,7 @@ use super::enqueue;
 use super::group::{Group, Key};
 use super::index::{IndexedFields, step};
 use super::planted::{self, Bug};
-use super::rows::{Batch, Job, JobFlags, QueueId, count_mut, join_memory};
+use super::rows::{Batch, Job, JobFlags, QueueId, count_mut, new_job_memory};
 use super::store::{Ctx, QueueStateMachine, Sweep};
 use super::types::{BatchId, BatchState, Counts, JobId, NewJob, OnDead, Reply, Sharing, State};
 use quorate_core::error::Error;
@@ -136,7 +136,7 @@ impl QueueStateMachine {
     }
 
     fn release_join(&mut self, queue: QueueId, job: &NewJob) {
-        self.memory -= join_memory(job);
+        self.memory -= new_job_memory(job);
         let index = self.index_mut(queue);
         step(&mut index.held_bytes, job.bytes() as u64, false);
         step(&mut index.open_batches, 1, false);

@@ -3,7 +3,7 @@
 //! A keyed job changes several trees whenever it changes its state. Digests make these changes cheap, because they are compared and
 //! copied like numbers. Unlike numbers from a counter, they are the same after a restore, and nothing has to free them.
 
-use super::rows::JobOptions;
+use super::rows::{JobOptions, new_job_memory};
 use super::types::{NewJob, Resources, Sharing};
 use quorate_core::{codec, hash};
 use serde::{Deserialize, Serialize};
@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU128;
 use std::sync::Arc;
 
-/// The number of groups in the cache. It is emptied when it is full.
-const CACHED_MAX: usize = 1_000;
+/// The memory of the cache in bytes at which it is emptied. This is enough for 1,500 groups with short keys.
+const CACHE_BYTES_MAX: u64 = 2 << 20;
 
 /// A concurrency key, a fairness key or a set of requirements, as 127 bits of its SHA-256. A client therefore cannot find a key that
 /// shares the limits of another one.
@@ -57,7 +57,11 @@ impl Group {
 
 /// The groups of recent jobs, so that equal options are hashed and stored once. The behavior does not depend on its content.
 #[derive(Debug, Default)]
-pub(super) struct GroupCache(BTreeMap<u64, (Arc<Group>, Arc<JobOptions>)>);
+pub(super) struct GroupCache {
+    by_hash: BTreeMap<u64, (Arc<Group>, Arc<JobOptions>)>,
+    /// The approximate memory of all groups that were added since the cache was empty.
+    bytes: u64,
+}
 
 impl GroupCache {
     /// Returns the group of these options, and the row of a job that has no other ones.
@@ -66,12 +70,12 @@ impl GroupCache {
         let keys = keys.map(|key| key.as_deref().unwrap_or_default().as_bytes());
         let rest = sharing.requires.class() ^ u64::from(sharing.weight.unwrap_or(0));
         let hash = keys.into_iter().fold(rest, hash::fold_bytes);
-        if self.0.len() >= CACHED_MAX {
-            self.0.clear();
+        if self.bytes > CACHE_BYTES_MAX {
+            *self = Self::default();
         }
-        let new = || {
+        let mut new = || {
             let group = Group::new(sharing);
-            let options = JobOptions {
+            let row = JobOptions {
                 options: NewJob {
                     sharing: Some(Arc::clone(sharing)),
                     ..NewJob::default()
@@ -79,9 +83,10 @@ impl GroupCache {
                 group: Some(Arc::clone(&group)),
                 ..JobOptions::default()
             };
-            (group, Arc::new(options))
+            self.bytes += new_job_memory(&row.options);
+            (group, Arc::new(row))
         };
-        let cached = self.0.entry(hash).or_insert_with(new);
+        let cached = self.by_hash.entry(hash).or_insert_with(&mut new);
         if cached.0.sharing != *sharing {
             *cached = new();
         }
@@ -116,17 +121,18 @@ mod tests {
     }
 
     #[test]
-    fn the_cache_is_bounded_and_never_returns_the_group_of_other_options() {
+    fn the_cache_is_bounded_in_bytes_and_never_returns_the_group_of_other_options() {
+        const KEY_BYTES: usize = 50_000;
         let mut cache = GroupCache::default();
-        for number in 0..5 * CACHED_MAX {
+        for number in 0..300 {
             // The hash ignores `idempotent`, so two neighbors have the same one.
             let sharing = Arc::new(Sharing {
-                concurrency_key: Some((number / 2).to_string().into()),
+                concurrency_key: Some(format!("{:KEY_BYTES$}", number / 2).into()),
                 idempotent: number % 2 == 0,
                 ..Sharing::default()
             });
-            assert_eq!(cache.get(&sharing).0, Group::new(&sharing));
-            assert!(cache.0.len() <= CACHED_MAX);
+            assert!(cache.get(&sharing).0 == Group::new(&sharing));
+            assert!((cache.by_hash.len() * KEY_BYTES) as u64 <= CACHE_BYTES_MAX);
         }
     }
 }

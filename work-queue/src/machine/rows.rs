@@ -27,7 +27,7 @@ pub(super) const BATCH_MEMORY: usize = 512;
 const JOB_MEMORY: usize = 256;
 const OPTIONS_MEMORY: usize = 384;
 const LINKS_MEMORY: usize = 192;
-const SHARING_MEMORY: usize = 768;
+const SHARING_MEMORY: usize = 896;
 const EXECUTION_MEMORY: usize = 256;
 const ATTEMPT_MEMORY: usize = 256;
 
@@ -428,7 +428,7 @@ fn options_overhead(options: &NewJob) -> usize {
 }
 
 /// Returns the approximate memory of a job that is not enqueued yet, such as a join job, in bytes.
-pub(super) fn join_memory(join: &NewJob) -> u64 {
+pub(super) fn new_job_memory(join: &NewJob) -> u64 {
     (join.bytes() + options_overhead(join)) as u64
 }
 
@@ -501,7 +501,7 @@ impl AttemptRow {
 impl Batch {
     /// Returns the approximate memory of the batch in bytes, without its children.
     pub(super) fn memory(&self) -> u64 {
-        let join = self.join.as_ref().map_or(0, |join| join_memory(&join.1));
+        let join = self.join.as_ref().map_or(0, |join| new_job_memory(&join.1));
         (BATCH_MEMORY + self.key.as_ref().map_or(0, |key| key.len())) as u64 + join
     }
 

@@ -391,6 +391,15 @@ fn inhabited() -> Rig {
         rules: rules.boxed(),
         ..job("blocked")
     }]);
+    let mut settings = Box::<Settings>::default();
+    (settings.rate.per_key.per_second, settings.fairness) = (Some(1.0), Fairness::Weighted);
+    let queue = name("q");
+    rig.run(Command::Configure { queue, settings }).unwrap();
+    let mut keyed = job("keyed");
+    let sharing = keyed.sharing_mut();
+    (sharing.concurrency_key, sharing.fairness_key) = (Some(text("c")), Some(text("f")));
+    rig.enqueue(vec![keyed.clone(), keyed]);
+    rig.lease(None, 9);
     rig
 }
 
