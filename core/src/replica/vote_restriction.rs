@@ -1,10 +1,10 @@
 //! Restricts the votes of a replica that may have lost synced entries at the end of its log, until the replica has
 //! caught up.
 //!
-//! A vote asserts that the candidate's log contains every entry that the voter has acknowledged. A replica with a
-//! suspect log tail can assert this only if the candidate is not behind any voter, including this replica, according
-//! to the positions that all of them have reported since this replica started. If the replica has acknowledged and
-//! lost a committed entry, another voter still has that entry, and therefore so does such a candidate. The replica votes
+//! A vote asserts that the candidate's log contains every entry that the voter has acknowledged. A replica that may have lost
+//! entries can assert this only after every other voter has reported the end of its log, since this replica started. The
+//! candidate's log must be at least as up to date as all of these logs and as this replica's own. If the replica has acknowledged
+//! and lost a committed entry, another voter still has that entry, and therefore so does such a candidate. The replica votes
 //! only for such a candidate. This also applies to its vote for itself.
 //!
 //! The replica starts in a new term, so that no leader of an earlier term continues to count the lost entries as stored

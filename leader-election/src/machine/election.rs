@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-/// An election, under its name.
+/// The state of one election. Its name is the key of this row in the table of elections.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Election {
     /// `None`: it was never configured, and the defaults apply.
@@ -63,12 +63,13 @@ impl Election {
     }
 
     /// Returns the effective settings.
-    pub(super) fn rules(&self) -> Settings {
+    pub(super) fn effective_settings(&self) -> Settings {
         self.settings.clone().unwrap_or_default()
     }
 
-    /// Returns the rank of a candidate. The preferred candidate comes first, then the order is by priority and
-    /// by arrival. Candidates that are *passed over* come last: they have resigned, or an operator has ended their leadership.
+    /// Returns the sort key of a candidate, lowest first: the preferred candidate, then the higher priorities. Candidates that are
+    /// *passed over* come last: they have resigned, or an operator has ended their leadership. In a tie, the one that has joined
+    /// first wins, because it comes first in `candidates`.
     pub(super) fn rank(&self, candidate: &Candidate) -> (bool, bool, Reverse<u32>) {
         let preferred = self.prefers(&candidate.candidate) && !candidate.passed_over;
         (
@@ -166,7 +167,7 @@ impl Election {
         };
         self.successor = successor;
         let delay_ms = match cause {
-            Cause::Expired | Cause::Revoked => self.rules().lock_delay_ms,
+            Cause::Expired | Cause::Revoked => self.effective_settings().lock_delay_ms,
             _ => 0,
         };
         self.locked_until = (delay_ms > 0).then(|| step.now().saturating_add_ms(delay_ms));
@@ -254,7 +255,9 @@ impl Election {
             return;
         }
         self.settings = settings;
-        let lock = step.now().saturating_add_ms(self.rules().lock_delay_ms);
+        let lock = step
+            .now()
+            .saturating_add_ms(self.effective_settings().lock_delay_ms);
         self.locked_until = self.locked_until.map(|until| until.min(lock));
         step.record(self, ChangeKind::Configured, None, |_| {});
     }
@@ -278,7 +281,7 @@ impl Election {
         if let Some((to, due)) = self.preempting_candidate()
             && due <= now
         {
-            let until = now.saturating_add_ms(self.rules().drain_ms);
+            let until = now.saturating_add_ms(self.effective_settings().drain_ms);
             self.hand_over(step, to, until);
         }
     }

@@ -73,7 +73,7 @@ impl ElectionStateMachine {
             as_of: now,
             leader: row.leader.clone(),
             locked_until: row.locked_until,
-            settings: row.rules(),
+            settings: row.effective_settings(),
             configured: row.settings.is_some(),
             candidates,
         })

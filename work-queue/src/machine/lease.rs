@@ -12,8 +12,8 @@ use bytes::Bytes;
 use quorate_core::error::Error;
 use std::collections::BTreeSet;
 
-/// Each log entry has a budget of steps, which bounds the time to apply it. The choice of a job costs one step, and one more for each
-/// such number of required resources and labels that must be compared with what the worker provides.
+/// Each log entry has a budget of steps, which bounds the time to apply it. The choice of a job costs one step. It costs another one
+/// for every `ITEMS_PER_STEP` resources and labels that the jobs of the queue require, because the worker is checked for them.
 const ITEMS_PER_STEP: usize = 50;
 
 impl QueueStateMachine {
@@ -77,7 +77,7 @@ impl QueueStateMachine {
                 continue;
             }
             let weight = usize::try_from(job.weight()).unwrap_or(usize::MAX);
-            // The timers may be behind if many deadlines pass together.
+            // If many deadlines pass at once, the timer may not have reached this job yet. It must not start late.
             if job.deadline().is_some() && self.expire_if_overdue(ctx, id) {
                 continue;
             }
@@ -148,8 +148,8 @@ impl QueueStateMachine {
             self.take_turn(queue, priority, group);
         }
         self.count_attempt(queue, is_copy);
-        // Waiting workers try again. One that keeps failing may have waited for another to take this job, and this attempt may have
-        // earned the credit for a speculative copy.
+        // This grant can unblock waiting workers in two ways. A worker that keeps failing may have had to leave this job to others
+        // (`must_leave_to_others`). And each attempt adds to the budget for speculative copies (`count_attempt`).
         let settings = &self.queue(queue).settings;
         if settings.quarantine.is_some() || settings.speculation.is_some() {
             self.emit_ready(ctx, queue);

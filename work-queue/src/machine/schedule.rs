@@ -7,7 +7,7 @@
 use super::calendar::Calendar;
 use super::group::Group;
 use super::planted::{self, Bug};
-use super::rows::{JobLinks, join_memory};
+use super::rows::{JobLinks, new_job_memory};
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{
     Command, Event, JobId, Missed, Overlap, Reply, Rule, Schedule, ScheduleView, Tick, Waiting,
@@ -58,7 +58,7 @@ fn is_missed(tick: LogTime, now: LogTime) -> bool {
 impl ScheduleRow {
     pub(super) fn memory(&self) -> u64 {
         let Schedule { cron, job, .. } = &self.schedule;
-        SCHEDULE_MEMORY + cron.len() as u64 + join_memory(job)
+        SCHEDULE_MEMORY + cron.len() as u64 + new_job_memory(job)
     }
 
     pub(super) fn is_due(&self) -> bool {
