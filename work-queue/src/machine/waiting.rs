@@ -291,11 +291,7 @@ impl QueueStateMachine {
             return reasons;
         }
         if let Some(ready) = unhindered {
-            let reason = no_worker(queue, 0, self.job(ready).at, now);
-            // Otherwise, a worker may be about to lease the job.
-            if !queue.paused && now.saturating_ms_since(reason.since) >= LEASE_DELAY_MS {
-                reasons.push(reason);
-            }
+            reasons.extend((!queue.paused).then(|| no_worker(queue, 0, self.job(ready).at, now)));
             return reasons;
         }
         if let Some((at, job)) = index.next_delayed() {

@@ -475,8 +475,6 @@ fn a_queue_has_the_reason_why_none_of_its_jobs_runs() {
     let mut later = job("b");
     later.not_before = Some(rig.now.saturating_add_ms(90_000));
     rig.enqueue(vec![job("a"), later]);
-    assert_eq!(rig.queue().waiting, [], "a worker may be about to lease it");
-    rig.pass(3_400);
     assert_eq!(
         details(&rig.queue().waiting),
         ["no worker has ever requested work from queue q; start one"]
@@ -492,7 +490,12 @@ fn a_queue_has_the_reason_why_none_of_its_jobs_runs() {
     rig.settle(lease.id, complete("x")).unwrap();
     assert_eq!(
         details(&rig.queue().waiting),
-        ["1 delayed job; the next one is ready in 1m 26s"]
+        ["1 delayed job; the next one is ready in 1m 30s"]
+    );
+    rig.enqueue(vec![job("c")]);
+    assert_eq!(
+        details(&rig.queue().waiting),
+        ["the next worker of queue q has not requested work yet"]
     );
 }
 
