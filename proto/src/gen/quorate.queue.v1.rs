@@ -594,7 +594,7 @@ pub struct Origin {
     pub job: u64,
     #[prost(string, tag = "2")]
     pub queue: ::prost::alloc::string::String,
-    /// The error of its last failed attempt; empty if there was none.
+    /// The last error that a worker reported, or else the reason why the job died; empty if there is neither.
     #[prost(string, tag = "3")]
     pub error: ::prost::alloc::string::String,
 }

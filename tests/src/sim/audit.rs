@@ -37,9 +37,11 @@ impl Audit {
                 };
                 let is_right = job.queue.as_str() != PLANS
                     || (label(job, SELECTED).is_some()
-                        && !origin.error.is_empty()
+                        && &*origin.error == "simulated"
                         && jobs.iter().any(is_old));
                 self.check("redrive", is_right, job.id, "no redrive has selected it");
+                let has_error = !origin.error.is_empty();
+                self.check("P17", has_error, job.id, "its origin has no error");
             }
         }
         for job in jobs {

@@ -15,6 +15,7 @@ pub(crate) mod calendar;
 mod cancel;
 mod check;
 mod control;
+mod death;
 mod dedupe;
 mod dependency;
 mod enqueue;

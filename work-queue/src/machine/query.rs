@@ -5,11 +5,10 @@ use super::leader_state::QueueLeaderState;
 use super::rows::{Batch, ExecutionState, Job, QueueId};
 use super::store::QueueStateMachine;
 use super::types::{
-    Answer, AttemptOutcome, BatchId, BatchView, ChildView, JobId, JobView, Query, QueueView,
-    ScheduleView, State, WorkerView, limits,
+    Answer, BatchId, BatchView, ChildView, JobId, JobView, Query, QueueView, ScheduleView, State,
+    WorkerView, limits,
 };
 use quorate_core::error::Error;
-use quorate_core::text::count;
 use quorate_core::types::{LogTime, Name};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -246,42 +245,11 @@ impl QueueStateMachine {
             result_is_json: outcome.is_some_and(|outcome| outcome.result_is_json),
             outputs: outcome.map_or_else(Vec::new, |outcome| outcome.outputs.clone()),
             waiting: self.job_waiting(id, job, now, ahead_max),
-            dead_reason: dead_reason(job, run).into(),
+            dead_reason: job.dead_reason().into(),
             cancel_requested: job.state == State::Leased && self.is_cancelled(job),
-            origin: job.links().and_then(|links| links.origin.clone()),
+            origin: job.origin(),
             moved_to: job.moved_to(),
         }
-    }
-}
-
-/// Returns the reason why a job is dead. It follows from the last attempt and is not stored, so that versions may use
-/// different texts.
-fn dead_reason(job: &Job, run: &ExecutionState) -> String {
-    if job.state != State::Dead {
-        return String::new();
-    }
-    let Some(last) = run.decisive() else {
-        return match job.links().and_then(|links| links.failed) {
-            Some(dependency) => format!("its dependency {dependency} is dead or cancelled"),
-            None => "it had not begun by its deadline".to_owned(),
-        };
-    };
-    let error = last.error();
-    if last.failure.as_ref().is_some_and(|failure| !failure.retry) {
-        return format!("no attempt can succeed; its worker reported: {error}");
-    }
-    let reason = match last.ended {
-        Some((_, AttemptOutcome::Lost)) => {
-            format!("lost its worker {}", count(run.losses, "time"))
-        }
-        Some((_, AttemptOutcome::Released | AttemptOutcome::Unclaimed)) => {
-            format!("returned to the queue {}", count(run.releases, "time"))
-        }
-        _ => format!("failed {}", count(run.failures, "time")),
-    };
-    match &*error {
-        "" => reason,
-        error => format!("{reason}, the last time with: {error}"),
     }
 }
 

@@ -86,7 +86,9 @@ impl QueueStateMachine {
             rules: None,
             ..job.as_enqueued()
         };
+        let death = job.death().or_else(|| job.links()?.origin_death);
         let links = JobLinks {
+            origin_death: death.filter(|_| origin.error.is_empty()),
             origin: Some(origin),
             ..JobLinks::default()
         };

@@ -6,6 +6,7 @@
 //! Snapshots contain these rows in the encoding of `quorate_core::codec`: a row gets new fields only in a new record (see
 //! `snapshot.rs`), and enums grow at the end.
 
+use super::death::{Death, STALLED};
 use super::group::Group;
 use super::planted::{self, Bug};
 use super::speculation::Stragglers;
@@ -149,6 +150,8 @@ pub(super) struct JobLinks {
     pub(super) origin: Option<Origin>,
     pub(super) moved_to: Option<JobId>,
     pub(super) schedule: Option<Name>,
+    /// The cause of death before the job moved, if its origin has no error from a worker.
+    pub(super) origin_death: Option<Death>,
 }
 
 /// The state of a job that was leased at least once.
@@ -466,9 +469,7 @@ impl AttemptRow {
     pub(super) fn error(&self) -> Arc<str> {
         match (&self.failure, self.ended) {
             (Some(failure), _) => failure.error.clone(),
-            (None, Some((_, AttemptOutcome::Stalled))) => {
-                "no progress within the stall_ms of the queue".into()
-            }
+            (None, Some((_, AttemptOutcome::Stalled))) => STALLED.into(),
             _ => "".into(),
         }
     }

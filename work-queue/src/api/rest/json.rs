@@ -110,7 +110,7 @@ shows! {
     Origin of crate::machine::Origin: |origin| {
         job_id: JobId = origin.job,
         queue: Name,
-        /// The error of its last failed attempt; empty if there was none.
+        /// The last error that a worker reported, or else the reason why the job died; empty if there is neither.
         #[schema(value_type = String)] error: Arc<str>,
     }
 

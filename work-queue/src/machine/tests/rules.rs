@@ -164,6 +164,49 @@ fn dead_letters_cannot_return_and_stay_if_their_queue_is_full() {
 }
 
 #[test]
+fn a_dead_letter_without_an_error_of_a_worker_names_the_cause_of_its_death() {
+    let mut rig = Rig::new();
+    let settings = Settings {
+        max_attempts: 1,
+        ..dead_letter("letters")
+    };
+    configure(&mut rig, "q", settings).unwrap();
+    let mut overdue = job("c");
+    overdue.rules.get_or_insert_default().deadline = Some(rig.now);
+    let mut ids = rig.enqueue(vec![job("a"), job("b"), overdue]);
+    ids.extend(rig.enqueue(vec![after(ids[0], OnDeadDependency::Fail)]));
+    let (lost, stalled) = (rig.lease_one().id, rig.lease_one().id);
+    rig.expire(lost, ExpireCause::Silent);
+    let (leases, cause) = (vec![stalled], RevokeCause::Stalled);
+    rig.run(Command::RevokeLeases { leases, cause }).unwrap();
+    rig.expire(stalled, ExpireCause::Revoked);
+    let causes = [
+        "lost its worker 1 time",
+        "failed 1 time, the last time with: no progress within the stall_ms of the queue",
+        "it had not begun by its deadline",
+        &format!("its dependency {} is dead or cancelled", ids[0]),
+    ];
+    let back = Redrive {
+        state: Some(State::Ready),
+        to: Some(name("q")),
+        ..Redrive::default()
+    };
+    rig.run(Command::Redrive {
+        queue: name("letters"),
+        redrive: back,
+        after: None,
+    })
+    .unwrap();
+    rig.machine = rig.restored(100);
+    for (id, cause) in ids.into_iter().zip(causes) {
+        let letter = rig.view(rig.view(id).moved_to.unwrap());
+        let returned = rig.view(letter.moved_to.unwrap());
+        assert_eq!(&*letter.origin.unwrap().error, cause);
+        assert_eq!(&*returned.origin.unwrap().error, cause);
+    }
+}
+
+#[test]
 fn the_pace_of_a_redrive_continues_in_its_next_request() {
     let mut rig = Rig::new();
     let ids = rig.enqueue(vec![job("a"); 4]);

@@ -110,7 +110,7 @@ pub enum Rule {
 pub struct Origin {
     pub job: JobId,
     pub queue: Name,
-    /// The error of its last failed attempt; empty if there was none.
+    /// The last error that a worker reported, or else the reason why the job died; empty if there is neither.
     pub error: Arc<str>,
 }
 
