@@ -465,11 +465,14 @@ impl ExecutionState {
 }
 
 impl AttemptRow {
-    /// Returns the reason for a failed or stalled attempt.
-    pub(super) fn error(&self) -> Arc<str> {
+    /// Returns the reason why the attempt has not completed its job.
+    fn error(&self, run: &ExecutionState) -> Arc<str> {
         match (&self.failure, self.ended) {
             (Some(failure), _) => failure.error.clone(),
             (None, Some((_, AttemptOutcome::Stalled))) => STALLED.into(),
+            (None, None | Some((_, AttemptOutcome::Cancelled))) if run.outcome.is_some() => {
+                "another attempt completed the job first".into()
+            }
             _ => "".into(),
         }
     }
@@ -487,7 +490,7 @@ impl AttemptRow {
             started: self.started,
             ended: self.ended.map(|(at, _)| at),
             outcome: self.ended.map(|(_, outcome)| outcome),
-            error: self.error(),
+            error: self.error(run),
             exit_code: failure.and_then(|failure| failure.exit_code),
             signal: failure.and_then(|failure| failure.signal),
             log_tail: failure.map_or_else(|| Arc::from(""), |failure| failure.log_tail.clone()),

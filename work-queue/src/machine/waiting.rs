@@ -6,7 +6,7 @@ use super::lanes::Policy as _;
 use super::rows::{Job, JobFlags, Queue, QueueId};
 use super::store::QueueStateMachine;
 use super::types::{
-    AttemptOutcome, BatchState, DependencyId, JobId, Rule, State, Waiting, WorkerState,
+    AttemptOutcome, BatchState, DependencyId, JobId, Resources, Rule, State, Waiting, WorkerState,
 };
 use quorate_core::text::count;
 use quorate_core::types::LogTime;
@@ -194,10 +194,8 @@ impl QueueStateMachine {
                 ));
             }
         }
-        if index.workers.len() <= workers_max {
-            reasons.extend(self.missing_worker(job));
-        }
         let since = job.at.min(now);
+        let missing = (index.workers.len() <= workers_max).then(|| self.missing_worker(job, since));
         reasons
             .into_iter()
             .map(|(rule, detail)| Waiting {
@@ -205,18 +203,22 @@ impl QueueStateMachine {
                 detail,
                 since,
             })
+            .chain(missing.flatten())
             .collect()
     }
 
-    /// Returns the reason if resources or quarantines keep all known workers from running a ready job.
-    fn missing_worker(&self, job: &Job) -> Option<(Rule, String)> {
+    /// Returns the reason if resources or quarantines keep all known workers from running a job that is ready since this time.
+    fn missing_worker(&self, job: &Job, ready: LogTime) -> Option<Waiting> {
         let (requires, idle) = (&job.sharing().requires, BTreeMap::new());
-        let (mut quarantined, mut busy) = (None, 0_u64);
+        let (mut quarantined, mut insufficient, mut busy) = (None, None, 0_u64);
         for name in &self.index(job.queue).workers {
             let worker = self.workers.get(name)?;
             let record = worker.queues.get(&job.queue)?;
             if !worker.provides.cover(requires, &idle) {
-                continue;
+                let has = |name| worker.provides.iter().any(|(other, _)| other == name);
+                if worker.sessions > 0 && requires.iter().all(|(name, _)| has(name)) {
+                    insufficient = Some((name, &worker.provides));
+                }
             } else if record.state == WorkerState::Quarantined {
                 quarantined = Some((name, record));
             } else if !worker
@@ -228,10 +230,11 @@ impl QueueStateMachine {
                 return None;
             }
         }
-        Some(match quarantined {
+        let (rule, detail, since) = match quarantined {
             _ if busy > 0 => (
                 Rule::Resources,
                 format!("other jobs use the {requires} of {}", count(busy, "worker")),
+                ready,
             ),
             Some((name, record)) => (
                 Rule::Quarantine,
@@ -239,12 +242,21 @@ impl QueueStateMachine {
                     "worker {name} is quarantined, because {}; release it, or start another one",
                     record.reason()
                 ),
+                record.since,
             ),
-            None if requires.is_empty() => return None,
-            None => (
-                Rule::Resources,
-                format!("no worker provides {requires}; start one that does"),
-            ),
+            None if Resources::new().cover(requires, &idle) => return None,
+            None => {
+                let only =
+                    insufficient.map(|(name, has)| format!(" (worker {name} has only {has})"));
+                let only = only.unwrap_or_default();
+                let detail = format!("no worker provides {requires}{only}; start one that does");
+                (Rule::Resources, detail, ready)
+            }
+        };
+        Some(Waiting {
+            rule,
+            detail,
+            since,
         })
     }
 

@@ -47,7 +47,7 @@ pub(super) struct Worker {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct WorkerRecord {
     pub(super) state: WorkerState,
-    since: LogTime,
+    pub(super) since: LogTime,
     until: Option<LogTime>,
     cause: Option<Cause>,
     completed: u64,

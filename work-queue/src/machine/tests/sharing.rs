@@ -158,6 +158,18 @@ fn jobs_that_cannot_start_cost_a_request_no_steps_and_do_not_hide_later_ones() {
 }
 
 #[test]
+fn a_quantity_of_zero_is_not_reported_as_a_missing_resource() {
+    let mut rig = Rig::new();
+    let ids = rig.enqueue([0, 1].map(|n| keyed(|job| job.requires = gpus(n))).into());
+    assert_eq!(rig.view(ids[0]).waiting[0].rule, Rule::NoWorker);
+    assert_eq!(rig.take("w", gpus(0), 2).len(), 1);
+    assert_eq!(
+        details(&rig.view(ids[1]).waiting),
+        ["no worker provides gpu=1 (worker w has only gpu=0); start one that does"]
+    );
+}
+
+#[test]
 fn a_cancelled_job_keeps_its_slot_until_its_lease_has_ended() {
     let mut rig = Rig::with(|settings| settings.concurrency.max = Some(1));
     rig.enqueue(vec![job("a"); 2]);
@@ -322,6 +334,7 @@ fn a_stopped_worker_is_removed_after_an_hour_unless_it_is_quarantined() {
     let id = rig.enqueue(vec![job("a")])[0];
     let reason = "worker w is quarantined, because an operator quarantined it: new driver; release it, or start another one";
     assert_eq!(details(&rig.view(id).waiting), [reason]);
+    assert_eq!(rig.view(id).waiting[0].since, rig.record("w").since);
     let release = Command::ReleaseWorker {
         queue: name("q"),
         worker: worker.clone(),
@@ -394,4 +407,6 @@ fn a_straggler_gets_one_copy_within_the_budget_and_the_first_completion_counts()
         (AttemptOutcome::Cancelled, false),
         (AttemptOutcome::Completed, true)
     ]));
+    let errors = view.attempts.iter().map(|one| &*one.error);
+    assert!(errors.eq(["another attempt completed the job first", ""]));
 }
