@@ -3,10 +3,8 @@
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use quorate_core::types::Name;
 use quorate_work_queue::machine::State;
-use quorate_work_queue::{Resource, Resources};
 use serde::de::DeserializeOwned;
 use serde::de::value::{Error, StringDeserializer};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -68,38 +66,6 @@ pub(crate) fn label(text: &str) -> Result<(Arc<str>, Arc<str>), String> {
     }
 }
 
-/// Parses a resource: `NAME=QUANTITY` or `NAME=LABEL,…`. A label that looks like a number needs double quotes.
-pub(crate) fn resource(text: &str) -> Result<(Arc<str>, Resource), String> {
-    let (name, value) = label(text).map_err(
-        |_| "write it as NAME=QUANTITY or NAME=LABEL,…, such as gpu=1 or codec=av1,h264",
-    )?;
-    let is_number = |c: char| c.is_ascii_digit() || "-.".contains(c);
-    let resource = match value.parse() {
-        Ok(amount) => Resource::Quantity(amount),
-        Err(_) if value.chars().all(is_number) => {
-            return Err(format!(
-                "a quantity is a whole number of 0 or more; use a smaller unit for fractions, or write a label as '{name}=\"{value}\"'"
-            ));
-        }
-        Err(_) => {
-            let labels = value.trim_matches('"').split(',');
-            Resource::Labels(labels.map(Arc::from).collect())
-        }
-    };
-    Ok((name, resource))
-}
-
-/// Combines the values of a repeated option.
-pub(crate) fn resources(all: &[(Arc<str>, Resource)]) -> Result<Resources, String> {
-    let mut names = BTreeSet::new();
-    match all.iter().find(|(name, _)| !names.insert(name)) {
-        Some((name, _)) => Err(format!(
-            "the resource {name} is given twice; give one quantity, or all labels as {name}=LABEL,…"
-        )),
-        None => Ok(all.iter().cloned().collect()),
-    }
-}
-
 /// Parses `off`, or a value with this parser.
 pub(crate) fn or_off<T, E: ToString>(
     parse: impl Fn(&str) -> Result<T, E> + Clone,
@@ -141,25 +107,6 @@ pub(crate) fn state() -> impl TypedValueParser<Value = State> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn resources_are_read_as_they_are_shown_and_have_one_value() {
-        let read = |text: &str| {
-            let all: Result<Vec<_>, _> = text.split(' ').map(resource).collect();
-            resources(&all?)
-        };
-        let text = r#"codec=av1,h264 cuda="12.1" gpu=1 zone="1""#;
-        let expected = Resources::new()
-            .labels("codec", ["av1", "h264"])
-            .labels("cuda", ["12.1"])
-            .quantity("gpu", 1)
-            .labels("zone", ["1"]);
-        assert_eq!(expected.to_string(), text);
-        assert_eq!(read(text), Ok(expected));
-        for bad in ["gpu", "gpu=-1", "gpu=0.5", "codec=av1 codec=h264"] {
-            assert!(read(bad).is_err(), "{bad}");
-        }
-    }
 
     #[test]
     fn times_and_sizes_need_a_valid_unit_and_cannot_overflow() {

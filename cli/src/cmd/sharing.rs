@@ -1,9 +1,10 @@
 //! The options of jobs and queues for limits, fairness and resources.
 
-use crate::errors::{Failure, Outcome};
+use crate::errors::Outcome;
 use crate::parse::{self, OrOff, or_off};
 use clap::Args;
-use quorate_work_queue::{Fairness, NewJob, Resource, Settings, Sharing};
+use clap::builder::NonEmptyStringValueParser;
+use quorate_work_queue::{Fairness, NewJob, Settings, Sharing};
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -20,8 +21,8 @@ pub(super) struct JobOptions {
     #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     weight: Option<u32>,
     /// A resource that a worker must provide, such as gpu=1 or codec=av1; can be repeated
-    #[arg(long, value_name = "NAME=VALUE", value_parser = parse::resource)]
-    requires: Vec<(Arc<str>, Resource)>,
+    #[arg(long, value_name = "NAME=VALUE", value_parser = NonEmptyStringValueParser::new())]
+    requires: Vec<String>,
     /// Allow a second attempt while a slow one still runs
     #[arg(long)]
     idempotent: bool,
@@ -33,7 +34,7 @@ impl JobOptions {
         sharing.concurrency_key = self.concurrency_key.as_deref().map(Arc::from);
         sharing.fairness_key = self.fairness_key.as_deref().map(Arc::from);
         sharing.weight = self.weight;
-        sharing.requires = parse::resources(&self.requires).map_err(Failure::usage)?;
+        sharing.requires = self.requires.join(" ").parse()?;
         sharing.idempotent = self.idempotent;
         job.sharing = sharing.shared();
         Ok(())

@@ -5,18 +5,17 @@ use crate::connect;
 use crate::context::Context;
 use crate::errors::{Exit, Failure, Outcome};
 use crate::parse;
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
 use quorate_core::output::Destination;
 use quorate_core::runtime::settings::WorkFlags;
 use quorate_core::runtime::{ContainerSpec, Pattern, Settings, Shutdown, ops, telemetry};
 use quorate_core::types::Name;
-use quorate_work_queue::Resource;
 use quorate_work_queue::agent::{self, DisplayMode, JobExecutor, StdoutUse, User, supervisor};
 use quorate_work_queue::server::VERSION;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 macro_rules! examples {
@@ -97,8 +96,8 @@ pub(crate) struct Work {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     slots: u32,
     /// A resource of this worker, such as gpu=1 or codec=av1,h264; can be repeated
-    #[arg(long, value_name = "NAME=VALUE", value_parser = parse::resource)]
-    provides: Vec<(Arc<str>, Resource)>,
+    #[arg(long, value_name = "NAME=VALUE", value_parser = NonEmptyStringValueParser::new())]
+    provides: Vec<String>,
     /// Duration of leases instead of the queue's setting; a shorter one detects a dead worker earlier
     #[arg(long, value_name = "TIME", value_parser = crate::parse::time)]
     lease: Option<Duration>,
@@ -168,7 +167,7 @@ impl Work {
             )
         })?;
         let queue = connect::queue_of(settings)?;
-        let provides = parse::resources(&self.provides).map_err(Failure::usage)?;
+        let provides = self.provides.join(" ").parse()?;
         let mut config = self.config(settings);
         config.provides = provides;
         let spec = ContainerSpec::new(Pattern::WorkQueue, "work", VERSION);

@@ -1,9 +1,11 @@
 //! The resources that jobs require and workers provide.
 
+use quorate_core::error::Error;
 use quorate_core::hash;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::str::FromStr;
 use std::sync::Arc;
 
 /// The size that counts for a resource in addition to its texts, which is above that of its encoding.
@@ -154,14 +156,71 @@ impl fmt::Display for Resources {
                 Resource::Quantity(amount) => write!(f, "{space}{name}={amount}")?,
                 Resource::Labels(labels) => {
                     let text = labels.join(",");
-                    let is_number = text
-                        .chars()
-                        .all(|c| c.is_ascii_digit() || "+-.".contains(c));
-                    let quote = if is_number { "\"" } else { "" };
+                    let quote = if looks_like_number(&text) { "\"" } else { "" };
                     write!(f, "{space}{name}={quote}{text}{quote}")?;
                 }
             }
         }
         Ok(())
+    }
+}
+
+impl FromStr for Resources {
+    type Err = Error;
+
+    /// Reads what [`Display`](fmt::Display) writes. Each name may occur only once.
+    fn from_str(text: &str) -> Result<Self, Error> {
+        let mut all = BTreeMap::new();
+        for item in text.split_whitespace() {
+            let Some((name, value)) = item.split_once('=').filter(|(name, _)| !name.is_empty())
+            else {
+                bail!(
+                    InvalidArgument,
+                    "{item:?} is not a resource; write NAME=QUANTITY or NAME=LABEL,…, such as gpu=1 or codec=av1,h264"
+                );
+            };
+            let resource = match value.parse() {
+                Ok(amount) => Resource::Quantity(amount),
+                Err(_) if looks_like_number(value) => bail!(
+                    InvalidArgument,
+                    "{item}: a quantity is a whole number of 0 or more; use a smaller unit for fractions, or write a label as '{name}=\"{value}\"'"
+                ),
+                Err(_) => {
+                    Resource::Labels(value.trim_matches('"').split(',').map(Arc::from).collect())
+                }
+            };
+            ensure!(
+                all.insert(Arc::from(name), resource).is_none(),
+                InvalidArgument,
+                "the resource {name} is given twice; give one quantity, or all labels as {name}=LABEL,…"
+            );
+        }
+        Ok(all.into_iter().collect())
+    }
+}
+
+/// Whether labels with this text need quotes, because they could be mistaken for a quantity.
+fn looks_like_number(text: &str) -> bool {
+    text.chars()
+        .all(|c| c.is_ascii_digit() || "+-.".contains(c))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn resources_are_read_as_they_are_shown_and_have_one_value() {
+        let text = r#"codec=av1,h264 cuda="12.1" gpu=1 zone="1""#;
+        let expected = Resources::new()
+            .labels("codec", ["av1", "h264"])
+            .labels("cuda", ["12.1"])
+            .quantity("gpu", 1)
+            .labels("zone", ["1"]);
+        assert_eq!(expected.to_string(), text);
+        assert_eq!(text.parse(), Ok(expected));
+        for bad in ["gpu", "gpu=-1", "gpu=+0.5", "codec=av1 codec=h264"] {
+            assert!(bad.parse::<Resources>().is_err(), "{bad}");
+        }
     }
 }
