@@ -761,6 +761,12 @@ fn a_broken_worker_is_quarantined_and_the_commands_show_why() {
         text(&dev.ends(0, &["workers", "get", "bad"]).stdout)
             .contains("other workers completed 1 job")
     );
+    let log = || std::fs::read_to_string(dev.path("bad")).unwrap();
+    let deadline = Instant::now() + PATIENCE;
+    while !log().contains("other workers completed 1 job") {
+        assert!(Instant::now() < deadline, "{}", log());
+        std::thread::sleep(Duration::from_millis(20));
+    }
     assert_eq!(run("workers release q bad")["queues"][0]["state"], "active");
     assert_eq!(
         run("workers quarantine q good")["queues"][0]["state"],

@@ -38,6 +38,7 @@ mod files;
 mod http;
 mod process;
 mod progress;
+mod quarantine;
 mod user;
 mod workdir;
 
@@ -260,7 +261,7 @@ pub async fn run(
     let board = ProgressDisplay::new(config.display);
     let drain = ShutdownTimes::new(&config).drain;
     let mut worker = Worker::new(queue, &config.queue)
-        .name(config.worker)
+        .name(&config.worker)
         .slots(config.slots)
         .provides(config.provides)
         .drain(drain)
@@ -271,13 +272,15 @@ pub async fn run(
     if let Some(lease) = config.lease {
         worker = worker.lease(lease);
     }
-    Ok(worker
-        .run_handler(Arc::new(JobHandler {
-            queue: blobs.map_or_else(|| queue.clone(), |blobs| queue.clone().blobs(blobs)),
-            task,
-            board,
-        }))
-        .await?)
+    let handler = Arc::new(JobHandler {
+        queue: blobs.map_or_else(|| queue.clone(), |blobs| queue.clone().blobs(blobs)),
+        task,
+        board,
+    });
+    tokio::select! {
+        report = worker.run_handler(handler) => Ok(report?),
+        never = quarantine::log_changes(queue, &config.queue, &config.worker) => match never {},
+    }
 }
 
 /// The time for the last checkpoint after SIGKILL.
