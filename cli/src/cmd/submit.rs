@@ -25,7 +25,7 @@ use quorate_work_queue::Blobs;
 use quorate_work_queue::machine::{
     Dedupe, DedupeUntil, Dependency, DependencyId, JobRules, NewJob, OnDeadDependency,
 };
-use quorate_work_queue::{Batch, Queue, requests};
+use quorate_work_queue::{Batch, Enqueued, Queue, requests};
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -237,7 +237,7 @@ impl Submit {
         };
         while let Some(chunk) = chunks.next().await {
             let rows = &mut submitted.jobs;
-            let sent = self.send(client, blobs, chunk, jobs, batch.as_ref(), rows);
+            let sent = self.send(client, blobs, chunk, jobs, batch.as_ref(), rows, context);
             match sent.await {
                 // The error states how to enqueue jobs that a sealed batch does not contain.
                 Err(failure) if is_sealed => return Err(failure),
@@ -271,6 +271,7 @@ impl Submit {
         context.output.print(&submitted)
     }
 
+    #[allow(clippy::too_many_arguments, reason = "the state of one submission")]
     async fn send(
         &self,
         client: &Queue,
@@ -279,6 +280,7 @@ impl Submit {
         jobs: &Jobs,
         batch: Option<&Batch>,
         rows: &mut Vec<Row>,
+        context: Context,
     ) -> Outcome {
         let mut items = chunk.map_err(Failure::usage)?;
         upload_files(blobs, &mut items)
@@ -290,19 +292,7 @@ impl Submit {
         let mut items = items.iter();
         // A template can make a job much larger than its item.
         for request in requests(jobs) {
-            let begin = Instant::now();
-            let enqueued = loop {
-                match client.add(self.queue()?, request.clone()).await {
-                    Err(error)
-                        if error.code == Code::OverQuota
-                            && error.retryable()
-                            && begin.elapsed() < FULL_WAIT_MAX =>
-                    {
-                        tokio::time::sleep(FULL_WAIT_MAX / 20).await;
-                    }
-                    result => break result?,
-                }
-            };
+            let enqueued = add(client, self.queue()?, request, context).await?;
             let enqueued = enqueued.into_iter().zip(items.by_ref());
             rows.extend(enqueued.map(|(job, item)| Row {
                 id: job.id.to_string(),
@@ -332,6 +322,34 @@ impl Submit {
         let count = text::count(count as u64, "job");
         let text = format!("{failure}\nEnqueued {count} before this failure: {next}");
         Failure::new(failure.exit, text)
+    }
+}
+
+/// Enqueues jobs, and waits for room if the queue is full. It does not wait for a drain, whose purpose is an empty queue.
+async fn add(
+    client: &Queue,
+    queue: &str,
+    jobs: Vec<NewJob>,
+    context: Context,
+) -> Outcome<Vec<Enqueued>> {
+    let mut full_since = None;
+    loop {
+        let error = match client.add(queue, jobs.clone()).await {
+            Err(error) if error.code == Code::OverQuota && error.retryable() => error,
+            result => return Ok(result?),
+        };
+        if client.inspect(queue).await.is_ok_and(|view| view.draining) {
+            return Err(error.into());
+        }
+        let since = full_since.get_or_insert_with(|| {
+            let note = format!("waiting up to {FULL_WAIT_MAX:?} for room: {}", error.detail);
+            context.output.note(note);
+            Instant::now()
+        });
+        if since.elapsed() >= FULL_WAIT_MAX {
+            return Err(error.into());
+        }
+        tokio::time::sleep(FULL_WAIT_MAX / 20).await;
     }
 }
 

@@ -355,6 +355,19 @@ fn why_explains_dependencies_and_schedules() {
 }
 
 #[test]
+fn submit_does_not_retry_while_its_queue_is_draining() {
+    let dev = Dev::start();
+    dev.ends(0, &["submit", "q", "x"]);
+    dev.ends(0, &["queue", "drain", "q"]);
+    let applied = || dev.get("/v1/cluster")["members"][0]["applied"].as_u64();
+    let before = applied().unwrap();
+    let error = text(&dev.ends(75, &["submit", "q", "y"]).stderr);
+    assert!(error.contains("queue q is draining"), "{error}");
+    // The client opens a stream and enqueues. Retries would add about 20 log entries.
+    assert!(applied().unwrap() - before < 6);
+}
+
+#[test]
 fn an_operator_pauses_redrives_purges_and_deletes() {
     let dev = Dev::start();
     let set = dev.json(&[
