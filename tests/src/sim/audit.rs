@@ -25,6 +25,14 @@ impl Audit {
         }
     }
 
+    /// Checks that exactly the waiting jobs have a reason. No job among them holds a batch.
+    pub(crate) fn reasons(&mut self, jobs: &[JobView]) {
+        for job in jobs {
+            let is_right = job.state.is_waiting() != job.waiting.is_empty();
+            self.check("P22", is_right, job.id, "its reasons contradict its state");
+        }
+    }
+
     /// Checks dead letters and redrives.
     pub(crate) fn moves(&mut self, jobs: &[JobView]) {
         let mut copies = BTreeMap::<JobId, Vec<JobId>>::new();

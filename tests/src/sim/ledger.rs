@@ -74,6 +74,8 @@ pub(crate) struct Ledger {
     pub(crate) cancelled: BTreeSet<JobId>,
     /// Number of attempts that were copies.
     pub(crate) copies: u64,
+    /// Number of acknowledged deletions of a queue.
+    pub(crate) deletions: u64,
     violations: BTreeSet<Violation>,
     /// Number of acknowledged enqueue requests.
     enqueued: u64,
@@ -99,6 +101,7 @@ impl Record for Ledger {
         vec![
             ("quarantines", self.quarantines.len() as u64),
             ("copies", self.copies),
+            ("deletions", self.deletions),
             ("enqueued", self.enqueued),
             ("granted", self.granted),
             ("completed", self.completed),

@@ -1,10 +1,10 @@
-//! The simulation of the work queue. It has producers, workers, a client that builds batches, a planner, a tenant, a reader, and a ledger
-//! that checks the promises.
+//! The simulation of the work queue. It has producers, workers, a client that builds batches, a planner, a tenant, an
+//! administrator, a reader, and a ledger that checks the promises.
 
 use super::actors::{
     self, Actor, Batcher, Janitor, Marked, Marker, Producer, Reader, Tenant, Worker,
 };
-use super::actors::{planner, tenant};
+use super::actors::{admin, planner, tenant};
 use super::audit::Audit;
 use super::ledger::{FinalJob, Ledger, SimTime};
 use super::node::Clock;
@@ -40,6 +40,7 @@ impl Workload for Queue {
         actors.push(Actor::Reader(Reader::new()));
         actors.push(Actor::Planner(Box::default()));
         actors.push(Actor::Tenant(Tenant::default()));
+        actors.push(Actor::Admin(Box::default()));
         actors
     }
 
@@ -98,6 +99,7 @@ impl Workload for Queue {
         .map(read);
         let mut audit = Audit::default();
         let all = [&planned[..], &letters, &ticks].concat();
+        audit.reasons(&all);
         audit.moves(&all);
         audit.keys(&planned);
         audit.ticks(&all);
@@ -107,6 +109,7 @@ impl Workload for Queue {
         }
         audit.turns(&read(tenant::FAIR).1);
         if let (Some(queue), jobs) = read(tenant::LIMITED) {
+            audit.reasons(&jobs);
             audit.cancellations(&jobs, &ledger.cancelled);
             audit.limits(&jobs, &queue.settings);
             audit.quarantines(&jobs, &ledger.quarantines);
@@ -209,7 +212,9 @@ impl FinalState {
         }) {
             joined.extend(
                 page.into_iter()
-                    .filter(|batch| batch.queue.as_str() != planner::PLANS)
+                    .filter(|batch| {
+                        ![planner::PLANS, admin::MANAGED].contains(&batch.queue.as_str())
+                    })
                     .map(|batch| (batch.id, batch.state == BatchState::Completed)),
             );
             after = next;

@@ -225,6 +225,9 @@ impl QueueStateMachine {
             AlreadySettled,
             "batch {id} is final; there is nothing to cancel"
         );
+        if planted::is_active(Bug::BatchCancellationLost) && batch.expected.is_some() {
+            return Ok(Reply::Done);
+        }
         let fired = batch.fired;
         self.close(ctx, id, BatchState::Cancelled);
         if let Some(join) = fired
@@ -248,7 +251,8 @@ impl QueueStateMachine {
             "job {id} is {}; only a dead job can be skipped",
             job.state
         );
-        self.change(ctx, id, |job| job.flags.set(JobFlags::SKIPPED, true));
+        let skips = !planted::is_active(Bug::SkipLost);
+        self.change(ctx, id, |job| job.flags.set(JobFlags::SKIPPED, skips));
         Ok(Reply::Done)
     }
 

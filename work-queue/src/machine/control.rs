@@ -103,6 +103,9 @@ impl QueueStateMachine {
             NotEmpty,
             "queue {name} serves batches that are not final; wait for them or cancel them first"
         );
+        if planted::is_active(Bug::DeletionLost) {
+            return Ok(Reply::Done);
+        }
         self.names.remove(name);
         self.queue_mut(id).sweep = Some(QueueSweep::Delete);
         self.begin_sweep(ctx, id);

@@ -4,6 +4,7 @@
 //! a stream continues after a change of leader. A ring contains the changes of all queues. To detect a gap although other queues
 //! overwrite the ring, each change names the previous revision of its queue, and each job counts its changes.
 
+use super::planted::{self, Bug};
 use super::rows::{Job, QueueId};
 use super::store::QueueStateMachine;
 use super::types::{
@@ -224,7 +225,8 @@ impl QueueStateMachine {
             Query::WaitJob { job, .. } => (!self.jobs.get(job)?.state.is_final()).then_some(job.0),
             Query::WaitBatch { batch, counts, .. } => {
                 let row = self.batches.get(batch)?;
-                let is_same = counts.is_none_or(|counts| counts == row.counts);
+                let is_same = counts.is_none_or(|counts| counts == row.counts)
+                    && !planted::is_active(Bug::BatchWaitEndsEarly);
                 (is_same && !row.state.is_final()).then_some(batch.0)
             }
             Query::Events { subject, after, .. } => {

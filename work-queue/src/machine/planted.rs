@@ -85,5 +85,21 @@ quorate_core::planted_bugs! {
         PauseIgnored,
         /// The cancellation of a running job has no effect.
         CancellationLost,
+        /// P22: a ready job that only waits for a worker has no reason.
+        ReasonMissing,
+        /// P22: only ready jobs name the pause of their queue.
+        PauseOmitted,
+        /// P22: a job names dependencies that are completed.
+        MetDependencyNamed,
+        /// P23: the cancellation of a sealed batch has no effect.
+        BatchCancellationLost,
+        /// P23: a job can be retried after its batch has ended.
+        RetryAfterBatchEnded,
+        /// P23: a skipped job still holds its batch.
+        SkipLost,
+        /// P23: the deletion of a queue has no effect.
+        DeletionLost,
+        /// P23: a query does not wait for a change of its batch.
+        BatchWaitEndsEarly,
     }
 }

@@ -1,6 +1,7 @@
 //! `RetryJob`: makes a dead or delayed job ready now. Its counts are reset, and its history is kept. A job with
 //! unmet dependencies becomes blocked instead.
 
+use super::planted::{self, Bug};
 use super::rows::JobFlags;
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{BatchState, JobId, Reply, State};
@@ -23,7 +24,7 @@ impl QueueStateMachine {
             );
         }
         ensure!(
-            self.can_retry(id),
+            self.can_retry(id) || planted::is_active(Bug::RetryAfterBatchEnded),
             BatchSealed,
             "the batch of job {id} has been joined or cancelled without it; enqueue a new job"
         );

@@ -3,6 +3,7 @@
 use super::dependency::masked;
 use super::group::Key;
 use super::lanes::Policy as _;
+use super::planted::{self, Bug};
 use super::rows::{Job, JobFlags, Queue, QueueId};
 use super::store::QueueStateMachine;
 use super::types::{
@@ -105,8 +106,10 @@ impl QueueStateMachine {
             return vec![reason(Rule::Cancelling, detail.to_owned())];
         }
         let queue = self.queue(job.queue);
-        let mut reasons = Vec::from_iter(paused(queue));
-        for (_, dependency) in masked(&job.rules().depends_on, job.unmet()) {
+        let omits_pause = planted::is_active(Bug::PauseOmitted) && job.state != State::Ready;
+        let mut reasons = Vec::from_iter(paused(queue).filter(|_| !omits_pause));
+        let unmet = job.unmet() | u64::from(planted::is_active(Bug::MetDependencyNamed));
+        for (_, dependency) in masked(&job.rules().depends_on, unmet) {
             reasons.push(reason(Rule::Dependency, self.describe(dependency.id)));
         }
         if job.state == State::Ready {
@@ -124,7 +127,7 @@ impl QueueStateMachine {
             );
             let obstacles = self.obstacles_of(job, now, WORKERS_MAX.min(ahead_max));
             // The requests of workers that find nothing are not logged.
-            if !queue.paused && obstacles.is_empty() {
+            if !queue.paused && obstacles.is_empty() && !planted::is_active(Bug::ReasonMissing) {
                 let leased = self.index(job.queue).counts.leased;
                 reasons.push(no_worker(queue, leased, job.at, now));
             }

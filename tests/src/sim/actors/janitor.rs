@@ -1,4 +1,4 @@
-//! A client that sends the commands that no other actor sends, including destructive ones. It is used only for the
+//! A client that sends destructive commands, also to the queues of other actors. It is used only for the
 //! corpus, for which no promise is checked.
 
 use super::*;

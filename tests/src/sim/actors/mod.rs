@@ -1,10 +1,11 @@
 //! The simulated clients of the queue: producers that retry with a key, workers with leases and heartbeats, a client
-//! that builds batches, a planner with schedules and dependencies, a tenant of queues with limits, and a
-//! reader that looks for stale responses.
+//! that builds batches, a planner with schedules and dependencies, a tenant of queues with limits, an administrator
+//! who repairs and cancels batches, and a reader that looks for stale responses.
 //!
 //! Each is a small state machine that receives a signal and returns [`Effects`]. It sees only its own clock. The faults
 //! of the run can crash it or lose its responses.
 
+pub(crate) mod admin;
 mod batcher;
 mod janitor;
 mod marker;
@@ -14,6 +15,7 @@ mod reader;
 pub(crate) mod tenant;
 mod worker;
 
+pub(crate) use admin::Admin;
 pub(crate) use batcher::Batcher;
 pub(crate) use janitor::Janitor;
 pub(crate) use marker::{Marked, Marker};
@@ -82,6 +84,7 @@ pub(crate) enum Actor {
     Janitor(Janitor),
     Planner(Box<Planner>),
     Tenant(Tenant),
+    Admin(Box<Admin>),
 }
 
 impl Actor {
@@ -96,6 +99,7 @@ impl Actor {
             Self::Janitor(janitor) => janitor.signal(&signal, effects),
             Self::Planner(planner) => planner.signal(signal, effects),
             Self::Tenant(tenant) => tenant.signal(signal, effects),
+            Self::Admin(admin) => admin.signal(signal, effects),
         }
     }
 }

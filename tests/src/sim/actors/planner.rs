@@ -363,12 +363,12 @@ impl Planner {
     }
 }
 
-fn with_rules(mut job: NewJob, set: impl FnOnce(&mut JobRules)) -> NewJob {
+pub(super) fn with_rules(mut job: NewJob, set: impl FnOnce(&mut JobRules)) -> NewJob {
     set(job.rules.get_or_insert_default());
     job
 }
 
-fn enqueue(queue: &str, jobs: impl Into<Vec<NewJob>>) -> Command {
+pub(super) fn enqueue(queue: &str, jobs: impl Into<Vec<NewJob>>) -> Command {
     Command::Enqueue {
         queue: name(queue),
         jobs: jobs.into(),

@@ -1,5 +1,5 @@
 //! Compares the machine with the naive model, over random sequences of commands with time, expiry, batches, retries,
-//! dependencies, schedules, and snapshots that are restored midway. Guards P5 to P8 and P15 to P21 for the machine: it must do
+//! dependencies, schedules, and snapshots that are restored midway. Guards P5 to P8 and P15 to P23 for the machine: it must do
 //! only what the model allows.
 
 mod naive;

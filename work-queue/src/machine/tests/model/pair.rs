@@ -1010,6 +1010,12 @@ impl Pair {
                         (view.state, view.expected, view.join),
                         (batch.state, batch.expected, batch.fired)
                     );
+                    let wait = self.rig.machine.watch_key(&Query::WaitBatch {
+                        batch: *id,
+                        counts: Some(view.counts),
+                        wait_ms: 1,
+                    });
+                    assert_eq!(wait.is_none(), batch.state.is_final());
                 }
                 (Err(error), None) => assert_eq!(error.code, Code::NotFound),
                 other => panic!("{other:?}"),
