@@ -65,7 +65,7 @@ pub(super) struct IndexedFields {
     pub(super) state: State,
     pub(super) priority: u8,
     at: LogTime,
-    weight: u64,
+    bytes: u64,
     /// The approximate memory of the job in bytes.
     pub(super) memory: u64,
     retired: bool,
@@ -87,15 +87,15 @@ pub(super) struct IndexedFields {
 impl IndexedFields {
     pub(super) fn of(id: JobId, job: &Job) -> Self {
         let retired = job.flags.has(JobFlags::RETIRED);
-        let weight = job.weight();
+        let bytes = job.bytes();
         let has_moved = job.moved_to().is_some();
         Self {
             id,
             state: job.state,
             priority: job.priority,
             at: job.at,
-            weight,
-            memory: weight + job.overhead(),
+            bytes,
+            memory: bytes + job.overhead(),
             retired,
             skipped: job.flags.has(JobFlags::SKIPPED),
             evictable: retired && (job.state != State::Dead || has_moved) && job.batch().is_none(),
@@ -143,7 +143,7 @@ impl IndexedFields {
             self.id.0,
             state,
             self.at.0,
-            self.weight,
+            self.bytes,
             flags ^ self.unmet.rotate_left(3),
         ]
         .into_iter()
@@ -229,10 +229,10 @@ impl QueueIndex {
             toggle(&mut self.copyable, (started, fields.id), add);
         }
         if fields.evictable {
-            step(&mut self.kept_bytes, fields.weight, add);
+            step(&mut self.kept_bytes, fields.bytes, add);
         } else {
             step(&mut self.held_jobs, 1, add);
-            step(&mut self.held_bytes, fields.weight, add);
+            step(&mut self.held_bytes, fields.bytes, add);
         }
         if let Some(deadline) = fields.deadline {
             if !fields.has_begun {

@@ -76,12 +76,12 @@ impl QueueStateMachine {
                 self.cancel(ctx, id);
                 continue;
             }
-            let weight = usize::try_from(job.weight()).unwrap_or(usize::MAX);
+            let job_bytes = usize::try_from(job.bytes()).unwrap_or(usize::MAX);
             // If many deadlines pass at once, the timer may not have reached this job yet. It must not start late.
             if job.deadline().is_some() && self.expire_if_overdue(ctx, id) {
                 continue;
             }
-            bytes += weight;
+            bytes += job_bytes;
             let grant = LiveLease {
                 lease: LeaseId(ctx.next_id(hash_slot)),
                 session,

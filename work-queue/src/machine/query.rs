@@ -132,7 +132,7 @@ impl QueueStateMachine {
             }
             let job = self.job(*id);
             if label.is_none_or(|label| job.has_label(label)) {
-                bytes += usize::try_from(job.weight()).unwrap_or(usize::MAX);
+                bytes += usize::try_from(job.bytes()).unwrap_or(usize::MAX);
                 page.push(self.job_view(leader, *id, job, now, AHEAD_IN_LIST_MAX));
             }
         }
@@ -151,7 +151,7 @@ impl QueueStateMachine {
                 return Ok(Answer::BatchResults(page, Some(*index)));
             }
             let row = self.job(*job);
-            bytes += usize::try_from(row.weight()).unwrap_or(usize::MAX);
+            bytes += usize::try_from(row.bytes()).unwrap_or(usize::MAX);
             page.push(child_view(*index, *job, row));
         }
         Ok(Answer::BatchResults(page, None))

@@ -397,16 +397,16 @@ impl Job {
 
     /// Returns the size of the payload and texts, which counts towards the limits of the queue. All of them come from
     /// enqueuers and workers. Texts that the queue generates must not count, because they may differ between versions.
-    pub(super) fn weight(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         let options = self.option(|options| {
             let origin = self.links().and_then(|links| links.origin.as_ref());
             Some(options.bytes() + origin.map_or(0, |origin| origin.error.len()))
         });
-        let run = self.run.as_ref().map_or(0, |run| run.weight());
+        let run = self.run.as_ref().map_or(0, |run| run.bytes());
         (self.payload.len() + options.unwrap_or(0) + run) as u64
     }
 
-    /// Returns the approximate memory of the job in addition to its [`Job::weight`], in bytes.
+    /// Returns the approximate memory of the job in addition to its [`Job::bytes`], in bytes.
     pub(super) fn overhead(&self) -> u64 {
         let options = self.option(|options| {
             Some(options_overhead(options) + self.links().map_or(0, |_| LINKS_MEMORY))
@@ -456,7 +456,7 @@ impl ExecutionState {
         EXECUTION_MEMORY + PAIR_MEMORY * outputs + attempts.sum::<usize>()
     }
 
-    fn weight(&self) -> usize {
+    fn bytes(&self) -> usize {
         let failures = self.tried.iter().filter_map(|tried| tried.failure.as_ref());
         self.checkpoint.as_ref().map_or(0, Bytes::len)
             + self.outcome.as_ref().map_or(0, |outcome| outcome.bytes())
