@@ -1,5 +1,7 @@
 //! Runs the machine and the model side by side: both receive each step, and all responses are compared.
 
+mod compare;
+
 use super::super::*;
 use super::naive::{Expected, KEPT_MAX, ModelJob, Naive};
 use super::rules::ModelSchedule;
@@ -235,41 +237,6 @@ impl Pair {
                 row.draining = !left.is_empty() && view.and_then(Answer::queue).unwrap().draining;
             }
         }
-    }
-
-    /// Checks that the events of the first queue lead to the states of its jobs (P18).
-    fn check_events(&mut self) {
-        let (after, mut states) = self
-            .followed
-            .take()
-            .map_or((None, BTreeMap::new()), |(after, states)| {
-                (Some(after), states)
-            });
-        let query = Query::Events {
-            subject: Subject::Queue(queue_name(0)),
-            after,
-            wait_ms: 0,
-        };
-        let expects_reset = std::mem::take(&mut self.is_restored) && after.is_some();
-        let Ok((events, Some(next))) = self.rig.ask(query).and_then(Answer::events) else {
-            return;
-        };
-        assert!(after <= Some(next), "revisions only grow");
-        let has_reset = events.iter().any(|event| event.kind == EventKind::Reset);
-        assert_eq!(has_reset, expects_reset);
-        let jobs = || self.model.jobs.iter().filter(|job| job.queue == 0);
-        for event in events {
-            match event.kind {
-                EventKind::Start | EventKind::Reset => {
-                    states = jobs().map(|job| (job.id, job.state)).collect();
-                }
-                EventKind::Job(job) => {
-                    assert_ne!(states.insert(job.job, job.state), Some(job.state));
-                }
-            }
-        }
-        assert!(jobs().all(|job| states.get(&job.id) == Some(&job.state)));
-        self.followed = Some((next, states));
     }
 
     /// Returns the delay that the machine chose for a job, if the job is still delayed at the end of the step.
@@ -925,128 +892,6 @@ impl Pair {
             assert_eq!(copy.digest(1), digest, "as of its beginning");
         }
     }
-
-    /// Compares the results of all queries.
-    fn check(&mut self) {
-        let leader = QueueLeaderState::new(&self.rig.machine, MonoInstant(0));
-        let ask = |query| self.rig.machine.query(&leader, self.rig.now, 1, query);
-        for number in 0..=SPARE {
-            let query = Query::Queue {
-                queue: queue_name(number),
-            };
-            let Some(row) = self.model.queues.get(&number) else {
-                assert_eq!(code(ask(query)), Code::NotFound);
-                continue;
-            };
-            let Ok(Answer::Queue(view)) = ask(query) else {
-                panic!("queue {number}")
-            };
-            assert_eq!(
-                (&view.settings, view.paused, view.draining),
-                (&row.settings, row.paused, row.draining)
-            );
-            let jobs = || self.model.jobs.iter().filter(|job| job.queue == number);
-            let count = |state| jobs().filter(|job| job.state == state).count() as u64;
-            let c = view.counts;
-            assert_eq!(
-                [c.ready, c.delayed, c.blocked, c.leased],
-                [State::Ready, State::Delayed, State::Blocked, State::Leased].map(count)
-            );
-            assert_eq!(
-                [c.completed, c.dead, c.cancelled],
-                [State::Completed, State::Dead, State::Cancelled].map(count)
-            );
-            assert!(c.waiting() == 0 || c.leased > 0 || !view.waiting.is_empty());
-            let page = Query::Jobs {
-                queue: queue_name(number),
-                state: None,
-                label: None,
-                after: None,
-                limit: 1_000,
-            };
-            let Ok(Answer::Jobs(page, None)) = ask(page) else {
-                panic!("a page")
-            };
-            let mut ids: Vec<_> = jobs().map(|job| job.id).collect();
-            ids.sort();
-            assert_eq!(page.iter().map(|view| view.id).collect::<Vec<_>>(), ids);
-            // With both, the position is an estimate.
-            let is_exact = row.settings.ageing_ms == 0 || row.settings.order == Order::Fifo;
-            let order = self
-                .model
-                .order(number, |job| !job.new.sharing().is_keyed());
-            for view in page {
-                let job = jobs().find(|job| job.id == view.id).unwrap();
-                compare(&view, job);
-                let ahead = order.iter().position(|other| other.id == job.id);
-                compare_rules(&view.waiting, job, row.paused, ahead.filter(|_| is_exact));
-                if job.state == State::Ready {
-                    let names = |rule| view.waiting.iter().any(|waiting| waiting.rule == rule);
-                    assert_eq!(
-                        (names(Rule::Concurrency), names(Rule::Rate)),
-                        self.model.is_limited(job)
-                    );
-                }
-            }
-            for (worker, record) in &row.shares.workers {
-                let worker = ask(Query::Worker {
-                    worker: text(&worker.to_string()),
-                });
-                let mut queues = worker.and_then(Answer::worker).unwrap().queues.into_iter();
-                let shown = queues.find(|one| one.queue == queue_name(number)).unwrap();
-                assert_eq!(
-                    (shown.state, shown.until),
-                    (record.state, record.until.map(LogTime))
-                );
-            }
-        }
-        for id in &self.batches {
-            match (
-                ask(Query::Batch { batch: *id }),
-                self.model.batches.iter().find(|batch| batch.id == *id),
-            ) {
-                (Ok(Answer::Batch(view)), Some(batch)) => {
-                    assert_eq!(
-                        (view.state, view.expected, view.join),
-                        (batch.state, batch.expected, batch.fired)
-                    );
-                    let wait = self.rig.machine.watch_key(&Query::WaitBatch {
-                        batch: *id,
-                        counts: Some(view.counts),
-                        wait_ms: 1,
-                    });
-                    assert_eq!(wait.is_none(), batch.state.is_final());
-                }
-                (Err(error), None) => assert_eq!(error.code, Code::NotFound),
-                other => panic!("{other:?}"),
-            }
-        }
-        let open = self.rig.machine.sessions.iter().map(|(id, _)| *id);
-        let mut expected = self.model.sessions.clone();
-        expected.sort();
-        assert!(open.eq(expected));
-        self.check_promises();
-    }
-
-    /// Checks guarantees independently of the model.
-    fn check_promises(&mut self) {
-        self.rig.events.clear();
-        for (id, job) in self.rig.machine.jobs.iter() {
-            if job.state == State::Completed {
-                self.completed.insert(id);
-            }
-            assert!(
-                job.state == State::Completed || !self.completed.contains(&id),
-                "a completed job stays completed (P5, P6)"
-            );
-        }
-        let jobs = self.rig.machine.jobs.iter();
-        let mut joins: Vec<_> = jobs.filter_map(|(_, job)| job.joins()).collect();
-        joins.sort();
-        let all = joins.len();
-        joins.dedup();
-        assert_eq!(joins.len(), all, "a batch has one join (P8)");
-    }
 }
 
 /// Returns the live leases of a session with their jobs, and whether they are cancelled.
@@ -1055,54 +900,4 @@ fn held(model: &Naive, session: SessionId) -> Vec<(LeaseId, JobId, bool)> {
     let mut held = Vec::from_iter(own.map(|(job, one)| (one.lease, job.id, job.cancel)));
     held.sort();
     held
-}
-
-fn compare(view: &JobView, job: &ModelJob) {
-    assert_eq!(view.state, job.state, "{view:?} {job:?}");
-    assert_eq!(
-        (view.failures, view.losses, view.releases),
-        (job.failures, job.losses, job.releases)
-    );
-    assert_eq!((&view.job, &view.result), (&job.new, &job.result));
-    assert_eq!(
-        view.ready_at,
-        (job.state == State::Delayed).then_some(LogTime(job.at))
-    );
-    assert_eq!(
-        view.cancel_requested,
-        job.state == State::Leased && job.cancel
-    );
-    let shown = view
-        .attempts
-        .iter()
-        .map(|attempt| (attempt.lease, attempt.outcome));
-    let skip = job.tries.len().saturating_sub(limits::ATTEMPTS_KEPT_MAX);
-    assert!(shown.eq(job.tries[skip..].iter().map(|t| (t.lease, t.outcome))));
-    assert_eq!(view.origin.as_ref().map(|origin| origin.job), job.origin);
-    assert_eq!(view.moved_to.is_some(), job.has_moved);
-}
-
-/// Checks that each rule that holds a job back is named.
-fn compare_rules(waiting: &[Waiting], job: &ModelJob, is_paused: bool, ahead: Option<usize>) {
-    let of = |rule| waiting.iter().filter(move |waiting| waiting.rule == rule);
-    let waits = !job.state.is_final() && job.state != State::Leased;
-    assert_eq!(waiting.len() > of(Rule::Batch).count(), waits);
-    assert_eq!(of(Rule::Paused).count() == 1, waits && is_paused);
-    assert_eq!(
-        of(Rule::Dependency).count(),
-        if waits { job.unmet.len() } else { 0 }
-    );
-    assert!(job.state != State::Delayed || of(Rule::Delayed).count() == 1);
-    if let Some(ahead) = ahead.filter(|ahead| *ahead < 20) {
-        let shown = of(Rule::Position).map(|position| {
-            position
-                .detail
-                .split(' ')
-                .nth(1)
-                .unwrap()
-                .parse::<usize>()
-                .unwrap()
-        });
-        assert_eq!(shown.sum::<usize>(), ahead);
-    }
 }
