@@ -422,6 +422,7 @@ impl QueueService for FakeQueue {
                 let more = all.iter().any(|c| Some(c.index) >= next && next.is_some());
                 Ok(Answer::BatchResults(page, next.filter(|_| more)))
             }
+            Query::Worker { .. } => Err(Error::not_found("the fake stores no workers")),
             other => panic!("the fake has no {other:?}"),
         }
     }
