@@ -15,6 +15,8 @@ test e2e fuzz: export CARGO_BUILD_TARGET := $(HOST)
 test e2e fuzz: export RUSTFLAGS := -C target-feature=+crt-static
 BUILD = $(CARGO) test --workspace --all-features --no-run
 BIN := $(abspath $(TARGET))/$(HOST)/debug
+# The same commit gets the same verdict. `make soak` explores other cases.
+test: export PROPTEST_RNG_SEED ?= 1
 # The film of `make demo`. The shell reads it, so that its name can contain any character.
 export INPUT
 
