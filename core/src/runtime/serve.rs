@@ -240,9 +240,13 @@ async fn serve_connection(
                     };
                     let response = budget::until_response(head, ingress.respond(request));
                     if http2 {
-                        // hyper continues these requests even if their connection has ended.
-                        let response = connection.closed.run_until_cancelled(response).await;
-                        response.unwrap_or_default()
+                        // hyper continues these requests even if their connection has ended. They must not take another step, or
+                        // all of them would create their responses after the first ones have exceeded the limit on memory.
+                        tokio::select! {
+                            biased;
+                            () = connection.closed.cancelled() => Default::default(),
+                            response = response => response,
+                        }
                     } else {
                         response.await
                     }
@@ -292,5 +296,47 @@ async fn is_http2(stream: &TcpStream) -> std::io::Result<bool> {
         }
         // A part of the preface stays readable, so that waiting for readiness would be a busy loop.
         tokio::time::sleep(PREFACE_PAUSE).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::settings::FlagValues;
+    use crate::runtime::{Pattern, Settings};
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use tokio::sync::Barrier;
+
+    /// Queries that share one confirmation of the leader end at the same moment.
+    #[tokio::test]
+    async fn requests_create_no_responses_after_their_connection_has_exceeded_the_memory() {
+        const REQUESTS: usize = 50;
+        static CREATED: AtomicUsize = AtomicUsize::new(0);
+        let all = Arc::new(Barrier::new(REQUESTS));
+        let page = axum::routing::get(async move || {
+            all.wait().await;
+            CREATED.fetch_add(1, Ordering::Relaxed);
+            vec![0_u8; 1 << 20]
+        });
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let settings = Settings::load_from(Pattern::WorkQueue, &FlagValues::new(), &[]).unwrap();
+        let (guard, routes) = (
+            Guard::ops(address, &settings),
+            Router::new().route("/", page),
+        );
+        let mut server = Server::plain("test", guard, routes, 1, &CancellationToken::new());
+        server.memory_bytes = 4 << 20;
+        tokio::spawn(server.run(listener));
+
+        let stream = TokioIo::new(TcpStream::connect(address).await.unwrap());
+        let mut client = hyper::client::conn::http2::Builder::new(TokioExecutor::new());
+        let client = client.initial_stream_window_size(0).handshake(stream);
+        let (mut sender, connection) = client.await.unwrap();
+        let request = || Request::get(format!("http://{address}/")).body(Body::empty());
+        let _unread =
+            Vec::from_iter((0..REQUESTS).map(|_| sender.send_request(request().unwrap())));
+        let _ = connection.await;
+        assert_eq!(CREATED.load(Ordering::Relaxed), 4);
     }
 }

@@ -73,6 +73,9 @@ pub(super) async fn on_memory(images: Images) -> anyhow::Result<String> {
             // Readiness is not required at each moment, because the attacks can take the processor time of a leader. The
             // longest gap of the load limits the time without one.
             let probe = cluster.probe(id, "/livez").await;
+            if probe.is_err() {
+                check_running(&cluster, id)?;
+            }
             let log = || log_tail(&cluster.container(id));
             probe.with_context(|| {
                 format!("node {id} fails its probe during the attacks:\n{}", log())
@@ -88,13 +91,21 @@ pub(super) async fn on_memory(images: Images) -> anyhow::Result<String> {
     ensure!(outcome.is_good(), "{outcome}");
     ensure!(outcome.longest_gap < GAP_MAX, "{outcome}");
     for id in Cluster::ids() {
-        let state = inspect(
-            &cluster.container(id),
-            "{{.State.Running}} {{.State.OOMKilled}}",
-        )?;
-        ensure!(state == "true false", "node {id}: {state}");
+        check_running(&cluster, id)?;
     }
     Ok(format!("{sent} connections of attackers; {outcome}"))
+}
+
+fn check_running(cluster: &Cluster, id: u64) -> anyhow::Result<()> {
+    let state = inspect(
+        &cluster.container(id),
+        "running: {{.State.Running}}, out of memory: {{.State.OOMKilled}}",
+    )?;
+    ensure!(
+        state == "running: true, out of memory: false",
+        "node {id}: {state}"
+    );
+    Ok(())
 }
 
 /// Opens silent connections without a token, and keeps them open until `end`. Returns their number.
