@@ -1,6 +1,6 @@
-//! The state that exists only while a replica leads a term: the leader state of the state machine, the clock of the
-//! term and the state hashes. It is created when the entry that opened the term is applied, because all entries of
-//! earlier terms are then applied too. It is dropped as soon as the leadership ends.
+//! What a replica keeps only while it leads: the machine's [`LeaderState`], the clock that produces the log time, and the hashes by
+//! which `agreement` detects replicas that have diverged. It is created when the entry that opened the term is applied, because all
+//! entries of earlier terms are then applied too. It is dropped as soon as the leadership ends.
 
 use super::agreement::Hash;
 use super::election::ELECTION_TIMEOUT_MAX;
@@ -19,8 +19,7 @@ use raft::eraftpb::MessageType;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The minimum time between two checks for commands of the state machine's leader state, so that expiries with similar
-/// times share an entry.
+/// The minimum time between two calls of [`LeaderState::take_due_commands`], so that leases that expire close together share an entry.
 const DUE_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The minimum time between two state hashes in the log. All members report theirs in between.
@@ -34,9 +33,9 @@ pub(super) struct LeaderTerm<M: StateMachine> {
     last_due_check: MonoInstant,
     /// The index and the time of the last state hash that was logged.
     last_hash: (u64, MonoInstant),
-    /// The index that must be applied before more memory is released.
+    /// When memory is low, the leader proposes a command that removes data. It proposes the next one after this index is applied.
     pub(super) releases_after: LogIndex,
-    /// Whether an entry is needed only to remove expired responses.
+    /// Whether memory is low and responses that are stored for retries have expired. Only an entry removes them, even an empty one.
     pub(super) expires_responses: bool,
     /// The state hashes that the other members have reported.
     pub(super) hashes: BTreeMap<NodeId, Hash>,
@@ -103,8 +102,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Fails the operations of an earlier leader term that have waited too long for their entry or whose entry is at or
-    /// below `skipped`, because this replica will not learn their outcome.
+    /// Fails the operations that this replica has proposed in an earlier term and whose outcome it will not learn: they have waited
+    /// too long, or an installed snapshot covers their entry. `skipped` is the index of that snapshot, or 0.
     pub(super) fn fail_unresolved(&mut self, now: ClockReading, skipped: u64) {
         let over = self.pending.take_unresolved(now.mono, skipped);
         if over.is_empty() {
@@ -181,6 +180,7 @@ impl<M: StateMachine> Replica<M> {
         is_supported
     }
 
+    /// Returns the time toward which the log time moves: the median of the voters' wall clocks, if those of a majority are known.
     fn target(&self, now: ClockReading) -> Option<LogTime> {
         log_time::target(&self.reports, self.config.node, &self.members, now)
     }
@@ -205,18 +205,19 @@ impl<M: StateMachine> Replica<M> {
             .pending
             .newest_in_flight()
             .is_some_and(|(last, count)| last > committed || count >= super::APPLY_BEHIND_MAX);
+        // The level is 0 until a new cluster has activated its first one.
         let unready = self.level_next() == 0 || raft.lead_transferee.is_some();
         if busy || unready || !self.is_leader() || raft.term != leader_term.term {
             return;
         }
         let target = self.target(now);
         let deadline = self.state.machine.next_deadline();
-        let tick_due = self.pending.newest_in_flight().is_none()
+        let needs_empty_entry = self.pending.newest_in_flight().is_none()
             && (leader_term.expires_responses
                 || deadline.is_some_and(|at| at <= leader_term.clock.peek(now.mono, target)));
         let batch = match self.pending.take_batch() {
             Some(batch) => batch,
-            None if tick_due => super::pending::Batch::default(),
+            None if needs_empty_entry => super::pending::Batch::default(),
             None => return,
         };
         leader_term.expires_responses = false;
@@ -316,8 +317,8 @@ impl<M: StateMachine> Replica<M> {
         [due, deadline].into_iter().flatten().min()
     }
 
-    /// Records the commit index in the first message from the leader of a term. A follower is ready when it has applied
-    /// the entries up to this index.
+    /// Records the commit index in the first message from the leader of a term. A follower reports itself as ready when
+    /// it has applied the entries up to this index.
     pub(super) fn note_contact(&mut self, kind: MessageType, message: &RaftMessage) {
         let is_leader = matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat);
         if is_leader

@@ -148,8 +148,9 @@ impl QueueStateMachine {
             self.take_turn(queue, priority, group);
         }
         self.count_attempt(queue, is_copy);
-        // This grant can unblock waiting workers in two ways. A worker that keeps failing may have had to leave this job to others
-        // (`must_leave_to_others`). And each attempt adds to the budget for speculative copies (`count_attempt`).
+        // This grant can unblock waiting workers in two ways. A worker that keeps failing waits while the next job is one that it has
+        // just failed (`must_leave_to_others`), and may now get the one behind it. And each attempt adds to the budget for
+        // speculative copies (`count_attempt`).
         let settings = &self.queue(queue).settings;
         if settings.quarantine.is_some() || settings.speculation.is_some() {
             self.emit_ready(ctx, queue);
@@ -244,6 +245,7 @@ impl QueueStateMachine {
         let id = self.live(lease, session)?;
         let job = self.job(id);
         if job.state == State::Completed {
+            // The other one of two speculative attempts has completed the job. This lease is revoked, but has not ended yet.
             return Err(super::check::ended(job, lease, AttemptOutcome::Cancelled));
         }
         let cancel_requested = self.is_cancelled(job);
@@ -257,6 +259,7 @@ impl QueueStateMachine {
         }
         Ok(Reply::LeaseUpdated {
             cancel_requested,
+            // A checkpoint does not renew the lease.
             lease_ms: 0,
         })
     }

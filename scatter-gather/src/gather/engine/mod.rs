@@ -24,6 +24,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 #[derive(Debug)]
 pub struct Gather {
     plan: Plan,
+    /// The deadline minus the time that is reserved for merging and responding.
     cutoff: MonoInstant,
     started: MonoInstant,
     shards: Vec<ShardRecord>,
@@ -34,7 +35,7 @@ pub struct Gather {
     tally: Tally,
     calls: CallStats,
     in_flight: u32,
-    /// The number of primary calls that were not yet added to the budgets.
+    /// The number of first calls to shards that are not yet credited to the budgets from which hedges and retries are paid.
     undeposited: u32,
     coverage: LeafCoverage,
     nested: BTreeMap<u32, Box<Nested>>,
@@ -42,7 +43,7 @@ pub struct Gather {
     first_idle: u32,
     /// When the minimums of the policy were met.
     met: Option<MonoInstant>,
-    /// When the root stops waiting for the missing shards.
+    /// Once the policy is met: the time, at most `cutoff`, until which the root still waits for more shards.
     wait_until: Option<MonoInstant>,
     finished: bool,
 }
@@ -62,7 +63,7 @@ struct Tally {
     required_lost: u32,
     idle: u32,
     open: u32,
-    /// Shards with a late call.
+    /// Shards with a *late* call, which has run long enough to be hedged.
     late: u32,
 }
 
@@ -120,7 +121,7 @@ impl Gather {
             self.plant_late_merge(&input, handler);
             return;
         }
-        let late_together = self.calls.late_together;
+        let was_late_together = self.calls.late_together;
         let step = &mut Step {
             now,
             budgets,
@@ -151,8 +152,10 @@ impl Gather {
             }
         }
         self.deposit(budgets);
+        // If many shards are late together, they have a common cause, and hedges only add load. The budget learns once for each
+        // request whether that was the case, and pauses hedging if it keeps happening.
         if self.calls.late_together {
-            if !late_together {
+            if !was_late_together {
                 budgets.hedges.late_together(now);
             }
         } else if self.finished && self.plan.hedge.is_some() && self.tally.shards > 1 {
@@ -191,7 +194,7 @@ impl Gather {
         }
     }
 
-    /// Sets the timer if an event is due before its current time.
+    /// Sets the timer to the next event, unless it is already set to fire by then.
     fn arm(&mut self, step: &mut Step<'_>) {
         if self.finished {
             return;
