@@ -214,3 +214,39 @@ async fn a_watch_stream_reports_rejected_watches_and_accepts_their_numbers_again
     };
     assert_eq!((watch, state.name.as_str()), (7, "e2"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watches_are_rejected_when_they_fill_the_memory_of_the_listener() {
+    let server = Container::start().await;
+    // The listener has a sixteenth of this memory, and rejects requests above three quarters: 384 watches of 2 KiB.
+    let sidecar = server
+        .sidecar(&[("QUORATE_MEMORY_BYTES", "16777216")])
+        .await;
+    let begin = |watch: u64| pb::WatchRequest {
+        watch,
+        what: Some(pb::watch_request::What::Begin(pb::ObserveRequest {
+            election: "e1".to_owned(),
+            after: None,
+            state: false,
+        })),
+    };
+    let (up, requests) = tokio::sync::mpsc::channel(1);
+    let requests = tokio_stream::wrappers::ReceiverStream::new(requests);
+    let mut grpc = sidecar.grpc();
+    let mut down = grpc.watch(requests).await.unwrap().into_inner();
+    for watch in 1..400 {
+        up.send(begin(watch)).await.unwrap();
+        loop {
+            let message = tokio::time::timeout(PATIENCE, down.message()).await;
+            match message.unwrap().unwrap().unwrap().what.unwrap() {
+                pb::watch_response::What::Begun(_) => break,
+                pb::watch_response::What::Failed(error) => {
+                    assert_eq!(error.code, Code::OverQuota.as_str());
+                    return assert!(watch > 300, "{watch}");
+                }
+                _ => {}
+            }
+        }
+    }
+    panic!("no watch was rejected");
+}

@@ -91,6 +91,22 @@ impl StreamBudget {
         }
     }
 
+    /// Counts memory that a request on the stream occupies for a long time, such as a subscription.
+    ///
+    /// # Errors
+    /// `over_quota` if there is no memory for it.
+    pub fn hold(&self, bytes: usize) -> Result<CountedMessage, Error> {
+        let mut memory = self.connection.as_ref().map(Memory::new);
+        if let Some(memory) = &mut memory {
+            check_room(memory)?;
+            memory.set(bytes);
+        }
+        Ok(CountedMessage {
+            memory,
+            _permit: None,
+        })
+    }
+
     /// Counts a message of this size in bytes, and waits until the stream may execute it.
     ///
     /// # Errors

@@ -215,6 +215,7 @@ service! {
     ) -> Returned<Self::WatchStream> {
         let caller = grpc_caller(&request)?;
         let service = Arc::clone(&self.0.service);
-        self.stream(watch::responses(service, caller, request.into_inner()).map(Ok))
+        let budget = StreamBudget::new(request.extensions());
+        self.stream(watch::responses(service, caller, budget, request.into_inner()).map(Ok))
     }
 }

@@ -11,12 +11,16 @@ use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use pb::watch_request::What as Asked;
 use pb::watch_response::What as Event;
 use quorate_core::error::{Code, Error};
+use quorate_core::runtime::budget::{CountedMessage, StreamBudget};
 use quorate_proto::election as pb;
 use std::collections::HashMap;
 use std::future::ready;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 use tonic::Status;
+
+/// The approximate memory of a watch, with the channel of its election.
+const WATCH_BYTES: usize = 2 << 10;
 
 /// The events of one observation, and `None` at the end, so that its number becomes free.
 type Watch = BoxStream<'static, (Serial, Option<Event>)>;
@@ -28,9 +32,10 @@ struct Watches<R> {
     service: Arc<dyn ElectionService>,
     caller: RequestContext,
     requests: R,
+    budget: StreamBudget,
     watches: SelectAll<Watch>,
-    /// The unique number of each watch, and a sender that ends the watch when it is dropped.
-    open: HashMap<u64, (u64, oneshot::Sender<()>)>,
+    /// The unique number of each watch, a sender that ends the watch when it is dropped, and its memory.
+    open: HashMap<u64, (u64, oneshot::Sender<()>, CountedMessage)>,
     last_serial: u64,
 }
 
@@ -38,6 +43,7 @@ struct Watches<R> {
 pub(super) fn responses<R>(
     service: Arc<dyn ElectionService>,
     caller: RequestContext,
+    budget: StreamBudget,
     requests: R,
 ) -> impl Stream<Item = pb::WatchResponse> + Send + use<R>
 where
@@ -47,6 +53,7 @@ where
         service,
         caller,
         requests,
+        budget,
         watches: SelectAll::new(),
         open: HashMap::new(),
         last_serial: 0,
@@ -74,7 +81,7 @@ where
                 }
                 Some(((watch, serial), event)) = self.watches.next(), if !self.watches.is_empty() => {
                     // A watch that was ended may still have events, which do not belong to a later one of this number.
-                    let is_open = self.open.get(&watch).is_some_and(|(open, _)| *open == serial);
+                    let is_open = self.open.get(&watch).is_some_and(|(open, ..)| *open == serial);
                     match event.filter(|_| is_open) {
                         Some(event) => return Some((watch, event)),
                         None if is_open => drop(self.open.remove(&watch)),
@@ -110,6 +117,7 @@ where
             );
             return Err(Error::new(Code::OverQuota, detail));
         }
+        let memory = self.budget.hold(WATCH_BYTES)?;
         self.last_serial += 1;
         let serial = (watch, self.last_serial);
         let (stop, stopped) = oneshot::channel::<()>();
@@ -132,7 +140,7 @@ where
             .take_until(stopped)
             .chain(futures::stream::once(ready((serial, None))));
         self.watches.push(events.boxed());
-        self.open.insert(watch, (self.last_serial, stop));
+        self.open.insert(watch, (self.last_serial, stop, memory));
         Ok(())
     }
 }

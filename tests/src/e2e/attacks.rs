@@ -14,7 +14,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use quorate_core::client::BearerToken;
 use quorate_core::tls::upstream::Connector;
 use quorate_core::types::Name;
-use quorate_work_queue::machine::NewJob;
+use quorate_work_queue::machine::{Dependency, NewJob};
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -48,8 +48,20 @@ pub(super) async fn on_memory(images: Images) -> anyhow::Result<String> {
     let name = Name::new("large").map_err(|error| anyhow::anyhow!(error))?;
     let mut large = NewJob::default();
     large.payload = vec![b'x'; 50_000].into();
+    // These jobs are small, but a page has a text for each of their dependencies.
+    let mut blocked = NewJob::default();
     for _ in 0..4 {
-        queue.add(name.as_str(), vec![large.clone(); 10]).await?;
+        for job in queue.add(name.as_str(), vec![large.clone(); 10]).await? {
+            let (id, on_dead) = (job.id.into(), Default::default());
+            blocked
+                .rules
+                .get_or_insert_default()
+                .depends_on
+                .push(Dependency { id, on_dead });
+        }
+    }
+    for _ in 0..10 {
+        queue.add("blocked", vec![blocked.clone(); 100]).await?;
     }
     let load = Load::start(queue, 5)?;
     let end = Instant::now() + ATTACK;
@@ -60,9 +72,9 @@ pub(super) async fn on_memory(images: Images) -> anyhow::Result<String> {
             tls: Connector::open(&cluster.cert_files())?,
             token: cluster.token()?,
         };
-        for _ in 0..2 {
+        for queue in ["large", "blocked"] {
             attackers.spawn(repeat(end, target.clone(), Attack::UnfinishedBodies));
-            attackers.spawn(repeat(end, target.clone(), Attack::UnreadResponses));
+            attackers.spawn(repeat(end, target.clone(), Attack::UnreadResponses(queue)));
         }
         // More than the listeners accept.
         attackers.spawn(hold_silent(cluster.api(id), 1_100, end));
@@ -128,8 +140,8 @@ async fn hold_silent(address: SocketAddr, connections: usize, end: Instant) -> u
 enum Attack {
     /// Sends bodies without their last byte.
     UnfinishedBodies,
-    /// Requests large pages and reads none of them.
-    UnreadResponses,
+    /// Requests large pages of this queue and reads none of them.
+    UnreadResponses(&'static str),
 }
 
 /// Repeats an attack, because the server closes its connection. Returns the number of connections.
@@ -159,14 +171,14 @@ impl Attack {
     fn method(self) -> http::Method {
         match self {
             Self::UnfinishedBodies => http::Method::POST,
-            Self::UnreadResponses => http::Method::GET,
+            Self::UnreadResponses(_) => http::Method::GET,
         }
     }
 
     fn body(self) -> Body {
         let chunks = match self {
             Self::UnfinishedBodies => BODY_BYTES / CHUNK.len(),
-            Self::UnreadResponses => return StreamBody::new(stream::empty().boxed()),
+            Self::UnreadResponses(_) => return StreamBody::new(stream::empty().boxed()),
         };
         let chunks = std::iter::repeat_n(CHUNK, chunks).map(|chunk| Ok(Frame::data(chunk)));
         StreamBody::new(stream::iter(chunks).chain(stream::pending()).boxed())
@@ -176,7 +188,11 @@ impl Attack {
 impl Target {
     /// Uses one connection until the server closes it.
     async fn hold(&self, attack: Attack) -> Option<()> {
-        let uri = format!("https://{}/v1/queues/large/jobs?page_size=40", self.api);
+        let queue = match attack {
+            Attack::UnfinishedBodies => "large",
+            Attack::UnreadResponses(queue) => queue,
+        };
+        let uri = format!("https://{}/v1/queues/{queue}/jobs?page_size=1000", self.api);
         let uri: http::Uri = uri.parse().ok()?;
         let stream = TcpStream::connect(self.api).await.ok()?;
         let host = self.api.ip().to_string();

@@ -16,7 +16,12 @@ use items::{ITEM_BYTES, Items as _};
 use quorate_core::error::Error;
 use quorate_core::runtime::budget;
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
+
+/// The number of pages that are fetched at the same time. The leader creates the answers to all waiting queries together, and
+/// the memory of a listener counts a page only when it has become a response.
+const PAGES_MAX: usize = 4;
 
 /// State that all handlers share.
 #[derive(Clone)]
@@ -26,6 +31,8 @@ pub struct Api {
     version: &'static str,
     role: &'static str,
     drain: CancellationToken,
+    /// A permit for each page that is being fetched.
+    pages: Arc<Semaphore>,
 }
 
 impl std::fmt::Debug for Api {
@@ -51,6 +58,7 @@ impl Api {
             version,
             role,
             drain,
+            pages: Arc::new(Semaphore::new(PAGES_MAX)),
         }
     }
 

@@ -18,6 +18,7 @@ use quorate_core::error::{Code, Error};
 use quorate_core::machine::OpKey;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 
 /// The first wait for work. It is not interrupted if the client closes its side of the connection, so that the client
@@ -34,6 +35,10 @@ impl Api {
         caller: &RequestContext,
         query: Query,
     ) -> Result<Answer, Error> {
+        let _permit = match query.is_page() {
+            true => Some(self.page_permit(caller).await?),
+            false => None,
+        };
         let wait = query.wait();
         if !wait.is_zero() {
             check::query(&query)?;
@@ -45,6 +50,14 @@ impl Api {
             }
         }
         self.service.query(caller, query.at_once()).await
+    }
+
+    async fn page_permit(&self, caller: &RequestContext) -> Result<SemaphorePermit<'_>, Error> {
+        let permit = tokio::time::timeout(caller.timeout, self.pages.acquire()).await;
+        permit.ok().and_then(Result::ok).ok_or_else(|| {
+            let detail = "too many requests for lists are waiting on this server; retry later";
+            Error::new(Code::OverQuota, detail).retry_after_ms(1_000)
+        })
     }
 
     /// Returns the events after a position, until the container stops or the client may be gone.

@@ -132,7 +132,8 @@ impl QueueStateMachine {
             }
             let job = self.job(*id);
             if label.is_none_or(|label| job.has_label(label)) {
-                bytes += usize::try_from(job.bytes()).unwrap_or(usize::MAX);
+                // The view of a job has a text for each dependency, which can be much larger than the job.
+                bytes += usize::try_from(job.bytes() + job.overhead()).unwrap_or(usize::MAX);
                 page.push(self.job_view(leader, *id, job, now, AHEAD_IN_LIST_MAX));
             }
         }

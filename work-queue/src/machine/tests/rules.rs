@@ -268,3 +268,33 @@ fn a_redrive_pays_for_each_job_that_it_reads() {
         50
     );
 }
+
+#[test]
+fn the_size_of_a_page_includes_the_reasons_of_its_jobs() {
+    let mut rig = Rig::new();
+    let ids = rig.enqueue(vec![job("a"); limits::DEPENDENCIES_MAX]);
+    let dependency = |id: &JobId| Dependency {
+        id: (*id).into(),
+        on_dead: OnDeadDependency::Wait,
+    };
+    let mut blocked = job("b");
+    blocked.rules.get_or_insert_default().depends_on = ids.iter().map(dependency).collect();
+    for _ in 0..10 {
+        rig.enqueue(vec![blocked.clone(); 100]);
+    }
+    let query = Query::Jobs {
+        queue: name("q"),
+        state: None,
+        label: None,
+        after: None,
+        limit: limits::PAGE_MAX,
+    };
+    let Ok(Answer::Jobs(page, Some(_))) = rig.ask(query) else {
+        panic!("more pages follow");
+    };
+    let reasons = page.iter().flat_map(|job| &job.waiting);
+    let bytes: usize = reasons
+        .map(|reason| size_of_val(reason) + reason.detail.len())
+        .sum();
+    assert!(bytes < limits::ANSWER_BYTES_MAX, "{bytes}");
+}

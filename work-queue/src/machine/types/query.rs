@@ -71,6 +71,19 @@ impl Query {
         })
     }
 
+    /// Whether the answer is a page of a list, which can be large.
+    pub fn is_page(&self) -> bool {
+        matches!(
+            self,
+            Self::Queues { .. }
+                | Self::Jobs { .. }
+                | Self::Batches { .. }
+                | Self::BatchResults { .. }
+                | Self::Schedules { .. }
+                | Self::Workers { .. }
+        )
+    }
+
     /// Returns the same query without its wait.
     #[must_use]
     pub fn at_once(mut self) -> Self {
