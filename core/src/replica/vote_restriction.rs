@@ -2,8 +2,9 @@
 //! caught up.
 //!
 //! A vote asserts that the candidate's log contains every entry that the voter has acknowledged. A replica that may have lost
-//! entries can assert this only after every other voter has reported the end of its log, since this replica started. The
-//! candidate's log must be at least as up to date as all of these logs and as this replica's own. If the replica has acknowledged
+//! entries can assert this only after every other voter has reported the end of its log. Only reports that this replica has
+//! received after its start count. The candidate's log must be at least as up to date as all of these logs and as this replica's
+//! own. If the replica has acknowledged
 //! and lost a committed entry, another voter still has that entry, and therefore so does such a candidate. The replica votes
 //! only for such a candidate. This also applies to its vote for itself.
 //!

@@ -110,6 +110,7 @@ impl Election {
                 since: step.now(),
                 passed_over: false,
                 number,
+                // Only responses set it.
                 own: false,
             };
             self.candidates.push(Member { session, candidate });
@@ -239,7 +240,8 @@ impl Election {
         }
     }
 
-    /// Revokes the lease of the leader. It ends when the holder confirms, or when the expiry timer of the Raft leader fires.
+    /// Stops the renewal of the leadership's lease. The leadership ends when its holder confirms that it has stopped, or when the
+    /// Raft leader's expiry timer fires.
     pub(super) fn revoke(&mut self, step: &mut Step<'_, '_>, order: OperatorAction) {
         let to = match self.leader.as_ref().map(|leader| &leader.phase) {
             Some(Phase::Leading) => None,
@@ -308,8 +310,8 @@ impl Election {
     }
 
     /// Returns the better candidate that takes over from a leader that is neither draining nor revoked, and the time at
-    /// which it does. At that time, the candidate has been present and the leader has led for `stable_ms`, so
-    /// leadership does not flap.
+    /// which it does. That time is `stable_ms` after the candidate has joined or the leader was elected, whichever is later, so
+    /// that the leadership does not flap.
     fn preempting_candidate(&self) -> Option<(Name, LogTime)> {
         let (settings, leader) = (self.settings.as_ref()?, self.leader.as_ref()?);
         let first = self.first()?;

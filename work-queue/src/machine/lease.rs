@@ -12,8 +12,9 @@ use bytes::Bytes;
 use quorate_core::error::Error;
 use std::collections::BTreeSet;
 
-/// Each log entry has a budget of steps, which bounds the time to apply it. The choice of a job costs one step. It costs another one
-/// for every `ITEMS_PER_STEP` resources and labels that the jobs of the queue require, because the worker is checked for them.
+/// Each log entry has a budget of steps, which bounds the time to apply it. The choice of a job compares the worker with each distinct
+/// set of requirements in the queue. It costs one step, plus one for every `ITEMS_PER_STEP` items in those sets. An item is a resource
+/// or one of its labels, such as `av1` in `codec=av1`.
 const ITEMS_PER_STEP: usize = 50;
 
 impl QueueStateMachine {
@@ -112,8 +113,11 @@ impl QueueStateMachine {
             let run = job.run.get_or_insert_default();
             run.deliveries = run.deliveries.saturating_add(1);
             if is_copy {
-                assert_eq!(run.copied, 0, "a job has one copy");
-                (run.copy, run.copied) = (Some(Box::new(grant)), run.deliveries);
+                assert_eq!(
+                    run.copy_attempt, 0,
+                    "a job gets at most one speculative copy"
+                );
+                (run.copy, run.copy_attempt) = (Some(Box::new(grant)), run.deliveries);
             } else {
                 assert!(run.grant.is_none(), "a ready job has no live lease");
                 (run.grant, job.state, job.at) = (Some(grant), State::Leased, now);
@@ -140,16 +144,16 @@ impl QueueStateMachine {
         }
         self.leases.insert(grant.lease, id);
         self.hold(&grant, queue, &sharing.requires);
-        self.take_token(now, queue, None);
+        self.take_rate_token(now, queue, None);
         if let Some(key) = group.and_then(|group| group.concurrency) {
-            self.take_token(now, queue, Some(key));
+            self.take_rate_token(now, queue, Some(key));
         }
         if !is_copy {
             self.take_turn(queue, priority, group);
         }
         self.count_attempt(queue, is_copy);
-        // This grant can unblock waiting workers in two ways. A worker that keeps failing waits while the next job is one that it has
-        // just failed (`must_leave_to_others`), and may now get the one behind it. And each attempt adds to the budget for
+        // This grant can unblock other workers. A worker with many failures does not get the next job if it has just failed that job
+        // (`must_leave_to_others`). With that job leased, it can take the following one. Also, each attempt adds to the budget for
         // speculative copies (`count_attempt`).
         let settings = &self.queue(queue).settings;
         if settings.quarantine.is_some() || settings.speculation.is_some() {

@@ -206,7 +206,7 @@ impl QueueStateMachine {
     }
 
     /// Takes a token from the bucket of a key or of the queue.
-    pub(super) fn take_token(&mut self, now: LogTime, queue: QueueId, key: Option<Key>) {
+    pub(super) fn take_rate_token(&mut self, now: LogTime, queue: QueueId, key: Option<Key>) {
         let Some((interval_ns, burst)) = bucket_size(&self.queue(queue).settings, key.is_some())
         else {
             return;

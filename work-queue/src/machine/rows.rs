@@ -171,7 +171,7 @@ pub(super) struct ExecutionState {
     /// The second live lease, while two attempts run.
     pub(super) copy: Option<Box<LiveLease>>,
     /// The number of the attempt that was a copy, or 0. A job gets only one.
-    pub(super) copied: u32,
+    pub(super) copy_attempt: u32,
 }
 
 /// A live lease.
@@ -444,7 +444,7 @@ impl ExecutionState {
             let ended = tried.ended;
             ended.map(|(at, outcome)| (outcome == AttemptOutcome::Completed, at))
         };
-        let twin = tried.next().filter(|_| last.number == self.copied);
+        let twin = tried.next().filter(|_| last.number == self.copy_attempt);
         Some(twin.filter(|twin| rank(twin) > rank(last)).unwrap_or(last))
     }
 
@@ -497,7 +497,7 @@ impl AttemptRow {
             log: log
                 .or(failure.and_then(|failure| failure.log.as_deref()))
                 .cloned(),
-            speculative: self.number == run.copied,
+            speculative: self.number == run.copy_attempt,
         }
     }
 }

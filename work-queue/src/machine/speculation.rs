@@ -39,7 +39,8 @@ impl Job {
     /// Returns the start of the running attempt if it may get a copy.
     pub(super) fn copyable(&self) -> Option<LogTime> {
         let run = self.run.as_ref().filter(|_| self.state == State::Leased)?;
-        let may = self.sharing().idempotent && run.copied == 0 && run.grant?.revoking.is_none();
+        let may =
+            self.sharing().idempotent && run.copy_attempt == 0 && run.grant?.revoking.is_none();
         may.then_some(self.at)
     }
 }
