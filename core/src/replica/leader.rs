@@ -1,6 +1,6 @@
-//! What a replica keeps only while it leads: the machine's [`LeaderState`], the clock that produces the log time, and the hashes by
-//! which `agreement` detects replicas that have diverged. It is created when the entry that opened the term is applied, because all
-//! entries of earlier terms are then applied too. It is dropped as soon as the leadership ends.
+//! The state that a replica has only while it leads: the machine's [`LeaderState`], the clock that produces the log time, and the
+//! hashes by which `agreement` detects replicas that have diverged. It is created when the entry that opened the term is applied,
+//! because all entries of earlier terms are then applied too. It is dropped as soon as the leadership ends.
 
 use super::agreement::Hash;
 use super::election::ELECTION_TIMEOUT_MAX;
