@@ -484,18 +484,20 @@ impl Pair {
         agree(got, expected);
     }
 
-    fn retry(&mut self, n: usize) {
-        let dead: Vec<_> = self
+    /// Returns a dead job in seven of eight cases if there is one, and otherwise any job.
+    fn pick_mostly_dead(&self, n: usize) -> Option<JobId> {
+        let dead = self
             .model
             .jobs
             .iter()
-            .filter(|job| job.state == State::Dead)
-            .map(|job| job.id)
-            .collect();
-        let Some(job) = pick(&dead, n)
+            .filter(|job| job.state == State::Dead);
+        pick(&Vec::from_iter(dead.map(|job| job.id)), n)
             .filter(|_| !n.is_multiple_of(8))
             .or(pick(&self.jobs, n))
-        else {
+    }
+
+    fn retry(&mut self, n: usize) {
+        let Some(job) = self.pick_mostly_dead(n) else {
             return;
         };
         let got = self.done(Command::RetryJob { job });
@@ -514,17 +516,7 @@ impl Pair {
     }
 
     fn skip(&mut self, n: usize) {
-        let dead: Vec<_> = self
-            .model
-            .jobs
-            .iter()
-            .filter(|job| job.state == State::Dead)
-            .map(|job| job.id)
-            .collect();
-        let Some(job) = pick(&dead, n)
-            .filter(|_| !n.is_multiple_of(8))
-            .or(pick(&self.jobs, n))
-        else {
+        let Some(job) = self.pick_mostly_dead(n) else {
             return;
         };
         let got = self.done(Command::SkipChild { job });
