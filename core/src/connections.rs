@@ -11,6 +11,7 @@
     allow(dead_code, reason = "each kind of listener uses a part")
 )]
 
+use crate::budget::Account;
 use crate::types::Principal;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -157,6 +158,11 @@ impl Connections {
         self.report(&open);
         metrics::counter!("quorate_http_connections_total", "listener" => self.name).increment(1);
         Some(ConnectionSlot(connection))
+    }
+
+    /// Whether the memory in use, without `except` bytes, exceeds this number of quarters of the limit.
+    fn exceeds(&self, except: usize, quarters: usize) -> bool {
+        self.bytes.load(Ordering::Relaxed) > except + self.bytes_max / 4 * quarters
     }
 
     /// Closes the connection that occupies the most memory if all together occupy too much.
@@ -341,6 +347,26 @@ impl Connection {
     }
 }
 
+impl Account for Connection {
+    fn replace(&self, old: usize, new: usize) {
+        let listener = &self.listener;
+        if new > old {
+            let added = new - old;
+            self.bytes.fetch_add(added, Ordering::Relaxed);
+            if listener.bytes.fetch_add(added, Ordering::Relaxed) + added > listener.bytes_max {
+                listener.limit_bytes();
+            }
+        } else {
+            self.bytes.fetch_sub(old - new, Ordering::Relaxed);
+            listener.bytes.fetch_sub(old - new, Ordering::Relaxed);
+        }
+    }
+
+    fn is_nearly_full(&self) -> bool {
+        self.listener.exceeds(0, 3)
+    }
+}
+
 /// A request in progress.
 #[derive(Debug)]
 pub(crate) struct RequestInProgress(Arc<Connection>);
@@ -373,23 +399,13 @@ impl Memory {
 
     /// Whether all other data of the listener exceeds this number of quarters of its limit.
     pub(crate) fn others_exceed_quarters(&self, quarters: usize) -> bool {
-        let listener = &self.connection.listener;
-        listener.bytes.load(Ordering::Relaxed) > self.bytes + listener.bytes_max / 4 * quarters
+        self.connection.listener.exceeds(self.bytes, quarters)
     }
 
     /// Changes the number of bytes.
     pub(crate) fn set(&mut self, bytes: usize) {
-        let listener = &self.connection.listener;
-        let added = bytes.saturating_sub(self.bytes);
-        let removed = self.bytes.saturating_sub(bytes);
-        self.bytes = bytes;
-        self.connection.bytes.fetch_add(added, Ordering::Relaxed);
-        self.connection.bytes.fetch_sub(removed, Ordering::Relaxed);
-        let before = listener.bytes.fetch_add(added, Ordering::Relaxed);
-        listener.bytes.fetch_sub(removed, Ordering::Relaxed);
-        if added > 0 && before + added > listener.bytes_max {
-            listener.limit_bytes();
-        }
+        let old = std::mem::replace(&mut self.bytes, bytes);
+        self.connection.replace(old, bytes);
     }
 
     /// Returns the same data, whose memory counts until the last copy is dropped.

@@ -5,6 +5,7 @@
 extern crate self as quorate_core;
 
 pub mod background;
+pub mod budget;
 #[cfg(feature = "client")]
 pub mod client;
 pub mod clock;

@@ -1,6 +1,7 @@
 //! The types that the services of all patterns share: the context of a request, and the state of an endpoint in its
 //! cluster.
 
+use crate::budget::Budget;
 use crate::error::Error;
 use crate::machine::OpKey;
 use crate::types::{Name, Principal};
@@ -27,6 +28,8 @@ pub struct RequestContext {
     /// Cancelled when the client has closed its side of the connection. A request that waits then returns at once, because the
     /// client may be gone.
     pub client_closed: CancellationToken,
+    /// Counts the memory that the service holds for the client.
+    pub budget: Budget,
 }
 
 impl RequestContext {
@@ -50,6 +53,7 @@ impl Default for RequestContext {
             timeout: Duration::from_secs(10),
             wait: Duration::ZERO,
             client_closed: CancellationToken::new(),
+            budget: Budget::default(),
         }
     }
 }

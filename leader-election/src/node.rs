@@ -6,7 +6,8 @@
 use crate::check;
 use crate::lock;
 use crate::machine::{
-    Answer, Change, Command, ElectionStateMachine, Event, History, Query, Renewal, Renewed, limits,
+    Answer, Change, Command, ElectionStateMachine, ElectionView, Event, History, Query, Renewal,
+    Renewed,
 };
 use crate::numbered;
 use crate::service::{
@@ -15,12 +16,13 @@ use crate::service::{
 use async_trait::async_trait;
 use futures::StreamExt as _;
 use quorate_core::background;
+use quorate_core::budget::{Budget, Counted, FetchLimit};
 use quorate_core::error::{Code, Error};
 use quorate_core::machine::Origin;
 use quorate_core::node::Node;
 use quorate_core::sequence::SequenceNumbers;
 use quorate_core::types::Name;
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::broadcast::{self, error::RecvError};
@@ -29,6 +31,10 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// Changes that the channel of one election buffers for its observers.
 const BEHIND_MAX: usize = 16;
+/// The number of missed changes that an observer fetches at once.
+const PAGE_MAX: u32 = 256;
+/// The number of elections and pages that a server fetches at the same time. Each can have a thousand candidates.
+const FETCHED_MAX: usize = 128;
 /// Time between two checks whether the node is isolated.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// A node that is not ready for longer than this ends its observations, because it may be disconnected from the cluster.
@@ -39,6 +45,9 @@ const ISOLATED_AFTER: Duration = Duration::from_secs(5);
 pub struct ElectionNode {
     node: Node<ElectionStateMachine>,
     hub: Arc<Mutex<Hub>>,
+    /// Renewals have their own limit, so that they do not wait for queries.
+    queries: Arc<FetchLimit>,
+    renewals: Arc<FetchLimit>,
     /// `None` in a server, whose clients number their commands.
     numbers: Option<Arc<SequenceNumbers>>,
     /// Stops when the last clone is dropped.
@@ -53,6 +62,8 @@ impl ElectionNode {
         Self {
             node,
             hub,
+            queries: Arc::new(FetchLimit::new(FETCHED_MAX)),
+            renewals: Arc::new(FetchLimit::new(FETCHED_MAX)),
             numbers: None,
             _feeder: Arc::new(AbortOnDropHandle::new(feeder)),
         }
@@ -62,6 +73,9 @@ impl ElectionNode {
     /// leader.
     pub(crate) fn embedded(node: Node<ElectionStateMachine>) -> Self {
         Self {
+            // An application that blocks its runtime would keep the permits that its sessions need.
+            queries: Arc::new(FetchLimit::new(usize::MAX)),
+            renewals: Arc::new(FetchLimit::new(usize::MAX)),
             numbers: Some(Arc::default()),
             ..Self::new(node)
         }
@@ -99,12 +113,15 @@ impl ElectionService for ElectionNode {
 
     async fn query(&self, caller: &RequestContext, query: Query) -> Result<Answer, Error> {
         check::query(&query)?;
-        self.node.query(query, caller.timeout).await
+        let (_permit, timeout) = self.queries.acquire(1, caller.timeout).await?;
+        self.node.query(query, timeout).await
     }
 
     async fn renew(&self, caller: &RequestContext, renewal: Renewal) -> Result<Renewed, Error> {
         check::renewal(&renewal)?;
-        self.node.renew(renewal, caller.timeout).await
+        let elections = u32::try_from(renewal.elections.len()).unwrap_or(u32::MAX);
+        let (_permit, timeout) = self.renewals.acquire(elections, caller.timeout).await?;
+        self.node.renew(renewal, timeout).await
     }
 
     async fn observe(
@@ -117,10 +134,13 @@ impl ElectionService for ElectionNode {
         let mut observer = Observer {
             hub: Arc::clone(&self.hub),
             node: self.node.clone(),
+            queries: Arc::clone(&self.queries),
+            budget: caller.budget.clone(),
             election,
             revision: after,
             needs_state: state || after.is_none(),
-            next: VecDeque::new(),
+            missed: Default::default(),
+            is_behind: true,
             changes: None,
             timeout: caller.timeout,
         };
@@ -210,12 +230,17 @@ async fn feed(hub: Arc<Mutex<Hub>>, node: Node<ElectionStateMachine>) {
 struct Observer {
     hub: Arc<Mutex<Hub>>,
     node: Node<ElectionStateMachine>,
+    queries: Arc<FetchLimit>,
+    budget: Budget,
     election: Name,
-    /// The revision up to which all events were returned or are in `next`.
+    /// The revision up to which all events were returned or are in `missed`.
     revision: Option<u64>,
     /// Whether the present state must follow the missed changes.
     needs_state: bool,
-    next: VecDeque<Observed>,
+    /// The rest of a page of missed events, and the memory of the page.
+    missed: (std::vec::IntoIter<Observed>, Counted),
+    /// Whether another page follows.
+    is_behind: bool,
     changes: Option<broadcast::Receiver<Arc<Change>>>,
     timeout: Duration,
 }
@@ -231,12 +256,17 @@ impl Observer {
 
     async fn next(&mut self) -> Result<Observed, Error> {
         loop {
-            if let Some(observed) = self.next.pop_front() {
+            if let Some(observed) = self.missed.0.next() {
                 return Ok(observed);
             }
-            match &mut self.changes {
+            self.missed = Default::default();
+            match self.changes.as_mut().filter(|_| !self.is_behind) {
                 Some(changes) => match changes.recv().await {
-                    Ok(change) => self.add(change),
+                    Ok(change) if self.revision < Some(change.revision) => {
+                        self.revision = Some(change.revision);
+                        return Ok(Observed::Change(change));
+                    }
+                    Ok(_in_a_page) => {}
                     Err(_) => self.changes = None,
                 },
                 None => self.catch_up().await?,
@@ -244,38 +274,39 @@ impl Observer {
         }
     }
 
-    /// Adds a change, unless it was added before.
-    fn add(&mut self, change: Arc<Change>) {
-        if self.revision < Some(change.revision) {
-            self.revision = Some(change.revision);
-            self.next.push_back(Observed::Change(change));
-        }
-    }
-
-    /// Subscribes to new changes, and then reads those that were missed.
+    /// Subscribes to new changes, and then reads a page of those that were missed.
     async fn catch_up(&mut self) -> Result<(), Error> {
-        self.changes = Some(lock(&self.hub).subscribe(&self.election)?);
-        loop {
-            let query = Query::History {
-                election: self.election.clone(),
-                after: self.revision,
-                state: self.needs_state,
-                max: limits::HISTORY_PAGE_MAX,
-            };
-            let history = History::try_from(self.node.query(query, self.timeout).await?)?;
-            for change in history.changes {
-                self.add(change);
-            }
-            self.revision = self.revision.max(Some(history.through));
-            if let Some(state) = history.state {
-                self.revision = Some(state.revision);
-                self.needs_state = false;
-                self.next.push_back(Observed::State(state));
-            }
-            if !history.more {
-                return Ok(());
-            }
+        if self.changes.is_none() {
+            self.changes = Some(lock(&self.hub).subscribe(&self.election)?);
         }
+        let query = Query::History {
+            election: self.election.clone(),
+            after: self.revision,
+            state: self.needs_state,
+            max: PAGE_MAX,
+        };
+        let (node, queries, timeout) = (self.node.clone(), Arc::clone(&self.queries), self.timeout);
+        let page = async move {
+            let (_permit, timeout) = queries.acquire(1, timeout).await?;
+            History::try_from(node.query(query, timeout).await?)
+        };
+        let bytes = |page: &History| {
+            let changes = page.changes.iter().map(|change| change.bytes());
+            changes
+                .chain(page.state.iter().map(ElectionView::bytes))
+                .sum()
+        };
+        let (page, counted) = self.budget.fetch(page, bytes).await?;
+        self.revision = match &page.state {
+            Some(state) => Some(state.revision),
+            None => self.revision.max(Some(page.through)),
+        };
+        self.needs_state &= page.state.is_none();
+        self.is_behind = page.more;
+        let changes = page.changes.into_iter().map(Observed::Change);
+        let events = Vec::from_iter(changes.chain(page.state.map(Observed::State)));
+        self.missed = (events.into_iter(), counted);
+        Ok(())
     }
 }
 

@@ -55,6 +55,15 @@ impl Observed {
         }
     }
 
+    /// Returns its approximate memory in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::State(view) => view.bytes(),
+            Self::Change(change) => change.bytes(),
+            Self::Unknown => 0,
+        }
+    }
+
     /// Returns the leadership as of this revision.
     pub fn leader(&self) -> Option<&Leadership> {
         match self {

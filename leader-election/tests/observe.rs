@@ -3,7 +3,8 @@
 #![cfg(feature = "node")]
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use futures::StreamExt as _;
+use futures::{FutureExt as _, StreamExt as _};
+use quorate_core::budget::{Account, Budget};
 use quorate_core::error::Code;
 use quorate_core::node::{Config, Node};
 use quorate_core::types::{Name, NodeId};
@@ -15,6 +16,7 @@ use quorate_leader_election::service::{ElectionService, Observation, Observed, R
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -133,6 +135,48 @@ async fn an_observer_sees_the_state_and_then_every_change() {
         .await
         .unwrap();
     assert!(matches!(next(&mut ahead).await, Observed::State(_)));
+}
+
+#[derive(Debug, Default)]
+struct Bytes(AtomicUsize);
+
+impl Account for Bytes {
+    fn replace(&self, old: usize, new: usize) {
+        self.0.fetch_add(new.wrapping_sub(old), Ordering::Relaxed);
+    }
+
+    fn is_nearly_full(&self) -> bool {
+        false
+    }
+}
+
+/// An observer holds one page of missed changes at a time. The page counts even if the observer stops reading while it is
+/// fetched.
+#[tokio::test]
+async fn missed_changes_count_toward_the_memory_of_their_client() {
+    let node = ElectionNode::new(Node::start(Config::in_memory()).await.unwrap());
+    let session = open(&node).await;
+    let first = campaign(&node, "a", session, "").await;
+    for number in 0..600 {
+        campaign(&node, "a", session, &format!("{number:1000}")).await;
+    }
+    let (account, mut caller) = (Arc::new(Bytes::default()), caller());
+    caller.budget = Budget(Some(account.clone()));
+    let counted = || account.0.load(Ordering::Relaxed);
+    let seen = node.observe(&caller, name("e"), Some(first), false);
+    let (mut seen, page) = (seen.await.unwrap(), counted());
+    assert!((256_000..500_000).contains(&page), "{page}");
+    while seen.next().now_or_never().is_some() {}
+    let arrived = async {
+        while counted() != page {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, arrived).await.unwrap();
+    drop(seen);
+    while counted() != 0 {
+        tokio::task::yield_now().await;
+    }
 }
 
 #[tokio::test]

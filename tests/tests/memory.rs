@@ -146,6 +146,32 @@ async fn flood(node: &Cluster, route: &str, body: Value, key: Option<&str>) {
     futures::future::join_all(clients).await;
 }
 
+/// A stream counts until it ends, also while it has nothing to send.
+#[tokio::test]
+async fn open_streams_are_limited_by_the_memory() {
+    for (pattern, object, most) in [
+        ("work-queue", "queues/q", 70),
+        ("leader-election", "elections/e", 400),
+    ] {
+        let node = small_node(pattern).await;
+        node.post(1, "/v1/queues/q/jobs", r#"{"payload":0}"#)
+            .await
+            .unwrap();
+        let client = Client::builder(TokioExecutor::new()).build_http::<String>();
+        let url = format!("{}/v1/{object}/events", node.urls()[0]);
+        let open = async || client.get(url.parse().unwrap()).await.unwrap();
+        let mut streams = Vec::new();
+        while let Some(response) = Some(open().await).filter(|it| it.status() != 429) {
+            assert!(response.status() == 200 && streams.len() < most, "{object}");
+            streams.push(response);
+        }
+        assert!(streams.len() > most / 2, "{object}: {}", streams.len());
+        drop(streams);
+        let reopened = async { while open().await.status() != 200 {} };
+        tokio::time::timeout(PATIENCE, reopened).await.unwrap();
+    }
+}
+
 #[tokio::test]
 async fn inputs_of_jobs_do_not_exhaust_the_memory() {
     let node = small_node("work-queue").await;

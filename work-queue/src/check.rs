@@ -127,23 +127,12 @@ pub fn command(command: &mut Command) -> Result<(), Error> {
 /// # Errors
 /// Fails if the page is too large or the wait too long.
 pub fn query(query: &Query) -> Result<(), Error> {
-    match query {
-        Query::Queues { limit, .. }
-        | Query::Jobs { limit, .. }
-        | Query::Schedules { limit, .. }
-        | Query::Workers { limit, .. }
-        | Query::Batches { limit, .. }
-        | Query::BatchResults { limit, .. } => {
-            range("page_size", *limit, 0..=limits::PAGE_MAX.into())
-        }
-        Query::WaitJob { wait_ms, .. }
-        | Query::WaitBatch { wait_ms, .. }
-        | Query::Events { wait_ms, .. } => self::wait_ms(*wait_ms),
-        Query::Worker { worker } => text("worker", worker),
-        Query::Queue { .. } | Query::Job { .. } | Query::Batch { .. } | Query::Schedule { .. } => {
-            Ok(())
-        }
+    if let Query::Worker { worker } = query {
+        text("worker", worker)?;
     }
+    let page_size = query.page_size().unwrap_or(0);
+    range("page_size", page_size, 0..=limits::PAGE_MAX.into())?;
+    wait_ms(u64::try_from(query.wait().as_millis()).unwrap_or(u64::MAX))
 }
 
 /// Checks a heartbeat, and truncates the texts in its progress reports.

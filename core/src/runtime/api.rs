@@ -2,6 +2,7 @@
 
 use super::extract::{Json, OptionalJson, Raw};
 use super::problem;
+use crate::budget::Budget;
 use crate::clock;
 use crate::connections::Connection;
 use crate::error::{Code, Error};
@@ -99,6 +100,7 @@ pub fn caller(extensions: &Extensions) -> RequestContext {
         client_closed: connection.map_or_else(CancellationToken::new, |connection| {
             connection.client_closed.clone()
         }),
+        budget: Budget(connection.map(|connection| Arc::clone(connection) as _)),
         ..RequestContext::default()
     }
 }

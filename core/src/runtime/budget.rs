@@ -3,8 +3,9 @@
 //! A listener closes a connection when its memory is full. Clients that only send too fast are slowed down before: above half
 //! of the limit, a stream executes one large message at a time, and above three quarters, large requests are rejected.
 
+use crate::budget::no_memory;
 use crate::connections::{Connection, MESSAGE_BYTES, Memory};
-use crate::error::{Code, Error};
+use crate::error::Error;
 use http::Extensions;
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -12,9 +13,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The limit on the size of the large messages that one stream executes at the same time.
 const STREAM_BYTES_MAX: u32 = 16 << 20;
-
-/// The delay after which a client should retry a request for which there was no memory.
-const RETRY_AFTER_MS: u64 = 100;
 
 tokio::task_local! {
     /// The memory of the request that this task handles, and the part of it for the head. An extension of the request would
@@ -53,8 +51,7 @@ pub fn keep(bytes: usize) -> Result<(), Error> {
 
 fn check_room(memory: &Memory) -> Result<(), Error> {
     if memory.others_exceed_quarters(3) {
-        let detail = "the memory of this server for requests is nearly full; the request was not executed; slow down";
-        return Err(Error::new(Code::OverQuota, detail).retry_after_ms(RETRY_AFTER_MS));
+        return Err(no_memory());
     }
     Ok(())
 }
@@ -91,22 +88,6 @@ impl StreamBudget {
         }
     }
 
-    /// Counts memory that a request on the stream occupies for a long time, such as a subscription.
-    ///
-    /// # Errors
-    /// `over_quota` if there is no memory for it.
-    pub fn hold(&self, bytes: usize) -> Result<CountedMessage, Error> {
-        let mut memory = self.connection.as_ref().map(Memory::new);
-        if let Some(memory) = &mut memory {
-            check_room(memory)?;
-            memory.set(bytes);
-        }
-        Ok(CountedMessage {
-            memory,
-            _permit: None,
-        })
-    }
-
     /// Counts a message of this size in bytes, and waits until the stream may execute it.
     ///
     /// # Errors
@@ -139,6 +120,7 @@ impl StreamBudget {
 mod tests {
     use super::*;
     use crate::connections::Connections;
+    use crate::error::Code;
     use futures::FutureExt as _;
 
     /// Large messages count, then wait for those of their stream, and are finally rejected. Small ones always pass.

@@ -1,7 +1,7 @@
 //! gRPC: the same operations as REST, and the streams KeepAlive, Observe and Watch.
 
 use super::{Api, answer::ElectionAnswer, watch};
-use crate::machine::{Campaign, Command, Query, Renewal};
+use crate::machine::{Campaign, Command, ElectionView, Query, Renewal, Renewed};
 use crate::service::{Executed, Observed};
 use crate::wire::{Wire as _, read};
 use futures::stream::BoxStream;
@@ -178,7 +178,13 @@ service! {
                 let renewed = async {
                     let renewal = Renewal::from_pb(request)?;
                     let _counted = budget.admit(bytes).await?;
-                    service.renew(&caller, renewal).await
+                    if renewal.elections.is_empty() {
+                        return service.renew(&caller, renewal).await;
+                    }
+                    let budget = caller.budget.clone();
+                    let renewed = async move { service.renew(&caller, renewal).await };
+                    let bytes = |it: &Renewed| it.elections.iter().map(ElectionView::bytes).sum();
+                    Ok(budget.fetch(renewed, bytes).await?.0)
                 };
                 let response = renewed.await.map_or_else(
                     |error| pb::KeepAliveResponse {
@@ -200,7 +206,7 @@ service! {
         let request = request.into_inner();
         let (after, state) = (request.after, request.state);
         let election = read("election", request.election)?;
-        let observation = self.0.service.observe(&caller, election, after, state);
+        let observation = self.0.observe(&caller, election, after, state);
         let observation = observation.await?;
         self.stream(observation.map(|observed: Result<Observed, Error>| {
             Ok(Some(observed?).into_pb())
@@ -215,7 +221,6 @@ service! {
     ) -> Returned<Self::WatchStream> {
         let caller = grpc_caller(&request)?;
         let service = Arc::clone(&self.0.service);
-        let budget = StreamBudget::new(request.extensions());
-        self.stream(watch::responses(service, caller, budget, request.into_inner()).map(Ok))
+        self.stream(watch::responses(service, caller, request.into_inner()).map(Ok))
     }
 }

@@ -12,12 +12,16 @@ mod answer;
 mod watch;
 
 use crate::election::SessionManager;
-use crate::service::ElectionService;
+use crate::service::{ElectionService, Observation, RequestContext};
+use futures::StreamExt as _;
 use quorate_core::error::Error;
 use quorate_core::types::Name;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
+
+/// The approximate memory of an observation with its own HTTP stream.
+const STREAM_BYTES: usize = 8 << 10;
 
 /// The state that all handlers share.
 #[derive(Clone)]
@@ -60,6 +64,22 @@ impl Api {
     pub(crate) fn with_sessions(mut self, sessions: Arc<SessionManager>) -> Self {
         self.sessions = Some(sessions);
         self
+    }
+
+    /// Begins an observation that is the response to a request. See [`ElectionService::observe`].
+    async fn observe(
+        &self,
+        caller: &RequestContext,
+        election: Name,
+        after: Option<u64>,
+        state: bool,
+    ) -> Result<Observation, Error> {
+        let reserved = caller.budget.reserve(STREAM_BYTES)?;
+        let observation = self.service.observe(caller, election, after, state).await?;
+        let observation = observation.inspect(move |_| {
+            let _until_the_stream_ends = &reserved;
+        });
+        Ok(observation.boxed())
     }
 
     /// Returns REST with `/openapi.json`, and gRPC with reflection, on one router. The container runtime adds

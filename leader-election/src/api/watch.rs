@@ -10,8 +10,8 @@ use futures::stream::{BoxStream, SelectAll};
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use pb::watch_request::What as Asked;
 use pb::watch_response::What as Event;
+use quorate_core::budget::Counted;
 use quorate_core::error::{Code, Error};
-use quorate_core::runtime::budget::{CountedMessage, StreamBudget};
 use quorate_proto::election as pb;
 use std::collections::HashMap;
 use std::future::ready;
@@ -32,10 +32,9 @@ struct Watches<R> {
     service: Arc<dyn ElectionService>,
     caller: RequestContext,
     requests: R,
-    budget: StreamBudget,
     watches: SelectAll<Watch>,
     /// The unique number of each watch, a sender that ends the watch when it is dropped, and its memory.
-    open: HashMap<u64, (u64, oneshot::Sender<()>, CountedMessage)>,
+    open: HashMap<u64, (u64, oneshot::Sender<()>, Counted)>,
     last_serial: u64,
 }
 
@@ -43,7 +42,6 @@ struct Watches<R> {
 pub(super) fn responses<R>(
     service: Arc<dyn ElectionService>,
     caller: RequestContext,
-    budget: StreamBudget,
     requests: R,
 ) -> impl Stream<Item = pb::WatchResponse> + Send + use<R>
 where
@@ -53,7 +51,6 @@ where
         service,
         caller,
         requests,
-        budget,
         watches: SelectAll::new(),
         open: HashMap::new(),
         last_serial: 0,
@@ -117,7 +114,7 @@ where
             );
             return Err(Error::new(Code::OverQuota, detail));
         }
-        let memory = self.budget.hold(WATCH_BYTES)?;
+        let memory = self.caller.budget.reserve(WATCH_BYTES)?;
         self.last_serial += 1;
         let serial = (watch, self.last_serial);
         let (stop, stopped) = oneshot::channel::<()>();

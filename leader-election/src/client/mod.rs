@@ -172,14 +172,14 @@ impl ElectionService for Client {
         after: Option<u64>,
         state: bool,
     ) -> Result<Observation, Error> {
-        let watches = self.watches.clone();
+        let (watches, budget) = (self.watches.clone(), caller.budget.clone());
         let begin: observe::Begin = Box::new(move |after, state| {
             let request = pb::ObserveRequest {
                 election: election.to_string(),
                 after,
                 state,
             };
-            watches.clone().begin(request).boxed()
+            watches.clone().begin(request, budget.clone()).boxed()
         });
         let late = |_| {
             Err(Error::new(

@@ -12,6 +12,7 @@ use futures::StreamExt as _;
 use pb::watch_request::What as Request;
 use pb::watch_response::What as Response;
 use quorate_core::background;
+use quorate_core::budget::{Budget, Counted};
 use quorate_core::client::Duplex;
 use quorate_core::error::{Code, Error};
 use quorate_proto::election as pb;
@@ -47,13 +48,13 @@ struct WatchStream {
 /// The channels of the watches of a stream, by number.
 #[derive(Debug, Default)]
 struct Watches {
-    open: HashMap<u64, mpsc::Sender<WatchEvent>>,
+    open: HashMap<u64, (mpsc::Sender<WatchEvent>, Budget)>,
     last: u64,
     has_ended: bool,
 }
 
-/// An event of one watch. `None` means that the watch has begun.
-type WatchEvent = Result<Option<Observed>, Error>;
+/// An event of one watch, which counts toward the memory of a sidecar's client. `None` means that the watch has begun.
+type WatchEvent = Result<Option<Box<(Observed, Counted)>>, Error>;
 
 /// An observation of one election at one server.
 struct Watch {
@@ -76,13 +77,13 @@ impl WatchStream {
         let _ = self.requests.send(pb::WatchRequest { watch, what });
     }
 
-    fn begin(self: Arc<Self>, request: pb::ObserveRequest) -> Watch {
+    fn begin(self: Arc<Self>, request: pb::ObserveRequest, budget: Budget) -> Watch {
         let (to, events) = mpsc::channel(BEHIND_MAX);
         let mut watches = lock(&self.watches);
         watches.last += 1;
         let number = watches.last;
         if !watches.has_ended {
-            watches.open.insert(number, to);
+            watches.open.insert(number, (to, budget));
         }
         drop(watches);
         self.send(number, Request::Begin(request));
@@ -104,14 +105,18 @@ impl WatchStreams {
 
     /// Begins to observe an election at the current server. Failures count against that server. The observation ends
     /// without an error if the observer did not keep up.
-    pub(super) async fn begin(self, request: pb::ObserveRequest) -> Result<Observation, Error> {
-        let mut watch = self.stream().await?.begin(request);
+    pub(super) async fn begin(
+        self,
+        request: pb::ObserveRequest,
+        budget: Budget,
+    ) -> Result<Observation, Error> {
+        let mut watch = self.stream().await?.begin(request, budget);
         let begun = tokio::time::timeout(OPEN_MAX, watch.events.recv()).await;
         let detail = match begun {
             Ok(Some(Ok(None))) => {
                 let events = futures::stream::unfold(watch, |mut watch| async move {
                     let event = watch.events.recv().await?.transpose()?;
-                    Some((event, watch))
+                    Some((event.map(|event| event.0), watch))
                 });
                 return Ok(events.boxed());
             }
@@ -184,8 +189,14 @@ async fn receive(
             stream.failed(error);
         }
         let open = &mut lock(&watches).open;
-        let to = open.get(&response.watch);
-        if to.is_some_and(|to| to.try_send(event).is_err()) {
+        let Some((to, budget)) = open.get(&response.watch) else {
+            continue;
+        };
+        let count = |observed: Observed| {
+            let counted = budget.count(observed.bytes());
+            Box::new((observed, counted))
+        };
+        if to.try_send(event.map(|event| event.map(count))).is_err() {
             // The observer is behind, and finds its channel closed.
             open.remove(&response.watch);
         }
@@ -193,7 +204,7 @@ async fn receive(
     stream.failed(&error);
     let mut watches = lock(&watches);
     watches.has_ended = true;
-    for (_, to) in watches.open.drain() {
+    for (_, (to, _)) in watches.open.drain() {
         let _ = to.try_send(Err(error.clone()));
     }
 }

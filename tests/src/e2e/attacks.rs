@@ -76,6 +76,9 @@ pub(super) async fn on_memory(images: Images) -> anyhow::Result<String> {
             attackers.spawn(repeat(end, target.clone(), Attack::UnfinishedBodies));
             attackers.spawn(repeat(end, target.clone(), Attack::UnreadResponses(queue)));
         }
+        for _ in 0..20 {
+            attackers.spawn(repeat(end, target.clone(), Attack::UnreadEvents));
+        }
         // More than the listeners accept.
         attackers.spawn(hold_silent(cluster.api(id), 1_100, end));
         attackers.spawn(hold_silent(cluster.ops(id), 100, end));
@@ -142,6 +145,8 @@ enum Attack {
     UnfinishedBodies,
     /// Requests large pages of this queue and reads none of them.
     UnreadResponses(&'static str),
+    /// Subscribes to the events of the load and reads none of them.
+    UnreadEvents,
 }
 
 /// Repeats an attack, because the server closes its connection. Returns the number of connections.
@@ -171,14 +176,14 @@ impl Attack {
     fn method(self) -> http::Method {
         match self {
             Self::UnfinishedBodies => http::Method::POST,
-            Self::UnreadResponses(_) => http::Method::GET,
+            Self::UnreadResponses(_) | Self::UnreadEvents => http::Method::GET,
         }
     }
 
     fn body(self) -> Body {
         let chunks = match self {
             Self::UnfinishedBodies => BODY_BYTES / CHUNK.len(),
-            Self::UnreadResponses(_) => return StreamBody::new(stream::empty().boxed()),
+            _ => return StreamBody::new(stream::empty().boxed()),
         };
         let chunks = std::iter::repeat_n(CHUNK, chunks).map(|chunk| Ok(Frame::data(chunk)));
         StreamBody::new(stream::iter(chunks).chain(stream::pending()).boxed())
@@ -188,11 +193,12 @@ impl Attack {
 impl Target {
     /// Uses one connection until the server closes it.
     async fn hold(&self, attack: Attack) -> Option<()> {
-        let queue = match attack {
-            Attack::UnfinishedBodies => "large",
-            Attack::UnreadResponses(queue) => queue,
+        let path = match attack {
+            Attack::UnfinishedBodies => "large/jobs".to_owned(),
+            Attack::UnreadResponses(queue) => format!("{queue}/jobs?page_size=1000"),
+            Attack::UnreadEvents => "chaos/events".to_owned(),
         };
-        let uri = format!("https://{}/v1/queues/{queue}/jobs?page_size=1000", self.api);
+        let uri = format!("https://{}/v1/queues/{path}", self.api);
         let uri: http::Uri = uri.parse().ok()?;
         let stream = TcpStream::connect(self.api).await.ok()?;
         let host = self.api.ip().to_string();

@@ -13,14 +13,13 @@ mod poll;
 use crate::machine::{Command, NewJob, Reply};
 use crate::service::{QueueService, RequestContext};
 use items::{ITEM_BYTES, Items as _};
+use quorate_core::budget::FetchLimit;
 use quorate_core::error::Error;
 use quorate_core::runtime::budget;
 use std::sync::Arc;
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-/// The number of pages that are fetched at the same time. The leader creates the answers to all waiting queries together, and
-/// the memory of a listener counts a page only when it has become a response.
+/// The number of pages of lists that are fetched at the same time.
 const PAGES_MAX: usize = 4;
 
 /// State that all handlers share.
@@ -31,8 +30,7 @@ pub struct Api {
     version: &'static str,
     role: &'static str,
     drain: CancellationToken,
-    /// A permit for each page that is being fetched.
-    pages: Arc<Semaphore>,
+    pages: Arc<FetchLimit>,
 }
 
 impl std::fmt::Debug for Api {
@@ -58,7 +56,7 @@ impl Api {
             version,
             role,
             drain,
-            pages: Arc::new(Semaphore::new(PAGES_MAX)),
+            pages: Arc::new(FetchLimit::new(PAGES_MAX)),
         }
     }
 

@@ -18,7 +18,6 @@ use quorate_core::error::{Code, Error};
 use quorate_core::machine::OpKey;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 
 /// The first wait for work. It is not interrupted if the client closes its side of the connection, so that the client
@@ -28,6 +27,9 @@ const FIRST_WAIT: Duration = Duration::from_millis(5);
 /// A query may wait longer than requested if it is retried. It is ended after this additional time.
 const OVERTIME_MAX: Duration = Duration::from_secs(1);
 
+/// The approximate memory of an event stream without its events.
+const STREAM_BYTES: usize = 8 << 10;
+
 impl Api {
     /// Executes a query. One that waits returns the present state when the container stops or the client may be gone.
     pub(super) async fn query(
@@ -35,10 +37,12 @@ impl Api {
         caller: &RequestContext,
         query: Query,
     ) -> Result<Answer, Error> {
-        let _permit = match query.is_page() {
-            true => Some(self.page_permit(caller).await?),
-            false => None,
-        };
+        if query.page_size().is_some() {
+            let (_permit, timeout) = self.pages.acquire(1, caller.timeout).await?;
+            let mut caller = caller.clone();
+            caller.timeout = timeout;
+            return self.service.query(&caller, query).await;
+        }
         let wait = query.wait();
         if !wait.is_zero() {
             check::query(&query)?;
@@ -52,14 +56,6 @@ impl Api {
         self.service.query(caller, query.at_once()).await
     }
 
-    async fn page_permit(&self, caller: &RequestContext) -> Result<SemaphorePermit<'_>, Error> {
-        let permit = tokio::time::timeout(caller.timeout, self.pages.acquire()).await;
-        permit.ok().and_then(Result::ok).ok_or_else(|| {
-            let detail = "too many requests for lists are waiting on this server; retry later";
-            Error::new(Code::OverQuota, detail).retry_after_ms(1_000)
-        })
-    }
-
     /// Returns the events after a position, until the container stops or the client may be gone.
     pub(super) async fn events(
         &self,
@@ -67,9 +63,13 @@ impl Api {
         subject: Subject,
         after: Option<Position>,
     ) -> Result<BoxStream<'static, Result<QueueEvent, Error>>, Error> {
+        // One log entry can wake all streams of a queue, so each of them needs room for a page at any time.
+        let page_bytes = subject.page_max() * size_of::<QueueEvent>();
+        let reserved = caller.budget.reserve(STREAM_BYTES + page_bytes)?;
         let closed = caller.client_closed.clone();
         let (service, drain) = (Arc::clone(&self.service), self.drain.clone());
         let ask = move |query| {
+            let _until_the_stream_ends = &reserved;
             let (service, caller, drain) = (Arc::clone(&service), caller.clone(), drain.clone());
             async move {
                 let answer = drain

@@ -14,9 +14,6 @@ use quorate_core::error::Error;
 use quorate_core::types::{FencingToken, LogTime};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Maximum number of events in an answer.
-const PAGE_MAX: usize = limits::PAGE_MAX as usize;
-
 /// A position contains a revision and, in its lowest byte, the number of changes of a job.
 fn position(revision: u64, changes: u8) -> Position {
     Position(revision << 8 | u64::from(changes))
@@ -136,7 +133,7 @@ impl History {
     }
 
     /// Returns the next changes of a queue, or `None` if some are missing.
-    fn of_queue(&self, queue: QueueId, after: u64) -> Option<Vec<QueueEvent>> {
+    fn of_queue(&self, queue: QueueId, after: u64, max: usize) -> Option<Vec<QueueEvent>> {
         if self.last_of(queue) <= after {
             return Some(Vec::new());
         }
@@ -145,19 +142,20 @@ impl History {
             .filter(|change| change.queue == queue)
             .peekable();
         let is_complete = changes.peek()?.previous <= after;
-        is_complete.then(|| changes.take(PAGE_MAX).map(Change::event).collect())
+        is_complete.then(|| changes.take(max).map(Change::event).collect())
     }
 
     /// Returns the next changes of a job, or `None` if some may be missing.
-    fn of_job(&self, id: JobId, job: &Job, after: Position) -> Option<Vec<QueueEvent>> {
+    fn of_job(&self, id: JobId, job: &Job, after: Position, max: usize) -> Option<Vec<QueueEvent>> {
         let (revision, seen) = (after.0 >> 8, after.0 & 0xff);
         let is_counted = job.changes < u8::MAX;
         if is_counted && seen == u64::from(job.changes) {
             return Some(Vec::new());
         }
-        let changes = self.since(revision).filter(|change| change.job == id);
-        let events: Vec<_> = changes.take(PAGE_MAX).map(Change::event).collect();
-        let are_all = is_counted && seen + events.len() as u64 == u64::from(job.changes);
+        let mut changes = self.since(revision).filter(|change| change.job == id);
+        let events = Vec::from_iter(changes.by_ref().take(max).map(Change::event));
+        let stored = (events.len() + changes.count()) as u64;
+        let are_all = is_counted && seen + stored == u64::from(job.changes);
         (revision >= self.dropped || are_all).then_some(events)
     }
 }
@@ -178,9 +176,10 @@ impl QueueStateMachine {
         };
         let revisions = self.queue(queue).first_revision..=self.header.revision;
         let known = after.filter(|after| revisions.contains(&(after.0 >> 8)));
+        let max = subject.page_max();
         let events = known.and_then(|after| match job {
-            None => self.history.of_queue(queue, after.0 >> 8),
-            Some((id, job)) => self.history.of_job(id, job, after),
+            None => self.history.of_queue(queue, after.0 >> 8, max),
+            Some((id, job)) => self.history.of_job(id, job, after, max),
         });
         let now = position(self.header.revision, job.map_or(0, |(_, job)| job.changes));
         let events = events.unwrap_or_else(|| {
@@ -215,7 +214,7 @@ impl QueueStateMachine {
         });
         let has_ended =
             job.is_some_and(|(_, job)| matches!(job.state, State::Completed | State::Cancelled));
-        let rest = events.get(PAGE_MAX - 1).map(|last| last.position);
+        let rest = events.get(max - 1).map(|last| last.position);
         Ok((events, rest.or((!has_ended).then_some(now))))
     }
 

@@ -77,7 +77,7 @@ async fn events(
             )
         })?),
     };
-    let observation = api.service.observe(&caller, election.clone(), after, false);
+    let observation = api.observe(&caller, election.clone(), after, false);
     let events = observation
         .await?
         .take_until(api.drain.clone().cancelled_owned())

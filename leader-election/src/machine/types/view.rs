@@ -211,6 +211,25 @@ pub struct ElectionView {
     pub candidates: Vec<Candidate>,
 }
 
+/// The approximate memory of a change or a candidate in addition to its metadata, with the longest names.
+const ITEM_BYTES: usize = 256;
+
+impl ElectionView {
+    /// Returns its approximate memory in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        let candidates = self.candidates.iter();
+        candidates.fold(ITEM_BYTES, |sum, it| sum + ITEM_BYTES + it.metadata.len())
+    }
+}
+
+impl Change {
+    /// Returns its approximate memory in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        let metadata = self.leader.as_ref().map_or(0, |it| it.metadata.len());
+        2 * ITEM_BYTES + metadata + self.order.as_ref().map_or(0, |it| it.reason.len())
+    }
+}
+
 /// An election in a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

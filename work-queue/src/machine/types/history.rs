@@ -14,6 +14,16 @@ pub enum Subject {
     Job(JobId),
 }
 
+impl Subject {
+    /// Returns the maximum number of events in an answer. A server reserves their memory for each stream.
+    pub(crate) fn page_max(&self) -> usize {
+        match self {
+            Self::Queue(_) => 1_000,
+            Self::Job(_) => 100,
+        }
+    }
+}
+
 /// An event of a queue or a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

@@ -71,17 +71,17 @@ impl Query {
         })
     }
 
-    /// Whether the answer is a page of a list, which can be large.
-    pub fn is_page(&self) -> bool {
-        matches!(
-            self,
-            Self::Queues { .. }
-                | Self::Jobs { .. }
-                | Self::Batches { .. }
-                | Self::BatchResults { .. }
-                | Self::Schedules { .. }
-                | Self::Workers { .. }
-        )
+    /// Returns the `limit` of a query for a list.
+    pub(crate) fn page_size(&self) -> Option<u32> {
+        match self {
+            Self::Queues { limit, .. }
+            | Self::Jobs { limit, .. }
+            | Self::Batches { limit, .. }
+            | Self::BatchResults { limit, .. }
+            | Self::Schedules { limit, .. }
+            | Self::Workers { limit, .. } => Some(*limit),
+            _ => None,
+        }
     }
 
     /// Returns the same query without its wait.
