@@ -21,8 +21,11 @@
 //! allocates memory in proportion to the length of the input.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
+mod cache;
 mod read;
 mod write;
+
+pub use cache::DecodeCache;
 
 use bincode::config::{Configuration, LittleEndian, NoLimit, Varint};
 use serde::de::DeserializeOwned;

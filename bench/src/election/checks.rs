@@ -2,7 +2,7 @@
 
 use super::handover::WithSidecar;
 use super::{POLL, TIMEOUT, within};
-use crate::nodes::{get, quorate};
+use crate::nodes::get;
 use crate::{Latency, Summary, temp_dir};
 use anyhow::{Context as _, Result, ensure};
 use quorate_leader_election::Election;
@@ -54,7 +54,7 @@ pub(super) async fn in_process(servers: &str) -> Result<f64> {
 /// Sends `GET /` at [`RATE`] to a sidecar that leads.
 pub(super) async fn with_sidecar(servers: &str, options: &super::Election) -> Result<SidecarCosts> {
     let dir = temp_dir(options.data_dir.as_deref(), "quorate-bench-")?;
-    let pair = WithSidecar::start(&quorate()?, dir.path(), servers, "bench-sidecar", CANDIDATE)?;
+    let pair = WithSidecar::start(dir.path(), servers, "bench-sidecar", CANDIDATE)?;
     let api = pair.api;
     within("the election of a sidecar", async {
         while !get(api, "/")

@@ -17,8 +17,6 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Duration of the leases of killed processes.
-const KILLED_TTL: Duration = Duration::from_secs(2);
 /// Duration of the leases of applications with sidecars. It is long, so that no measured time is an expiry.
 const SIDECAR_TTL: Duration = Duration::from_secs(30);
 /// A transfer takes some milliseconds. If no leader is elected within this time, it was cancelled.
@@ -84,29 +82,27 @@ pub(super) async fn transfers(servers: &str, count: u32) -> Result<Summary> {
     Ok(latency.summary())
 }
 
-/// Kills leading processes. Returns the times until another leader is elected.
-pub(super) async fn deaths(servers: &str, options: &super::Election) -> Result<Summary> {
-    const ELECTION: &str = "bench-death";
+/// Kills leading processes whose leases have this duration. Returns the times until another leader is elected.
+pub(super) async fn deaths(servers: &str, options: &super::Election, ttl: &str) -> Result<Summary> {
+    let election = &format!("bench-death-{ttl}");
     let program = quorate()?;
     let dir = temp_dir(options.data_dir.as_deref(), "quorate-bench-")?;
     let start = |id: &str| {
         let mut command = clean_command(&program);
         command
-            .args(["election", "exec", ELECTION, "--candidate", id])
-            .args(["--ttl", &format!("{}ms", KILLED_TTL.as_millis())])
-            .args(["--kill-grace", "100ms", "--", "sleep", "3600"])
+            .args(["election", "exec", election, "--candidate", id])
+            .args(["--ttl", ttl, "--kill-grace", "50ms", "--", "sleep", "3600"])
             .env("QUORATE_SERVERS", servers);
         Ok(Server::start(id, command, dir.path().join(id))?)
     };
-    kill_leaders(servers, ELECTION, options.deaths, start, Server::kill).await
+    kill_leaders(servers, election, options.deaths, start, Server::kill).await
 }
 
 /// Kills leading applications, whose sidecars then resign for them. Returns the times until another leader is elected.
 pub(super) async fn exits(servers: &str, options: &super::Election) -> Result<Summary> {
     const ELECTION: &str = "bench-exit";
-    let program = quorate()?;
     let dir = temp_dir(options.data_dir.as_deref(), "quorate-bench-")?;
-    let start = |id: &str| WithSidecar::start(&program, dir.path(), servers, ELECTION, id);
+    let start = |id: &str| WithSidecar::start(dir.path(), servers, ELECTION, id);
     let kill = |beside: &mut WithSidecar| beside.application.kill();
     kill_leaders(servers, ELECTION, options.exits, start, kill).await
 }
@@ -182,13 +178,7 @@ pub(super) struct WithSidecar {
 }
 
 impl WithSidecar {
-    pub(super) fn start(
-        program: &Path,
-        dir: &Path,
-        servers: &str,
-        election: &str,
-        id: &str,
-    ) -> Result<Self> {
+    pub(super) fn start(dir: &Path, servers: &str, election: &str, id: &str) -> Result<Self> {
         let application = Command::new("sleep")
             .arg("3600")
             .stdin(Stdio::null())
@@ -197,9 +187,15 @@ impl WithSidecar {
             .context("cannot start an application")?;
         let ports = free_ports(2)?;
         let local = |port: u16| format!("127.0.0.1:{port}");
-        let mut command = clean_command(program);
+        // The image of the pattern contains the smaller program.
+        let thin = quorate()?.with_file_name("quorate-leader-election");
+        let (program, args) = match thin.is_file() {
+            true => (thin, &["sidecar"][..]),
+            false => (quorate()?, &["sidecar", "leader-election"][..]),
+        };
+        let mut command = clean_command(&program);
         command
-            .args(["sidecar", "leader-election"])
+            .args(args)
             .env("QUORATE_SERVERS", servers)
             .env("QUORATE_LISTEN", local(ports[0]))
             .env("QUORATE_OPS_LISTEN", local(ports[1]))

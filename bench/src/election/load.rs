@@ -57,6 +57,28 @@ pub(super) async fn renewals(servers: &str, options: &super::Election) -> Result
     Ok(per_second(renewed.get(), time))
 }
 
+/// Returns the share of a core that the busiest node uses for 1,500 renewals per second, in percent: with one session in each
+/// request, and with [`SESSIONS_PER_RENEWAL`].
+pub(super) async fn renewal_costs(nodes: &Nodes, options: &super::Election) -> Result<[f64; 2]> {
+    const PER_SECOND: u32 = 1_500;
+    let client = client(&nodes.servers())?;
+    let sessions = open_sessions(&client, u32::try_from(SESSIONS_PER_RENEWAL)?).await?;
+    let mut costs = [0.0; 2];
+    for (cost, batch) in costs.iter_mut().zip([&sessions[..1], &sessions]) {
+        let period = Duration::from_secs(1) * u32::try_from(batch.len())? / PER_SECOND;
+        let mut ticks = tokio::time::interval(period);
+        let load = futures::stream::poll_fn(|context| ticks.poll_tick(context).map(Some))
+            .map(|_| renew(&client, batch))
+            .buffer_unordered(RENEWALS_IN_FLIGHT)
+            .try_for_each(async |_| Ok(()));
+        *cost = tokio::select! {
+            cost = nodes.cpu_percent(Duration::from_secs(options.seconds.into())) => cost,
+            Err(error) = load => return Err(error),
+        };
+    }
+    Ok(costs)
+}
+
 /// Renews sessions with one request. Returns how many of them are live.
 async fn renew(client: &Client, sessions: &[SessionId]) -> Result<usize> {
     let renewal = Renewal {

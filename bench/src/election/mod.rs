@@ -57,7 +57,7 @@ pub(crate) struct Election {
     /// Leading applications to kill while their sidecars watch them
     #[arg(long, value_name = "N", default_value_t = 30, value_parser = clap::value_parser!(u32).range(0..=1_000))]
     exits: u32,
-    /// Leading processes to kill that have leases of 2 s
+    /// Leading processes to kill that have leases of 2 s, and as many with 500 ms
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(0..=1_000))]
     deaths: u32,
     /// Kills of the Raft leader
@@ -119,9 +119,11 @@ impl Election {
         note("leading applications exit beside their sidecars");
         let application_exited = handover::exits(&servers, self).await?;
         note("leading processes are killed");
-        let process_killed = handover::deaths(&servers, self).await?;
+        let process_killed = handover::deaths(&servers, self, "2s").await?;
+        let process_killed_short_ttl = handover::deaths(&servers, self, "500ms").await?;
         note("renewals");
         let renewals_per_second = load::renewals(&servers, self).await?;
+        let renewal_cpu_percent = load::renewal_costs(&nodes, self).await?;
         note("a session with many elections expires");
         let reassigned = reassign::reassign(&servers, self.reassign).await?;
         note("many observers of one election");
@@ -136,10 +138,12 @@ impl Election {
             transfer,
             application_exited,
             process_killed,
+            process_killed_short_ttl,
             raft_leader_killed,
             leaderships_lost,
             sessions: self.sessions,
             renewals_per_second,
+            renewal_cpu_percent,
             reassigned,
             watched,
             carried,

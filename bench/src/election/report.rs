@@ -18,12 +18,16 @@ pub(super) struct Report {
     pub(super) application_exited: Summary,
     /// From the kill of a process with a lease of 2 s until another leader is elected.
     pub(super) process_killed: Summary,
+    /// The same with a lease of 500 ms.
+    pub(super) process_killed_short_ttl: Summary,
     /// From the kill of the Raft leader until the next write is acknowledged.
     pub(super) raft_leader_killed: Summary,
     /// Applications that lost their leadership during these kills.
     pub(super) leaderships_lost: u64,
     pub(super) sessions: u32,
     pub(super) renewals_per_second: u64,
+    /// Share of a core that the busiest node uses for 1,500 renewals per second: single ones, and in batches.
+    pub(super) renewal_cpu_percent: [f64; 2],
     pub(super) reassigned: Option<Reassigned>,
     pub(super) watched: Option<ObserverDelays>,
     pub(super) carried: Option<Capacity>,
@@ -49,6 +53,11 @@ pub(super) fn table(report: &Report) -> String {
             "leading process killed, TTL 2 s",
             report.process_killed,
             "1800",
+        ),
+        (
+            "leading process killed, TTL 500 ms",
+            report.process_killed_short_ttl,
+            "600",
         ),
         ("Raft leader killed", report.raft_leader_killed, "200"),
         (
@@ -98,6 +107,7 @@ pub(super) fn table(report: &Report) -> String {
 
 fn costs(report: &Report) -> String {
     let (sidecar, node) = (report.sidecar, report.footprint);
+    let [single, batched] = report.renewal_cpu_percent;
     let mb = |bytes: u64| bytes as f64 / 1e6;
     let loaded = |what: &str| format!("sidecar at {RATE} requests/s, {what}");
     let cold = format!(
@@ -110,6 +120,8 @@ fn costs(report: &Report) -> String {
         (&loaded("p50 µs"), sidecar.latency.p50_ms * 1e3, "-"),
         (&loaded("p99 µs"), sidecar.latency.p99_ms * 1e3, "500"),
         (&loaded("% of a core"), sidecar.cpu_percent, "10"),
+        ("1500 single renewals/s, % of a core", single, "1"),
+        ("1500 renewals/s in batches, % of a core", batched, "1"),
         ("idle sidecar, RSS MB", mb(sidecar.idle_rss_bytes), "10"),
         ("idle queue node, RSS MB", mb(node.idle_rss_bytes), "40"),
         ("idle queue node, % of a core", node.idle_cpu_percent, "1"),

@@ -1,5 +1,6 @@
 //! Decodes a value from the format that [`super`] describes.
 
+use super::cache::CACHED;
 use super::{CONFIG, CodecError, SMALL_MAX};
 use serde::de::{self, DeserializeSeed, IntoDeserializer as _, Visitor};
 use std::fmt;
@@ -132,6 +133,22 @@ impl<'de> de::MapAccess<'de> for Parts<'_, 'de> {
     #[inline]
     fn size_hint(&self) -> Option<usize> {
         Some(self.left)
+    }
+}
+
+/// The same bytes twice. Only the second element advances the reader.
+struct Twice<'a, 'de>(Option<Reader<'de>>, &'a mut Reader<'de>);
+
+impl<'de> de::SeqAccess<'de> for Twice<'_, 'de> {
+    type Error = CodecError;
+
+    #[inline]
+    fn next_element_seed<T: DeserializeSeed<'de>>(
+        &mut self,
+        seed: T,
+    ) -> Result<Option<T::Value>, CodecError> {
+        seed.deserialize(self.0.take().as_mut().unwrap_or(self.1))
+            .map(Some)
     }
 }
 
@@ -277,9 +294,12 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
     #[inline]
     fn deserialize_newtype_struct<V: Visitor<'de>>(
         self,
-        _: &'static str,
+        name: &'static str,
         visitor: V,
     ) -> Result<V::Value, CodecError> {
+        if name == CACHED {
+            return visitor.visit_seq(Twice(Some(Reader(self.0)), self));
+        }
         visitor.visit_newtype_struct(self)
     }
     #[inline]

@@ -51,6 +51,7 @@ impl QueueStateMachine {
     /// Executes what is due at the time of the log entry, in at most `capacity.steps` steps of each kind.
     pub(super) fn advance_steps(&mut self, ctx: &mut Ctx<'_>) {
         self.steps_left = self.capacity.operation_steps;
+        self.woken = None;
         self.history
             .begin_entry(&mut self.header.revision, *ctx.token_last);
         self.windows.expire(ctx.time, self.capacity.steps);

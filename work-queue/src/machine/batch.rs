@@ -7,8 +7,8 @@
 
 use super::dependency::Resolution;
 use super::enqueue;
-use super::group::{Group, Key};
 use super::index::{IndexedFields, step};
+use super::keys::{Key, Keys};
 use super::planted::{self, Bug};
 use super::rows::{Batch, Job, JobFlags, QueueId, count_mut, new_job_memory};
 use super::store::{Ctx, QueueStateMachine, Sweep};
@@ -132,7 +132,7 @@ impl QueueStateMachine {
             requires: job.sharing().requires.clone(),
             ..Sharing::default()
         };
-        self.check_quotas(queue, [(&*Group::new(&sharing.into()), 0)])
+        self.check_quotas(queue, [(&*Keys::new(&sharing.into()), 0)])
     }
 
     fn release_join(&mut self, queue: QueueId, job: &NewJob) {
@@ -351,7 +351,7 @@ impl QueueStateMachine {
         let join = JobId(ctx.next_id(self.index(queue).slot));
         self.batch_mut(id).fired = Some(join);
         self.release_join(queue, &job);
-        let row = enqueue::new_row(queue, job, ctx, Some(id), None);
+        let row = enqueue::new_row(queue, (job, None), ctx, Some(id), None);
         let ready = row.state == State::Ready;
         self.batch_mut(id).state = BatchState::Joining;
         self.add(ctx, join, row);

@@ -1,6 +1,6 @@
 //! `Enqueue`: adds all jobs of a request, or none.
 
-use super::group::Group;
+use super::keys::Keys;
 use super::planted::{self, Bug};
 use super::rows::{Job, JobFlags, JobLinks, JobOptions, QueueId};
 use super::store::{Ctx, QueueStateMachine};
@@ -22,14 +22,16 @@ impl QueueStateMachine {
         name: &Name,
         jobs: Vec<NewJob>,
     ) -> Result<Reply, Error> {
-        self.check_enqueue(name, &jobs, ctx.time)?;
+        let common = |job: &NewJob| Some(self.keys_cache.get(job.sharing.as_ref()?));
+        let commons = Vec::from_iter(jobs.iter().map(common));
+        self.check_enqueue(name, &jobs, &commons, ctx.time)?;
         let queue = self.queue_or_new(name)?;
         let slot = self.index(queue).slot;
         let last = jobs.len().saturating_sub(1);
         let mut enqueued: Vec<(JobId, bool)> = Vec::with_capacity(jobs.len());
         let mut any_ready = false;
         let mut dead_dependencies = Vec::new();
-        for (place, job) in jobs.into_iter().enumerate() {
+        for (place, (job, common)) in jobs.into_iter().zip(commons).enumerate() {
             if let Some(id) = self.known(Some(queue), &job, ctx.time) {
                 enqueued.push((id, true));
                 continue;
@@ -44,7 +46,7 @@ impl QueueStateMachine {
                     ..JobLinks::default()
                 });
             }
-            let row = new_row(queue, job, ctx, None, links);
+            let row = new_row(queue, (job, common), ctx, None, links);
             any_ready |= row.state == State::Ready;
             if !(planted::is_active(Bug::LastJobDropped) && last > 0 && place == last) {
                 self.add(ctx, id, row);
@@ -69,7 +71,7 @@ impl QueueStateMachine {
         links: JobLinks,
     ) -> JobId {
         let id = JobId(ctx.next_id(self.index(queue).slot));
-        let row = new_row(queue, job, ctx, None, Some(links));
+        let row = new_row(queue, (job, None), ctx, None, Some(links));
         if row.state == State::Ready {
             self.emit_ready(ctx, queue);
         }
@@ -103,12 +105,18 @@ impl QueueStateMachine {
     }
 
     /// Rejects jobs whose batch is not open, whose dependencies are invalid, or that do not fit into the queue.
-    fn check_enqueue(&mut self, name: &Name, jobs: &[NewJob], now: LogTime) -> Result<(), Error> {
+    fn check_enqueue(
+        &mut self,
+        name: &Name,
+        jobs: &[NewJob],
+        commons: &[Option<Arc<JobOptions>>],
+        now: LogTime,
+    ) -> Result<(), Error> {
         let queue = self.names.get(name).copied();
         let mut seen = BTreeSet::new();
         let (mut new_jobs, mut new_bytes) = (0, 0);
-        let (mut dependent, mut grouped) = (Vec::new(), Vec::new());
-        for job in jobs {
+        let (mut dependent, mut keyed) = (Vec::new(), Vec::new());
+        for (job, common) in jobs.iter().zip(commons) {
             let is_unique = job.batch.is_some() || job.dedupe_key.is_some();
             let is_repeated = is_unique && !seen.insert((job.batch, &job.dedupe_key));
             if is_repeated || self.known(queue, job, now).is_some() {
@@ -121,20 +129,16 @@ impl QueueStateMachine {
                 dependent.push(job);
             }
             new_jobs += 1;
-            let bytes = job.bytes() as u64;
+            let keys = common.as_ref().and_then(|common| common.keys.as_deref());
+            let bytes = (job.bytes_without_sharing() + keys.map_or(0, |keys| keys.bytes)) as u64;
             new_bytes += bytes;
-            if let Some(sharing) = &job.sharing {
-                grouped.push((self.groups.get(sharing).0.clone(), bytes));
-            }
+            keyed.extend(keys.map(|keys| (keys, bytes)));
         }
         self.check_dependencies(&dependent)?;
         let queue = queue.filter(|_| new_jobs > 0);
         queue.map_or(Ok(()), |queue| {
             self.check_room(queue, new_jobs, new_bytes)?;
-            self.check_quotas(
-                queue,
-                grouped.iter().map(|(group, bytes)| (&**group, *bytes)),
-            )
+            self.check_quotas(queue, keyed)
         })
     }
 
@@ -142,11 +146,11 @@ impl QueueStateMachine {
     pub(super) fn check_job(
         &self,
         queue: QueueId,
-        group: Option<&Arc<Group>>,
+        keys: Option<&Arc<Keys>>,
         bytes: u64,
     ) -> Result<(), Error> {
         self.check_room(queue, 1, bytes)?;
-        self.check_quotas(queue, group.map(|group| (&**group, bytes)))
+        self.check_quotas(queue, keys.map(|keys| (&**keys, bytes)))
     }
 
     /// Fails if a queue is draining.
@@ -212,10 +216,10 @@ impl QueueStateMachine {
     }
 }
 
-/// Returns the row of a new job.
+/// Returns the row of a new job. `common` is the entry of the cache of keys for this job, if the caller has it.
 pub(super) fn new_row(
     queue: QueueId,
-    job: NewJob,
+    (job, common): (NewJob, Option<Arc<JobOptions>>),
     ctx: &Ctx<'_>,
     joins: Option<BatchId>,
     links: Option<JobLinks>,
@@ -234,14 +238,17 @@ pub(super) fn new_row(
         options,
         joins,
         links: links.map(Box::new),
-        group: None,
+        keys: None,
     };
-    let is_plain = extra == JobOptions::default();
+    let extra = match common {
+        Some(common) => Some(extra.stored_with(common)),
+        None => (extra != JobOptions::default()).then(|| Arc::new(extra)),
+    };
     let mut row = Job {
         payload,
         enqueued: ctx.time,
         at: ctx.time,
-        extra: (!is_plain).then(|| Arc::new(extra)),
+        extra,
         run: None,
         queue,
         state: State::Ready,

@@ -5,10 +5,11 @@
 //! while the limits of its key allow it. It competes in its *flow*, which consists of the jobs with the same priority and fairness
 //! key, and the flows take turns. Each operation takes logarithmic time for each class.
 
-use super::group::{Group, Key};
 use super::index::{IndexedFields, step, toggle};
+use super::keys::{Key, Keys};
 use super::types::{JobId, Resources, State};
 use quorate_core::types::LogTime;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A priority and a fairness key. Without weighted fairness, all jobs compete as if they had no key.
@@ -39,34 +40,42 @@ pub(super) trait Policy {
     fn turn(&self, flow: &Flow) -> u64;
     /// Whether a job may start for a concurrency key with this number of live leases.
     fn is_open(&self, key: Key, slots: u64) -> bool;
+    /// Whether this number of live leases has reached the limit of a concurrency key.
+    fn is_full(&self, key: Key, slots: u64) -> bool;
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum LaneKey {
-    Concurrency(Key),
-    Fairness(Option<Key>),
-}
+/// The key and the priority of a lane, as one number that is fast to compare.
+type LaneId = u128;
 
-impl LaneKey {
-    fn of(group: &Group) -> Self {
-        group
-            .concurrency
-            .map_or(Self::Fairness(group.fairness), Self::Concurrency)
+/// The bit in the last byte of a [`LaneId`] that distinguishes a fairness key from a concurrency key with the same text.
+const BY_FAIRNESS: u8 = 0x80;
+
+fn lane_id(keys: &Keys, priority: u8) -> LaneId {
+    match keys.concurrency {
+        Some(_) => Key::tagged(keys.concurrency, priority),
+        None => Key::tagged(keys.fairness, priority | BY_FAIRNESS),
     }
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Lane {
+    priority: u8,
+    concurrency: Option<Key>,
     /// The jobs with their fairness keys.
     jobs: BTreeMap<JobId, Option<Key>>,
     /// Those that have a deadline.
     urgent: BTreeSet<Rank>,
-    /// The job that competes.
+    /// The job that competes. There is none while the limits of the concurrency key are reached.
     head: Option<(Flow, Rank)>,
 }
 
 impl Lane {
-    fn first(&self, priority: u8, policy: &impl Policy) -> Option<(Flow, Rank)> {
+    fn is_open(&self, slots: &BTreeMap<Key, u64>, policy: &impl Policy) -> bool {
+        let is_open = |key| policy.is_open(key, slots.get(&key).copied().unwrap_or(0));
+        self.concurrency.is_none_or(is_open)
+    }
+
+    fn first(&self, policy: &impl Policy) -> Option<(Flow, Rank)> {
         let (rank, key) = match self.urgent.first().filter(|_| policy.is_by_deadline()) {
             Some(rank) => (*rank, &self.jobs[&rank.1]),
             None => self
@@ -74,42 +83,52 @@ impl Lane {
                 .first_key_value()
                 .map(|(id, key)| ((NEVER, *id), key))?,
         };
-        Some(((priority, key.filter(|_| policy.is_fair())), rank))
+        Some(((self.priority, key.filter(|_| policy.is_fair())), rank))
     }
 }
 
 /// The jobs that compete in a class.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Heads {
-    /// The turn and the jobs of each flow.
-    flows: BTreeMap<Flow, (u64, BTreeSet<Rank>)>,
-    /// The keys of the flows by priority and turn.
-    turns: BTreeMap<(u8, u64), Option<Key>>,
+    /// The turn of each flow.
+    turns: BTreeMap<Flow, u64>,
+    /// The jobs of the flows, by priority and turn.
+    ranks: BTreeMap<(u8, u64), BTreeSet<Rank>>,
 }
 
 impl Heads {
     /// Lets the first job of a lane compete if the lane is open, and no other one.
-    fn update(&mut self, lane: &mut Lane, priority: u8, is_open: bool, policy: &impl Policy) {
-        let new = is_open.then(|| lane.first(priority, policy)).flatten();
-        if new == lane.head {
+    fn update(&mut self, lane: &mut Lane, is_open: bool, policy: &impl Policy) {
+        let new = is_open.then(|| lane.first(policy)).flatten();
+        let mut old = std::mem::replace(&mut lane.head, new);
+        if old == new {
             return;
         }
-        if let Some((flow, rank)) = &new {
-            let (_, ranks) = self.flows.entry(*flow).or_insert_with(|| {
-                let turn = policy.turn(flow);
-                self.turns.insert((priority, turn), flow.1);
-                (turn, BTreeSet::new())
-            });
-            ranks.insert(*rank);
+        if let Some((flow, rank)) = new {
+            let turn = *self.turns.entry(flow).or_insert_with(|| policy.turn(&flow));
+            let ranks = self.ranks.entry((flow.0, turn)).or_default();
+            if let Some((_, old)) = old.take_if(|old| old.0 == flow) {
+                ranks.remove(&old);
+            }
+            ranks.insert(rank);
         }
-        if let Some((flow, rank)) = std::mem::replace(&mut lane.head, new)
-            && let Some((turn, ranks)) = self.flows.get_mut(&flow)
-            && ranks.remove(&rank)
-            && ranks.is_empty()
+        if let Some((flow, rank)) = old
+            && let Entry::Occupied(mut ranks) = self.ranks.entry((flow.0, self.turns[&flow]))
+            && ranks.get_mut().remove(&rank)
+            && ranks.get().is_empty()
         {
-            self.turns.remove(&(priority, *turn));
-            self.flows.remove(&flow);
+            ranks.remove();
+            self.turns.remove(&flow);
         }
+    }
+
+    /// Returns the first job from this priority on.
+    fn first(&self, from: u8) -> Option<Candidate> {
+        let (&(priority, turn), ranks) = match from {
+            0 => self.ranks.first_key_value()?,
+            _ => self.ranks.range((from, 0)..).next()?,
+        };
+        Some((priority, turn, *ranks.first()?))
     }
 }
 
@@ -118,7 +137,7 @@ struct Class {
     requires: Resources,
     /// The number of its jobs that wait, run, can be retried, or are joins that are not enqueued yet.
     jobs: u64,
-    lanes: BTreeMap<(LaneKey, u8), Lane>,
+    lanes: BTreeMap<LaneId, Lane>,
     heads: Heads,
 }
 
@@ -138,16 +157,16 @@ impl Lanes {
     /// Updates the index for a job of this size that was added, changed or removed.
     pub(super) fn replace(
         &mut self,
-        (group, bytes): (&Group, u64),
-        (before, after): (Option<IndexedFields>, Option<IndexedFields>),
+        (keys, bytes): (&Keys, u64),
+        (before, after): (Option<&IndexedFields>, Option<&IndexedFields>),
         policy: &impl Policy,
     ) {
         // Returns the new value of a property if it has changed.
         let changed = |is: fn(&IndexedFields) -> bool| {
-            let [before, after] = [&before, &after].map(|fields| fields.as_ref().is_some_and(is));
+            let [before, after] = [before, after].map(|fields| fields.is_some_and(is));
             (before != after).then_some(after)
         };
-        if let Some(key) = group.fairness
+        if let Some(key) = keys.fairness
             && let Some(add) = changed(|fields| !fields.state.is_final())
         {
             let held = self.held.entry(key).or_default();
@@ -158,37 +177,49 @@ impl Lanes {
             }
         }
         let [old, new] = [before, after].map(|fields| fields.map_or(0, |fields| fields.slots));
-        let key = group.concurrency;
-        let slots = key.map_or(0, |key| self.add_slots(key, old, new, policy));
+        if let Some(key) = keys.concurrency.filter(|_| old != new) {
+            self.replace_slots(key, old, new, policy);
+        }
 
         let can_run = changed(|fields| {
             !fields.state.is_final() || (fields.state == State::Dead && !fields.has_moved)
         });
         let is_ready = changed(|fields| fields.state == State::Ready);
         if can_run == Some(true) {
-            self.count(group.class, &group.sharing.requires, true);
+            self.count(keys.class, &keys.sharing.requires, true);
         }
         if let Some(add) = is_ready
-            && let Some(class) = self.classes.get_mut(&group.class)
+            && let Some(class) = self.classes.get_mut(&keys.class)
             && let Some(fields) = if add { after } else { before }
         {
-            let place = (LaneKey::of(group), fields.priority);
-            let lane = class.lanes.entry(place).or_default();
+            let id = lane_id(keys, fields.priority);
+            let lane = class.lanes.entry(id).or_insert_with(|| Lane {
+                priority: fields.priority,
+                concurrency: keys.concurrency,
+                ..Lane::default()
+            });
+            let is_open = match lane.jobs.is_empty() {
+                true => lane.is_open(&self.slots, policy),
+                false => lane.head.is_some(),
+            };
             match add {
-                true => lane.jobs.insert(fields.id, group.fairness),
+                true => lane.jobs.insert(fields.id, keys.fairness),
                 false => lane.jobs.remove(&fields.id),
             };
             if let Some(deadline) = fields.deadline {
                 toggle(&mut lane.urgent, (deadline, fields.id), add);
             }
-            let is_open = key.is_none_or(|key| policy.is_open(key, slots));
-            class.heads.update(lane, fields.priority, is_open, policy);
+            // Most new jobs are behind the first one.
+            let is_behind = |(_, (_, first)): (Flow, Rank)| first < fields.id;
+            if !(add && fields.deadline.is_none() && lane.head.is_some_and(is_behind)) {
+                class.heads.update(lane, is_open, policy);
+            }
             if lane.jobs.is_empty() {
-                class.lanes.remove(&place);
+                class.lanes.remove(&id);
             }
         }
         if can_run == Some(false) {
-            self.count(group.class, &group.sharing.requires, false);
+            self.count(keys.class, &keys.sharing.requires, false);
         }
     }
 
@@ -214,31 +245,26 @@ impl Lanes {
         }
     }
 
-    /// Replaces the `old` slots of a job by `new` ones. Returns the slots of its key.
-    fn add_slots(&mut self, key: Key, old: u32, new: u32, policy: &impl Policy) -> u64 {
-        if old == new {
-            return self.slots(key);
-        }
+    /// Replaces the `old` slots of a job by `new` ones.
+    fn replace_slots(&mut self, key: Key, old: u32, new: u32, policy: &impl Policy) {
         let slots = self.slots.entry(key).or_default();
         let (before, after) = (*slots, *slots + u64::from(new) - u64::from(old));
         *slots = after;
         if after == 0 {
             self.slots.remove(&key);
         }
-        if policy.is_open(key, before) != policy.is_open(key, after) {
+        if policy.is_full(key, before) != policy.is_full(key, after) {
             self.update_key(key, policy);
         }
-        after
     }
 
     /// Opens or closes the lanes of a concurrency key.
     pub(super) fn update_key(&mut self, key: Key, policy: &impl Policy) {
         let is_open = policy.is_open(key, self.slots(key));
-        let key = LaneKey::Concurrency(key);
-        let all = (key, 0)..=(key, u8::MAX);
+        let all = Key::tagged(Some(key), 0)..Key::tagged(Some(key), BY_FAIRNESS);
         for class in self.classes.values_mut() {
-            for ((_, priority), lane) in class.lanes.range_mut(all.clone()) {
-                class.heads.update(lane, *priority, is_open, policy);
+            for (_, lane) in class.lanes.range_mut(all.clone()) {
+                class.heads.update(lane, is_open, policy);
             }
         }
     }
@@ -246,9 +272,10 @@ impl Lanes {
     /// Moves a flow to its new turn.
     pub(super) fn update_turn(&mut self, flow: &Flow, new: u64) {
         for Class { heads, .. } in self.classes.values_mut() {
-            if let Some((turn, _)) = heads.flows.get_mut(flow) {
-                heads.turns.remove(&(flow.0, std::mem::replace(turn, new)));
-                heads.turns.insert((flow.0, new), flow.1);
+            if let Some(turn) = heads.turns.get_mut(flow)
+                && let Some(ranks) = heads.ranks.remove(&(flow.0, std::mem::replace(turn, new)))
+            {
+                heads.ranks.insert((flow.0, new), ranks);
             }
         }
     }
@@ -257,49 +284,38 @@ impl Lanes {
     pub(super) fn update_all(&mut self, policy: &impl Policy) {
         for class in self.classes.values_mut() {
             class.heads = Heads::default();
-            for ((key, priority), lane) in &mut class.lanes {
-                let is_open = match key {
-                    LaneKey::Concurrency(key) => {
-                        policy.is_open(*key, self.slots.get(key).copied().unwrap_or(0))
-                    }
-                    LaneKey::Fairness(_) => true,
-                };
+            for lane in class.lanes.values_mut() {
+                let is_open = lane.is_open(&self.slots, policy);
                 lane.head = None;
-                class.heads.update(lane, *priority, is_open, policy);
+                class.heads.update(lane, is_open, policy);
             }
         }
     }
 
-    /// Returns the first job of up to this number of priorities in each class that `fits` accepts.
+    /// Passes the first job of each priority to `take`, for each class that `fits` accepts, until `take` returns false for it.
     pub(super) fn firsts(
         &self,
-        priorities: usize,
         fits: impl Fn(&Resources) -> bool,
-    ) -> impl Iterator<Item = Candidate> {
-        let classes = self.classes.values();
-        let classes =
-            classes.filter(move |class| !class.heads.turns.is_empty() && fits(&class.requires));
-        classes.flat_map(move |Class { heads, .. }| {
-            let first = |from: u8| {
-                let (&(priority, turn), key) = heads.turns.range((from, 0)..).next()?;
-                Some((priority, turn, *heads.flows[&(priority, *key)].1.first()?))
-            };
-            by_priority(first).take(priorities)
-        })
+        mut take: impl FnMut(Candidate) -> bool,
+    ) {
+        for class in self.classes.values() {
+            if !class.heads.turns.is_empty() && fits(&class.requires) {
+                by_priority(|from| class.heads.first(from)).all(&mut take);
+            }
+        }
     }
 
     /// Returns the number of jobs before a ready job in its lane, up to `max`.
     pub(super) fn ahead(
         &self,
-        group: &Group,
+        keys: &Keys,
         priority: u8,
         rank: Rank,
         policy: &impl Policy,
         max: usize,
     ) -> usize {
-        let class = self.classes.get(&group.class);
-        let Some(lane) = class.and_then(|class| class.lanes.get(&(LaneKey::of(group), priority)))
-        else {
+        let class = self.classes.get(&keys.class);
+        let Some(lane) = class.and_then(|class| class.lanes.get(&lane_id(keys, priority))) else {
             return 0;
         };
         let older = lane.jobs.range(..rank.1).take(max).map(|(id, _)| id);
@@ -313,7 +329,7 @@ impl Lanes {
 
     /// Returns the number of flows with jobs of this class whose turns come before this one, up to `max`.
     pub(super) fn flows_ahead(&self, class: Key, priority: u8, turn: u64, max: usize) -> usize {
-        let turns = self.classes.get(&class).map(|class| &class.heads.turns);
+        let turns = self.classes.get(&class).map(|class| &class.heads.ranks);
         turns.map_or(0, |turns| {
             turns
                 .range((priority, 0)..(priority, turn))

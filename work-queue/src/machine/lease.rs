@@ -105,9 +105,9 @@ impl QueueStateMachine {
             self.job(id),
             self.worker_of(grant.session).clone(),
         );
-        let (queue, priority, group) = (job.queue, job.priority, job.group().cloned());
-        let (group, is_copy) = (group.as_deref(), !job.waits());
-        let sharing = group.map_or(Sharing::NONE, |group| &group.sharing);
+        let (queue, priority, keys) = (job.queue, job.priority, job.keys().cloned());
+        let (keys, is_copy) = (keys.as_deref(), !job.waits());
+        let sharing = keys.map_or(Sharing::NONE, |keys| &keys.sharing);
         let mut forgotten = None;
         self.change(ctx, id, |job| {
             let run = job.run.get_or_insert_default();
@@ -145,11 +145,11 @@ impl QueueStateMachine {
         self.leases.insert(grant.lease, id);
         self.hold(&grant, queue, &sharing.requires);
         self.take_rate_token(now, queue, None);
-        if let Some(key) = group.and_then(|group| group.concurrency) {
+        if let Some(key) = keys.and_then(|keys| keys.concurrency) {
             self.take_rate_token(now, queue, Some(key));
         }
         if !is_copy {
-            self.take_turn(queue, priority, group);
+            self.take_turn(queue, priority, keys);
         }
         self.count_attempt(queue, is_copy);
         // This grant can unblock other workers. A worker with many failures does not get the next job if it has just failed that job

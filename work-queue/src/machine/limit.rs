@@ -8,8 +8,8 @@
 
 use super::advance::Alarm;
 use super::enqueue::FULL_RETRY_AFTER_MS;
-use super::group::{Group, Key};
 use super::index::IndexedFields;
+use super::keys::{Key, Keys};
 use super::lanes::{Flow, Lanes, Policy};
 use super::planted::{self, Bug};
 use super::rows::QueueId;
@@ -26,16 +26,19 @@ const NANOS_PER_MS: u64 = 1_000_000;
 /// The approximate memory of a bucket with its alarm.
 const BUCKET_MEMORY: u64 = 256;
 
+/// The time for which a full bucket is kept, so that a busy key does not create one for each log entry.
+const FULL_KEPT_MS: u64 = 1_000;
+
 /// A queue, and one of its concurrency keys or none.
 pub(super) type BucketKey = (QueueId, Option<Key>);
 
-/// A token bucket that is not known to be full.
+/// A token bucket that was used recently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Bucket {
     /// The time in nanoseconds at which it is full.
     full_ns: u64,
     is_empty: bool,
-    /// The time at which an empty bucket has a token. Another one is then removed if it is full.
+    /// The time at which an empty bucket has a token. Another one is then removed if it has been full for a while.
     alarm: LogTime,
 }
 
@@ -60,7 +63,7 @@ pub(super) struct QueuePolicy<'a> {
 impl QueuePolicy<'_> {
     /// Returns the time at which the bucket of a key or of the queue has a token, if it has none.
     pub(super) fn empty_until(&self, key: Option<Key>) -> Option<LogTime> {
-        bucket_size(self.settings, key.is_some())?;
+        rate_of(self.settings, key.is_some()).0?;
         let bucket = self.buckets.get(&(self.queue, key))?;
         bucket.is_empty.then_some(bucket.alarm)
     }
@@ -96,17 +99,32 @@ impl Policy for QueuePolicy<'_> {
     fn is_open(&self, key: Key, slots: u64) -> bool {
         self.allows(Some(key), slots)
     }
+
+    fn is_full(&self, key: Key, slots: u64) -> bool {
+        self.reached_limit(Some(key), slots).is_some()
+    }
+}
+
+/// Returns the rate and the burst of the keys or of the queue.
+fn rate_of(settings: &Settings, is_of_key: bool) -> (Option<f64>, Option<u32>) {
+    let rate = &settings.rate;
+    match is_of_key {
+        true => (rate.per_key.per_second, rate.per_key.burst),
+        false => (rate.per_second, rate.burst),
+    }
 }
 
 /// Returns the nanoseconds between two tokens and the number of tokens, if the keys or the queue have a rate.
 fn bucket_size(settings: &Settings, is_of_key: bool) -> Option<(u64, u64)> {
-    let rate = settings.rate;
-    let (per_second, burst) = match is_of_key {
-        true => (rate.per_key.per_second?, rate.per_key.burst),
-        false => (rate.per_second?, rate.burst),
-    };
-    let burst = burst.map_or(round_up(per_second), u64::from);
+    let (per_second, burst) = rate_of(settings, is_of_key);
+    let per_second = per_second?;
+    let burst = burst.map_or_else(|| round_up(per_second), u64::from);
     Some((round_up(1e9 / per_second), burst.max(1)))
+}
+
+/// Returns the time at which a bucket that is full at this time is removed.
+fn removal(full_ns: u64) -> LogTime {
+    LogTime(full_ns.div_ceil(NANOS_PER_MS) + FULL_KEPT_MS)
 }
 
 /// Rounds up. IEEE 754 makes the result the same on all replicas.
@@ -146,15 +164,15 @@ impl QueueStateMachine {
     pub(super) fn reindex_keyed(
         &mut self,
         queue: QueueId,
-        (group, bytes): (&Group, u64),
-        (before, after): (Option<IndexedFields>, Option<IndexedFields>),
+        (keys, bytes): (&Keys, u64),
+        (before, after): (Option<&IndexedFields>, Option<&IndexedFields>),
     ) {
         let [was, is] =
             [before, after].map(|fields| fields.filter(|fields| fields.state == State::Ready));
         if let Some(fields) = was.xor(is)
-            && group.fairness.is_some()
+            && keys.fairness.is_some()
         {
-            let flow = (queue, (fields.priority, group.fairness));
+            let flow = (queue, (fields.priority, keys.fairness));
             match self.turns.get_mut(&flow) {
                 Some(turn) if is.is_some() => turn.ready += 1,
                 Some(turn) if turn.ready > 1 => turn.ready -= 1,
@@ -173,16 +191,16 @@ impl QueueStateMachine {
             }
         }
         self.update_lanes(queue, |lanes, policy| {
-            lanes.replace((group, bytes), (before, after), policy);
+            lanes.replace((keys, bytes), (before, after), policy);
         });
     }
 
     /// Charges a job that was just leased to the turn of its flow.
-    pub(super) fn take_turn(&mut self, queue: QueueId, priority: u8, group: Option<&Group>) {
+    pub(super) fn take_turn(&mut self, queue: QueueId, priority: u8, keys: Option<&Keys>) {
         if !self.policy(queue).is_fair() {
             return;
         }
-        let key = (queue, (priority, group.and_then(|group| group.fairness)));
+        let key = (queue, (priority, keys.and_then(|keys| keys.fairness)));
         if key.1.1.is_none() && !self.turns.contains_key(&key) {
             self.turns.insert(key, Turn::default());
         }
@@ -190,7 +208,7 @@ impl QueueStateMachine {
             return;
         };
         // The turn of the jobs without a key lasts for one job, because it is not removed with the last of them.
-        let weight = group.and_then(|group| group.fairness.and(group.sharing.weight));
+        let weight = keys.and_then(|keys| keys.fairness.and(keys.sharing.weight));
         let weight = weight.unwrap_or(1) + u32::from(planted::is_active(Bug::TurnTooLong));
         let deficit = if turn.deficit == 0 {
             weight
@@ -224,7 +242,10 @@ impl QueueStateMachine {
             bucket.full_ns = full_ns;
             return;
         }
-        let alarm = LogTime(if is_empty { token_ns } else { full_ns }.div_ceil(NANOS_PER_MS));
+        let alarm = match is_empty {
+            true => LogTime(token_ns.div_ceil(NANOS_PER_MS)),
+            false => removal(full_ns),
+        };
         self.unlink_bucket(&place);
         self.link_bucket(
             place,
@@ -244,7 +265,7 @@ impl QueueStateMachine {
         let Some(old) = self.unlink_bucket(place) else {
             return;
         };
-        let (alarm, is_empty) = (LogTime(old.full_ns.div_ceil(NANOS_PER_MS)), false);
+        let (alarm, is_empty) = (removal(old.full_ns), false);
         if alarm > ctx.time {
             self.link_bucket(
                 *place,
@@ -299,7 +320,7 @@ impl QueueStateMachine {
     pub(super) fn check_quotas<'a>(
         &self,
         queue: QueueId,
-        jobs: impl IntoIterator<Item = (&'a Group, u64)>,
+        jobs: impl IntoIterator<Item = (&'a Keys, u64)>,
     ) -> Result<(), Error> {
         let (row, lanes) = (self.queue(queue), &self.index(queue).lanes);
         let limits = [
@@ -307,9 +328,9 @@ impl QueueStateMachine {
             row.settings.max_bytes_per_key,
         ];
         let (mut added, mut classes) = (BTreeMap::new(), BTreeMap::new());
-        for (group, bytes) in jobs {
-            let Group { sharing, class, .. } = group;
-            if let (Some(key), Some(text)) = (group.fairness, &sharing.fairness_key)
+        for (keys, bytes) in jobs {
+            let Keys { sharing, class, .. } = keys;
+            if let (Some(key), Some(text)) = (keys.fairness, &sharing.fairness_key)
                 && limits != [None; 2]
             {
                 let (_, added) = added.entry(key).or_insert((text, [0; 2]));

@@ -2,7 +2,7 @@
 //!
 //! A *plain* job has no concurrency key, no fairness key and no requirements. All others are *keyed*, and `lanes` orders them.
 
-use super::lanes::{NEVER, Policy as _, by_priority};
+use super::lanes::{Candidate, NEVER, Policy as _, by_priority};
 use super::planted::{self, Bug};
 use super::rows::{Job, QueueId};
 use super::store::{Ctx, QueueStateMachine};
@@ -54,19 +54,28 @@ impl QueueStateMachine {
             ))
         };
         let ageing_ms = self.queue(queue).settings.ageing_ms;
-        let priorities = if ageing_ms == 0 { 1 } else { usize::MAX };
-        let keyed = index
-            .lanes
-            .firsts(priorities, |requires| requester.fits(requires));
-        let all = by_priority(plain).take(priorities).chain(keyed);
+        let visit = |take: &mut dyn FnMut(Candidate) -> bool| {
+            by_priority(plain).all(&mut *take);
+            index
+                .lanes
+                .firsts(|requires| requester.fits(requires), take);
+        };
+        let keep_lower = |first: &mut Option<Candidate>, other: Candidate| {
+            *first = Some(other.min(first.unwrap_or(other)));
+        };
         if ageing_ms == 0 {
-            return all.min().map(|(_, _, (_, id))| id);
+            let mut first = None;
+            visit(&mut |candidate| {
+                keep_lower(&mut first, candidate);
+                false
+            });
+            return first.map(|(_, _, (_, id))| id);
         }
         let mut firsts = [None; NewJob::PRIORITY_MAX as usize + 1];
-        for candidate in all {
-            let first = &mut firsts[usize::from(candidate.0)];
-            *first = Some(candidate.min(first.unwrap_or(candidate)));
-        }
+        visit(&mut |candidate| {
+            keep_lower(&mut firsts[usize::from(candidate.0)], candidate);
+            true
+        });
         let firsts = firsts.into_iter().flatten().map(|(_, _, (_, id))| id);
         firsts.min_by_key(|id| precedence(self.job(*id), ageing_ms))
     }
@@ -75,12 +84,12 @@ impl QueueStateMachine {
     /// deadline, it is an estimate. For a plain job, only plain jobs count. For a keyed job, only those of its lane count.
     pub(super) fn jobs_ahead(&self, id: JobId, job: &Job, max: usize) -> usize {
         let (index, settings) = (self.index(job.queue), &self.queue(job.queue).settings);
-        if let Some(group) = job.group().filter(|group| group.sharing.is_keyed()) {
+        if let Some(keys) = job.keys().filter(|keys| keys.sharing.is_keyed()) {
             let (rank, policy) = (
                 (job.deadline().unwrap_or(NEVER), id),
                 self.policy(job.queue),
             );
-            return index.lanes.ahead(group, job.priority, rank, &policy, max);
+            return index.lanes.ahead(keys, job.priority, rank, &policy, max);
         }
         let ready = |priority| index.in_state(State::Ready, priority);
         let precedence = |job| precedence(job, settings.ageing_ms);

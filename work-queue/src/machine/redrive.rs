@@ -55,7 +55,7 @@ impl QueueStateMachine {
             && can_move(job)
             && let Ok(queue) = self.queue_or_new(&name)
             && self
-                .check_job(queue, self.job(id).group(), self.job(id).bytes())
+                .check_job(queue, self.job(id).keys(), self.job(id).bytes())
                 .is_ok()
         {
             if planted::is_active(Bug::DeadLetterTwice) {
@@ -137,7 +137,7 @@ impl QueueStateMachine {
                 self.can_retry(id)
             };
             if is_eligible && is_selected(redrive, job, now) {
-                match to.map_or(Ok(()), |to| self.check_job(to, job.group(), job.bytes())) {
+                match to.map_or(Ok(()), |to| self.check_job(to, job.keys(), job.bytes())) {
                     Err(error) if count == 0 => return Err(error),
                     // The next request receives the error.
                     Err(_) => {

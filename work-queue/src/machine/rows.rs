@@ -7,7 +7,7 @@
 //! `snapshot.rs`), and enums grow at the end.
 
 use super::death::{Death, STALLED};
-use super::group::Group;
+use super::keys::Keys;
 use super::planted::{self, Bug};
 use super::speculation::Stragglers;
 use super::types::{
@@ -135,9 +135,9 @@ pub(super) struct JobOptions {
     /// For a join job: its batch.
     pub(super) joins: Option<BatchId>,
     pub(super) links: Option<Box<JobLinks>>,
-    /// It is derived from the options for sharing when the job is stored.
+    /// They are derived from the options for sharing when the job is stored.
     #[serde(skip)]
-    pub(super) group: Option<Arc<Group>>,
+    pub(super) keys: Option<Arc<Keys>>,
 }
 
 /// The relations of a job to other jobs and to its schedule.
@@ -242,9 +242,9 @@ impl Job {
             .map_or(JobRules::NONE, |extra| extra.options.rules())
     }
 
-    /// Returns the group of a stored job, unless its options for sharing are the default.
-    pub(super) fn group(&self) -> Option<&Arc<Group>> {
-        self.extra.as_ref()?.group.as_ref()
+    /// Returns the keys of a stored job, unless its options for sharing are the default.
+    pub(super) fn keys(&self) -> Option<&Arc<Keys>> {
+        self.extra.as_ref()?.keys.as_ref()
     }
 
     pub(super) fn sharing(&self) -> &Sharing {
@@ -255,8 +255,9 @@ impl Job {
 
     /// Returns the size of the job as it was enqueued.
     pub(super) fn enqueued_bytes(&self) -> u64 {
-        let options = self.option(|options| Some(options.bytes()));
-        (self.payload.len() + options.unwrap_or(0)) as u64
+        let options = self.option(|options| Some(options.bytes_without_sharing()));
+        let keys = self.keys().map_or(0, |keys| keys.bytes);
+        (self.payload.len() + options.unwrap_or(0) + keys) as u64
     }
 
     pub(super) fn links(&self) -> Option<&JobLinks> {
@@ -398,41 +399,40 @@ impl Job {
     /// Returns the size of the payload and texts, which counts towards the limits of the queue. All of them come from
     /// enqueuers and workers. Texts that the queue generates must not count, because they may differ between versions.
     pub(super) fn bytes(&self) -> u64 {
-        let options = self.option(|options| {
-            let origin = self.links().and_then(|links| links.origin.as_ref());
-            Some(options.bytes() + origin.map_or(0, |origin| origin.error.len()))
-        });
+        let origin = self.links().and_then(|links| links.origin.as_ref());
         let run = self.run.as_ref().map_or(0, |run| run.bytes());
-        (self.payload.len() + options.unwrap_or(0) + run) as u64
+        self.enqueued_bytes() + (origin.map_or(0, |origin| origin.error.len()) + run) as u64
     }
 
     /// Returns the approximate memory of the job in addition to its [`Job::bytes`], in bytes.
     pub(super) fn overhead(&self) -> u64 {
         let options = self.option(|options| {
-            Some(options_overhead(options) + self.links().map_or(0, |_| LINKS_MEMORY))
+            let keys = self.keys().map_or(0, |keys| keys.overhead);
+            Some(options_overhead(options) + keys + self.links().map_or(0, |_| LINKS_MEMORY))
         });
         let run = self.run.as_ref().map_or(0, |run| run.overhead());
         (JOB_MEMORY + options.unwrap_or(0) + run) as u64
     }
 }
 
-/// Returns the approximate memory of a job's options in addition to their texts, in bytes.
+/// Returns the approximate memory of a job's options in addition to their texts, in bytes, except for those for sharing.
 fn options_overhead(options: &NewJob) -> usize {
     // A deadline has entries in two indexes.
     let rules = options
         .rules
         .as_ref()
         .map_or(0, |rules| 2 + rules.depends_on.len());
-    let sharing = options.sharing.as_ref();
-    let sharing = sharing.map_or(0, |sharing| {
-        SHARING_MEMORY + PAIR_MEMORY * sharing.requires.items()
-    });
-    OPTIONS_MEMORY + PAIR_MEMORY * (options.labels.len() + options.inputs.len() + rules) + sharing
+    OPTIONS_MEMORY + PAIR_MEMORY * (options.labels.len() + options.inputs.len() + rules)
+}
+
+pub(super) fn sharing_overhead(sharing: &Sharing) -> usize {
+    SHARING_MEMORY + PAIR_MEMORY * sharing.requires.items()
 }
 
 /// Returns the approximate memory of a job that is not enqueued yet, such as a join job, in bytes.
-pub(super) fn new_job_memory(join: &NewJob) -> u64 {
-    (join.bytes() + options_overhead(join)) as u64
+pub(super) fn new_job_memory(job: &NewJob) -> u64 {
+    let sharing = job.sharing.as_deref().map_or(0, sharing_overhead);
+    (job.bytes() + options_overhead(job) + sharing) as u64
 }
 
 impl ExecutionState {

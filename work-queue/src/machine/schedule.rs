@@ -5,7 +5,7 @@
 //! this record, so that a tick is neither lost nor repeated.
 
 use super::calendar::Calendar;
-use super::group::Group;
+use super::keys::Keys;
 use super::planted::{self, Bug};
 use super::rows::{JobLinks, new_job_memory};
 use super::store::{Ctx, QueueStateMachine};
@@ -243,7 +243,7 @@ impl QueueStateMachine {
         let full = self.names.get(queue).and_then(|queue| {
             self.check_job(
                 *queue,
-                job.sharing.as_ref().map(Group::new).as_ref(),
+                job.sharing.as_ref().map(Keys::new).as_ref(),
                 job.bytes() as u64,
             )
             .err()

@@ -117,9 +117,8 @@ impl QueueStateMachine {
         };
         let job = self.job(id);
         let grant = *job.grant(lease).expect("the lease is live");
-        let (queue, group, is_cancelled) =
-            (job.queue, job.group().cloned(), self.is_cancelled(job));
-        let sharing = group.as_ref().map_or(Sharing::NONE, |group| &group.sharing);
+        let (queue, keys, is_cancelled) = (job.queue, job.keys().cloned(), self.is_cancelled(job));
+        let sharing = keys.as_ref().map_or(Sharing::NONE, |keys| &keys.sharing);
         let has_twin = job.grants().count() > 1;
         let settings = self.queue(queue).settings.clone();
         let max_attempts = job.option(|options| options.max_attempts);
@@ -132,11 +131,9 @@ impl QueueStateMachine {
         }
         self.unhold(&grant, queue, &sharing.requires);
         ctx.events.push(Event::Lease(lease));
-        if group.is_some() || settings.concurrency.max.is_some() || settings.quarantine.is_some() {
-            self.emit_ready(ctx, queue);
-        }
-        if !sharing.requires.is_empty() {
-            self.wake_queues_of(ctx, &worker);
+        if keys.is_some() || settings.concurrency.max.is_some() || settings.quarantine.is_some() {
+            let freed = (!sharing.requires.is_empty()).then_some(worker);
+            self.wake_after_lease(ctx, queue, freed);
         }
         self.change(ctx, id, |job| {
             let run = job.run.as_mut().expect("a leased job has a run");

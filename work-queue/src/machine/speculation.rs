@@ -58,7 +58,7 @@ impl QueueStateMachine {
         }
         let may_copy = |id: &JobId| {
             let (job, sharing) = (self.job(*id), self.job(*id).sharing());
-            let key = job.group().and_then(|group| group.concurrency);
+            let key = job.keys().and_then(|keys| keys.concurrency);
             !self.is_cancelled(job)
                 && job
                     .grants()

@@ -7,9 +7,9 @@
 use super::advance::Alarm;
 use super::dedupe::Windows;
 use super::dependency::{self, Resolution};
-use super::group::{Group, GroupCache};
 use super::history::History;
 use super::index::{IndexedFields, QueueIndex};
+use super::keys::{Keys, KeysCache};
 use super::lanes::Flow;
 use super::limit::{Bucket, BucketKey, Turn};
 use super::planted::{self, Bug};
@@ -131,6 +131,9 @@ pub struct QueueStateMachine {
     pub(super) usage: BTreeMap<Arc<str>, Usage>,
     /// Remaining [`Capacity::operation_steps`] of the log entry that is being applied.
     pub(super) steps_left: usize,
+    /// The last queue in which a lease has ended in this log entry, with the worker if that has freed resources. Their waiting
+    /// requests are already woken.
+    pub(super) woken: Option<(QueueId, Option<Arc<str>>)>,
     /// XOR of the hashes of all jobs.
     pub(super) mix: u64,
     /// Approximate memory of the jobs, batches, schedules, buckets and workers, and of the texts of the sessions, in bytes.
@@ -138,7 +141,7 @@ pub struct QueueStateMachine {
 
     /// The last changes of jobs. Snapshots do not contain them.
     pub(super) history: History,
-    pub(super) groups: GroupCache,
+    pub(super) keys_cache: KeysCache,
     /// The header and the digest of a snapshot that is being written or restored.
     pub(super) snapshot: Option<(Header, u64)>,
 }
@@ -249,12 +252,12 @@ impl QueueStateMachine {
     /// Adds a new job. The caller emits `Ready`, once for all jobs that it adds.
     pub(super) fn add(&mut self, ctx: &mut Ctx<'_>, id: JobId, mut job: Job) {
         job.flags.set(JobFlags::EPOCH, self.queue(job.queue).epoch);
-        let fields = IndexedFields::of(id, &job);
         let batch = job.batch();
         self.history
             .record(&mut self.header.revision, ctx.time, id, &job);
         assert!(self.link(id, job), "a new job has a new ID: {id}");
         if let Some((batch, _)) = batch {
+            let fields = IndexedFields::of(id, self.job(id));
             self.child_changed(ctx, batch, None, Some(fields));
         }
     }
@@ -263,7 +266,7 @@ impl QueueStateMachine {
     /// contradicts another row.
     pub(super) fn link(&mut self, id: JobId, mut job: Job) -> bool {
         if let Some(extra) = &mut job.extra {
-            self.groups.join(extra);
+            self.keys_cache.complete(extra);
         }
         let index = self.index.get_mut(&job.queue);
         let Some(index) = index.filter(|index| index.slot == Slot::of_id(id.0)) else {
@@ -289,7 +292,7 @@ impl QueueStateMachine {
         dependency::relink(&mut self.dependents, id, &job, 0, job.unmet());
         self.reindex(
             job.queue,
-            grouped(&job),
+            keyed(&job),
             None,
             Some(IndexedFields::of(id, &job)),
         );
@@ -327,7 +330,7 @@ impl QueueStateMachine {
             job.flags.set(JobFlags::SKIPPED, false);
         }
         let after = IndexedFields::of(id, job);
-        let (batch, joins, group) = (job.batch(), job.joins(), grouped(job));
+        let (batch, joins, keys) = (job.batch(), job.joins(), keyed(job));
         let is_new_state = before.state != after.state;
         if is_new_state {
             job.changes = job.changes.saturating_add(1);
@@ -340,7 +343,7 @@ impl QueueStateMachine {
         if let Some(key) = job.free_key() {
             self.index_mut(queue).dedupe.remove(&key);
         }
-        self.reindex(queue, group, Some(before), Some(after));
+        self.reindex(queue, keys, Some(before), Some(after));
         if before.resolution() != after.resolution() {
             self.resolve(id.into(), after.resolution());
         }
@@ -378,7 +381,7 @@ impl QueueStateMachine {
             "a leased job is not removed: {id}"
         );
         let fields = IndexedFields::of(id, &job);
-        self.reindex(job.queue, grouped(&job), Some(fields), None);
+        self.reindex(job.queue, keyed(&job), Some(fields), None);
         for tried in job.run.iter().flat_map(|run| &run.tried) {
             self.leases.remove(&tried.lease);
         }
@@ -445,7 +448,7 @@ impl QueueStateMachine {
     fn reindex(
         &mut self,
         queue: QueueId,
-        group: Option<(Arc<Group>, u64)>,
+        keys: Option<(Arc<Keys>, u64)>,
         before: Option<IndexedFields>,
         after: Option<IndexedFields>,
     ) {
@@ -453,11 +456,11 @@ impl QueueStateMachine {
             return;
         }
         self.index_mut(queue).replace(before, after);
-        if let Some((group, bytes)) = group {
-            if group.sharing.is_keyed() {
-                self.reindex_keyed(queue, (&group, bytes), (before, after));
+        if let Some((keys, bytes)) = keys {
+            if keys.sharing.is_keyed() {
+                self.reindex_keyed(queue, (&keys, bytes), (before.as_ref(), after.as_ref()));
             }
-            if group.sharing.idempotent {
+            if keys.sharing.idempotent {
                 self.update_straggler_alarm(queue);
             }
         }
@@ -487,7 +490,7 @@ impl QueueStateMachine {
     }
 }
 
-/// Returns the group of a job, if it has one, and the size with which the job was enqueued.
-fn grouped(job: &Job) -> Option<(Arc<Group>, u64)> {
-    Some((job.group()?.clone(), job.enqueued_bytes()))
+/// Returns the keys of a job, if it has any, and the size with which the job was enqueued.
+fn keyed(job: &Job) -> Option<(Arc<Keys>, u64)> {
+    Some((job.keys()?.clone(), job.enqueued_bytes()))
 }

@@ -1,7 +1,7 @@
 //! The answer to "why is this job waiting?". Each rule that holds a job back adds its reason here.
 
 use super::dependency::masked;
-use super::group::Key;
+use super::keys::Key;
 use super::lanes::Policy as _;
 use super::planted::{self, Bug};
 use super::rows::{Job, JobFlags, Queue, QueueId};
@@ -145,13 +145,13 @@ impl QueueStateMachine {
 
     /// Describes the fairness keys whose turns come before that of a ready job.
     fn turns_ahead(&self, job: &Job, max: usize) -> Option<String> {
-        let (index, policy, sharing) =
-            (self.index(job.queue), self.policy(job.queue), job.sharing());
-        let turn = policy.turn(&(job.priority, sharing.fairness_key.as_deref().map(Key::of)));
-        let keys =
-            index
-                .lanes
-                .flows_ahead(Key::of_class(&sharing.requires), job.priority, turn, max);
+        let (index, policy) = (self.index(job.queue), self.policy(job.queue));
+        let (key, class) = match job.keys() {
+            Some(keys) => (keys.fairness, keys.class),
+            None => (None, Key::of_class(&Resources::new())),
+        };
+        let turn = policy.turn(&(job.priority, key));
+        let keys = index.lanes.flows_ahead(class, job.priority, turn, max);
         let has_plain = index.in_state(State::Ready, job.priority).next().is_some();
         let keys = keys + usize::from(has_plain && policy.turn(&(job.priority, None)) < turn);
         let at_least = if keys >= max { "at least " } else { "" };
@@ -170,12 +170,10 @@ impl QueueStateMachine {
             &self.queue(job.queue).name,
             job.sharing().concurrency_key.as_ref(),
         );
-        let of_key = key.map(|key| {
-            (
-                Some(Key::of(key)),
-                index.lanes.slots(Key::of(key)),
-                format!("concurrency key {key:?}"),
-            )
+        let digest = job.keys().and_then(|keys| keys.concurrency);
+        let of_key = digest.zip(key).map(|(digest, key)| {
+            let slots = index.lanes.slots(digest);
+            (Some(digest), slots, format!("concurrency key {key:?}"))
         });
         let mut reasons = Vec::new();
         for (key, slots, subject) in [(None, index.slots, format!("queue {queue}"))]

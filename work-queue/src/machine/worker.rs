@@ -90,14 +90,12 @@ impl Usage {
             self.leases.remove(&queue);
         }
         for (name, amount) in requires.quantities() {
-            let used = self.quantities.entry(name.clone()).or_default();
-            *used = if add {
-                used.saturating_add(amount)
-            } else {
-                used.saturating_sub(amount)
-            };
-            if *used == 0 {
-                self.quantities.remove(name);
+            match self.quantities.get_mut(name) {
+                Some(used) if add => *used = used.saturating_add(amount),
+                Some(used) if *used > amount => *used -= amount,
+                Some(_) => drop(self.quantities.remove(name)),
+                None if add && amount > 0 => drop(self.quantities.insert(name.clone(), amount)),
+                None => {}
             }
         }
     }
@@ -501,16 +499,22 @@ impl QueueStateMachine {
         }
     }
 
-    /// Wakes the queues of a worker whose resources have become free.
-    pub(super) fn wake_queues_of(&self, ctx: &mut Ctx<'_>, name: &Arc<str>) {
-        let queues = self
-            .workers
-            .get(name)
-            .into_iter()
-            .flat_map(|row| row.queues.keys());
-        queues
-            .take(QUEUES_WOKEN_MAX)
-            .for_each(|queue| self.emit_ready(ctx, *queue));
+    /// Wakes a queue in which a lease has ended, and the queues of a worker whose resources have become free.
+    pub(super) fn wake_after_lease(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        queue: QueueId,
+        freed: Option<Arc<str>>,
+    ) {
+        let woken = (queue, freed);
+        if self.woken.as_ref() != Some(&woken) {
+            let worker = woken.1.as_ref().and_then(|name| self.workers.get(name));
+            let others = worker.into_iter().flat_map(|row| row.queues.keys());
+            for queue in others.take(QUEUES_WOKEN_MAX).chain([&queue]) {
+                self.emit_ready(ctx, *queue);
+            }
+            self.woken = Some(woken);
+        }
     }
 
     /// Removes a deleted queue from one of its workers. Returns false if it has none.

@@ -57,6 +57,7 @@ pub struct NewJob {
     /// The deadline, the duration of the dedupe key, and the dependencies.
     pub rules: Option<Box<JobRules>>,
     /// The keys for limits and fairness, and the required resources.
+    #[serde(default, deserialize_with = "super::sharing::decode")]
     pub sharing: Option<Arc<Sharing>>,
 }
 
@@ -83,6 +84,10 @@ impl NewJob {
 
     /// Returns the size of the payload and of all texts, which counts towards `max_bytes` of the queue.
     pub fn bytes(&self) -> usize {
+        self.bytes_without_sharing() + self.sharing.as_deref().map_or(0, Sharing::bytes)
+    }
+
+    pub(crate) fn bytes_without_sharing(&self) -> usize {
         let text = |text: &Option<Arc<str>>| text.as_ref().map_or(0, |text| text.len());
         self.payload.len()
             + blobs_bytes(&self.inputs)
@@ -90,7 +95,6 @@ impl NewJob {
             + text(&self.dedupe_key)
             + text(&self.traceparent)
             + self.rules().depends_on.len() * DEPENDENCY_BYTES
-            + self.sharing().bytes()
     }
 }
 

@@ -93,31 +93,38 @@ impl Resources {
 
     /// Returns a hash, which is 0 for no resources.
     pub(crate) fn class(&self) -> u64 {
-        let names = self.iter().map(|(name, _)| name).chain(self.all_labels());
-        let texts = names.map(|text| text.as_bytes()).fold(0, hash::fold_bytes);
-        self.quantities()
-            .map(|(_, amount)| amount)
-            .fold(texts, hash::fold)
+        self.iter().fold(0, |hash, (name, resource)| {
+            let hash = hash::fold_bytes(hash, name.as_bytes());
+            match resource {
+                Resource::Quantity(amount) => hash::fold(hash, *amount),
+                Resource::Labels(labels) => {
+                    let labels = labels.iter().map(|label| label.as_bytes());
+                    labels.fold(hash, hash::fold_bytes)
+                }
+            }
+        })
     }
 
     /// Returns the number of resources and labels.
     pub(crate) fn items(&self) -> usize {
-        self.0.len() + self.all_labels().count()
+        self.0.iter().map(|(_, it)| 1 + it.labels().len()).sum()
     }
 
     /// Returns the size that counts towards limits, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        let names = self.iter().map(|(name, _)| name.len() + RESOURCE_BYTES);
-        names
-            .chain(self.all_labels().map(|label| label.len() + 1))
-            .sum()
-    }
-
-    fn all_labels(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.iter().flat_map(|(_, resource)| match resource {
-            Resource::Labels(labels) => labels.as_slice(),
-            Resource::Quantity(_) => &[],
+        self.iter().fold(0, |sum, (name, resource)| {
+            let labels = resource.labels().iter().map(|label| label.len() + 1);
+            sum + name.len() + RESOURCE_BYTES + labels.sum::<usize>()
         })
+    }
+}
+
+impl Resource {
+    fn labels(&self) -> &[Arc<str>] {
+        match self {
+            Self::Labels(labels) => labels,
+            Self::Quantity(_) => &[],
+        }
     }
 }
 

@@ -1,8 +1,10 @@
 //! The options of jobs and the settings of queues that determine how jobs share a queue and its workers.
 
 use super::resources::Resources;
+use quorate_core::codec::DecodeCache;
 use quorate_core::types::integer;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
+use std::cell::RefCell;
 use std::sync::Arc;
 
 /// How a job shares its queue and the workers with other jobs.
@@ -44,6 +46,18 @@ impl Sharing {
         let keys = self.concurrency_key.iter().chain(&self.fairness_key);
         keys.map(|key| key.len()).sum::<usize>() + self.requires.bytes()
     }
+}
+
+/// Decodes the options of a job. Most jobs repeat those of an earlier one, and share its value.
+pub(super) fn decode<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Arc<Sharing>>, D::Error> {
+    thread_local!(static RECENT: RefCell<DecodeCache<Sharing>> = RefCell::default());
+    struct Recent(Arc<Sharing>);
+    impl<'de> Deserialize<'de> for Recent {
+        fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+            RECENT.with_borrow_mut(|recent| recent.decode(from).map(Self))
+        }
+    }
+    Ok(Option::<Recent>::deserialize(from)?.map(|recent| recent.0))
 }
 
 /// Declares groups of settings with their defaults.

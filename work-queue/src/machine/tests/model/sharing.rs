@@ -84,13 +84,54 @@ impl Naive {
         )
     }
 
-    fn can_run(&self, job: &ModelJob, worker: usize) -> bool {
+    /// Whether a worker has the resources of a job free.
+    fn fits(&self, job: &ModelJob, worker: usize) -> bool {
         let own = self.running().filter(|(_, one)| one.worker == worker);
         let used: u64 = own.map(|(job, _)| gpus(&job.new.sharing().requires)).sum();
         let required = gpus(&job.new.sharing().requires);
         // Only the first worker has two, and the labels that these jobs also require.
-        let fits = required == 0 || used + required <= gpus(&resources(worker));
-        fits && self.is_limited(job) == (false, false)
+        required == 0 || used + required <= gpus(&resources(worker))
+    }
+
+    fn can_run(&self, job: &ModelJob, worker: usize) -> bool {
+        self.fits(job, worker) && self.is_limited(job) == (false, false)
+    }
+
+    /// Returns the rule that keeps all workers of its queue from running a job, if resources or quarantines do.
+    pub(super) fn lacks_worker(&self, job: &ModelJob) -> Option<Rule> {
+        let required = gpus(&job.new.sharing().requires);
+        let workers = self.queues[&job.queue].shares.workers.iter();
+        let (quarantined, others): (Vec<_>, Vec<_>) = workers
+            .filter(|(worker, _)| required <= gpus(&resources(**worker)))
+            .partition(|(_, record)| record.state == WorkerState::Quarantined);
+        let is_present = |worker| self.sessions.iter().any(|it| self.workers[it] == worker);
+        let (free, busy): (Vec<_>, Vec<_>) = others
+            .into_iter()
+            .map(|(worker, _)| *worker)
+            .partition(|worker| self.fits(job, *worker));
+        if free.into_iter().any(is_present) {
+            None
+        } else if busy.is_empty() && !quarantined.is_empty() {
+            Some(Rule::Quarantine)
+        } else {
+            (required > 0).then_some(Rule::Resources)
+        }
+    }
+
+    /// Returns the ready jobs that compete with a job for its workers: they have the same priority and requirements, and are
+    /// neither held back by a limit nor behind a job with their concurrency key.
+    pub(super) fn rivals(&self, job: &ModelJob) -> Vec<&ModelJob> {
+        let mut rivals = self.order(job.queue, |other| {
+            (other.new.priority, &other.new.sharing().requires)
+                == (job.new.priority, &job.new.sharing().requires)
+                && self.is_limited(other) == (false, false)
+        });
+        let mut seen = std::collections::BTreeSet::new();
+        rivals.retain(|other| {
+            let key = other.new.sharing().concurrency_key.clone();
+            key.is_none() || seen.insert(key)
+        });
+        rivals
     }
 
     /// Returns the ready jobs that a worker can run and that are not behind a job with the same concurrency key, in their order.

@@ -87,9 +87,9 @@ impl Pair {
             let order = self
                 .model
                 .order(number, |job| !job.new.sharing().is_keyed());
-            for view in page {
+            for view in &page {
                 let job = jobs().find(|job| job.id == view.id).unwrap();
-                compare(&view, job);
+                compare(view, job);
                 let ahead = order.iter().position(|other| other.id == job.id);
                 compare_rules(&view.waiting, job, row.paused, ahead.filter(|_| is_exact));
                 if job.state == State::Ready {
@@ -98,6 +98,12 @@ impl Pair {
                         (names(Rule::Concurrency), names(Rule::Rate)),
                         self.model.is_limited(job)
                     );
+                    let lacks = [Rule::Resources, Rule::Quarantine].into_iter();
+                    assert_eq!(
+                        Vec::from_iter(lacks.filter(|rule| names(*rule))),
+                        Vec::from_iter(self.model.lacks_worker(job))
+                    );
+                    self.compare_turns(&page, job, row.settings.fairness);
                 }
             }
             for (worker, record) in &row.shares.workers {
@@ -138,6 +144,26 @@ impl Pair {
         expected.sort();
         assert!(open.eq(expected));
         self.check_promises();
+    }
+
+    /// Checks that of the fairness keys that compete for the same workers, all but one wait for their turn, and that a job waits
+    /// for no turn without another key.
+    fn compare_turns(&self, page: &[JobView], job: &ModelJob, fairness: Fairness) {
+        let waits = |job: &ModelJob| {
+            let view = page.iter().find(|view| view.id == job.id).unwrap();
+            view.waiting.iter().any(|it| it.rule == Rule::Fairness)
+        };
+        let is_other = |other: &&ModelJob| {
+            fairness == Fairness::Weighted
+                && other.new.priority == job.new.priority
+                && other.new.sharing().fairness_key != job.new.sharing().fairness_key
+        };
+        let ready = self.model.order(job.queue, |_| true);
+        assert!(!waits(job) || ready.iter().any(is_other));
+        let rivals = self.model.rivals(job);
+        if rivals.iter().any(|rival| rival.id == job.id) && !waits(job) {
+            assert!(rivals.into_iter().filter(is_other).all(waits));
+        }
     }
 
     /// Checks guarantees independently of the model.
