@@ -4,8 +4,8 @@ use crate::context::Context;
 use crate::errors::{Exit, Failure, Outcome};
 use std::io::{self, IsTerminal, Write};
 
-/// Returns if `--yes` was given or the user confirms the question. Without a terminal `--yes` is required, so that
-/// scripts do not wait for an answer.
+/// Succeeds if `--yes` was given or the user confirms the question. Without a terminal, `--yes` is required, so that scripts do
+/// not wait for an answer.
 pub(crate) fn confirm(context: Context, yes: bool, question: &str) -> Outcome {
     if yes {
         return Ok(());

@@ -6,23 +6,23 @@ use quorate_core::runtime::{Pattern, Settings};
 use quorate_leader_election::Election;
 use quorate_work_queue::Queue;
 
-/// Returns the work queue. It connects with the first request.
+/// Returns a client of the work queue. It connects with the first request.
 pub(crate) fn queue(flags: &ClientFlags) -> Outcome<Queue> {
     queue_of(&Settings::load(Pattern::WorkQueue, &flags.values)?)
 }
 
-/// Returns the work queue of settings that are loaded.
+/// Returns a client of the work queue, for settings that are already loaded.
 pub(crate) fn queue_of(settings: &Settings) -> Outcome<Queue> {
     Queue::connect_with(&settings.cluster()?).map_err(|error| wrong(&error))
 }
 
-/// Returns leader election. It connects with the first request.
+/// Returns a client of leader election. It connects with the first request.
 pub(crate) fn election(flags: &ClientFlags) -> Outcome<Election> {
     let settings = Settings::load(Pattern::LeaderElection, &flags.values)?;
     Election::connect_with(&settings.cluster()?).map_err(|error| wrong(&error))
 }
 
-/// Returns the nodes of the cluster that the settings name, for any pattern.
+/// Returns a client that administers the cluster that the settings name. It works for every pattern.
 pub(crate) fn cluster(settings: &Settings) -> Outcome<quorate_core::client::Cluster> {
     let cluster = quorate_core::client::Cluster::new(&settings.cluster()?);
     cluster.map_err(|error| wrong(&error))

@@ -1,6 +1,6 @@
 //! Failures of commands: a message for users and an exit code for scripts.
 //!
-//! The exit codes are those of all containers.
+//! The exit codes are the same as those of the servers and sidecars.
 
 use quorate_core::error::{Code, Error, Kind};
 use quorate_core::runtime;

@@ -1,7 +1,7 @@
 //! The command line of Quorate.
 //!
-//! `cmd` has one file per command. `output` and `errors` define what a command prints and how the process exits.
-//! `submit` contains the parts of that command that are not about its arguments.
+//! `cmd` has one file per command. `output` and `errors` define what a command prints and how the process exits. `submit` reads
+//! the input of `quorate submit` and turns it into jobs.
 
 mod args;
 mod cmd;
@@ -23,7 +23,7 @@ use quorate_core::output::Destination;
 use quorate_core::{supervisor, text};
 use std::process::ExitCode;
 
-/// The allocator of glibc needs a sixth more processor time for a request.
+/// With the allocator of glibc, a request needs a sixth more processor time than with mimalloc.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

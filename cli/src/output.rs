@@ -107,7 +107,8 @@ impl Output {
         }
     }
 
-    /// Prints a note like [`Output::note`], but does not wait for the terminal, because other processes depend on this one.
+    /// Prints a note like [`Output::note`], but never blocks on the terminal. It is for commands that supervise other processes
+    /// and must not stall.
     pub(crate) fn status(self, text: impl std::fmt::Display) {
         if self.notes {
             Destination::Stderr.line(printable(&text.to_string()));
@@ -115,7 +116,7 @@ impl Output {
     }
 }
 
-/// Prints bytes to stdout. They are unchanged unless it is a terminal, which the bytes must not control.
+/// Prints bytes to stdout. If stdout is a terminal, control characters are removed. Otherwise, the bytes are unchanged.
 pub(crate) fn write_out(bytes: &[u8]) -> Outcome {
     if io::stdout().is_terminal() {
         return write(printable(&String::from_utf8_lossy(bytes)).as_bytes());

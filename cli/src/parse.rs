@@ -82,7 +82,7 @@ pub(crate) fn or_off<T, E: ToString>(
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OrOff<T>(pub(crate) Option<T>);
 
-/// Parses one of these names, which an enum has in JSON.
+/// Returns a parser that accepts one of `names`, which are the names of variants of the enum `T` in JSON.
 pub(crate) fn choice<T>(names: &'static [&'static str]) -> impl TypedValueParser<Value = T>
 where
     T: DeserializeOwned + Clone + Send + Sync + 'static,

@@ -1,8 +1,8 @@
 //! Runs as process 1 of a container whose command starts other programs (`work`, `run`).
 //!
-//! Process 1 adopts all orphans of the container, which stay zombies until it waits for them, and the kernel drops
-//! signals that it does not handle. So in this place the program starts itself again as an ordinary process, forwards
-//! signals to it, reaps all processes, and exits with its exit code. Servers start no programs and do not need this.
+//! Process 1 adopts all orphans of the container, which stay zombies until it waits for them, and the kernel drops signals that
+//! it does not handle. As process 1, the program therefore starts itself again as a child, forwards signals to that child,
+//! reaps all processes, and exits with the child's exit code. Servers start no programs and do not need this.
 
 use crate::errors::Exit;
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, wait};
@@ -26,7 +26,8 @@ const FORWARDED: &[Forwarded] = &[
     (SignalKind::user_defined2, Signal::USR2),
 ];
 
-/// Runs as process 1 if this is process 1 and its command starts programs. Call it first in `main`.
+/// If this is process 1 and its command starts programs, runs the command in a child and returns the child's exit code.
+/// Otherwise, returns `None`. Call it at the start of `main`.
 pub(crate) fn intercept() -> Option<ExitCode> {
     let starts = std::env::args().any(|argument| STARTERS.contains(&argument.as_str()));
     if std::process::id() != 1 || !starts {

@@ -17,19 +17,20 @@ use std::cell::RefCell;
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-/// The time after which a request returns although nothing was logged, because progress and reasons also change without that.
+/// The interval at which a job or a queue is read again even if its state has not changed. Progress and the reasons for waiting
+/// change without an entry in the replicated log.
 const REFRESH: Duration = Duration::from_millis(500);
-/// The same for a batch, which shows no progress of single jobs.
+/// The same interval for a batch. It is longer, because the bar of a batch does not show the progress of single jobs.
 const BATCH_REFRESH: Duration = Duration::from_secs(2);
 /// The minimum time between two requests.
 const PAUSE: Duration = Duration::from_millis(100);
 /// A command gives up if the cluster does not respond for this time.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
-/// Without a terminal, the reason for waiting is printed once there has been one for this time.
+/// Without a terminal, the reason why nothing runs is printed after the wait has lasted this long.
 const WAITING_NOTE_AFTER: Duration = Duration::from_millis(2_500);
 /// Maximum number of dead jobs to describe.
 const DEAD_MAX: usize = 3;
-/// Maximum number of jobs of a batch among which they are searched.
+/// Maximum number of jobs of a batch that are searched for dead ones.
 const CHILDREN_MAX: usize = 10_000;
 
 /// The state of a job, a batch or a queue, and how it is shown.
@@ -43,14 +44,15 @@ struct Snapshot<T> {
     waiting: String,
     /// Text that stays above the bar.
     notice: String,
-    /// Whether the result is positive. `None` while there is none.
+    /// Whether the job, batch or queue has ended successfully. `None` until it has ended.
     succeeded: Option<bool>,
 }
 
-/// Shows a job, a batch or a queue until it is final. Fails if the result is negative.
+/// Shows a job, a batch or a queue until it is final. Fails unless it has ended successfully.
 ///
-/// Terminals show a progress bar and then a table. Scripts receive a document for each `change`. `get` receives the previous
-/// view, and waits for a change if there is one.
+/// A terminal shows a progress bar and then a table. With JSON or YAML output, a document is printed whenever the result of
+/// `change` differs from the previous one. `get` fetches the next snapshot. It receives the previous view, if there is one, and
+/// then waits for a change or for the next refresh.
 async fn watch<T: Render, C: PartialEq>(
     output: Output,
     subject: String,
@@ -122,7 +124,8 @@ async fn watch<T: Render, C: PartialEq>(
     }
 }
 
-/// Watches until the end, or until Ctrl-C, which ends only this command. `command` has the subcommands for `id`.
+/// Runs `watching` until it ends or the user presses Ctrl-C, which does not cancel the job or batch `id`. The message then
+/// suggests the subcommands `watch` and `cancel` of `command`, which is `jobs` or `batch`.
 async fn interruptible(
     watching: impl Future<Output = Outcome>,
     command: &str,
@@ -139,9 +142,9 @@ async fn interruptible(
     }
 }
 
-/// Watches a batch. A batch that is held by a dead job waits for an operator, so it is watched further.
+/// Watches a batch. A batch that is held by a dead job waits for an operator, so the command continues to watch it.
 pub(crate) async fn watch_batch(queue: &Queue, batch: &Batch, context: Context) -> Outcome {
-    // The dead jobs, for the state in which they were read.
+    // Caches the description of the dead jobs, together with the state of the batch in which it was read.
     let notice = RefCell::new((None, String::new()));
     let get = async |previous: Option<&BatchView>| {
         let view = match previous {
@@ -160,7 +163,7 @@ pub(crate) async fn watch_batch(queue: &Queue, batch: &Batch, context: Context) 
                 join.map(|join| details(&join.waiting)).unwrap_or_default()
             }
             None if view.counts.leased == 0 => {
-                // The jobs can be in other queues than that of the batch.
+                // An error is ignored, because the jobs can be in queues other than that of the batch.
                 let queue = queue.inspect(view.queue.as_str()).await;
                 queue
                     .map(|queue| details(&queue.waiting))
@@ -188,7 +191,7 @@ pub(crate) async fn watch_batch(queue: &Queue, batch: &Batch, context: Context) 
     interruptible(watching, "batch", batch.id()).await
 }
 
-/// Describes the first dead jobs that hold a batch or have ended it, as far as they can be read.
+/// Describes the first dead jobs that hold a batch or have ended it, and skips those that cannot be read.
 async fn dead_jobs(queue: &Queue, batch: &Batch, view: &BatchView) -> String {
     let ids = match (view.state, view.join) {
         (BatchState::Dead, Some(join)) => vec![join],
@@ -251,7 +254,7 @@ pub(crate) async fn watch_job(queue: &Queue, job: JobId, context: Context) -> Ou
     interruptible(watching, "jobs", job).await
 }
 
-/// Watches a queue until none of its jobs waits or runs, or with `drains` until its drain has ended.
+/// Watches a queue until none of its jobs waits or runs, or, if `drains` is true, until its drain has ended.
 pub(crate) async fn watch_queue(
     queue: &Queue,
     name: &str,

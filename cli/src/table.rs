@@ -7,7 +7,7 @@ use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
 /// Space between two columns.
 const GAP: &str = "  ";
-/// The width to which a text can be shortened.
+/// The minimum width to which a column is shortened.
 const COLUMN_MIN: usize = 10;
 
 /// Rows of text below headings, or a list of names and values.
@@ -104,8 +104,9 @@ impl Table {
         text
     }
 
-    /// Returns the widths of the columns that fit into `max` characters. Texts are shortened, the widest first, but not the
-    /// first column, because users copy the IDs there. If this is not sufficient, the last columns are left out.
+    /// Returns the widths of the columns that fit into `max` characters. The widest columns are shortened first. Right-aligned
+    /// columns are never shortened, and neither is the first one, because users copy IDs from it. If this is not sufficient,
+    /// the last columns are left out.
     fn widths(&self, max: Option<usize>) -> Vec<usize> {
         let mut widths: Vec<usize> = self.heads.iter().map(|head| head.width()).collect();
         for row in &self.rows {
@@ -114,7 +115,7 @@ impl Table {
                 *width = cell.width().max(*width);
             }
         }
-        // The terminal wraps the long values of a list of names and values.
+        // A list of names and values has no headings and is not shortened. The terminal wraps its long values.
         let Some(max) = max.filter(|_| !self.heads.is_empty()) else {
             return widths;
         };
@@ -162,7 +163,8 @@ impl Table {
     }
 }
 
-/// Returns a text that is at most `width` characters wide. The end of a path remains, which names the file.
+/// Returns a text that is at most `width` characters wide. An absolute path loses its beginning, because its end names the
+/// file.
 fn shortened(text: &str, width: usize) -> String {
     if text.width() <= width {
         return text.to_owned();

@@ -1,4 +1,5 @@
-//! The runtime of everything that a lease depends on: connections, replicas in this process, heartbeats and renewals.
+//! A separate tokio runtime for everything that a lease depends on: connections, replicas in this process, heartbeats and
+//! renewals.
 //!
 //! An application can block all threads of its own runtime, for example with a long computation. It must not lose its jobs
 //! and leaderships then, so these tasks run on separate threads. But an application that hangs forever must lose them.
@@ -19,10 +20,10 @@ pub const BLOCKED_MAX: Duration = Duration::from_secs(5 * 60);
 /// The interval at which the runtime of the application is probed.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The shortest time without a response that is logged.
+/// The application's runtime must be blocked for at least this long before a warning is logged.
 const BLOCKED_LOGGED: Duration = Duration::from_secs(2);
 
-/// It has two threads, because one of them may wait for the file system when it reloads a token.
+/// The background runtime. It has two threads, because one of them may wait for the file system when it reloads a token.
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
     Builder::new_multi_thread()
         .worker_threads(2)
@@ -34,8 +35,8 @@ static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
         )
 });
 
-/// Returns the background runtime. The current runtime takes its place in tests with virtual time, and in the programs of
-/// Quorate, which never block it.
+/// Returns the background runtime. In tests with virtual time, returns the current runtime instead. The same applies in the
+/// programs of Quorate, which never block their runtime.
 pub fn handle() -> Handle {
     if standalone::is_quorate_program() || clock::is_virtual() {
         Handle::current()
@@ -44,7 +45,7 @@ pub fn handle() -> Handle {
     }
 }
 
-/// Runs a task on the background runtime. The task must end with its owner, because this runtime never ends.
+/// Runs a task on the background runtime. The caller must make sure that the task ends, because this runtime never shuts down.
 pub fn spawn<F>(task: F) -> JoinHandle<F::Output>
 where
     F: Future<Output: Send> + Send + 'static,
@@ -66,7 +67,7 @@ impl RuntimeMonitor {
         Self { is_hung }
     }
 
-    /// Whether the runtime has not responded for the limit, or has ended.
+    /// Whether the monitored runtime has been blocked for at least `limit`, or has shut down.
     pub fn is_hung(&self) -> bool {
         self.is_hung.load(Ordering::Relaxed)
     }
@@ -74,7 +75,8 @@ impl RuntimeMonitor {
 
 async fn monitor(runtime: Handle, limit: Duration, is_hung: Weak<AtomicBool>) {
     let mut probe = runtime.spawn(async {});
-    // The sum of the intervals excludes a pause of the whole process, which is not the fault of the application.
+    // This adds up probe intervals instead of reading a clock, so that a pause of the whole process does not count. Such a pause
+    // is not the fault of the application.
     let mut blocked = Duration::ZERO;
     while let Some(is_hung) = is_hung.upgrade() {
         match timeout(PROBE_INTERVAL, &mut probe).await {

@@ -1,7 +1,7 @@
 //! Counts the memory that a service holds for a client, such as a subscription or an answer that waits to be sent.
 //!
-//! The size of an answer is unknown until it arrives. [`FetchLimit`] therefore limits how many are on their way, and
-//! [`Budget::fetch`] counts each one from its arrival.
+//! An *answer* is the response to a query or a renewal. Its size is unknown until it arrives from the leader. [`FetchLimit`]
+//! therefore limits how many answers are in flight, and [`Budget::fetch`] counts the memory of each one as soon as it arrives.
 
 use crate::background;
 use crate::error::{Code, Error};
@@ -14,9 +14,9 @@ use tokio_util::task::AbortOnDropHandle;
 /// The delay after which a client should retry a request for which there was no memory.
 const RETRY_AFTER_MS: u64 = 100;
 
-/// The memory of one client. In a server, it is that of a connection, which is closed if it uses too much.
+/// Tracks the memory that one client uses. In a server, each connection is an account, and is closed if it uses too much.
 pub trait Account: std::fmt::Debug + Send + Sync {
-    /// Replaces `old` bytes of the client's memory by `new` ones.
+    /// Records that an allocation of the client has changed from `old` to `new` bytes.
     fn replace(&self, old: usize, new: usize);
     /// Whether the server must reject requests that need more memory.
     fn is_nearly_full(&self) -> bool;
@@ -26,7 +26,7 @@ pub trait Account: std::fmt::Debug + Send + Sync {
 #[derive(Clone, Debug, Default)]
 pub struct Budget(pub Option<Arc<dyn Account>>);
 
-/// Memory that counts until this is dropped.
+/// A guard that keeps memory charged to a client until it is dropped.
 #[derive(Debug, Default)]
 pub struct Counted(Budget, usize);
 
@@ -48,8 +48,8 @@ impl Budget {
         }
     }
 
-    /// Fetches an answer for a stream, and counts its `bytes`. This happens in a separate task, because nothing polls a stream
-    /// whose client does not read.
+    /// Awaits an answer for a stream, and counts its size, which the function `bytes` computes. This happens in a separate task,
+    /// because nothing polls a stream whose client does not read.
     ///
     /// # Errors
     /// The error of `answer`.
@@ -82,18 +82,18 @@ pub(crate) fn no_memory() -> Error {
     Error::new(Code::OverQuota, detail).retry_after_ms(RETRY_AFTER_MS)
 }
 
-/// Limits the answers that a server fetches at the same time. The leader creates the answers to all waiting queries together,
-/// before any of them counts.
+/// Limits the number of answers that a server fetches at the same time. The limit is needed because the leader creates the
+/// answers to all waiting queries at once, before the memory of any of them is counted.
 #[derive(Debug)]
 pub struct FetchLimit(Semaphore);
 
 impl FetchLimit {
-    /// Allows this number of answers.
+    /// Creates a limit of `answers` concurrent fetches.
     pub fn new(answers: usize) -> Self {
         Self(Semaphore::new(answers.min(Semaphore::MAX_PERMITS)))
     }
 
-    /// Waits until this number of answers may be fetched. Returns their permit, and the rest of the timeout.
+    /// Waits until this number of answers may be fetched. Returns their permit, and the time that is left of `timeout`.
     ///
     /// # Errors
     /// `over_quota` after the timeout.

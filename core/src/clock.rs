@@ -19,8 +19,8 @@ thread_local! {
     static VIRTUAL: Cell<Option<Origin>> = const { Cell::new(None) };
 }
 
-/// Lets all clocks of this thread follow the clock of tokio, which a test can pause, until the current runtime ends. Other
-/// threads still read the real clocks, so they cannot tell when a lease of this runtime expires.
+/// Switches this thread to *virtual time* until the current runtime ends: all its clocks follow the clock of tokio, which a test
+/// can pause. Other threads still read the real clocks, so they cannot tell when a lease of this runtime expires.
 ///
 /// # Panics
 /// The current runtime has several threads.
@@ -52,7 +52,7 @@ pub fn is_virtual() -> bool {
     VIRTUAL.get().is_some()
 }
 
-/// Whether a test has paused or advanced the clock of tokio. Otherwise, it shows the same time as the real clock.
+/// Whether a test has paused or advanced the clock of tokio. This is detected by comparing it with the real clock.
 pub fn tokio_is_paused() -> bool {
     let before = std::time::Instant::now();
     let tokio = Instant::now().into_std();

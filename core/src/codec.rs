@@ -6,15 +6,15 @@
 //! transparent, and tuples are concatenated. A variant is its number and its content. Every struct, and the content of
 //! every variant with several or named fields, is a *frame*: its length in bytes, then its fields in order.
 //!
-//! - Fields at the end of a frame that consist of zero bytes are omitted, so that builds that know different numbers of
-//!   fields write the same bytes while the new fields are unused.
+//! - Trailing fields whose bytes are all zero are omitted from a frame. Builds that know different numbers of fields therefore
+//!   write the same bytes while the new fields are unused.
 //! - A field that is absent is decoded from zeros: 0, `false`, `None`, empty, the first variant.
 //! - Unread bytes at the end of a frame and unknown variants are an error, which reports that a newer version wrote the
 //!   value. Nothing is skipped.
 //!
-//! The type of a new field must therefore decode from zeros. [`crate::types::Name`] does not, but an `Option` of it
-//! does. A variant that may gain fields has named ones, or `{}`. Serde's attributes `untagged`, `tag`, `flatten` and
-//! `skip_serializing_if` do not work.
+//! The type of a new field must therefore decode from zeros. [`crate::types::Name`] does not, but an `Option` of it does. A
+//! variant that may gain fields must be declared with named fields, or with `{}`. Serde's attributes `untagged`, `tag`, `flatten`
+//! and `skip_serializing_if` do not work.
 //!
 //! This module is the only user of `bincode`, which is complete but unmaintained (RUSTSEC-2025-0141). Its input comes
 //! only from checksummed frames and from peers of the same cluster. Every value begins with the format tag. Decoding
@@ -66,8 +66,8 @@ pub fn encode_into<T: Serialize>(value: &T, out: &mut Vec<u8>) {
     write(value, out, Hints::Written);
 }
 
-/// Appends `value` to `out` as [`encode_into`] does, but with zeros in place of every [`hint`]. Returns whether there
-/// was one. Versions that differ only in their hints write the same bytes.
+/// Appends `value` to `out` as [`encode_into`] does, but with zeros in place of every [`hint`]. Returns whether the value
+/// contains a hint. Versions that differ only in their hints write the same bytes.
 pub fn encode_without_hints<T: Serialize>(value: &T, out: &mut Vec<u8>) -> bool {
     write(value, out, Hints::Omitted) == Hints::Found
 }
@@ -84,9 +84,9 @@ fn write<T: Serialize>(value: &T, out: &mut Vec<u8>, hints: Hints) -> Hints {
     buffer.hints
 }
 
-/// Marks a text or number that the next version may choose differently for the same outcome, such as the detail of an
-/// error: `#[serde(serialize_with = "codec::hint")]`. It is stored and sent, but state hashes and size limits must not
-/// depend on it. Its zero value must be encoded as one byte.
+/// Marks a field as a *hint*: a text or number that the next version may choose differently for the same outcome, such as the
+/// detail of an error. Use it as `#[serde(serialize_with = "codec::hint")]`. A hint is stored and sent, but state hashes and size
+/// limits must not depend on it. Its zero value must be encoded as one byte.
 pub fn hint<T: Serialize, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_newtype_struct(HINT, value)
 }

@@ -1,10 +1,11 @@
 //! The open connections of a listener, and the limits that all listeners share.
 //!
-//! Anyone who can reach a listener can open connections. A connection is therefore safe only after its authorization: by a
-//! certificate, or by a request that the listener accepts. Other connections are closed after [`AUTHORIZATION_MAX`]. A
-//! listener without a free connection closes another one for a new one: first those without authorization, then those
-//! without a request in progress, and of these one of the address with the most connections. Idle clients can therefore not
-//! keep others out.
+//! Anyone who can reach a listener can open connections. A connection may therefore stay open only once it is *authorized*,
+//! either by a certificate or by a request that the listener accepts. Other connections are closed after [`AUTHORIZATION_MAX`].
+//!
+//! A listener that has reached its limit closes an existing connection to make room for a new one. It prefers an unauthorized
+//! connection, and otherwise takes one without a request in progress. Within each group, it chooses from the address with the
+//! most connections. Idle clients therefore cannot keep others out.
 
 #![cfg_attr(
     not(all(feature = "replica", feature = "server")),
@@ -29,18 +30,19 @@ use tokio_util::sync::CancellationToken;
 /// The limit on the time from accepting a connection to its authorization, which includes the TLS handshake.
 const AUTHORIZATION_MAX: Duration = Duration::from_secs(5);
 
-/// The time that such a connection then has to close, in case its first request is on the way. The same applies after its
-/// token was removed.
+/// The time that an unauthorized connection has to close after that limit, in case its first request is in flight. A connection
+/// whose token was revoked gets the same time.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
 
-/// An authorized connection is idle this long after its last request. A busy client sends the next one earlier.
+/// An authorized connection counts as idle when this time has passed since its last request. A busy client sends its next request
+/// sooner.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
 
 /// The limit on the memory that a listener holds for its clients: requests in progress, and responses that clients have not
 /// received.
 const BYTES_MAX: usize = 128 << 20;
 
-/// The part of the memory of a process that a listener may use, as a divisor, if the process holds other data too.
+/// A listener may use the memory of its process divided by this number, if the process also holds other data.
 pub(crate) const MEMORY_SHARE: u64 = 16;
 
 /// The memory for a request or a response in addition to its data: its task, its stream, and its place in queues.
@@ -68,11 +70,11 @@ pub(crate) struct Connection {
     source: IpAddr,
     accepted: Instant,
     authorized: AtomicBool,
-    /// The principals of the tokens that it has used.
+    /// The principals of the tokens that the client has used on this connection.
     principals: Mutex<Vec<Principal>>,
     /// Cancelled when one of these tokens is no longer valid.
     revoked: CancellationToken,
-    /// The number of requests in progress, and the end of the last one.
+    /// The number of requests in progress. `last_request` is the time at which the last one ended.
     requests: AtomicUsize,
     last_request: Mutex<Instant>,
     bytes: AtomicUsize,
@@ -83,7 +85,7 @@ pub(crate) struct Connection {
 }
 
 impl Connections {
-    /// Creates a listener with at most `max` connections, which may use this memory in bytes.
+    /// Creates the state of a listener that allows at most `max` connections, and at most `memory_bytes` of memory for them.
     pub(crate) fn new(name: &'static str, max: usize, memory_bytes: u64) -> Arc<Self> {
         let share = usize::try_from(memory_bytes).unwrap_or(usize::MAX);
         Arc::new(Self {
@@ -96,7 +98,7 @@ impl Connections {
         })
     }
 
-    /// Accepts a connection as soon as there is a place for it.
+    /// Accepts a connection as soon as there is room for it.
     pub(crate) async fn accept(
         self: &Arc<Self>,
         listener: &TcpListener,
@@ -112,7 +114,7 @@ impl Connections {
         };
         // Small messages must not wait for more data. A socket that rejects an option is about to fail.
         let _ = stream.set_nodelay(true);
-        // In a burst, the connections must read their requests before later ones displace them.
+        // During a burst, the accepted connections must get a chance to read their requests before later ones displace them.
         if self.lock().len() > self.max / 2 {
             tokio::task::yield_now().await;
         }
@@ -120,12 +122,12 @@ impl Connections {
             if let Some(slot) = self.admit(from.ip()) {
                 return (stream, slot);
             }
-            // Another connection becomes idle without a notification.
+            // The wait has a timeout, because there is no notification when a connection becomes idle.
             let _ = timeout(IDLE_AFTER, self.ended.notified()).await;
         }
     }
 
-    /// Adds a connection, for which it closes another one if necessary. Returns `None` if all connections are in use.
+    /// Adds a connection, and closes another one to make room if necessary. Returns `None` if all connections are in use.
     pub(crate) fn admit(self: &Arc<Self>, from: IpAddr) -> Option<ConnectionSlot> {
         let mut open = self.lock();
         if open.len() >= self.max {
@@ -160,7 +162,7 @@ impl Connections {
         Some(ConnectionSlot(connection))
     }
 
-    /// Whether the memory in use, without `except` bytes, exceeds this number of quarters of the limit.
+    /// Whether the memory in use, minus `except` bytes, exceeds `quarters` / 4 of the limit.
     fn exceeds(&self, except: usize, quarters: usize) -> bool {
         self.bytes.load(Ordering::Relaxed) > except + self.bytes_max / 4 * quarters
     }
@@ -176,7 +178,8 @@ impl Connections {
         }
     }
 
-    /// Closes the connections that have used a token which is no longer valid. Their short requests can end.
+    /// Closes the connections that have used a token which is no longer valid. Their requests in progress get `CLOSE_MAX` to
+    /// finish.
     pub(crate) fn close_revoked(&self, is_valid: impl Fn(&Principal) -> bool) {
         for connection in &*self.lock() {
             if !connection.principals().iter().all(&is_valid) {
@@ -210,7 +213,8 @@ async fn when_woken<T>(future: impl Future<Output = T>) -> T {
     set.select_next_some().await
 }
 
-/// Returns what counts as one address. A host with IPv6 usually has a network of 64 bits.
+/// Returns the address under which the connections of a client are counted. For IPv6, this is the /64 network, because a host
+/// usually owns all of it.
 fn source(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => Ipv6Addr::from_bits(v6.to_bits() >> 64 << 64).into(),
@@ -250,7 +254,7 @@ impl Drop for ConnectionSlot {
 }
 
 impl Connection {
-    /// Protects the connection from the limits for clients without authorization.
+    /// Marks the connection as authorized, which exempts it from the authorization deadline.
     pub(crate) fn authorize(&self) {
         self.authorized.store(true, Ordering::Relaxed);
     }
@@ -280,18 +284,18 @@ impl Connection {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Returns the end of the time for the authorization.
+    /// Returns the time by which the connection must be authorized.
     pub(crate) fn authorization_deadline(&self) -> Instant {
         self.accepted + AUTHORIZATION_MAX
     }
 
-    /// Protects the connection while a request is in progress.
+    /// Marks the connection as in use until the result is dropped, so that it is not closed as idle.
     pub(crate) fn begin_request(self: &Arc<Self>) -> RequestInProgress {
         self.requests.fetch_add(1, Ordering::Relaxed);
         RequestInProgress(Arc::clone(self))
     }
 
-    /// Returns whether the connection is authorized, and since when it is idle. Returns `None` if it is in use.
+    /// Returns whether the connection is authorized, and for how long it has been idle. Returns `None` if it is in use.
     fn idle(&self) -> Option<(bool, Duration)> {
         if !self.authorized.load(Ordering::Relaxed) {
             return Some((false, self.accepted.elapsed()));
@@ -307,8 +311,8 @@ impl Connection {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Drives a connection of hyper until its end. After `stop`, the requests in progress can end. `shut_down` is its method
-    /// `graceful_shutdown`.
+    /// Drives a hyper connection until it ends. When `stop` is cancelled, the requests in progress may still finish. `shut_down`
+    /// must be the `graceful_shutdown` method of the connection.
     pub(crate) async fn drive<C>(
         &self,
         connection: C,
@@ -324,7 +328,7 @@ impl Connection {
                 self.revoked.cancelled().await;
             }
         };
-        // Returns the time that the connection then has to end.
+        // Completes when the connection must shut down, and returns how long the shutdown may take.
         let shutting_down = async {
             tokio::select! {
                 () = unauthorized => CLOSE_MAX,
@@ -397,7 +401,7 @@ impl Memory {
         self.bytes
     }
 
-    /// Whether all other data of the listener exceeds this number of quarters of its limit.
+    /// Whether the memory that the listener holds, apart from this value, exceeds `quarters` / 4 of its limit.
     pub(crate) fn others_exceed_quarters(&self, quarters: usize) -> bool {
         self.connection.listener.exceeds(self.bytes, quarters)
     }
@@ -408,7 +412,7 @@ impl Memory {
         self.connection.replace(old, bytes);
     }
 
-    /// Returns the same data, whose memory counts until the last copy is dropped.
+    /// Wraps `data`, so that its memory is counted until the last clone of the result is dropped.
     pub(crate) fn hold(mut self, data: bytes::Bytes) -> bytes::Bytes {
         struct Counted(
             bytes::Bytes,

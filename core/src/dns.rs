@@ -1,7 +1,7 @@
 //! Finds the addresses of a host.
 //!
-//! An attempt to connect has a second or two, but DNS can take much longer, for example 5 s if the first name server is down.
-//! A lookup therefore continues after the attempt that started it, and a later attempt uses its result.
+//! An attempt to connect times out after a second or two, but DNS can take much longer, for example 5 s if the first name server
+//! is down. A lookup therefore continues after the attempt that started it, and a later attempt uses its result.
 
 use futures::future::BoxFuture;
 use std::io;
@@ -24,7 +24,7 @@ pub struct HostAddresses {
     host: Arc<str>,
     age_max: Duration,
     look_up: LookUp,
-    /// Allows one lookup at a time, because each one blocks a thread until the resolver of the system ends it.
+    /// Allows one lookup at a time, because each one blocks a thread until the resolver of the system returns.
     looking_up: Arc<Semaphore>,
     last: watch::Sender<Option<Lookup>>,
 }
@@ -37,7 +37,7 @@ struct Lookup {
 }
 
 impl HostAddresses {
-    /// Creates the addresses of a name or an IP address. The result of a lookup is used for at most `age_max`.
+    /// Creates an empty cache for `host`, which is a name or an IP address. The result of a lookup is used for at most `age_max`.
     pub fn new(host: &str, age_max: Duration) -> Self {
         Self {
             host: host.trim_matches(['[', ']']).into(),
@@ -54,7 +54,7 @@ impl HostAddresses {
         Self { look_up, ..self }
     }
 
-    /// Starts a lookup and returns the addresses, with port 0. If none is known, it waits for at most `wait`.
+    /// Starts a lookup and returns the addresses, with port 0. If no address is known yet, waits up to `wait` for the lookup.
     ///
     /// # Errors
     /// The lookup has failed or has not finished.

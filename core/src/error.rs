@@ -1,6 +1,5 @@
-//! The error type of all patterns and the table of error codes. Every error has a [`Code`], which determines the HTTP
-//! status and the gRPC status, and a [`Kind`], which determines whether a retry is safe. The kind is usually that of
-//! the code.
+//! The error type of all patterns and the table of error codes. Every error has a [`Code`], which determines the HTTP status and
+//! the gRPC status, and a [`Kind`], which determines whether a retry is safe. The code usually implies the kind.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 use crate::codec;
@@ -19,7 +18,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Returns the name of the kind in the field `outcome` of a problem and in the metadata of gRPC errors.
+    /// Returns the name of the kind, as it appears in the field `outcome` of a `Problem` and in the metadata of gRPC errors.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Rejected => "rejected",
@@ -47,7 +46,7 @@ macro_rules! codes {
             /// All codes, for tables in the documentation and for tests.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
-            /// Returns the name of the code in `code` of a problem and in `ErrorInfo.reason`.
+            /// Returns the name of the code, as it appears in the field `code` of a `Problem` and in `ErrorInfo.reason`.
             pub const fn as_str(self) -> &'static str { match self { $(Self::$variant => $name,)* } }
             /// Returns the HTTP status.
             pub const fn http_status(self) -> u16 { match self { $(Self::$variant => $http,)* } }
@@ -218,10 +217,12 @@ impl Error {
         self
     }
 
-    /// Returns the error of an operation whose last attempt failed with `self`. `unknown` stores the error of an
-    /// earlier attempt that may have been executed. After such an attempt, the operation is never reported as not
-    /// executed. It is not reported as rejected either if the retry was rejected before its stored response could be
-    /// found, for example because a token or the client stream has expired.
+    /// Returns the error to report for an operation whose latest attempt failed with `self`. Across the attempts, `unknown`
+    /// stores the error of the last one that may have been executed.
+    ///
+    /// After such an attempt, the stored error replaces every later error that would wrongly suggest that the operation was not
+    /// executed. These are all retryable errors, and the rejections that happen before the server looks for a stored response,
+    /// for example because a token or the client stream has expired.
     #[must_use]
     pub fn after(self, unknown: &mut Option<Self>) -> Self {
         let says_not_done = match self.outcome {

@@ -36,8 +36,8 @@ pub(crate) fn warn_if_public(path: &Path) {
     }
 }
 
-/// The inode, the time of its last change and the size of a file. Kubernetes replaces secrets behind a symbolic link,
-/// which changes the inode.
+/// Identifies a version of a file: its inode, its change time in seconds and nanoseconds, and its size. The inode is needed
+/// because Kubernetes updates a secret by replacing the file behind a symbolic link.
 type Stamp = Option<(u64, i64, i64, u64)>;
 
 type Load<T> = Box<dyn Fn() -> Result<T, String> + Send + Sync>;
@@ -123,7 +123,7 @@ impl<T> Reloaded<T> {
         if !has_changed && now.saturating_duration_since(state.loaded) < LOAD_INTERVAL {
             return;
         }
-        // This is stored after a failure as well, so that it is logged once.
+        // The stamps are updated even if loading fails, so that the failure is logged only once.
         state.stamps = stamps;
         state.loaded = now;
         match (self.load)() {

@@ -1,4 +1,5 @@
-//! Recognizes a server that does not speak HTTP/2 over the client's kind of connection, by the first byte that it sends.
+//! Detects a *mismatch*: a server that the client cannot use with its settings, for example because the server requires TLS or
+//! does not speak HTTP/2. The first byte that the server sends, its *greeting*, reveals this.
 //!
 //! Without this, the HTTP/2 library would report a malformed frame, and the client could not know that the server has
 //! accepted no request.
@@ -10,27 +11,27 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The kind of the errors of [`mismatch`]. Sockets do not return it. The HTTP/2 library keeps only the kind and the text of
-/// an error.
+/// The error kind that identifies the errors of [`mismatch`]. Sockets never return it. A kind is used because the HTTP/2 library
+/// keeps only the kind and the text of an error.
 const MISMATCH: io::ErrorKind = io::ErrorKind::Unsupported;
 
 /// The first byte of a TLS alert, with which a server rejects a client without TLS.
 const TLS_ALERT: u8 = 0x15;
 
-/// Returns the error of a connection that the settings of the client make impossible.
+/// Returns the error for a connection that cannot work with the settings of the client.
 pub(crate) fn mismatch(problem: impl Into<String>) -> io::Error {
     io::Error::new(MISMATCH, problem.into())
 }
 
-/// Whether this is such an error, so that the server has accepted no request.
+/// Whether the error reports a mismatch, in which case the server has accepted no request.
 #[cfg(feature = "client")]
 pub(crate) fn is_mismatch(error: &(dyn std::error::Error + 'static)) -> bool {
     let error = error.downcast_ref::<io::Error>();
     error.is_some_and(|error| error.kind() == MISMATCH)
 }
 
-/// The problem of the last connection to a server, if the settings of the client make it impossible. A request that waits
-/// for a connection may receive another error.
+/// The mismatch that the last connection to a server has revealed, if any. It is stored because a request that waits for the
+/// connection may receive a different error.
 #[derive(Clone, Debug, Default)]
 pub struct Mismatch(Arc<Mutex<Option<String>>>);
 
@@ -67,7 +68,8 @@ impl<S> Greeted<S> {
 }
 
 impl<S: AsyncRead + Unpin> Greeted<S> {
-    /// Returns the error of a write. A server that rejects the connection can close it before its reason is read.
+    /// Passes on the result of a write. If a write fails before the greeting was read, this tries to read the greeting for a
+    /// better error, because a server that rejects the connection may close it right after sending the reason.
     fn written<T>(
         &mut self,
         context: &mut Context<'_>,
@@ -99,7 +101,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Greeted<S> {
             return Poll::Ready(read);
         };
         let problem = match (&read, buffer.filled().get(start)) {
-            // The server begins with a short frame, whose length has three bytes.
+            // An HTTP/2 server begins with the three-byte length of a short frame, so its first byte is 0.
             (Ok(()), Some(0)) => None,
             (Ok(()), Some(&TLS_ALERT)) => Some(format!(
                 "{server} requires TLS; write https:// in front of its address"

@@ -22,7 +22,7 @@ type CheckedBody = MapFrame<Body, fn(Frame<Bytes>) -> Frame<Bytes>>;
 /// A connection to a gRPC server, for the generated clients.
 pub type Channel = MapResponse<transport::Channel, fn(Response<Body>) -> Response<CheckedBody>>;
 
-/// Returns the connection with every response checked.
+/// Wraps a connection, so that a malformed `grpc-status-details-bin` is removed from every response.
 pub fn checked(channel: transport::Channel) -> Channel {
     MapResponse::new(channel, check_response)
 }

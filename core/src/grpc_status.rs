@@ -1,9 +1,9 @@
 //! Converts [`Error`] to a gRPC status and back, for servers and clients.
 //!
-//! A status contains the code as `ErrorInfo.reason` (google.rpc, domain `quorate`), the [`Kind`](crate::error::Kind) as
-//! `outcome` in `ErrorInfo.metadata`, and the delay before a retry as `RetryInfo`. A status without `ErrorInfo` comes
-//! from a proxy, a lost connection or another kind of server. It proves that the operation was not executed only if its
-//! code is a rejection that precedes execution. All others become `outcome_unknown`.
+//! A status contains the code as `ErrorInfo.reason` (google.rpc, domain `quorate`), the [`Kind`](crate::error::Kind) as `outcome`
+//! in `ErrorInfo.metadata`, and the delay before a retry as `RetryInfo`. A status without `ErrorInfo` comes from a proxy, a lost
+//! connection or another kind of server. Such a status counts as a rejection only if its code is one that servers return before
+//! they execute a request. All other codes become `outcome_unknown`.
 
 use crate::error::{Code, Error};
 use std::collections::HashMap;
@@ -59,7 +59,7 @@ fn foreign(code: tonic::Code) -> Code {
         tonic::Code::PermissionDenied => Code::Forbidden,
         tonic::Code::NotFound => Code::NotFound,
         tonic::Code::Unimplemented => Code::Unimplemented,
-        // tonic returns this status if a message exceeds the limit of its decoder.
+        // tonic returns this status if a decompressed message exceeds the limit of its decoder.
         tonic::Code::ResourceExhausted => Code::TooLarge,
         _ => Code::OutcomeUnknown,
     }

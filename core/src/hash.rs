@@ -26,7 +26,7 @@ pub fn of_text(bytes: impl IntoIterator<Item = u8>) -> u64 {
         }))
 }
 
-/// Returns `hash` combined with these bytes and their number.
+/// Returns `hash` combined with `bytes` and their length.
 pub fn fold_bytes(hash: u64, bytes: &[u8]) -> u64 {
     let mut hash = hash ^ (bytes.len() as u64).wrapping_mul(ODD);
     let mut words = bytes.chunks_exact(8);

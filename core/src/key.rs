@@ -1,5 +1,5 @@
-//! The keys that make retries safe, as requests contain them: an `Idempotency-Key`, or the number of a request in a
-//! client stream.
+//! Reads the keys that make retries safe from requests. A key is either an `Idempotency-Key`, or the sequence number of a request
+//! in a *client stream*, which is a series of numbered requests from one client (see `sequence.rs`).
 
 use crate::error::Error;
 use crate::machine::OpKey;
@@ -76,8 +76,8 @@ impl OpKey {
     }
 }
 
-/// Returns the key of a gRPC call, if its metadata contains one. `method` scopes an idempotency key. `request` returns
-/// the request as it arrived.
+/// Returns the key of a gRPC call, if its metadata contains one. `method` scopes an idempotency key. `request` returns the
+/// encoded request, which is hashed if the metadata contains no hash.
 ///
 /// # Errors
 /// The metadata contains two keys, or one that is malformed.

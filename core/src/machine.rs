@@ -5,6 +5,11 @@
 //! [`LeaderState`] is the state that only the leader has and may lose at any time, such as expiry timers of leases and
 //! coalesced progress. A timer must never end a lease early. Losing the timers is safe, because a new leader restarts each of
 //! them with the full duration of its lease.
+//!
+//! A *group* is one Raft group: a replicated log and the replicas that apply it. Each group has one counter, from which all its
+//! fencing tokens and IDs come. An *operation* is a command together with its origin, and one log entry can contain many
+//! operations. A command *finds nothing* if it has nothing to return yet, like a lease request on an empty queue. Such a
+//! command can wait on the leader as a long poll.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 use crate::error::Error;
@@ -16,8 +21,8 @@ use std::fmt::Debug;
 /// Identifies a retry as the same operation, so that it is executed once.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum OpKey {
-    /// An operation of a client stream, which was opened in the log. Operations of an unknown stream are rejected with
-    /// `session_expired` and never executed.
+    /// An operation of a *client stream*, which is a sequence of numbered operations that a client opens with the logged
+    /// request `OpenStream`. Operations of an unknown stream are rejected with `session_expired` and never executed.
     Stream {
         /// The ID of the stream, which the reply to `OpenStream` contains.
         stream: u64,
@@ -70,7 +75,7 @@ pub struct ApplyContext<'a, E> {
     pub level: u16,
     /// The principal that requested the current operation.
     pub principal: &'a Principal,
-    /// The last fencing token of the group that was issued.
+    /// The last fencing token that the group has issued.
     pub token_last: &'a mut FencingToken,
     /// The events, in order. Followers use them only to inform observers.
     pub events: &'a mut Vec<E>,
@@ -98,7 +103,8 @@ pub(crate) fn next_number(last: &mut FencingToken) -> FencingToken {
     *last
 }
 
-/// The effect of a command on the size of the state. When memory runs low, the leader rejects commands in this order.
+/// The effect of a command on the size of the state. As memory runs low, the leader begins to reject these kinds of commands in
+/// the order in which they are listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Growth {
     /// The command adds data, such as new jobs.
@@ -116,7 +122,8 @@ pub enum Growth {
 pub struct WaitKey {
     /// The object, for example a queue.
     pub object: Name,
-    /// Separates operations that accept different things, so that one that finds nothing does not hold back the others.
+    /// Operations of one class accept the same things, such as the same jobs. An operation that finds nothing holds back only
+    /// the later operations of its own class.
     pub class: u64,
 }
 
@@ -134,7 +141,7 @@ pub trait StateMachine: Sized + Send + 'static {
     type Command: Serialize + DeserializeOwned + Clone + Debug + PartialEq + Send + 'static;
     /// The reply to a command. It must be small, because it is stored for retries.
     type Reply: Serialize + DeserializeOwned + Clone + Debug + PartialEq + Send + 'static;
-    /// A query of the state. The leader answers it after a ReadIndex.
+    /// A query of the state. The leader answers it after a majority has confirmed its leadership (Raft's ReadIndex).
     type Query: Serialize + DeserializeOwned + Clone + Debug + Send + 'static;
     /// The answer to a query. Its size is limited by paging.
     type Answer: Serialize + DeserializeOwned + Clone + Debug + Send + 'static;
@@ -175,17 +182,18 @@ pub trait StateMachine: Sized + Send + 'static {
         Growth::Continues
     }
 
-    /// Returns approximately how much memory the state needs, in bytes. Only the leader uses it, to reject commands before
-    /// they are logged. It is therefore not part of the replicated behavior, and versions may differ in it.
+    /// Returns approximately how much memory the state needs, in bytes. Only the leader uses it, to reject commands before they
+    /// are logged. It is therefore not part of the replicated behavior, and different versions may return different estimates.
     fn memory_bytes(&self) -> u64 {
         0
     }
 
-    /// Removes the part of a command that starts new work after it has completed other work. The leader does this before it
-    /// logs the command when memory runs low.
+    /// Changes a command that both completes work and starts new work, so that it only completes work. An example is a command
+    /// that completes a job and leases the next one. When memory runs low, the leader calls this before it logs the command.
     fn start_no_work(_: &mut Self::Command) {}
 
-    /// Replaces a command of the leader itself, for which there is no memory at this time, with one that tries again later.
+    /// Changes a command that the leader itself has created, so that its work is retried later. The leader calls this with the
+    /// current log time if there is not enough memory for the command.
     fn postpone(_: &mut Self::Command, _: LogTime) {}
 
     /// Returns a command that removes some of the data that is stored only for inspection. The leader proposes it when
@@ -197,8 +205,8 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Returns the empty state.
     fn new() -> Self;
 
-    /// Advances the time to `ctx.time` before the operations of the entry are applied. Does a limited amount of work.
-    /// If some remains, [`StateMachine::next_deadline`] is not in the future.
+    /// Advances the time to `ctx.time` before the operations of the entry are applied. Does a limited amount of work. If work
+    /// remains, [`StateMachine::next_deadline`] is not in the future.
     fn advance(&mut self, ctx: &mut ApplyContext<'_, Self::Event>);
 
     /// Applies one operation. Must not panic on any input.
@@ -208,7 +216,8 @@ pub trait StateMachine: Sized + Send + 'static {
         command: Self::Command,
     ) -> Result<Self::Reply, Error>;
 
-    /// Returns the time at which [`StateMachine::advance`] next has work. The leader then logs a tick.
+    /// Returns the time at which [`StateMachine::advance`] next has work. At that time, the leader proposes an entry, even if
+    /// it has no operations for it.
     fn next_deadline(&self) -> Option<LogTime>;
 
     /// Answers a query. Only the leader calls this, with its `leader_state`. Another node may have to decode the answer,
@@ -227,12 +236,12 @@ pub trait StateMachine: Sized + Send + 'static {
         None
     }
 
-    /// Returns the object whose waiting commands may succeed after this event.
+    /// Returns the object, if any, whose waiting commands may find something after this event.
     fn signaled_object(_: &Self::Event) -> Option<Name> {
         None
     }
 
-    /// Returns the reply to a waiting command whose time has expired.
+    /// Returns the reply to a command whose wait has timed out.
     fn wait_timeout_reply(_: &Self::Command) -> Self::Reply {
         unreachable!("a command waits only if it has a key to wait for")
     }
@@ -248,8 +257,9 @@ pub trait StateMachine: Sized + Send + 'static {
         std::iter::empty()
     }
 
-    /// Starts a snapshot of the current state. Later changes do not affect its slices, because overwritten values are
-    /// copied first. Only one snapshot is in progress at a time, and another call starts a new one.
+    /// Starts a snapshot of the current state, which is then read in parts, called *slices*. Later changes do not affect its
+    /// slices, because overwritten values are copied first. Only one snapshot is in progress at a time, and another call starts
+    /// a new one.
     ///
     /// Every version that supports the active machine level must be able to restore the snapshot. This is the case if
     /// the state contains only data that commands of that level have added.
@@ -266,8 +276,9 @@ pub trait StateMachine: Sized + Send + 'static {
     fn finish_restore(&mut self) -> Result<(), crate::codec::CodecError>;
 
     /// Ends all sessions and leases, because this state was restored for a new cluster. The counter in `ctx` is already raised.
-    /// Returns the duration of the longest of these leases in milliseconds. One process calls this, before any replica has the
-    /// state, so its work is not limited and is not part of the replicated behavior.
+    /// Returns the duration of the longest of these leases in milliseconds. Only the process that performs the restore calls
+    /// this, before any replica has the state. The method therefore need not limit its work, and is not part of the replicated
+    /// behavior.
     fn end_sessions(&mut self, ctx: &mut ApplyContext<'_, Self::Event>) -> u64;
 
     /// Returns a cheap digest of the state (counters, next IDs), which is part of the hash that replicas compare. Every

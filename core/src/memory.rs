@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-/// Returns the memory of the process in bytes: the configured value, the smallest limit of its cgroups, or the memory of the
-/// host. Returns `u64::MAX` if the system reports neither.
+/// Returns the memory that the process may use, in bytes. This is the configured value if there is one, and otherwise the memory
+/// of the host or the limit of its cgroups, whichever is smaller. Returns `u64::MAX` if the system reports neither.
 pub(crate) fn available(configured: Option<u64>) -> u64 {
     if let Some(bytes) = configured {
         return bytes;
@@ -19,8 +19,8 @@ pub(crate) fn available(configured: Option<u64>) -> u64 {
     host.into_iter().chain(group).min().unwrap_or(u64::MAX)
 }
 
-/// Returns the smallest limit of these cgroups, which are lines of `/proc/self/cgroup`, and of those that contain them. In a
-/// container, only the directory of its own cgroup may be visible, and it is then the root.
+/// Returns the smallest memory limit among the cgroups in `groups`, which is the text of `/proc/self/cgroup`, and their
+/// ancestors. A container may see only the directory of its own cgroup, which then appears as `root`.
 fn cgroup_limit(root: &Path, groups: &str) -> Option<u64> {
     let limits = groups.lines().flat_map(|line| {
         let mut fields = line.splitn(3, ':').skip(1);

@@ -18,8 +18,8 @@ pub const VARIABLE: &str = "TEST_NEXT_LEVEL";
 /// 1000 with the value 1. No `.proto` file declares it, because the current version must not know it.
 pub const MESSAGE_FIELDS: &[u8] = &[0xc0, 0x3e, 1];
 
-/// The same for the messages of the handshake, which also get this field within their `Identity` (number 1). Protobuf merges
-/// the two parts of the `Identity`.
+/// The bytes that the next version appends to the messages of the handshake. They add the same field both to the message and to
+/// its `Identity` (field 1). Protobuf merges the two occurrences of the `Identity`.
 pub const HELLO_FIELDS: &[u8] = &[0x0a, 3, 0xc0, 0x3e, 1, 0xc0, 0x3e, 1];
 
 static PROCESS: LazyLock<bool> = LazyLock::new(|| std::env::var_os(VARIABLE).is_some());
@@ -50,7 +50,7 @@ crate::planted_bugs! {
     }
 }
 
-/// Returns the machine level that a command requires. `is_next` is whether it uses something that the next level adds.
+/// Returns the machine level that a command requires. `is_next` is true if the command uses something that the next level adds.
 pub fn command_level(is_next: bool) -> u16 {
     if is_next && !planted::is_active(Bug::CommandNotGated) {
         LEVEL
@@ -79,7 +79,7 @@ impl Added {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Row {
     mark: Added,
-    /// Commands that were applied since the level is active.
+    /// The number of commands that were applied since the level was activated.
     commands: Added,
 }
 

@@ -1,7 +1,7 @@
-//! Stdout and stderr of processes on which others depend.
+//! Non-blocking stdout and stderr, for processes on which other processes depend.
 //!
-//! Such a process must not wait for the reader of its output: a terminal after Ctrl-S, a pipe whose reader has stopped, or a
-//! disk that does not respond. Therefore, a thread writes the text that the other threads pass to it.
+//! Such a process must not block on its output, for example on a terminal after Ctrl-S, on a pipe whose reader has stopped, or on
+//! a disk that does not respond. Therefore, a separate thread writes the text that the other threads pass to it.
 
 use rustix::io::Errno;
 use std::fmt::Display;
@@ -20,7 +20,7 @@ const PIPE_BUF: usize = 4096;
 /// Maximum time for which the end of the process waits for the reader.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The text for stdout and for stderr, from their first use.
+/// The queues for stdout and stderr. Each is created when it is first used.
 static QUEUES: [OnceLock<Queue>; 2] = [const { OnceLock::new() }; 2];
 
 /// An output stream. Writing to it does not block.
@@ -82,7 +82,7 @@ impl AsRawFd for Destination {
     }
 }
 
-/// Waits until all text is written, but only for a moment if there is no reader. Call it before the process ends.
+/// Waits until all text is written, but for at most one second. Call it before the process ends.
 pub fn flush() {
     let deadline = Instant::now() + FLUSH_TIMEOUT;
     for queue in QUEUES.iter().filter_map(OnceLock::get) {
@@ -154,7 +154,7 @@ impl Queue {
             }
             text.clear();
             let mut state = self.lock();
-            // Otherwise, there may be no room for the report.
+            // Dropped lines are reported only when the queue is empty, because the report could otherwise be dropped too.
             let dropped = match state.waiting.is_empty() {
                 true => mem::take(&mut state.dropped),
                 false => 0,

@@ -1,5 +1,5 @@
-//! Planted bugs, which test whether the checkers detect violations. [`Bug`] contains those below the state machines, and
-//! each pattern has its own list.
+//! Planted bugs, which test whether the checkers detect violations. [`Bug`] lists the bugs in this crate. Each pattern has its
+//! own list for its state machine.
 //!
 //! They exist only with the cargo feature `planted-bugs`, which no release enables. A test runs with one of them and must
 //! then report a violation. Without the feature, `is_active` is a constant `false`, and the compiler removes the bugs.

@@ -12,11 +12,12 @@ pub const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// The delay after the first failure.
 const DELAY_MIN: Duration = Duration::from_millis(50);
-/// The longest delay, within which clients notice that a cluster has recovered.
+/// The longest delay. It bounds the time until clients notice that a cluster has recovered.
 const DELAY_MAX: Duration = Duration::from_secs(2);
 /// The limit on the delay that a server requests.
 const HINT_MAX: Duration = Duration::from_secs(30);
-/// An `over_quota` with a shorter delay reports a peak of load. Any other one reports that a resource is full.
+/// An `over_quota` error whose `retry_after_ms` is below this value reports a short peak of load, and is retried. Any other
+/// `over_quota` error reports that a resource is full.
 const PEAK_MS_MAX: u64 = 1_000;
 /// The maximum number of different errors that are logged until a call succeeds.
 const LOGGED_MAX: usize = 8;
@@ -37,7 +38,7 @@ impl Backoff {
     }
 
     /// Returns the delay after another failure, like [`Backoff::next`]. Logs each error only once, because the retries would
-    /// hide other messages. Errors that differ only in numbers, such as addresses and times, count as the same.
+    /// flood the log. Errors that differ only in numbers, such as addresses and times, count as the same.
     pub fn failed(&mut self, error: &Error, what: &str) -> Duration {
         let mut text = error.to_string();
         text.retain(|letter| !letter.is_ascii_digit());
@@ -101,8 +102,9 @@ where
         };
         let (outcome, delay) = (error.outcome, backoff.next(error.retry_after_ms));
         let error = error.after(&mut unknown);
-        // An attempt that the timeout ends early would turn an operation that is certainly not executed into one whose outcome
-        // is unknown. A slow attempt may only have waited for a leader, so little time is kept for it.
+        // A retry starts only if the time that it probably needs is left. If the timeout interrupted it, an operation that is
+        // known not to be executed would get an unknown outcome. The estimate is the duration of the last attempt, but at most a
+        // tenth of the timeout, because a slow attempt may only have waited for a leader.
         let (can_retry, needed) = match outcome {
             Kind::Rejected => (false, Duration::ZERO),
             Kind::Retryable => (true, begin.elapsed().min(within / 10)),

@@ -1,7 +1,8 @@
 //! Sequence numbers for the requests of a client stream, which make retries safe.
 //!
-//! The cluster stores the responses of a stream until the client no longer needs them. A response is needed until its
-//! `SequenceNumber` is dropped. Every request contains the smallest number that is in use.
+//! A *client stream* is a series of numbered requests from one client. The cluster stores their responses until the client no
+//! longer needs them, so that a retry gets the stored response. A response is needed until its `SequenceNumber` is dropped. Every
+//! request contains the smallest number that is still in use.
 
 use crate::error::{Code, Error};
 use crate::machine::OpKey;
@@ -9,8 +10,8 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// The limit on the distance between the smallest number in use and the newest one. The cluster stores all responses between
-/// them, and at most 4,096 for a stream. If one request is this slow, the others continue in a new stream.
+/// The limit on the distance between the smallest number in use and the newest one. The cluster must store all responses between
+/// the two, but stores at most 4,096 for a stream. If one slow request causes this distance, later requests use a new stream.
 const SPAN_MAX: u64 = 4_000;
 
 /// The limit on the numbers in use.
@@ -83,8 +84,8 @@ impl SequenceNumbers {
         loop {
             let number = self.next(&mut open).await?;
             match call(number.key()).await {
-                // A cluster that does not know the stream has not executed the request and never will. Commands fail
-                // with the same code when their own session has expired. Then a second attempt has no effect.
+                // A cluster that does not know the stream has not executed the request and never will. A command also fails with
+                // this code if the session that it names has expired. In that case, the second attempt is harmless.
                 Err(error) if error.code == Code::SessionExpired && !has_expired => {
                     has_expired = true;
                     self.expired(number.stream);

@@ -94,7 +94,7 @@ pub trait ClusterService: Send + Sync {
     /// `level_not_active` if a member does not support the level; `no_quorum`, `deadline_exceeded`.
     async fn upgrade(&self, principal: &Principal, level: u16) -> Result<u16, Error>;
 
-    /// Takes a backup that contains all writes that were acknowledged before the call. Its first bytes follow when a node has
+    /// Takes a backup that contains all writes that were acknowledged before the call. The first bytes arrive after the node has
     /// written a snapshot.
     ///
     /// # Errors

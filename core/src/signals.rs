@@ -44,7 +44,7 @@ impl EndSignals {
     }
 }
 
-/// Whether this process ignores SIGHUP. The first bit of this mask stands for it.
+/// Whether this process ignores SIGHUP, which is the lowest bit of the mask `SigIgn` in `/proc/self/status`.
 fn ignores_hangup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

@@ -9,10 +9,10 @@
 //! closes. The kernel's parent-death signal is no alternative, because it reaches only the command itself and depends
 //! on a thread of this process.
 //!
-//! A command can start processes that leave its process group and lose their parent (daemons). The kernel then makes
-//! the supervisor their parent (`PR_SET_CHILD_SUBREAPER`), so it finds and kills them too. Where this process may create
-//! control groups, each command has its own. If the command kills its supervisor, a process that has called
-//! [`adopt_orphans`] ends the others.
+//! A command can start processes that leave its process group and lose their parent (daemons). The kernel then makes the
+//! supervisor their parent (`PR_SET_CHILD_SUBREAPER`), so it finds and kills them too. Where this process may create control
+//! groups, each command has its own. If the command kills its supervisor, this process kills the remaining processes of the
+//! command, provided that it has called [`adopt_orphans`].
 //!
 //! The socket is the supervisor's standard input and transmits lines of text: later deadlines or `term` in one
 //! direction, and `pid N`, `error N`, `exit N` or `signal N` in the other. The command uses the standard output and
@@ -60,9 +60,10 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 const OVERDUE_MAX: Duration = Duration::from_secs(3);
 /// The time for which killed processes are awaited. The kernel can delay their end, for example during disk errors.
 const END_MAX: Duration = Duration::from_secs(2);
-/// The interval at which killed processes are awaited.
+/// The interval at which to check whether the killed processes have ended.
 const END_INTERVAL: Duration = Duration::from_millis(1);
-/// The maximum length of a line from the supervisor. A command can open the files of its supervisor.
+/// The maximum length of a line from the supervisor. The limit is needed because a command can open the file descriptors of its
+/// supervisor, and write to them.
 const REPORT_BYTES_MAX: usize = 64;
 
 /// The command that starts a supervisor: a program and its first arguments.
@@ -74,12 +75,12 @@ pub struct Helper {
     pub args: Vec<OsString>,
 }
 
-/// The part of this process that a command shares.
+/// Determines what a command inherits from this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
     /// The environment, the user, and files that were opened for child processes.
     Shared,
-    /// Only the user. The files that the command creates are closed to other users.
+    /// Only the user. The files that the command creates are not accessible to other users.
     Isolated,
     /// Nothing. The command runs as this user and group, which requires the permission to change them.
     User {
@@ -163,14 +164,14 @@ fn supervisors() -> MutexGuard<'static, Option<Vec<Pid>>> {
     SUPERVISORS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Kills the remaining processes of a command that has killed its supervisor. Call this only in a program that then starts no
-/// processes except supervisors, because all others are killed.
+/// Makes this process adopt and kill the remaining processes of any command that kills its supervisor. Call this only in a
+/// program that starts no processes except supervisors from then on, because all its other new children are killed too.
 ///
 /// # Errors
-/// The system has no such function.
+/// The system does not support `PR_SET_CHILD_SUBREAPER`.
 pub fn adopt_orphans() -> io::Result<()> {
     set_child_subreaper(Some(getpid()))?;
-    // Processes from before the start belong to another program.
+    // Existing children belong to no command. They are listed like supervisors, so that they are not killed.
     supervisors().get_or_insert_with(children);
     Ok(())
 }
@@ -198,7 +199,7 @@ pub struct Supervised {
     control: Option<OwnedWriteHalf>,
     group: Option<Pid>,
     exit: Option<Exit>,
-    /// The last deadline that was transmitted, and before that, the start.
+    /// The last deadline that was sent to the supervisor. Initially, this is the start time.
     deadline: MonoInstant,
 }
 
@@ -260,7 +261,7 @@ impl Supervised {
                     Ok(("exit", code)) => self.exit = Some(Exit::Code(code)),
                     Ok((_, signal)) => self.exit = Some(Exit::Signal(signal)),
                     Err(error) => {
-                        // A supervisor that sent something else still runs.
+                        // If the supervisor has sent an invalid line, it is still running and must be killed.
                         let _ = self.supervisor.start_kill();
                         self.supervisor.wait().await?;
                         let _ = tokio::task::spawn_blocking(self.end_without_supervisor()).await;
@@ -317,7 +318,7 @@ impl Supervised {
         }
         move || {
             end_orphans();
-            // This removes it, for which it must be empty.
+            // Dropping the control group removes it, which works only now that it is empty.
             drop(control_group);
         }
     }
@@ -351,7 +352,8 @@ impl Drop for Supervised {
         if self.exit.is_some() {
             return;
         }
-        // The command can pause its supervisor again and again.
+        // Resuming the supervisor is unreliable, because the command can pause it again. If this process can clean up the
+        // orphans, it kills the supervisor instead.
         if adopts_orphans {
             let _ = self.supervisor.start_kill();
         }
@@ -362,7 +364,7 @@ impl Drop for Supervised {
             }
             _ => {
                 let end = std::thread::Builder::new().spawn(self.end_without_supervisor());
-                // The command may have started the maximum number of processes.
+                // Starting the thread fails if the command has used up the limit on processes.
                 if end.is_err() {
                     self.end_without_supervisor()();
                 }
@@ -405,7 +407,8 @@ fn prepare(command: &mut std::process::Command, isolation: Isolation) -> io::Res
     set_child_subreaper(Some(getpid()))?;
     if isolation != Isolation::Shared {
         umask(Mode::RWXG | Mode::RWXO);
-        // The directory is closed before its own descriptor is, which then fails.
+        // The list includes the descriptor of the directory itself. That one is already closed when the loop runs, so errors are
+        // ignored.
         let open: Vec<i32> = std::fs::read_dir("/proc/self/fd")?
             .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
             .collect();
@@ -415,7 +418,7 @@ fn prepare(command: &mut std::process::Command, isolation: Isolation) -> io::Res
     }
     if let Isolation::User { uid, gid } = isolation {
         set_thread_groups(&[])?;
-        // Otherwise, the command would keep them when the user of this process is not root.
+        // Otherwise, the command would keep the ambient capabilities when the user of this process is not root.
         clear_ambient_capability_set()?;
         command.uid(uid).gid(gid);
     }
@@ -439,7 +442,7 @@ fn supervise(mut deadline: MonoInstant, command: &mut std::process::Command) -> 
     } else {
         Err(Errno::TIMEDOUT.into())
     };
-    // Only SIGKILL can end the supervisor now. The command does not inherit this, because it has started.
+    // Only SIGKILL can end the supervisor now. The command does not inherit the signal mask, because it has already started.
     let _ = SigSet::all().thread_block();
     control_group = control_group.filter(ControlGroup::leave);
     let mut child = match child {
@@ -529,7 +532,8 @@ fn await_exit(command: Pid) -> io::Result<String> {
             reaped |= matches!(waitpid(Some(orphan), WaitOptions::NOHANG), Ok(Some(_)));
         }
         if !reaped {
-            // Processes of other users can be invisible.
+            // The child that has exited may be invisible in `/proc` if it belongs to another user. The sleep prevents a busy
+            // loop.
             std::thread::sleep(CHECK_INTERVAL);
         }
     }

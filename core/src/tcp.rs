@@ -11,8 +11,8 @@ use tower::{ServiceExt as _, service_fn};
 
 /// The limit on the time to make a TCP connection. It is divided among the addresses of a host.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
-/// The time for which an attempt waits for a lookup if no address is known. It is shorter than an attempt, so that the error
-/// names DNS.
+/// The time for which an attempt waits for a DNS lookup if no address is known. It is shorter than the timeout of the whole
+/// attempt, so that the error names DNS as the cause.
 const LOOKUP_WAIT: Duration = Duration::from_millis(800);
 
 /// Connects to one host and port. Clones share their lookups.
@@ -29,7 +29,7 @@ impl TcpConnector {
         Self { uri, addresses }
     }
 
-    /// Makes a connection. An error is that of the system.
+    /// Makes a connection. An error has the kind and the text of the underlying system error.
     pub(crate) async fn connect(&self) -> io::Result<TcpStream> {
         // The port of the URI replaces that of the addresses.
         let addresses = self.addresses.get(LOOKUP_WAIT).await?;

@@ -1,4 +1,4 @@
-//! Text from clients, jobs and servers, as terminals and logs may show it.
+//! Makes text from clients, jobs and servers safe to show in terminals and logs.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 /// Whether a character controls the terminal, or changes the order in which it shows other characters.

@@ -1,7 +1,8 @@
 //! Files with bearer tokens, which listeners accept and clients send.
 //!
-//! A file contains one token per line, at most two, so that tokens can be rotated without downtime: add the new token to the
-//! file of the servers, replace it in those of the clients, then remove the old one. All of them reload their files on change.
+//! A file contains one token per line, at most two, so that tokens can be rotated without downtime: add the new token to the file
+//! of the servers, replace the old token in the files of the clients, and then remove the old token from the servers. Servers and
+//! clients reload their files on change.
 
 use crate::error::Error;
 use crate::files::{self, Reloaded};
@@ -44,7 +45,7 @@ impl BearerToken {
     }
 }
 
-/// Reads a file and converts each token. There is at least one. An error contains no part of them.
+/// Reads a file and converts each token. The result is never empty. An error never contains any part of a token.
 pub(crate) fn read<T>(path: &Path, convert: fn(&str) -> T) -> Result<Vec<T>, String> {
     let text = files::read(path, FILE_BYTES_MAX)?;
     let lines: Vec<&str> = text

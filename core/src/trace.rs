@@ -1,4 +1,4 @@
-//! The W3C trace context of the current task, which the patterns pass on.
+//! The W3C trace context of the current task, which new jobs and scatter/gather requests inherit.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
-//! The limits of values in commands and renewals. A replica checks them before it logs a command, wherever the command
-//! comes from. So a later version can change them.
+//! Checks the values in commands, queries and renewals against their limits. A replica checks every command before it writes it
+//! to the log, wherever the command comes from. The checks are not part of the state machine, so a later version can change the
+//! limits.
 //!
-//! A long reason is shortened instead of rejected, so that it does not make a command of an operator fail.
+//! A `reason` that is too long is shortened instead of rejected, so that an operator's command does not fail because of it.
 
 use crate::machine::{Campaign, Command, Query, Renewal, Settings, limits};
 use quorate_core::error::{Code, Error};
@@ -113,7 +114,7 @@ pub fn after_revision(revision: Option<u64>) -> Result<(), Error> {
     in_range("after_revision", revision.unwrap_or(0), all)
 }
 
-/// Checks the number of items on a page, of which 0 stands for the default.
+/// Checks a page size. 0 means the default.
 ///
 /// # Errors
 /// It exceeds the limit.

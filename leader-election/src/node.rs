@@ -1,4 +1,4 @@
-//! The elections served by a replica in this process.
+//! The service of leader election, implemented by a replica in this process.
 //!
 //! An observer receives each change of its election from the replica in its process, through a bounded channel. At the
 //! beginning, and whenever that channel has closed, it queries the Raft leader for the changes that it has missed.
@@ -29,11 +29,12 @@ use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Changes that the channel of one election buffers for its observers.
+/// The number of changes that the channel of one election buffers for its observers.
 const BEHIND_MAX: usize = 16;
 /// The number of missed changes that an observer fetches at once.
 const PAGE_MAX: u32 = 256;
-/// The number of elections and pages that a server fetches at the same time. Each can have a thousand candidates.
+/// The maximum number of election states and pages that a server fetches at the same time. Each can contain a thousand
+/// candidates.
 const FETCHED_MAX: usize = 128;
 /// Time between two checks whether the node is isolated.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -45,12 +46,13 @@ const ISOLATED_AFTER: Duration = Duration::from_secs(5);
 pub struct ElectionNode {
     node: Node<ElectionStateMachine>,
     hub: Arc<Mutex<Hub>>,
-    /// Renewals have their own limit, so that they do not wait for queries.
+    /// The limits on responses that are fetched at the same time. Renewals have a separate limit, so that they do not wait for
+    /// queries.
     queries: Arc<FetchLimit>,
     renewals: Arc<FetchLimit>,
-    /// `None` in a server, whose clients number their commands.
+    /// The sequence numbers for commands. `None` in a server, whose clients number their commands themselves.
     numbers: Option<Arc<SequenceNumbers>>,
-    /// Stops when the last clone is dropped.
+    /// The task that runs `feed`. It stops when the last clone is dropped.
     _feeder: Arc<AbortOnDropHandle<()>>,
 }
 
@@ -73,7 +75,8 @@ impl ElectionNode {
     /// leader.
     pub(crate) fn embedded(node: Node<ElectionStateMachine>) -> Self {
         Self {
-            // An application that blocks its runtime would keep the permits that its sessions need.
+            // There is no limit here. An application that blocks its runtime would otherwise hold permits that the renewals of
+            // its sessions need.
             queries: Arc::new(FetchLimit::new(usize::MAX)),
             renewals: Arc::new(FetchLimit::new(usize::MAX)),
             numbers: Some(Arc::default()),
@@ -144,7 +147,7 @@ impl ElectionService for ElectionNode {
             changes: None,
             timeout: caller.timeout,
         };
-        // An error is returned here, and not by a stream that ends at once.
+        // The first page is fetched now, so that a failure is returned by this call, and not by a stream that ends at once.
         observer.catch_up().await?;
         Ok(observer.stream())
     }
@@ -164,7 +167,8 @@ impl ElectionService for ElectionNode {
     }
 }
 
-/// The channels of the observed elections. An observer that finds its channel closed catches up.
+/// The channels of the observed elections. An observer that finds its channel closed subscribes again, and fetches the changes
+/// that it has missed.
 #[derive(Debug, Default)]
 struct Hub {
     channels: HashMap<Name, broadcast::Sender<Arc<Change>>>,
@@ -207,7 +211,7 @@ async fn feed(hub: Arc<Mutex<Hub>>, node: Node<ElectionStateMachine>) {
                         if let Event::Change(change) = event
                             && let Some(channel) = hub.channels.get(&change.election)
                         {
-                            // Its last observer may have just gone.
+                            // Sending fails if the last observer has just been dropped.
                             let _ = channel.send(Arc::clone(change));
                         }
                     }
@@ -237,7 +241,7 @@ struct Observer {
     revision: Option<u64>,
     /// Whether the present state must follow the missed changes.
     needs_state: bool,
-    /// The rest of a page of missed events, and the memory of the page.
+    /// The missed events of the current page that were not returned yet, and the memory that is charged for the page.
     missed: (std::vec::IntoIter<Observed>, Counted),
     /// Whether another page follows.
     is_behind: bool,

@@ -8,7 +8,7 @@ use quorate_core::retry::TIMEOUT_MAX;
 use quorate_core::sequence::SequenceNumbers;
 use tokio::time::Instant;
 
-/// Whether a request needs a number.
+/// Returns whether a command needs a sequence number.
 #[deny(
     clippy::wildcard_enum_match_arm,
     reason = "each new command needs a decision"
@@ -20,7 +20,8 @@ pub(crate) fn is_needed(caller: &RequestContext, command: &Command) -> bool {
         | Command::Revoke { .. }
         | Command::ForceRelease { .. }
         | Command::Configure { .. } => caller.key.is_none(),
-        // A second session is not renewed and expires. The other commands name the session or token to which they apply.
+        // A duplicate of `OpenSession` opens a session that is never renewed and expires. The other commands name the session
+        // or token to which they apply.
         Command::OpenSession { .. }
         | Command::CloseSession { .. }
         | Command::Resign { .. }
@@ -32,7 +33,7 @@ pub(crate) fn is_needed(caller: &RequestContext, command: &Command) -> bool {
     }
 }
 
-/// Executes a command with the next number as its key.
+/// Executes a command with the next sequence number as its idempotency key.
 pub(crate) async fn execute(
     service: &dyn ElectionService,
     numbers: &SequenceNumbers,

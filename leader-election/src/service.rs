@@ -24,20 +24,19 @@ pub(crate) fn with_timeout(timeout: Duration) -> RequestContext {
 pub struct Executed {
     /// The response.
     pub reply: Reply,
-    /// Whether this is the stored response to an earlier request with the same key. A grant or session in it has **no
+    /// Whether this is the stored response to an earlier request with the same key. A leadership or session in it has **no
     /// validity until it is renewed**.
     pub replayed: bool,
 }
 
-/// An event of an observation.
+/// An event of an *observation*, the stream of the changes of one election.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Observed {
-    /// The full state. It comes first if no revision was given, if the history does not reach back to the revision, if the
-    /// revision belongs to another cluster, and after `Unknown`. An election that does not exist is vacant, with `changed`
-    /// 0. Continue after its `revision`.
+    /// The full state. It is the first event if no revision was given, if the history does not reach back to that revision, or
+    /// if the revision belongs to another cluster. It is also sent after `Unknown`. An election that does not exist is vacant,
+    /// and its `changed` is 0. To resume later, observe after the `revision` of this state.
     State(ElectionView),
-    /// The next change. Its `previous` is the revision of the change of this election that was received before it, or the
-    /// last one before the given revision.
+    /// The next change. Its `previous` is the revision of the preceding change of the same election.
     Change(Arc<Change>),
     /// The last known state may be stale. Either the reporting process held the leader's lease and that lease expired,
     /// or the process has had no contact with the cluster for 1.5 s. The changes that were missed follow, and then the
@@ -81,7 +80,7 @@ pub type Observation = BoxStream<'static, Result<Observed, Error>>;
 #[async_trait]
 pub trait ElectionService: Send + Sync + 'static {
     /// Logs a command, and returns when it is synced on a majority and applied. [`RequestContext::wait`] is not used, because
-    /// no command waits (see [`Command::Campaign`]). Rejects the commands of the Raft leader.
+    /// no command waits (see [`Command::Campaign`]). Rejects `Command::End`, which only the Raft leader may propose.
     async fn execute(&self, caller: &RequestContext, command: Command) -> Result<Executed, Error>;
 
     /// Executes a query. The result is linearizable.
@@ -101,8 +100,8 @@ pub trait ElectionService: Send + Sync + 'static {
         state: bool,
     ) -> Result<Observation, Error>;
 
-    /// Opens a client stream. The returned ID goes into `OpKey::Stream` with every command that must be executed at
-    /// most once. `election` is the election that the first command names.
+    /// Opens a client stream, within which commands have sequence numbers. The returned ID goes into `OpKey::Stream` with every
+    /// command that must be executed at most once. `election` is the election that the first command names.
     async fn open_stream(
         &self,
         caller: &RequestContext,

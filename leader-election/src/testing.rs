@@ -79,7 +79,7 @@ impl Cluster {
             .send_if_modified(|faults| faults.disconnected.remove(&name(candidate)));
     }
 
-    /// Loses the response to the next change that a process requests. The change is executed, but [`Election::transfer`] and
+    /// Drops the response to the next command of a process. The command is executed, but [`Election::transfer`] and
     /// [`Election::configure`] fail with `outcome_unknown`. Campaigns and resignations are retried.
     pub fn lose_next_response(&self, candidate: &str) {
         self.faults
@@ -98,7 +98,7 @@ struct Link {
 impl Link {
     async fn until(&self, is_connected: bool) {
         let holds = |faults: &Faults| faults.disconnected.contains(&self.candidate) != is_connected;
-        // The channel cannot close, because this has a sender.
+        // The channel cannot close, because `self` holds a sender.
         let _ = self.faults.subscribe().wait_for(holds).await;
     }
 

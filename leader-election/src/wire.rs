@@ -31,7 +31,7 @@ pub(crate) fn read<T: Wire<P>, P>(name: &str, proto: P) -> Result<T, Error> {
     T::from_pb(proto).map_err(|error| within(name, error))
 }
 
-/// Adds the place of an error to the beginning of its text.
+/// Prefixes the text of an error with `place`, the name of the field that caused it.
 fn within(place: &str, mut error: Error) -> Error {
     error.detail = format!("{place}: {}", error.detail);
     error
@@ -70,7 +70,7 @@ values! {
         0 => Err(missing()),
         token => Ok(Self(token)),
     };
-    // These are absent if they have the default value of protobuf.
+    // For these optional types, the default value of protobuf means `None`.
     Option<Name> = String, |name| name.map(String::from).unwrap_or_default(), |proto| match &*proto {
         "" => Ok(None),
         name => Ok(Some(Name::new(name)?)),
@@ -250,7 +250,8 @@ structs! {
     ClusterInfo = Info { cluster_id, node_id, leader, ready, reason, term, commit, applied }
 }
 
-/// Declares the responses to commands: `Type = Message`, and the field for a stored response, if there is one.
+/// Declares the responses to commands: `Type = Message`, followed by the name of the field that marks a stored response to a
+/// retry, if the message has one.
 macro_rules! replies {
     ($($type:ident = $message:ident $($replayed:ident)?;)*) => {$(
         impl TryFrom<Executed> for pb::$message {

@@ -1,4 +1,5 @@
-//! The clock of this crate. It is that of tokio's timers, so that deadlines are also correct in paused time.
+//! The clock of this crate. It reads the same time as tokio's timers, so that deadlines are also correct when a test pauses the
+//! time.
 
 use quorate_core::types::MonoInstant;
 use std::sync::LazyLock;

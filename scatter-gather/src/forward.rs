@@ -1,7 +1,8 @@
 //! Selects the parts of a request that roots and gates forward, so that the next hop cannot misunderstand it.
 //!
-//! A server that ignores a part of a request may read it as the next request on the connection, or find other
-//! permissions than this process has checked. Therefore only one reading of a request is forwarded.
+//! A server that ignores a part of a request may read it as the next request on the connection, or may grant access to
+//! something that this process has not checked. Therefore a request is forwarded only in a form that has a single
+//! interpretation.
 
 use http::Method;
 use http::header::{CONNECTION, HeaderMap, HeaderName, HeaderValue};
@@ -72,8 +73,8 @@ pub(crate) fn has_content(method: &Method) -> bool {
     .contains(method)
 }
 
-/// Whether requests with this method are forwarded. `TRACE` returns the credentials of this process to the client, and
-/// `CONNECT` opens a tunnel.
+/// Whether requests with this method are forwarded. `TRACE` would return the credentials of this process to the client, and
+/// `CONNECT` would open a tunnel.
 pub(crate) fn is_forwarded(method: &Method) -> bool {
     *method != Method::TRACE && *method != Method::CONNECT
 }
@@ -82,7 +83,7 @@ pub(crate) fn is_forwarded(method: &Method) -> bool {
 /// the checks of this process.
 ///
 /// # Errors
-/// Segments that lead to another directory, however they are encoded, or an encoding with several readings.
+/// The path has a segment `.` or `..` in any encoding, a control character, or an invalid escape sequence.
 #[cfg(any(test, feature = "server"))]
 pub(crate) fn normal_path(uri: &http::Uri) -> Result<String, Error> {
     use percent_encoding::percent_decode_str;
@@ -141,7 +142,7 @@ pub(crate) fn hop_id() -> String {
 /// Returns the header [`VIA`] for the calls of a fan-out or gate with the identifier `id`.
 ///
 /// # Errors
-/// The request has passed `id` already, or too many others.
+/// The request has already passed through `id`, or through too many fan-outs and gates.
 pub(crate) fn next_via(headers: &HeaderMap, id: &str) -> Result<HeaderValue, Error> {
     let mut hops = list(headers, &VIA);
     if hops.contains(&id.as_bytes()) {

@@ -100,7 +100,7 @@ impl BlobError {
         Self::Failed { what, error }
     }
 
-    /// Whether another attempt may succeed, also on a worker with another store. This is false if the reference or the URL of
+    /// Whether another attempt may succeed, possibly on a worker with another store. This is false if the reference or the URL of
     /// the store is invalid.
     pub fn is_transient(&self) -> bool {
         match self {
@@ -188,7 +188,7 @@ impl Blobs {
         &self.root
     }
 
-    /// Replaces each name by its URL.
+    /// Replaces the name in each reference by its absolute `file:` URL.
     #[cfg(feature = "server")]
     pub(crate) fn make_absolute(&self, blobs: &mut [Blob]) {
         use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
@@ -205,7 +205,7 @@ impl Blobs {
         }
     }
 
-    /// Replaces each URL that begins with the directory of the store by its name.
+    /// Replaces each `file:` URL that points into the store by the name relative to the store.
     #[cfg(feature = "server")]
     pub(crate) fn make_relative(&self, blobs: &mut [Blob]) {
         for blob in blobs {
@@ -248,7 +248,7 @@ impl Blobs {
     /// Returns the content of a blob.
     ///
     /// # Errors
-    /// The blob does not exist, or the store failed.
+    /// Fails if the blob does not exist, or if the store fails.
     pub(crate) async fn read(&self, uri: &str) -> Result<Content, BlobError> {
         let (root, path) = (self.root.clone(), self.path(uri)?);
         let opened = blocking(move || {
@@ -360,7 +360,7 @@ impl Blobs {
             hash.update(&chunk);
             file.write_all(&chunk).await.map_err(failed)?;
         }
-        // Without this, the error of the last write would be lost.
+        // Tokio writes in the background. Without a flush, an error of the last write would be lost.
         file.flush().await.map_err(failed)?;
         // The file and its name are synced before its reference is returned.
         file.sync_all().await.map_err(failed)?;
@@ -400,7 +400,7 @@ impl Blobs {
             .await
     }
 
-    /// Stores bytes as `values/SHA-256/name`, so that a repeated call needs no more space.
+    /// Stores bytes as `values/HASH/name`, where `HASH` is their SHA-256, so that a repeated call needs no more space.
     pub(crate) async fn put_by_hash(&self, name: &str, bytes: Bytes) -> Result<Blob, BlobError> {
         let mut hash = Hash::default();
         hash.update(&bytes);
@@ -420,7 +420,7 @@ pub(crate) fn url_path(url: &str) -> Option<PathBuf> {
 
 /// Returns the directory of the store with this URL.
 fn root_of(url: &str) -> Result<PathBuf, BlobError> {
-    // A value from a file often ends with a line break.
+    // A URL that was read from a file often ends with a line break.
     url_path(url.trim()).ok_or_else(|| BlobError::NotAStore(url.to_owned()))
 }
 

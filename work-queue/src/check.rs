@@ -1,8 +1,8 @@
 //! Checks the limits of requests.
 //!
-//! [`crate::node`] checks each request before it enters the log, so that REST, gRPC and embedded callers get the same
-//! errors. The state machine checks each settlement itself, because a rejected one must not affect the others in its
-//! request. Human-readable texts (errors, log tails) are truncated instead, because a failure must not be lost.
+//! [`crate::node`] checks each request before it enters the log, so that REST, gRPC and embedded callers get the same errors. The
+//! state machine checks each settlement itself, because a rejected one must not affect the others in its request. Human-readable
+//! texts (errors, log tails) that are too long are truncated and not rejected, because the report of a failure must not be lost.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 use crate::machine::{
@@ -17,12 +17,12 @@ use std::sync::Arc;
 
 /// Maximum value of `max_jobs` and `max_bytes`. JSON can represent it exactly.
 const COUNT_MAX: u64 = 1 << 53;
-/// Larger lists of jobs fit into no log entry.
+/// Maximum size of the jobs of one enqueue, in bytes. A larger list does not fit into a log entry.
 const ENQUEUE_BYTES_MAX: usize = 1020 << 10;
 
 /// Prefixes an error message with the location of the error.
 pub(crate) fn within(place: impl Display, mut error: Error) -> Error {
-    // An index follows the name of its list.
+    // An index, such as `[3]`, follows the name of its list without a colon.
     let colon = if error.detail.starts_with('[') {
         ""
     } else {
@@ -213,7 +213,7 @@ fn settings(settings: &Settings) -> Result<(), Error> {
     for ms in [retention.completed, retention.dead, retention.cancelled] {
         range("retention_ms", ms, limits::RETENTION_MS)?;
     }
-    // The minimum is 1, because a pause is the way to stop a queue.
+    // The minimum is 1 and not 0. To stop a queue, pause it.
     range("max_jobs", settings.max_jobs, 1..=COUNT_MAX)?;
     range("max_bytes", settings.max_bytes, 1..=COUNT_MAX)?;
     range(
@@ -294,7 +294,8 @@ fn sharing(sharing: &Sharing) -> Result<(), Error> {
     resources("requires", &sharing.requires)
 }
 
-/// Checks the resources of a job or worker. Their names have few special characters, so that later versions can add operators.
+/// Checks the resources of a job or worker. Names and labels may contain only a few special characters, so that later versions
+/// can use the others as operators.
 pub(crate) fn resources(field: &str, resources: &Resources) -> Result<(), Error> {
     at_most(field, resources.iter().len(), limits::RESOURCES_MAX)?;
     let max = limits::RESOURCE_NAME_BYTES_MAX;
@@ -438,9 +439,9 @@ fn schedule(schedule: &mut Schedule) -> Result<(), Error> {
         InvalidArgument,
         "job.labels: each tick sets the labels schedule and tick; use other keys"
     );
-    // A client without time zone data leaves this to the server.
+    // A client has no time zone data, and leaves this check to the server.
     if cfg!(feature = "node") {
-        // The calendar repeats itself, so that an expression with one tick has others after each time.
+        // The calendar is periodic, so an expression that has one tick has infinitely many.
         let first = crate::machine::calendar::Calendar::of(schedule)?.after(Default::default());
         ensure!(
             first.is_some(),

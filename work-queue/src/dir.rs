@@ -16,13 +16,14 @@ use std::sync::Arc;
 const OPEN_DIR: OFlags = OFlags::DIRECTORY
     .union(OFlags::NOFOLLOW)
     .union(OFlags::CLOEXEC);
-/// Opening a pipe or a file with a lease does not wait for another process.
+/// The flags for opening a file. With `NONBLOCK`, opening a FIFO or a file with an `fcntl` lease does not wait for another
+/// process.
 const OPEN_FILE: OFlags = OFlags::NOFOLLOW
     .union(OFlags::NONBLOCK)
     .union(OFlags::NOCTTY)
     .union(OFlags::CLOEXEC);
 
-/// Maximum number of files of a directory that are listed before they are removed.
+/// Maximum number of directory entries that `remove_dir` lists at a time.
 const REMOVED_AT_ONCE: usize = 1_000;
 
 /// An open directory. Clones share the handle.
@@ -32,14 +33,14 @@ pub(crate) struct Dir {
     access: Access,
 }
 
-/// The users of new files and directories, whatever the umask of the process is.
+/// The users that can access new files and directories, regardless of the umask of the process.
 #[derive(Clone, Copy, Debug)]
 enum Access {
-    /// Only this user.
+    /// Only the user of this process.
     Private,
-    /// This user and the group of the directory.
+    /// The user of this process, and the group of the directory.
     Group,
-    /// Only this user. Files of others are not opened, because the user could have linked them here.
+    /// Only the given user. Files of other owners are not opened, because that user could have created hard links to them here.
     User(Uid, Gid),
 }
 
@@ -60,7 +61,7 @@ impl Dir {
     /// Opens a directory that belongs to the operator, and creates it if it does not exist.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         if let Some(parent) = path.parent() {
-            // The commands of another user must reach the directory.
+            // Commands that run as another user must be able to traverse the parents.
             DirBuilder::new()
                 .recursive(true)
                 .mode(0o711)
@@ -101,14 +102,14 @@ impl Dir {
         Ok(dir)
     }
 
-    /// Lets this user create new files and directories here, and search the directory.
+    /// Makes the given user the owner of this directory, and of the files and directories that are created in it.
     pub(crate) fn given_to(mut self, uid: Uid, gid: Gid) -> io::Result<Self> {
         self.access = Access::User(uid, gid);
         fs::fchown(&self.handle, Some(uid), Some(gid))?;
         Ok(self)
     }
 
-    /// Lets other users open files here whose names they know.
+    /// Lets other users open files in this directory if they know their names.
     pub(crate) fn make_searchable(&self) -> io::Result<()> {
         let mode = Mode::from_raw_mode(fs::fstat(&self.handle)?.st_mode & 0o7777);
         Ok(fs::fchmod(&self.handle, mode | Mode::XGRP | Mode::XOTH)?)
@@ -194,7 +195,8 @@ impl Dir {
         let (parent, name) = self.parent(path, Self::create_dir)?;
         let flags = OPEN_FILE | OFlags::WRONLY | OFlags::CREATE;
         let flags = match self.access {
-            // The user could have linked a file of another one here, which must not change its content or owner.
+            // The user could have put a hard link to another user's file here. That file must not be truncated or get a new
+            // owner.
             Access::User(..) => {
                 let _ = fs::unlinkat(&parent.handle, name, AtFlags::empty());
                 flags | OFlags::EXCL
@@ -211,7 +213,7 @@ impl Dir {
         match self.access {
             Access::Private => {}
             Access::Group => {
-                // Directories inherit this bit, which gives new files the group of the directory.
+                // Keeps the setgid bit, which directories inherit. It gives new files the group of the directory.
                 let mode = Mode::from_raw_mode(fs::fstat(new)?.st_mode);
                 match fs::fchmod(new, group_mode | (mode & Mode::SGID)) {
                     // Some network file systems have one mode for all files.
@@ -224,7 +226,8 @@ impl Dir {
         Ok(())
     }
 
-    /// Creates a file that [`Replacement::finish`] gives its name below this directory. Creates and syncs its parents.
+    /// Creates a temporary file that [`Replacement::finish`] renames to `path` below this directory. Creates and syncs its
+    /// parents.
     pub(crate) fn replace_file(&self, path: &str) -> io::Result<(Replacement, File)> {
         let create = |dir: &Self, parent: &str| dir.create_dirs(parent, Self::sync);
         let (dir, name) = self.parent(path, create)?;
@@ -250,7 +253,7 @@ impl Dir {
             let name = entry.file_name();
             if !matches!(name.to_bytes(), b"." | b"..") {
                 let stat = match fs::statat(&self.handle, name, AtFlags::SYMLINK_NOFOLLOW) {
-                    // It was removed a moment ago.
+                    // The entry was removed after it was listed.
                     Err(Errno::NOENT) => continue,
                     stat => stat?,
                 };
@@ -261,8 +264,8 @@ impl Dir {
         Ok(entries)
     }
 
-    /// Removes a directory with all its content, of which `last` is removed last. The content can have any size and depth,
-    /// so that each directory moves to the top before it is removed.
+    /// Removes a directory with all its content. The file named `last` is removed at the end. The tree can have any size and
+    /// depth, so this does not recurse. It moves each nested directory to the top level, and empties it there.
     pub(crate) fn remove_dir(&self, name: &str, last: &str) -> io::Result<()> {
         let top = self.dir(name)?;
         let remove = |dir: &Self, name: &[u8], flags| match fs::unlinkat(&dir.handle, name, flags) {
@@ -286,7 +289,7 @@ impl Dir {
                 }
                 let dir = fs::openat(&top.handle, &*entry.name, OPEN_DIR, Mode::empty())?;
                 let dir = top.with_handle(dir);
-                // The command may have protected its files. This fails for directories of other users.
+                // The command may have made its directories read-only. This call fails for directories of other users.
                 let _ = fs::fchmod(&dir.handle, Mode::RWXU);
                 let inner = dir.entries(REMOVED_AT_ONCE)?;
                 for inner in &inner {
@@ -324,12 +327,12 @@ impl Dir {
     }
 }
 
-/// Returns a name that no file has.
+/// Returns a random name for a temporary file.
 pub(crate) fn temporary_name() -> String {
     format!(".quorate-{:016x}", rand::random::<u64>())
 }
 
-/// A file that is being written. It is removed on drop unless it has its name.
+/// A file that is being written under a temporary name. It is removed on drop unless `finish` has renamed it.
 #[derive(Debug)]
 pub(crate) struct Replacement {
     dir: Dir,
@@ -338,7 +341,7 @@ pub(crate) struct Replacement {
 }
 
 impl Replacement {
-    /// Gives the file its name, and syncs the name. The caller has synced the file.
+    /// Renames the file to its final name, and syncs the directory. The caller must have synced the file.
     pub(crate) fn finish(&self) -> io::Result<()> {
         let handle = &self.dir.handle;
         fs::renameat(handle, &self.temporary, handle, &self.name)?;
@@ -348,7 +351,7 @@ impl Replacement {
 
 impl Drop for Replacement {
     fn drop(&mut self) {
-        // Fails if the file has its name.
+        // This fails harmlessly if the file was renamed.
         let _ = fs::unlinkat(&self.dir.handle, &self.temporary, AtFlags::empty());
     }
 }

@@ -4,14 +4,14 @@ use crate::machine::{Answer, Position, Query, QueueEvent, Subject};
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use quorate_core::error::Error;
 
-/// The wait of one long poll. A client notices after this time that its server has stopped responding.
+/// The maximum wait of one long poll. It bounds the time until a client notices that its server has stopped responding.
 pub(crate) const POLL_MS: u64 = 5_000;
 
 /// Returns the events after a position. `ask` executes a query. The stream ends after an error, and after the last event of a
 /// job that is completed or cancelled.
 ///
 /// # Errors
-/// The first query fails, for example because the subject does not exist.
+/// Fails if the first query fails, for example because the subject does not exist.
 pub(crate) async fn events<F>(
     subject: Subject,
     after: Option<Position>,

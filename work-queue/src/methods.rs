@@ -1,5 +1,5 @@
-//! The gRPC methods that execute a command or answer a query. The conversions, the server and the client follow from
-//! this table.
+//! The gRPC methods that execute a command or answer a query. The conversions, the server and the client are generated from this
+//! table.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 use crate::machine::{Command, Query};

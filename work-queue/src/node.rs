@@ -12,8 +12,8 @@ use quorate_core::types::Name;
 /// A replica of the queue. Clones share it.
 pub type QueueNode = Node<QueueStateMachine>;
 
-/// Clears the lease durations in a stored response. Its age is unknown, so its leases are not valid until they are
-/// renewed.
+/// Sets the lease durations to 0 in a stored response that is returned to a retry. The age of the response is unknown, so the
+/// client must not trust its leases until it has renewed them.
 fn expire(reply: &mut Reply) {
     let leases = match reply {
         Reply::LeaseUpdated { lease_ms, .. } => {

@@ -24,7 +24,7 @@ pub(crate) fn with_timeout(timeout: Duration) -> RequestContext {
 /// The operations of a queue. A replica in this process and the client of a remote cluster implement them.
 #[async_trait]
 pub trait QueueService: Send + Sync + 'static {
-    /// Logs a command. Returns once it is applied, which implies that a majority of replicas has synced it to disk.
+    /// Writes a command to the log. Returns once it is applied, which implies that a majority of replicas has synced it to disk.
     async fn execute(&self, caller: &RequestContext, command: Command) -> Result<Reply, Error>;
 
     /// Executes a query. The result is linearizable. The wait of the query is added to the timeout.
@@ -33,15 +33,15 @@ pub trait QueueService: Send + Sync + 'static {
     /// Renews the leases that a heartbeat lists.
     async fn renew(&self, caller: &RequestContext, renewal: Renewal) -> Result<Renewed, Error>;
 
-    /// Opens a client stream in the log, in the slot of `queue`. Its ID goes into `OpKey::Stream` with every
-    /// operation that must be executed once.
+    /// Opens a *client stream*, within which the cluster deduplicates commands by their sequence numbers. Returns its ID, which
+    /// contains the `Slot` of `queue`. Pass the ID in `OpKey::Stream` with every operation that must be executed only once.
     async fn open_stream(&self, caller: &RequestContext, queue: Option<Name>)
     -> Result<u64, Error>;
 
     /// Returns the state of this endpoint and of its connection to the cluster.
     async fn cluster(&self) -> Result<ClusterInfo, Error>;
 
-    /// Returns the client of the cluster, if the service is one. It opens the streams of workers.
+    /// Returns the remote client if this service is one. Workers open their gRPC streams through it.
     #[cfg(feature = "client")]
     fn client(&self) -> Option<&Client> {
         None
@@ -60,8 +60,9 @@ pub(crate) fn is_idempotent(command: &Command) -> bool {
     }
 }
 
-/// Whether the command is sent with a sequence number. Commands that return leases are not: their responses contain
-/// payloads, which are too large for the deduplication window, and a lost grant returns to the queue anyway.
+/// Whether the command is sent with a sequence number, by which the cluster deduplicates its retries. Commands that return leases
+/// are not. Their responses contain payloads, which are too large to store for retries, and a job whose lease is lost returns to
+/// the queue anyway.
 pub(crate) fn is_numbered(command: &Command) -> bool {
     let has_leases = matches!(command, Command::Settle { .. });
     let opens = matches!(command, Command::OpenSession { .. });

@@ -167,7 +167,7 @@ impl TestQueue {
         Ok(())
     }
 
-    /// Makes the next change of the application, such as an enqueue or a checkpoint, fail with `outcome_unknown` after it was
+    /// Makes the application's next command, such as an enqueue or a checkpoint, fail with `outcome_unknown` after it was
     /// executed. Queries and the requests of the worker itself are not affected.
     pub fn lose_next_response(&self) {
         self.faulty.loses_response.store(true, Ordering::Relaxed);

@@ -66,8 +66,8 @@ values! {
     u64 = u64, |value| value, |pb| Ok(pb);
     f64 = f64, |value| value, |pb| Ok(pb);
     String = String, |value| value, |pb| Ok(pb);
-    // Received data is copied, because it is a part of the buffer of the connection. A small payload would otherwise keep
-    // the memory of whole requests occupied.
+    // Received data is copied, because it points into the buffer of the connection. A small payload would otherwise keep the
+    // memory of whole requests alive.
     Bytes = Bytes, |value| value, |pb| Ok(Self::copy_from_slice(&pb));
     Arc<str> = String, |text| text.to_string(), |pb| Ok(pb.into());
     Name = String, |name| name.into(), |pb| Ok(Self::new(&pb)?);
@@ -254,7 +254,7 @@ macro_rules! enums {
             }
         }
 
-        /// 0 is unspecified.
+        /// The protobuf value 0, `Unspecified`, is `None`.
         impl Wire<i32> for Option<$type> {
             fn into_pb(self) -> i32 {
                 self.map_or(0, Wire::into_pb)
@@ -280,7 +280,8 @@ enums! {
     Overlap = Overlap { Allow Hold Skip } + Allow
 }
 
-/// Fields of the same name, then those that protobuf names differently. `+` adds a field that only protobuf has.
+/// Declares the conversions of structs. An entry lists the fields that have the same name in protobuf, and then those with
+/// another name, as `field = protobuf_name`. `+` adds a field that only protobuf has.
 macro_rules! messages {
     ($($type:ident = $pb:ident { $($same:ident)* $(, $field:ident = $as:ident)* } $(+ $extra:ident |$from:ident| $value:block)*)*) => {$(
         impl Wire<pb::$pb> for $type {
@@ -350,7 +351,7 @@ messages! {
         + version |_info| { String::new() } + role |_info| { String::new() }
 }
 
-/// Messages that are required within other messages.
+/// Declares the conversions of messages that are required fields of other messages. Protobuf represents them as `Option`.
 macro_rules! required {
     ($($type:ident = $pb:ident)*) => {$(
         impl Wire<Option<pb::$pb>> for $type {
@@ -366,7 +367,8 @@ macro_rules! required {
 
 required! { NewJob = NewJob Counts = Counts Progress = ProgressReport Schedule = Schedule }
 
-/// Absent settings are the defaults. Those after `with` have a protobuf form of their own for the default.
+/// Declares the conversion of `Settings`, as `protobuf_name = field`. An absent setting gets its default. The settings after
+/// `with` are converted through `Wire`, which also handles their defaults.
 macro_rules! settings {
     ($($as:ident = $($field:ident).+;)* + with $($own:ident = $($place:ident).+;)*) => {
         impl Wire<Option<pb::Settings>> for Settings {

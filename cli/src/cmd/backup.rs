@@ -150,7 +150,7 @@ impl UnsafeRecover {
         if self.dry_run {
             return context.output.print(&found);
         }
-        // A script shows the warning, too.
+        // Unlike a note, this warning is printed even if stderr is not a terminal.
         let _ = writeln!(
             std::io::stderr(),
             "WARNING: THIS CAN LOSE ACKNOWLEDGED WRITES.

@@ -103,7 +103,7 @@ enum OnDeadArg {
 }
 
 impl Options {
-    /// Creates the batch, or returns the existing one with its key.
+    /// Creates the batch, or returns the existing batch that has the same key.
     pub(super) async fn create(&self, client: &Queue, queue: &str) -> Outcome<Handle> {
         let mut batch = client.batch(queue).on_dead(match self.on_dead {
             OnDeadArg::Hold => OnDead::Hold,
@@ -148,7 +148,7 @@ impl Command {
             }
             Self::Watch(One { batch }) => {
                 let batch = client.open_batch(batch);
-                // Without this request, a wrong address would be retried like an outage.
+                // `watch_batch` retries during an outage, so this request comes first to report a wrong address.
                 batch.view().await?;
                 return watch_batch(client, &batch, context).await;
             }

@@ -128,14 +128,14 @@ impl Certs {
         let file = self.dir.join("token");
         let written = !exists(&file)?;
         if written {
-            // Another token can then be appended with `>>`.
+            // The file ends with a newline, so that another token can be appended with `>>`.
             secret(&file, &format!("{}\n", random_hex()))?;
         }
         files.push(CertFile { file, written });
         context.output.print(&List(files))
     }
 
-    /// Returns the names in the files `{prefix}NAME.crt` that `parse` accepts.
+    /// Finds the files `{prefix}NAME.crt` in the directory, and returns each `NAME` that `parse` accepts.
     fn existing<T>(&self, prefix: &str, parse: impl Fn(&str) -> Option<T>) -> Outcome<Vec<T>> {
         let entries = self
             .dir
@@ -149,8 +149,8 @@ impl Certs {
         Ok(names.collect())
     }
 
-    /// Returns the hosts of the API certificate. Without `--host`, they are those of the existing one. If it is kept, it must
-    /// be valid for all named hosts.
+    /// Returns the hosts for the API certificate. Without `--host`, they are those of the existing certificate, if there is
+    /// one. Fails if an existing certificate is kept but is not valid for all hosts that `--host` names.
     fn api_hosts(&self) -> Outcome<BTreeSet<String>> {
         let mut hosts = BTreeSet::from(["localhost", "127.0.0.1"].map(str::to_owned));
         hosts.extend(self.hosts.iter().cloned());
@@ -251,14 +251,14 @@ fn secret(path: &Path, text: &str) -> Outcome {
     replace(path, text, 0o600)
 }
 
-/// Replaces a file atomically, because other processes may read it at any time. It keeps its owner and mode where this
-/// is permitted. Otherwise, it gets `mode`.
+/// Replaces a file atomically, because other processes may read it at any time. The new file gets the owner, group and mode of
+/// the old one, as far as this is permitted. If there is no old file, or its group cannot be kept, the new file gets `mode`.
 fn replace(path: &Path, text: &str, mode: u32) -> Outcome {
     use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
     let mut partial = path.as_os_str().to_owned();
     partial.push(".new");
     let partial = PathBuf::from(partial);
-    // An existing file could be a link to a file whose owner must not change.
+    // A leftover temporary file is removed, because it could be a link to a file whose owner must not change.
     let _ = std::fs::remove_file(&partial);
     let written = std::fs::OpenOptions::new()
         .write(true)
@@ -268,7 +268,7 @@ fn replace(path: &Path, text: &str, mode: u32) -> Outcome {
         .and_then(|mut file| {
             if let Ok(old) = std::fs::metadata(path) {
                 let _ = fchown(&file, Some(old.uid()), None);
-                // With another group, the old mode could reveal a key.
+                // The old mode is kept only together with the old group. Otherwise, it could reveal a key to another group.
                 if fchown(&file, None, Some(old.gid())).is_ok() {
                     let _ = file.set_permissions(old.permissions());
                 }

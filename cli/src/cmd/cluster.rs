@@ -1,4 +1,5 @@
-//! `quorate cluster`: the state of each node and the activation of a machine level. Other modules have the other commands.
+//! `quorate cluster`: `status` shows the state of each node, and `upgrade` activates a machine level. The other subcommands are
+//! in `members`, `backup` and `certs`.
 
 use super::backup::{Restore, Snapshot, UnsafeRecover, Verify};
 use super::certs::Certs;
@@ -126,8 +127,8 @@ async fn upgrade(args: Upgrade, context: Context) -> Outcome {
     context.output.print(&LevelDocument { level })
 }
 
-/// Combines the responses of the servers. The node with the highest term knows the leader, because a disconnected node may
-/// still name an earlier one.
+/// Combines the responses of the servers. Among the nodes that know a leader, the one with the highest term is believed,
+/// because a disconnected node may still name an earlier leader.
 fn document(responses: Vec<(String, Result<GetResponse, Error>)>) -> ClusterDocument {
     let clusters = responses.iter().filter_map(|(_, it)| it.as_ref().ok());
     let newest = clusters
@@ -139,7 +140,7 @@ fn document(responses: Vec<(String, Result<GetResponse, Error>)>) -> ClusterDocu
     let row = |server: Option<String>, member: &Member| {
         let Some(state) = &member.state else {
             let reason = match newest.node_id {
-                // A sidecar has responded.
+                // The response came from a sidecar, which has no node ID.
                 0 => "does not respond to another node".to_owned(),
                 node => format!("does not respond to node {node}"),
             };
@@ -178,7 +179,7 @@ fn document(responses: Vec<(String, Result<GetResponse, Error>)>) -> ClusterDocu
             let cluster = match response {
                 Ok(cluster) => cluster,
                 Err(error) => {
-                    // The row already names the server.
+                    // The server's address is removed from the error text, because the row already shows it.
                     let reason = error.detail.split_once(" reports: ");
                     let reason = reason.map_or(&*error.detail, |(_, reason)| reason);
                     return NodeRow::unknown(Some(server), reason.to_owned());
@@ -199,7 +200,7 @@ fn document(responses: Vec<(String, Result<GetResponse, Error>)>) -> ClusterDocu
             row(Some(server), member)
         })
         .collect();
-    // The other members are shown as their nodes see them. They may be at addresses that do not respond to this host.
+    // Members that were not queried directly, or did not respond to this host, are shown as `newest` describes them.
     for member in &newest.members {
         let id = Some(member.node_id);
         if nodes.iter().all(|node| node.node_id != id) {

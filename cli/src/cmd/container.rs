@@ -85,7 +85,8 @@ fn run(program: &Program, role: Role, flags: &ServeFlags) -> Outcome {
     ended(program.run(role, flags)?)
 }
 
-/// Converts the exit of a container, which has logged the reason of a failure.
+/// Converts the exit code of a container to the outcome of the command. A failure has no message, because the container has
+/// already logged the reason.
 pub(super) fn ended(exit: Exit) -> Outcome {
     match exit {
         Exit::Ok => Ok(()),

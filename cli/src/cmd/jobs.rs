@@ -104,7 +104,7 @@ impl Command {
                 return outputs.run(client, settings, output).await;
             }
             Self::Watch { job } => {
-                // Without this request, a wrong address would be retried like an outage.
+                // `watch_job` retries during an outage, so this request comes first to report a wrong address.
                 client.get(*job).await?;
                 return watch_job(client, *job, context).await;
             }
@@ -141,7 +141,7 @@ impl Command {
             if let Err(error) = done {
                 let failure = Failure::from(error);
                 let text = format!("{job}: {failure}");
-                // The other jobs are not affected.
+                // The loop continues with the other jobs, and all failures are reported together.
                 failed = Some(match failed {
                     Some(first) => Failure::new(first.exit, format!("{first}\n{text}")),
                     None => Failure::new(failure.exit, text),

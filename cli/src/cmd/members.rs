@@ -170,7 +170,8 @@ impl Members {
     }
 }
 
-/// Returns the member with this ID or peer address. During a replacement, an address names the new member.
+/// Returns the member with this ID or peer address. If a leaving member and its replacement have the same address, returns the
+/// replacement.
 fn find<'a>(cluster: &'a GetResponse, name: &str) -> Result<&'a Member, Error> {
     let named = cluster
         .members

@@ -78,7 +78,7 @@ impl Source {
 }
 
 impl Outputs {
-    /// Fails after the copies if a job is not completed.
+    /// Copies the outputs of all jobs, and then fails if one of the jobs is not completed.
     pub(super) async fn run(&self, queue: &Queue, settings: &Settings, output: Output) -> Outcome {
         let jobs = self.of.outputs(queue).await?;
         let missing = jobs.iter().filter(|job| job.state != State::Completed);
@@ -95,7 +95,8 @@ impl Outputs {
         std::fs::create_dir_all(&self.to).map_err(in_dir)?;
         let mut written = Vec::new();
         for job in jobs {
-            // The name that a command gives to its result. It is the first one, so that no file gets it.
+            // The result is saved as `result.json`, the file in which a worker's command writes it. It comes first in `names`,
+            // so that no output file takes this name.
             let result = (!job.result.is_empty()).then(|| Blob {
                 uri: "result.json".into(),
                 sha256: "".into(),
@@ -106,7 +107,8 @@ impl Outputs {
             let names: Vec<Blob> = result.iter().chain(&job.files).cloned().collect();
             for (content, name) in contents.zip(output_names(&names, job.index)) {
                 let mut path = self.to.join(&name);
-                // The join can keep the names of its inputs.
+                // A file of the join job may have the same name as a file of the batch, because it can keep the names of its
+                // inputs.
                 if written.iter().any(|file: &WrittenFile| file.path == path) {
                     path = self.to.join(format!("join-{name}"));
                 }

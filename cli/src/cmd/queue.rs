@@ -310,7 +310,8 @@ impl Set {
     }
 }
 
-/// Returns a note for a command that is about to create a queue, because its name may contain a typing mistake.
+/// Returns the note "created queue …" if the queue does not exist yet. Commands that create a queue implicitly print it, so
+/// that the user notices a mistyped name.
 pub(super) async fn created_queue(client: &Client, queue: &str) -> Option<String> {
     let quick = client.clone().timeout(QUEUE_CHECK_MAX);
     let is_missing =

@@ -1,4 +1,4 @@
-//! `quorate run`: an application and its sidecar, where no orchestrator keeps them together.
+//! `quorate run`: runs an application together with its sidecar, for hosts without an orchestrator that does so.
 //!
 //! ```text
 //! start:  sidecar listens → is ready → application starts
@@ -55,7 +55,7 @@ struct Sidecar {
     shutdown: Shutdown,
     running: JoinHandle<Exit>,
     exit: Option<Exit>,
-    /// Receives its address and its status when it has started.
+    /// Receives the address and the status of the sidecar when it has started.
     started: oneshot::Receiver<(SocketAddr, watch::Receiver<ClusterInfo>)>,
 }
 
@@ -145,7 +145,7 @@ impl Run {
                 }
                 () = expired => {
                     tracing::warn!("the application did not exit within the grace period; killing it");
-                    // It may have exited just now.
+                    // This fails if the application has just exited.
                     let _ = child.start_kill();
                     deadline = None;
                 }
@@ -164,7 +164,8 @@ impl Run {
                 command.env_remove(name);
             }
         }
-        // A leaf does not call its gate.
+        // In scatter/gather, the application is a leaf and the sidecar is its gate. A leaf never calls its gate, so it needs no
+        // address.
         if self.pattern != Pattern::ScatterGather {
             command.env("QUORATE_SERVERS", url);
         }

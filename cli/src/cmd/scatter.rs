@@ -23,7 +23,7 @@ use std::time::Duration;
 
 /// Maximum size of a response.
 const RESPONSE_BYTES_MAX: u64 = 256 << 20;
-/// Time limit of a request. The time limit of the fan-out is shorter.
+/// The time limit of a request. It is only a safeguard, because the fan-out has its own, shorter limit.
 const TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// Send a request to all shards of a fan-out
@@ -161,7 +161,7 @@ fn header<'a>(reply: &'a Reply, name: &str) -> &'a str {
     value.unwrap_or_default()
 }
 
-/// Reads the error of a response without a result.
+/// Returns the error in a response that contains no result.
 fn problem(reply: &Reply) -> Error {
     let problem: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
     let (Some(code), Some(detail)) = (problem["code"].as_str(), problem["detail"].as_str()) else {

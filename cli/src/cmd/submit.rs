@@ -31,7 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The time in which workers can make room in a full queue.
+/// The maximum time to wait for workers to make room in a full queue.
 const FULL_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Enqueue jobs from arguments, from files, or from stdin
@@ -224,7 +224,8 @@ impl Submit {
             if created.is_existing() {
                 let id = created.id();
                 is_sealed = created.view().await?.expected.is_some();
-                // A script that uses an old key by mistake would otherwise not notice it.
+                // This is printed even without a terminal. Otherwise, a script that reuses a key by mistake would give no sign
+                // of it.
                 Destination::Stderr.line(format_args!(
                     "the batch {id} with this key exists already; continuing it"
                 ));
@@ -239,7 +240,8 @@ impl Submit {
             let rows = &mut submitted.jobs;
             let sent = self.send(client, blobs, chunk, jobs, batch.as_ref(), rows, context);
             match sent.await {
-                // The error states how to enqueue jobs that a sealed batch does not contain.
+                // The batch was sealed before, so the advice of `interrupted` does not apply. The error itself says how to
+                // enqueue further jobs.
                 Err(failure) if is_sealed => return Err(failure),
                 sent => sent.map_err(|failure| self.interrupted(&submitted, failure))?,
             }
@@ -290,7 +292,7 @@ impl Submit {
             .make(&items, batch.map(Batch::id))
             .map_err(Failure::usage)?;
         let mut items = items.iter();
-        // A template can make a job much larger than its item.
+        // One chunk may need several requests, because a template can make a job much larger than its item.
         for request in requests(jobs) {
             let enqueued = add(client, self.queue()?, request, context).await?;
             let enqueued = enqueued.into_iter().zip(items.by_ref());
@@ -303,7 +305,7 @@ impl Submit {
         Ok(())
     }
 
-    /// Adds to a failure how many jobs are enqueued, and how to continue.
+    /// Extends the message of a failure with the number of jobs that were enqueued, and with advice on how to continue.
     fn interrupted(&self, submitted: &Submitted, failure: Failure) -> Failure {
         let count = submitted.jobs.len();
         let next = match &submitted.batch {
@@ -325,7 +327,8 @@ impl Submit {
     }
 }
 
-/// Enqueues jobs, and waits for room if the queue is full. It does not wait for a drain, whose purpose is an empty queue.
+/// Enqueues jobs, and waits for room if the queue is full. It does not wait if the queue is draining, because the purpose of a
+/// drain is to empty the queue.
 async fn add(
     client: &Queue,
     queue: &str,

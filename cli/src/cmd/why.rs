@@ -9,10 +9,12 @@ use quorate_core::runtime::settings::ClientFlags;
 use quorate_work_queue::{BatchId, JobId, Queue, State};
 use std::time::Duration;
 
-/// Interval between two requests with `--watch`. Reasons also change with time, which causes no event.
+/// Interval between two requests with `--watch`. The command polls, because reasons also change as time passes, without any
+/// event.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of jobs of a batch among which dead ones are searched, and of those that are shown.
+/// The maximum number of jobs of a batch that are searched for dead ones.
 const CHILDREN_MAX: usize = 10_000;
+/// The maximum number of dead jobs that are shown.
 const DEAD_MAX: usize = 3;
 
 /// Explain why nothing is happening: for all queues and schedules, or for one queue, job or batch
@@ -74,7 +76,8 @@ async fn reasons(client: &Queue, subject: Option<&str>) -> Outcome<Vec<Reason>> 
     Ok(reasons)
 }
 
-/// Returns the state of a batch, and the reasons of its join job, or of its dead jobs and its first waiting one.
+/// Returns the state of a batch. For a batch that is not final, also returns the reasons of its join job. If there is no join
+/// job yet, returns those of its first dead jobs and of its first waiting job instead.
 async fn of_batch(client: &Queue, id: BatchId) -> Outcome<Vec<Reason>> {
     let batch = client.open_batch(id);
     let view = batch.view().await?;

@@ -154,7 +154,7 @@ impl Work {
             .build()
             .map_err(cannot_start)?;
         let ended = runtime.block_on(self.work(&settings, context));
-        // A thread can still wait for a file system that does not respond.
+        // The shutdown does not wait for threads, because one may be blocked on a file system that does not respond.
         runtime.shutdown_background();
         ended
     }
@@ -172,7 +172,7 @@ impl Work {
         config.provides = provides;
         let spec = ContainerSpec::new(Pattern::WorkQueue, "work", VERSION);
         ops::serve_worker(spec, settings, config.status.subscribe(), shutdown.token());
-        // Without a terminal, stderr contains only the log.
+        // The note is printed only on a terminal. Elsewhere, stderr contains nothing but the log.
         if context.output.interactive()
             && let Some(note) = created_queue(&queue, &config.queue).await
         {
@@ -206,7 +206,7 @@ impl Work {
             StdoutArg::Log => StdoutUse::Log,
         });
         config.display = match config.stdout {
-            // Bars and other output overwrite each other.
+            // Progress bars and the command's output would overwrite each other.
             Some(StdoutUse::Log) => DisplayMode::Lines,
             _ => DisplayMode::Auto,
         };
@@ -222,7 +222,8 @@ impl Work {
     }
 }
 
-/// Returns the variable that `NAME=VALUE` or `NAME` describes. Without a value, it is the one of this process, if any.
+/// Returns the variable that `NAME=VALUE` or `NAME` describes. For `NAME` alone, the value comes from the environment of this
+/// process, and the result is `None` if it is not set there.
 fn variable(text: &OsStr) -> Option<(OsString, OsString)> {
     let mut parts = text.as_bytes().splitn(2, |byte| *byte == b'=');
     let name = OsStr::from_bytes(parts.next()?);

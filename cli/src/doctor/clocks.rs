@@ -1,5 +1,6 @@
-//! The rules for the clocks of the members. Each reading was taken at some time between a request and its response, so that a
-//! measurement is an interval. A slow network widens the intervals, and never causes a finding.
+//! The rules of `quorate doctor` for the clocks of the members. One node reads the clocks of all members. Each reading is taken
+//! at an unknown time between the request and its response, so a measurement is an interval. A slow network widens the
+//! intervals, but never causes a problem to be reported.
 
 use super::{Report, node};
 use quorate_proto::cluster::{Clocks, Facts};
@@ -7,13 +8,14 @@ use quorate_proto::cluster::{Clocks, Facts};
 /// The error of a clock's rate that leases tolerate.
 const RATE_ERROR_MAX: f64 = 0.01;
 
-/// The difference between wall clocks from which delays and retention times are noticeably wrong.
+/// The largest tolerated difference between wall clocks. Beyond it, delays and retention times are noticeably wrong.
 const OFFSET_MS_MAX: f64 = 1_000.0;
 
 /// A node, and the lowest and the highest possible value of a measurement.
 type Interval = (u64, f64, f64);
 
-/// Returns the nodes whose values certainly differ from the median by more than `tolerance`, each with the least difference.
+/// Returns the nodes whose values certainly differ from the median by more than `tolerance`, each with the smallest difference
+/// that its interval allows.
 fn outliers(intervals: &[Interval], tolerance: f64) -> Vec<(u64, f64)> {
     let median = |end: fn(&Interval) -> f64| {
         let mut values = Vec::from_iter(intervals.iter().map(end));

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The subject of findings that concern no single node.
 const CLUSTER: &str = "cluster";
 
-/// The lag from which a member is behind.
+/// A member that lags behind the leader by at least this time is reported.
 const LAG_MS_MAX: u64 = 1_000;
 
 impl Report {
-    /// Checks a cluster with the facts of its members.
+    /// Checks a cluster. `facts` contains what each member has reported about itself and its connections.
     pub(crate) fn cluster(&mut self, cluster: &GetResponse, facts: &[Facts]) {
         if cluster.leader == 0 {
             self.add(
@@ -178,7 +178,7 @@ impl Report {
         let mut hosts = BTreeMap::<&str, Vec<u64>>::new();
         for facts in facts.iter().filter(|it| voters.contains(&it.node_id)) {
             if let Some(host) = &facts.host {
-                // Containers on one host have different names.
+                // The boot ID identifies the host if it is known, because containers on one host have different host names.
                 let key = if host.boot_id.is_empty() {
                     &host.name
                 } else {

@@ -4,13 +4,13 @@ use super::Report;
 use quorate_core::tls::Validity;
 use quorate_proto::cluster::{Certificate, Disk, Host};
 
-/// The duration of a sync from which a disk is slow. It is a third of the shortest election timeout.
+/// A disk is slow if its syncs take at least this long. The value is a third of the shortest election timeout.
 const SYNC_SLOW_US: u64 = 50_000;
 
 /// The free space below which a disk is nearly full, whatever its size. A node stops accepting writes at half of it.
 const FREE_BYTES_MIN: u64 = 128 << 20;
 
-/// The descriptors that a node needs for peers, health checks and files.
+/// The file descriptors that a node needs for peers, health checks and files.
 const DESCRIPTORS_OWN: u64 = 512;
 
 impl Report {

@@ -1,4 +1,5 @@
-//! The rules of `quorate doctor`. They are pure functions from facts to findings.
+//! The rules of `quorate doctor`. They are pure functions. Their input is the *facts* that were collected about hosts and
+//! members, and their output is *findings*, the problems that they detect.
 
 mod clocks;
 mod cluster;
@@ -28,7 +29,7 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// Adds a finding, unless the report contains it.
+    /// Adds a finding, unless the report already contains it.
     pub(crate) fn add(&mut self, check: &'static str, subject: &str, problem: &str, remedy: &str) {
         let finding = Finding {
             check,

@@ -1,5 +1,5 @@
-//! Groups items: into large groups if they arrive fast, and into small ones if stdin is slow, so that no item waits for
-//! a thousandth one.
+//! Groups the *items* of `quorate submit`, each of which is the input for one job. If items arrive fast, the groups are large.
+//! If stdin is slow, they are small, so that no item waits until a group is full.
 
 use super::source::Item;
 use quorate_work_queue::machine::limits;
@@ -42,7 +42,8 @@ impl Chunks {
         limits: ChunkLimits,
     ) -> Self {
         let (sender, receiver) = mpsc::channel(limits.items);
-        // The thread ends with the items, with the receiver, or with the process if it is blocked on stdin.
+        // The thread ends after the last item, or when the receiver is dropped. If it is blocked on stdin, it ends with the
+        // process.
         std::thread::spawn(move || {
             for item in items {
                 let failed = item.is_err();
@@ -58,7 +59,7 @@ impl Chunks {
         }
     }
 
-    /// Returns the next group, or `None` at the end. An error follows the items before it.
+    /// Returns the next group, or `None` at the end. An error is returned only after all items that precede it.
     pub(crate) async fn next(&mut self) -> Option<Result<Vec<Item>, String>> {
         let first = match self.left.take() {
             Some(left) => left,

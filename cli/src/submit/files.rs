@@ -10,7 +10,7 @@ use std::time::UNIX_EPOCH;
 /// Folder of the copies in the store.
 const FOLDER: &str = "submitted";
 
-/// Uploads the files of these items. Files that are in the store are not copied.
+/// Uploads the files of these items. Files that are already in the store are not copied.
 pub(crate) async fn upload_files(store: Option<&Blobs>, items: &mut [Item]) -> Result<(), String> {
     for file in items.iter_mut().filter_map(|item| item.file.as_mut()) {
         let Some(store) = store else {
@@ -33,7 +33,7 @@ async fn blob(store: &Blobs, file: &File) -> Result<Blob, String> {
     if let Ok(name) = path.strip_prefix(store.root()) {
         return Ok(Blob {
             uri: Arc::from(name.to_string_lossy()),
-            // Unknown. Reading all files before the first job starts would take too long.
+            // The hash is left empty, because reading all files before the first job starts would take too long.
             sha256: Arc::from(""),
             size: file.size,
         });
@@ -46,8 +46,8 @@ async fn blob(store: &Blobs, file: &File) -> Result<Blob, String> {
         .map_err(|error| error.to_string())
 }
 
-/// Returns a hash of the path, size and time of a file. An unchanged file that is submitted again replaces its copy,
-/// and no other copy.
+/// Returns a hash of the path, size and modification time of a file, which names the folder of its copy. If an unchanged file
+/// is submitted again, it replaces its own copy. A changed file gets a new one.
 fn version(file: &File) -> String {
     const BYTES: usize = 8;
     let modified = std::fs::metadata(&file.path)

@@ -1,4 +1,4 @@
-//! Makes jobs from items.
+//! Makes a job from each *item*, which is an argument, a line of stdin, or a file.
 
 use super::source::Item;
 use super::template::{Template, Text};

@@ -1,7 +1,7 @@
-//! Makes jobs from files, lines and arguments, for `quorate submit`.
+//! Makes jobs from files, lines and arguments, for `quorate submit`. The input for one job is called an *item*.
 //!
-//! [`source`] reads the items, [`chunks`] groups them, [`files`] uploads their files, [`template`] makes their
-//! payloads, and [`jobs`] the jobs.
+//! [`source`] reads the items, [`chunks`] groups them, [`files`] uploads their files, [`template`] makes their payloads, and
+//! [`jobs`] makes the jobs.
 
 use bytes::Bytes;
 

@@ -1,4 +1,5 @@
-//! The sources of items: arguments, files that match a pattern, and lines of stdin.
+//! Reads the *items* of `quorate submit`, each of which is the input for one job. They come from arguments, from files that
+//! match a pattern, or from the lines of stdin.
 
 use quorate_work_queue::machine::Blob;
 use serde::de::IgnoredAny;
@@ -113,14 +114,16 @@ impl Source {
 /// it usually contains a typing mistake.
 fn files(patterns: &[String]) -> Result<Vec<File>, String> {
     let mut files = Vec::new();
-    // The shell also replaces a pattern without quotes by directories. They are skipped, as they are with quotes.
+    // If the shell has expanded an unquoted pattern, the arguments can include directories. They are skipped, as they are when
+    // a quoted pattern matches them.
     let is_skipped = |name: &String| std::fs::metadata(name).is_ok_and(|found| !found.is_file());
     let has_others = !patterns.iter().all(is_skipped);
     for pattern in patterns
         .iter()
         .filter(|name| !(has_others && is_skipped(name)))
     {
-        // The shell replaces a pattern without quotes by names, which may contain special characters.
+        // The name of an existing file is escaped. It may come from a pattern that the shell has expanded, and contain special
+        // characters.
         let pattern = &match Path::new(pattern).is_file() {
             true => glob::Pattern::escape(pattern),
             false => pattern.clone(),

@@ -1,9 +1,12 @@
-//! Templates of payloads: texts with `{placeholders}` for the values of each item.
+//! Templates of payloads: texts with `{placeholders}` for the values of each *item*, which is an argument, a line of stdin, or
+//! a file.
 //!
-//! In a JSON template, placeholders are replaced only within its strings. So the payload is JSON even if a file name
-//! contains a quote or a backslash. A string that contains only `{index}` or `{size}` becomes a number, and one that
-//! contains only `{item}` becomes the JSON of the item. Everything else keeps its text, because a number can have more
-//! digits than a double. Any other template is plain text. The fuzzer includes this module.
+//! In a JSON template, placeholders are replaced only within its strings. So the payload is JSON even if a file name contains a
+//! quote or a backslash. A string that contains only `{index}` or `{size}` becomes a number, and one that contains only
+//! `{item}` becomes the JSON of the item. The rest of the template is copied verbatim, because parsing it could round a number
+//! that has more digits than a double.
+//!
+//! A template that is not JSON is plain text. The fuzzer includes this module by its path.
 
 use super::source::Item;
 use bytes::Bytes;
@@ -23,7 +26,7 @@ pub(crate) enum Template {
 /// A part of a JSON template.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Piece {
-    /// Anything but a value that is a string.
+    /// JSON text between two string values, which is copied verbatim.
     Json(String),
     /// A string, without its quotes and escapes.
     String(Text),
@@ -114,7 +117,7 @@ fn pieces(mut json: &str) -> Result<Vec<Piece>, String> {
         let text = text.map_err(|error| format!("the template is invalid: {error}"))?;
         let end = start + strings.byte_offset();
         if json[end..].trim_start().starts_with(':') {
-            // The name of a member.
+            // The string is the key of an object member, in which placeholders are not replaced.
             plain.push_str(&json[..end]);
         } else {
             plain.push_str(&json[..start]);
@@ -194,7 +197,8 @@ impl Text {
         Ok(text)
     }
 
-    /// Returns a JSON string, or the value of the only placeholder.
+    /// Returns the text for an item as a JSON string. If the text is a single placeholder, returns its value, which can have
+    /// any JSON type.
     fn json(&self, item: &Item) -> Result<Box<RawValue>, String> {
         match &self.0[..] {
             [Part::Field(field)] => field.value(item),

@@ -1,4 +1,4 @@
-//! Batches and their children.
+//! The tables and documents of batches and of their jobs, which are called *children*.
 
 use super::text::{age, duration, excerpt, file_name, instant, word};
 use super::{Item, rest};

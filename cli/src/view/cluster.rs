@@ -19,7 +19,7 @@ pub(crate) struct ClusterDocument {
 pub(crate) struct NodeRow {
     /// The address of its API. `None` for a member that is not among the given servers.
     pub(crate) server: Option<String>,
-    /// `None` for a sidecar, and if the node does not respond.
+    /// The ID of the node. `None` for a sidecar, and for a server that does not respond or is not a member of its cluster.
     pub(crate) node_id: Option<u64>,
     /// The address at which the other nodes reach it.
     pub(crate) peer: Option<String>,
@@ -74,7 +74,7 @@ impl Render for ClusterDocument {
                 &node.commit,
                 &node.applied,
             ]);
-            // A column for the reason does not fit into a terminal.
+            // The reason is printed below the table, because a column for it would not fit into a terminal.
             if !node.reason.is_empty() {
                 let name = match &node.server {
                     Some(server) => server.clone(),

@@ -1,4 +1,4 @@
-//! Elections: the tables. The documents are those of the REST API.
+//! The tables of elections. Their JSON and YAML documents are those of the REST API.
 
 use crate::output::{Document, Render};
 use crate::table::Table;

@@ -10,7 +10,7 @@ use quorate_work_queue::machine::{
 };
 use serde::Serialize;
 
-/// Returns what users know a job by: its first file, or the beginning of its payload.
+/// Returns a text by which users recognize a job: the name of its first input file, or the beginning of its payload.
 pub(crate) fn title(job: &JobView) -> String {
     match job.job.inputs.first() {
         Some(file) => file_name(file).to_owned(),
@@ -87,7 +87,7 @@ impl Render for JobView {
             .find(is_completed)
             .or(self.attempts.last())
         {
-            // The table below shortens it on a narrow terminal.
+            // The last error also gets a separate line, because the table of attempts shortens it on a narrow terminal.
             let error = given(&last.error).filter(|_| self.dead_reason.is_empty());
             table
                 .field_if("last error", error)

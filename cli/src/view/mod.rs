@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 
 /// Returns the document of the REST API for this view.
 fn rest<T: Serialize, V: Clone + Into<T>>(view: &V) -> serde_json::Value {
-    // The documents contain only text keys and finite numbers.
+    // This cannot fail, because the documents contain only text keys and finite numbers.
     serde_json::to_value(view.clone().into()).unwrap_or_default()
 }
 

@@ -1,4 +1,4 @@
-//! Queues.
+//! The tables and documents of queues and of redrives.
 
 use super::text::{duration, size, word};
 use super::{Item, rest};

@@ -10,7 +10,8 @@ use quorate_work_queue::{BatchState, BatchView, JobView, QueueView, Rule, Schedu
 use serde::Serialize;
 use std::fmt::Display;
 
-/// A rule that holds back a queue, a job, a batch or a schedule, or its state if there is none.
+/// A rule that holds back a queue, a job, a batch or a schedule. If no rule applies, `waiting` is an `Err` with a description
+/// of the current state.
 pub(crate) struct Reason {
     kind: &'static str,
     name: String,
@@ -109,7 +110,8 @@ impl Reason {
         )
     }
 
-    /// Returns what does not change with time.
+    /// Returns the name and the rule, without the text, which changes as time passes. `quorate why --watch` prints again when
+    /// they change.
     pub(crate) fn identity(&self) -> (String, Option<Rule>) {
         (
             self.name.clone(),

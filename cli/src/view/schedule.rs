@@ -1,4 +1,4 @@
-//! Schedules.
+//! The tables and documents of schedules.
 
 use super::text::{excerpt, word};
 use super::{Item, rest};

@@ -1,4 +1,4 @@
-//! Workers.
+//! The tables and documents of workers.
 
 use super::text::{age, instant, word};
 use super::{Item, rest};

@@ -27,7 +27,7 @@ impl StubFactory for Clusters {
         Grpc::new(channel)
     }
 
-    /// Returns `None`, because any server forwards the rare requests to the leader.
+    /// Returns `None`, so the client does not search for the leader. Its requests are rare, and any server forwards them.
     async fn leader_term(_: &mut Grpc, _: Request<()>) -> Result<Option<u64>, Status> {
         Ok(None)
     }
@@ -49,7 +49,7 @@ impl Cluster {
         Ok(Self { servers })
     }
 
-    /// Like [`ClusterService::describe`], but makes only one attempt, so that the reason of a failure is known at once.
+    /// Like [`ClusterService::describe`], but makes only one attempt, so that the reason for a failure is known at once.
     ///
     /// # Errors
     /// The server does not respond within `timeout`, or is not part of a cluster.
@@ -67,7 +67,7 @@ impl Cluster {
         }
     }
 
-    /// Sends a request until it succeeds, or as long as `policy` allows.
+    /// Sends a request, and retries it as far as `policy` allows.
     async fn call<Q: Clone, R, F>(
         &self,
         policy: RetryPolicy,
@@ -139,7 +139,7 @@ impl ClusterService for Cluster {
 
     async fn backup(&self, _: &Principal) -> Result<BackupStream, Error> {
         let attempt = |mut grpc: Grpc, _: Duration| {
-            // It has no gRPC timeout, which would apply to the whole stream.
+            // The request has no gRPC timeout, because the timeout would apply to the whole stream.
             let mut request = Request::new(SnapshotRequest {});
             self.servers.authorize(&mut request);
             async move {
@@ -148,7 +148,7 @@ impl ClusterService for Cluster {
                     .map_err(|status| failure(&status))
             }
         };
-        // A server waits for its leader for as long as a usual attempt lasts.
+        // A server may wait for its leader for as long as a normal attempt lasts, so each attempt gets one more second.
         let (timeout, wait) = (RequestContext::default().timeout, Duration::from_secs(1));
         let response = self
             .servers
@@ -172,7 +172,7 @@ impl ClusterService for Cluster {
         let examine = |mut grpc: Grpc, request: Request<ExamineRequest>| async move {
             grpc.examine(request).await
         };
-        // The attempts of the other policy are too short.
+        // `RetryPolicy::Always` would limit each attempt to 2 s, which is too short for this request.
         self.call(RetryPolicy::IfNotExecuted, ExamineRequest {}, examine)
             .await
     }

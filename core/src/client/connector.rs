@@ -1,4 +1,4 @@
-//! Connects a client to one server. Its errors name the mistake if the address or the certificates are wrong.
+//! Connects a client to one server. If the address or the certificates are wrong, the error explains what to correct.
 
 use crate::error::{Code, Error};
 use crate::greeting::{Greeted, Mismatch, is_mismatch};

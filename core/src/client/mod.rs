@@ -1,5 +1,5 @@
-//! The common base of the clients of all patterns: the connections to the servers of a cluster, and calls that are
-//! retried while it is safe.
+//! The common base of the clients of all patterns: the connections to the servers of a cluster, and calls that are retried as
+//! long as a retry is safe.
 
 mod cluster;
 mod connector;
@@ -72,7 +72,7 @@ pub trait StubFactory {
     /// Creates a client for this connection.
     fn from_channel(channel: Channel) -> Self::Stub;
 
-    /// Returns the term that the server leads, or `None` if it is not the leader.
+    /// Returns the Raft term in which the server is the leader, or `None` if it is not the leader.
     fn leader_term(
         stub: &mut Self::Stub,
         request: Request<()>,

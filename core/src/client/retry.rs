@@ -1,4 +1,4 @@
-//! Calls that are retried at the servers of a cluster.
+//! Retries calls, and switches between the servers of a cluster when one fails.
 
 use super::{Servers, StubFactory};
 use crate::error::{Code, Error, Kind};
@@ -6,13 +6,13 @@ use crate::retry::{self, RetryPolicy};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The limit on an attempt that can be repeated at another server. It is longer than a change of leader, and short
-/// enough to leave a server that hangs.
+/// The timeout of an attempt that is safe to retry on another server. It is longer than a change of leader takes, and short
+/// enough to move on quickly from a server that hangs.
 const ATTEMPT_MAX: Duration = Duration::from_secs(2);
 
 impl<A: StubFactory + 'static> Servers<A> {
-    /// Calls the current server until the call succeeds, is rejected, or `timeout` expires. `call` receives the time
-    /// limit of the attempt. A server may take up to `wait` longer to find something to return.
+    /// Calls the current server until the call succeeds, is rejected, or `timeout` expires. `call` receives the time limit of the
+    /// attempt. `wait` is the duration of a long poll, which is added to the limit of each attempt.
     ///
     /// # Errors
     /// The last failure, or an earlier one that leaves the outcome unknown.
@@ -47,7 +47,7 @@ impl<A: StubFactory + 'static> Servers<A> {
                 };
                 self.mark_failed(server, error.code);
                 Err(match error.outcome {
-                    // Retries are useless.
+                    // The settings of this client fit none of the servers, so retries are useless.
                     Kind::Retryable if self.are_mismatched() => error.outcome(Kind::Rejected),
                     _ => error,
                 })

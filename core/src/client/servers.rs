@@ -21,9 +21,9 @@ use tonic::{Request, Status};
 
 /// The interval of pings on an idle connection, which detect a dead connection before it is needed.
 const PING_EVERY: Duration = Duration::from_secs(5);
-/// The limit on the response to a ping.
+/// The timeout for the response to a ping.
 const PING_ANSWER_MAX: Duration = Duration::from_secs(3);
-/// The limit on the response of a server that is asked for its role.
+/// The timeout for asking a server whether it is the leader.
 const PROBE_MAX: Duration = Duration::from_secs(1);
 /// The delay between a failure and the search for the leader, which is about the duration of an election.
 const SETTLE: Duration = Duration::from_millis(300);
@@ -37,7 +37,7 @@ const SERVERS_MAX: usize = 64;
 pub struct Servers<A: StubFactory> {
     servers: Vec<Server<A::Stub>>,
     current: AtomicUsize,
-    /// The server that was found to lead, or [`SERVERS_MAX`].
+    /// The index of the server that was found to be the leader, or [`SERVERS_MAX`] if none is known.
     leader: AtomicUsize,
     /// Whether a search for the leader is in progress.
     searching: AtomicBool,
@@ -101,7 +101,8 @@ impl<A: StubFactory + 'static> Servers<A> {
         servers.all(|server| server.mismatch.get().is_some())
     }
 
-    /// Adds the address to an error that depends on the server, or returns the problem with the settings that has caused it.
+    /// Makes the error of a call to server `index` more helpful. If the settings of this client do not fit that server, returns
+    /// that problem in place of a retryable error. Otherwise, adds the address of the server if the error depends on the server.
     pub(super) fn explain(&self, index: usize, mut error: Error) -> Error {
         let server = self.servers.get(index);
         match server.and_then(|server| server.mismatch.get()) {
@@ -142,8 +143,8 @@ impl<A: StubFactory + 'static> Servers<A> {
         }
     }
 
-    /// Switches to the leader in the background, now and after each change. Every node serves requests, but only the
-    /// leader serves them without forwarding.
+    /// Starts a background task that switches to the leader, now and after each change of leader. Every node serves requests, but
+    /// only the leader serves them without forwarding.
     pub fn follow_leader(self: &Arc<Self>) {
         if self.servers.len() < 2 {
             return;
@@ -165,7 +166,7 @@ impl<A: StubFactory + 'static> Servers<A> {
         });
     }
 
-    /// Whether the current server was found to lead, and is another one than this.
+    /// Whether the current server is known to be the leader, and is not the server `index`.
     pub(super) fn has_other_leader(&self, index: usize) -> bool {
         let leader = self.leader.load(Ordering::Relaxed);
         leader != index && leader == self.current.load(Ordering::Relaxed)
@@ -187,7 +188,7 @@ impl<A: StubFactory + 'static> Servers<A> {
         });
     }
 
-    /// Returns the term that a server leads.
+    /// Returns the term in which a server is the leader, or `None` if it is not the leader or does not respond.
     async fn leader_term(&self, mut stub: A::Stub) -> Option<u64> {
         let mut request = Request::new(());
         self.authorize(&mut request);
@@ -195,7 +196,7 @@ impl<A: StubFactory + 'static> Servers<A> {
         term.await.ok()?.ok()?
     }
 
-    /// Returns the server that leads the latest term.
+    /// Asks all servers, and returns the index of the one that is the leader in the highest term.
     async fn leader(&self) -> Option<usize> {
         let servers = self.servers.iter();
         let probes = servers.map(|server| self.leader_term(server.stub.clone()));
@@ -225,7 +226,7 @@ impl<A: StubFactory + 'static> Servers<A> {
                 seq,
                 done_below,
             }) => vec![(STREAM_KEY, format!("{stream}/{seq}/{done_below}"))],
-            // The key contains a hash of the caller's own key and of the caller.
+            // `key` is already a hash of the principal and of the key that the caller has chosen.
             Some(OpKey::Idempotency { key, body }) => vec![
                 (IDEMPOTENCY_KEY, format!("{key:032x}")),
                 (REQUEST_HASH_KEY, format!("{body:032x}")),
@@ -313,8 +314,8 @@ pub fn failure(status: &Status) -> Error {
     Error::from_status(status)
 }
 
-/// Whether the request was not sent or not accepted. In the second case the server closed the connection gracefully
-/// after the last request that it accepted (RFC 9113, section 6.8), or refused the stream (section 8.7).
+/// Whether the request was never sent, or the server did not accept it. In the second case, the server either closed the
+/// connection gracefully after the last request that it accepted (RFC 9113, section 6.8), or refused the stream (section 8.7).
 fn was_not_accepted(error: &(dyn std::error::Error + 'static)) -> bool {
     if let Some(error) = error.downcast_ref::<hyper::Error>() {
         // hyper cancels only requests that it has not sent.

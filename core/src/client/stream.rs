@@ -8,10 +8,10 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-/// The maximum number of messages that wait for the connection.
+/// The maximum number of messages that wait to be sent to the server.
 const UP_MAX: usize = 256;
 
-/// An open stream. Dropping it ends it.
+/// An open stream. Dropping this value closes the stream.
 #[derive(Debug)]
 pub struct Duplex<A: StubFactory, Up, Down> {
     servers: Arc<Servers<A>>,
@@ -22,8 +22,8 @@ pub struct Duplex<A: StubFactory, Up, Down> {
 }
 
 impl<A: StubFactory + 'static> Servers<A> {
-    /// Opens a stream to one server, for example the current one. `call` calls the method of the generated client. A
-    /// failure counts against the server.
+    /// Opens a stream to one server, for example the current one. `call` calls the method of the generated client. If the server
+    /// is at fault for a failure, the client switches to another one.
     ///
     /// # Errors
     /// `no_quorum` if the server does not open the stream within `within`, otherwise the error of the call.
@@ -71,12 +71,12 @@ impl<A: StubFactory + 'static, Up, Down> Duplex<A, Up, Down> {
         Err(self.servers.explain(self.server, error))
     }
 
-    /// Whether the stream should be replaced when nothing is in flight, because another server leads.
+    /// Whether another server is known to be the leader. The stream should then be replaced as soon as nothing is in flight.
     pub fn is_at_follower(&self) -> bool {
         self.servers.has_other_leader(self.server)
     }
 
-    /// Counts a failure against the server. Returns whether another server is current now.
+    /// Reports a failure of this stream, after which the client may switch servers. Returns whether it now uses another server.
     pub fn failed(&self, error: &Error) -> bool {
         self.servers.mark_failed(self.server, error.code);
         self.servers.current().0 != self.server

@@ -135,7 +135,7 @@ impl<'de> de::MapAccess<'de> for Parts<'_, 'de> {
     }
 }
 
-/// An enum whose variant is to be read, then the content of that variant.
+/// Reads an enum: first the number of its variant, then the content of that variant.
 struct Variant<'a, 'de> {
     reader: &'a mut Reader<'de>,
     name: &'static str,

@@ -33,7 +33,7 @@ pub(super) struct Buffer {
     pub(super) hints: Hints,
 }
 
-/// How the values are encoded that [`super::hint`] marks.
+/// Determines how the values that [`super::hint`] marks are encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Hints {
     /// The values are written.
@@ -142,7 +142,8 @@ fn is_zero(bytes: &[u8]) -> bool {
     bytes.iter().all(|byte| *byte == 0)
 }
 
-/// Inserts the length of the frame at the end of `out` if it does not fit into one byte.
+/// Writes a frame length that needs more than the one reserved byte, and moves the fields to make room for it. The fields extend
+/// from `begin` to the end of `out`.
 fn make_room(out: &mut Vec<u8>, begin: usize) {
     let end = out.len();
     let mut length = [0; 9];

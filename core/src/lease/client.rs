@@ -52,7 +52,8 @@ impl ClientLease {
         self.trusted_until.is_some_and(|until| now < until)
     }
 
-    /// Returns the end of the lease's validity, or `None` if it is not valid.
+    /// Returns the end of the lease's validity, which may have passed. Returns `None` if the lease was released, or if it was
+    /// replayed and not yet renewed.
     pub fn trusted_until(&self) -> Option<MonoInstant> {
         self.trusted_until
     }

@@ -11,12 +11,12 @@ const GRACE: Duration = Duration::from_millis(100);
 
 /// A monotonic clock that excludes the time for which the loop that reads it was stalled.
 ///
-/// Renewals and reports of finished writes remain unread while the loop is stalled. That time must not count against
-/// their senders, so each stall in effect extends every timer by its duration. The clock never runs faster than the
-/// monotonic clock, so a timer of d(1+ρ) takes at least d(1+ρ).
+/// Renewals and reports of finished writes remain unread while the loop is stalled. That time must not count against their
+/// senders, so each stall in effect extends every timer by its duration. The clock never runs faster than the monotonic clock,
+/// so a timer never expires early.
 ///
-/// A loop that is always slow must not keep leases alive forever. After a pause, the clock therefore runs for at least
-/// the duration of that pause before it pauses again. A timer takes at most twice its duration and one stall.
+/// A loop that is always slow must not keep leases alive forever. After a pause, the clock therefore runs for at least the
+/// duration of that pause before it pauses again. A timer takes at most twice its duration plus one stall.
 #[derive(Clone, Copy, Debug)]
 pub struct LoopClock {
     /// The last reading of the monotonic clock.
@@ -60,8 +60,7 @@ impl LoopClock {
         self.reading
     }
 
-    /// Returns the reading of the monotonic clock at which this clock reaches `reading`, if the loop does not stall
-    /// before.
+    /// Returns the reading of the monotonic clock at which this clock reaches `reading`, unless the loop stalls before then.
     pub fn mono_at(&self, reading: MonoInstant) -> MonoInstant {
         self.mono + self.pause + reading.saturating_duration_since(self.reading)
     }

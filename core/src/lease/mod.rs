@@ -43,15 +43,15 @@ impl LeaseParams {
         }
     }
 
-    /// Returns d(1−ρ), for which the holder considers a renewal valid, from the time before it was sent.
+    /// Returns d(1−ρ). The holder considers its lease valid for this duration, counted from just before it sent the renewal.
     pub fn holder_validity(self) -> Duration {
         let micros =
             u128::from(self.lease_ms) * u128::from(1000_u16.saturating_sub(self.drift_permille));
         Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
     }
 
-    /// Returns d(1+ρ), for which the leader waits after the receipt of the last renewal that it acknowledged before it
-    /// logs the command that ends the lease.
+    /// Returns d(1+ρ). The leader waits for this duration before it logs the command that ends the lease, counted from the
+    /// receipt of the last renewal that it acknowledged.
     pub fn expiry_timeout(self) -> Duration {
         let micros = u128::from(self.lease_ms) * u128::from(1000 + u32::from(self.drift_permille));
         Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))

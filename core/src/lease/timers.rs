@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The expiry timers of live leases, which exist while a replica leads a term. Keys are leases or sessions. All times
 /// are readings of the leader's [`LoopClock`](super::LoopClock).
 ///
-/// A timer starts when the lease is granted or when the leader's term starts. It restarts at the time at which the
-/// leader received a renewal, if that renewal is acknowledged. A renewal that waits for its quorum round delays the
-/// expiry. Once the end of a lease is proposed, no renewal of it is acknowledged.
+/// A timer starts when the lease is granted or when the leader's term starts. It restarts at the time at which the leader
+/// received a renewal, if that renewal is acknowledged. Before the leader acknowledges a renewal, a majority must confirm its
+/// leadership in a *quorum round*. A renewal that waits for this round delays the expiry. Once the end of a lease is proposed,
+/// no renewal of it is acknowledged.
 #[derive(Debug)]
 pub struct LeaseTimers<K> {
     timers: BTreeMap<K, Timer>,
@@ -42,7 +43,8 @@ impl<K: Ord + Copy> Default for LeaseTimers<K> {
 }
 
 impl<K: Ord + Copy> LeaseTimers<K> {
-    /// Starts the timer of `key` at `now`, or restarts it with new terms. A restart never shortens it.
+    /// Starts the timer of `key` at `now`, or restarts it with new parameters. A restart never shortens the timer, and
+    /// withdraws the mark that the end of the lease is proposed.
     pub fn start(&mut self, key: K, terms: LeaseParams, now: MonoInstant) {
         let end = now + terms.expiry_timeout();
         self.timers.entry(key).or_insert(Timer {
@@ -85,12 +87,13 @@ impl<K: Ord + Copy> LeaseTimers<K> {
         .unwrap_or(false)
     }
 
-    /// Records that the quorum round of a renewal failed or that its sender disconnected.
+    /// Records that a received renewal will not be acknowledged, for example because the lease is being revoked. The renewal no
+    /// longer delays the expiry.
     pub fn renewal_abandoned(&mut self, key: K) {
         self.change(key, |timer| timer.pending = timer.pending.saturating_sub(1));
     }
 
-    /// Records that the end of `key` is proposed, for example because its holder released it. No later renewal is
+    /// Records that the end of `key` is proposed, for example because its holder never received the lease. No later renewal is
     /// acknowledged.
     pub fn end_proposed(&mut self, key: K) {
         self.change(key, |timer| timer.end_proposed = true);

@@ -1,7 +1,8 @@
-//! The format of backups: the slices of a snapshot, in the frames of all other files.
+//! The format of backups. A backup contains the slices of a snapshot, in the same checksummed frames as the files of a data
+//! directory (see `frame.rs`). The *place* of a frame identifies its file and its position in that file.
 //!
-//! The first frame contains the [`BackupHeader`], each further frame contains a slice, and an empty frame ends the backup.
-//! The checksums of the later frames include the cluster and the index, so that parts of two backups do not fit together.
+//! The first frame contains the [`BackupHeader`], each further frame contains a slice, and an empty frame ends the backup. The
+//! checksums of the later frames include the cluster and the index, so that a mix of parts of two backups is detected.
 
 use super::SLICE_BYTES_MAX;
 use super::frame::{self, Broken, HEADER_BYTES, Header, Place};
@@ -29,7 +30,8 @@ pub struct BackupHeader {
     pub index: LogIndex,
     /// The term of that entry.
     pub term: Term,
-    /// It includes every write that was acknowledged before this time, by the wall clock of the node that took it.
+    /// The time of the backup, by the wall clock of the node that took it. The backup includes every write that was
+    /// acknowledged before this time.
     pub time: LogTime,
     /// The machine level of the state.
     pub level: u16,
@@ -48,7 +50,7 @@ impl BackupHeader {
         }
     }
 
-    /// Returns the frames of a backup with these slices, none of which is empty.
+    /// Returns the frames of a backup with these slices. No slice may be empty.
     pub(crate) fn frames<E>(
         self,
         slices: impl Iterator<Item = Result<Vec<u8>, E>>,
@@ -65,7 +67,7 @@ impl BackupHeader {
     }
 }
 
-/// Reads a backup and checks its frames. An error continues a sentence that begins with the name of the file.
+/// Reads a backup and checks its frames. The text of an error, such as "is truncated", is meant to follow the name of the file.
 pub(crate) struct BackupReader<R> {
     source: R,
     pub(crate) header: BackupHeader,
@@ -85,7 +87,7 @@ impl<R: Read> BackupReader<R> {
         })
     }
 
-    /// Returns the next slice, or `None` once at the end of a complete backup.
+    /// Returns the next slice, or `None` at the end of a complete backup. Must not be called again after `None`.
     pub(crate) fn next_slice(&mut self) -> Result<Option<Vec<u8>>, String> {
         self.frames += 1;
         let slice = read_frame(&mut self.source, self.header.place(self.frames))?;

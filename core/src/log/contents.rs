@@ -1,14 +1,14 @@
-//! The state of a log, and its entries while it is recovered. Pure.
+//! The state of a log, and its entries while it is being recovered. This module performs no I/O.
 //!
-//! The writer uses [`Group`] to check the invariants of raft before it writes anything. Recovery replays the records
-//! with it.
+//! The writer uses [`Group`] to check the invariants of raft before it writes anything. Recovery uses the same type to replay
+//! the stored writes.
 
 use crate::replica::{HardState, LogEntry, LogWrite, Members, SnapshotMeta};
 use crate::types::{GroupId, LogIndex, NodeId, Term};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The state of a group's log without its entries. It is sufficient to continue the log without the earlier segments.
+/// The state of a Raft group's log without its entries. It is sufficient to continue the log without the earlier segments.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Group {
     pub(super) id: GroupId,
@@ -30,7 +30,7 @@ impl Group {
             .map_or(LogIndex(0), |meta| meta.index)
     }
 
-    /// Checks that `write` is valid in this state, and applies it. An error changes nothing.
+    /// Checks that `write` is valid in this state, and applies it. After an error, the state is unchanged.
     pub(super) fn apply(&mut self, write: &LogWrite) -> Result<(), String> {
         let committed = self.hard_state.commit;
         let mut hard_state = self.next_hard_state(write.hard_state)?;
@@ -125,8 +125,8 @@ impl Group {
 pub(super) struct Replay {
     /// `None` before the first segment.
     group: Option<Group>,
-    /// The entries above the snapshot. There can be gaps before the last record is read, because a segment was removed
-    /// whose snapshot is recorded later.
+    /// The entries after the snapshot. There can be gaps until all writes are replayed, because the snapshot that allowed an
+    /// old segment to be removed is recorded in a later write.
     entries: BTreeMap<LogIndex, LogEntry>,
 }
 
@@ -165,7 +165,7 @@ impl Replay {
         Ok(highest)
     }
 
-    /// Returns the state of the log and the entries above its snapshot, or an error if an entry is missing.
+    /// Returns the state of the log and the entries after its snapshot, or an error if an entry is missing.
     pub(super) fn finish(self) -> Result<(Group, Vec<LogEntry>), String> {
         let group = self.group.ok_or("the log has no first segment")?;
         let missing = (group.covered().0 + 1..=group.last.0)

@@ -1,8 +1,8 @@
 //! The operations of a file system that a log needs, so that tests can replace it with a model.
 //!
-//! A disk is a flat directory. The contract is that of POSIX: data is durable after [`DiskFile::sync`], names are
-//! durable after [`Disk::sync_dir`], and any part of the unsynced changes can exist after a power cut. In addition, an
-//! interrupted write changes no byte outside its range, which SQLite calls "powersafe overwrite".
+//! A disk is a flat directory. The contract is that of POSIX: data is durable after [`DiskFile::sync`], names are durable after
+//! [`Disk::sync_dir`], and any subset of the unsynced changes can survive a power cut. In addition, an interrupted write
+//! changes no byte outside its range, which SQLite calls "powersafe overwrite".
 
 use std::io;
 
@@ -27,7 +27,7 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// Makes the creation, renaming and removal of files durable.
     fn sync_dir(&self) -> io::Result<()>;
 
-    /// Whether there is only space for the writes that a replica needs to stay available.
+    /// Whether the free space is down to the reserve for the writes that a replica needs to stay available.
     fn is_nearly_full(&self) -> bool {
         false
     }

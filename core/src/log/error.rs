@@ -19,7 +19,7 @@ pub enum LogError {
         /// The process, if it is known: " (pid 7)".
         owner: String,
     },
-    /// The directory contains foreign files.
+    /// The directory contains foreign files, which are files that Quorate did not create.
     #[error(
         "the data directory contains {file:?}, which does not belong to Quorate; give this node an empty directory or its previous one"
     )]
@@ -65,8 +65,8 @@ pub enum LogError {
         /// The state machine of this node.
         configured: &'static str,
     },
-    /// The disk is full. Some file systems report this only when a file is synced or renamed. Earlier writes are
-    /// unaffected, and the caller can retry the call.
+    /// The disk is full. Some file systems report this only when a file is synced or renamed. Earlier writes are unaffected,
+    /// and the caller can retry.
     #[error("the disk is full ({what}); free space on the volume of the data directory")]
     Full {
         /// The operation.

@@ -9,15 +9,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io;
 
-/// The place of the frame in a file with a single value.
+/// The key and the numbers of the only frame in a file that stores a single value.
 const ONLY: Place = Place {
     key: frame::PLAIN,
     file: 0,
     number: 1,
 };
 
-/// Creates a temporary file for `name` and returns it with its temporary name. Several can exist for one name, because
-/// a leader can send the snapshot that this replica is creating itself.
+/// Creates a temporary file for `name` and returns it with its temporary name. Several temporary files can exist for one name,
+/// because a leader can send the snapshot that this replica is creating itself.
 pub(super) fn create<D: Disk>(disk: &D, name: &str) -> Result<(D::File, String), LogError> {
     let mut number = 0;
     loop {
@@ -46,7 +46,7 @@ pub(super) fn publish<D: Disk>(
     })
 }
 
-/// Writes a file and gives it its final name. If the disk is full, nothing remains of it.
+/// Writes a file and gives it its final name. If the disk is full, nothing remains of the file.
 pub(super) fn write<D: Disk>(disk: &D, name: &str, bytes: &[u8]) -> Result<D::File, LogError> {
     let (mut file, temporary) = create(disk, name)?;
     if let Err(error) = file.append(bytes) {

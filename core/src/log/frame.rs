@@ -1,4 +1,4 @@
-//! Frames, the format of all files in a data directory.
+//! Frames, the checksummed records that make up every file in a data directory. A frame has these fields, by byte offset:
 //!
 //! ```text
 //!  0  magic "QFR", format 1           24  CRC-32 of the body as it is stored
@@ -7,14 +7,14 @@
 //! 16  number of the frame
 //! ```
 //!
-//! Numbers are little-endian. Every later format keeps the length, the magic and the last checksum of the header, so
-//! that older versions can detect it. The key is the random ID of the disk. It distinguishes the frames of this log
-//! from those of other directories, and from payloads that look like a frame. Files that are always read from the start
-//! use the key [`PLAIN`].
+//! Numbers are little-endian. Every later format must keep the length of the header, its magic and its last checksum, so that
+//! older versions can recognize a newer format. The *key* is the random ID of the disk. It distinguishes the frames of this log
+//! from those of other directories, and from payloads that look like a frame. Files that are always read from the start use the
+//! key [`PLAIN`].
 //!
-//! After a crash, sectors that were never written read as zeros. A complete frame therefore never contains a sector of
-//! zeros: the body is XORed with a pattern that depends on the key and the frame, and the end mark follows it. This
-//! distinguishes a write that a crash interrupted from a frame that was damaged after it was synced.
+//! After a crash, sectors that were never written read as zeros. The format therefore ensures that a complete frame never
+//! contains a sector of zeros: the body is XORed with a pattern that depends on the key and the number of the frame, and the
+//! end mark follows it. This distinguishes a write that a crash interrupted from a frame that was damaged after it was synced.
 
 use crate::codec::{self, CodecError};
 use crate::hash;
@@ -36,6 +36,7 @@ const FORMAT: u8 = 1;
 /// The last byte of a frame. It can be the only byte in its sector, and a flipped bit must not make it zero.
 const END: u8 = 0xff;
 
+/// The place where a frame belongs: its disk, its file, and its position in the sequence of frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     /// The ID of the disk, or [`PLAIN`].
@@ -139,7 +140,7 @@ impl Header {
     }
 }
 
-/// Applies the pattern of a frame to its body, or removes it.
+/// XORs the body with the pattern of its frame. A second call restores the original body.
 fn whiten(body: &mut [u8], place: Place) {
     let [low, high] = [place.key.0 as u64, (place.key.0 >> 64) as u64];
     // No byte of the pattern is zero.
@@ -196,8 +197,8 @@ pub(super) fn read(bytes: &mut [u8], key: DiskId) -> Result<(Place, &[u8], usize
     Ok((header.place, header.open(rest)?, len))
 }
 
-/// Whether the invalid frame at the start of `bytes` is incomplete, because the file ends within it or one of its
-/// sectors reads as zeros. `offset` is its position in the file, and nothing follows it.
+/// Whether the invalid frame at the start of `bytes` is incomplete, because the file ends within it or one of its sectors reads
+/// as zeros. `offset` is the position of the frame in the file. No other frame may follow it.
 pub(super) fn is_incomplete(bytes: &[u8], offset: usize, key: DiskId) -> bool {
     if bytes.len() < HEADER_BYTES {
         return true;

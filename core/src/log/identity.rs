@@ -1,7 +1,7 @@
 //! The identity of a data directory: its node, its disk, its cluster and its state machine.
 //!
-//! It is a small file that is always replaced as a whole. Formatting is atomic as well: while the file `formatting`
-//! exists, all other files are ignored.
+//! The identity is stored in a small file that is always replaced as a whole. Formatting is atomic as well: while the file
+//! `formatting` exists, all other files are ignored.
 
 use super::error::LogError;
 use super::names::{self, FORMATTING, IDENTITY, Kind};
@@ -14,12 +14,13 @@ use serde::{Deserialize, Serialize};
 pub struct Identity {
     /// The number of the node that it belongs to. It is zero while a node without a number waits to be admitted.
     pub node: NodeId,
-    /// The random ID of the directory. Votes belong to it.
+    /// The random ID of the directory. Raft votes belong to this ID, so a node with a new directory is a different voter.
     pub disk: DiskId,
     /// The cluster; `None` before the bootstrap.
     pub cluster: Option<ClusterId>,
-    /// The [name of the state machine](crate::machine::StateMachine::NAME). It is stored together with the cluster, before the
-    /// first entry, or before a restored state. It is empty if an earlier version has bootstrapped the directory.
+    /// The [name of the state machine](crate::machine::StateMachine::NAME). It is stored together with the cluster ID before
+    /// the first entry is written, or during a restore before the state is written. It is empty if an earlier version has
+    /// bootstrapped the directory.
     pub machine: String,
 }
 
@@ -27,8 +28,8 @@ impl Identity {
     /// Loads the identity of a directory. Returns `None` if the directory is empty and can be formatted.
     ///
     /// # Errors
-    /// The directory contains foreign files, is corrupt, has a newer format, or belongs to another node than `node`, unless
-    /// that is zero.
+    /// The directory contains files that Quorate did not create, is corrupt, has a newer format, or belongs to a node other
+    /// than `node`. The node is not compared if either number is zero.
     pub fn load<D: Disk>(disk: &D, node: NodeId) -> Result<Option<Self>, LogError> {
         let listed = files::list(disk)?;
         if listed.iter().any(|name| name == FORMATTING) {
@@ -56,7 +57,7 @@ impl Identity {
     /// Formats an empty directory as the data directory of `node`, with an empty log. `id` must be random.
     ///
     /// # Errors
-    /// The directory contains other files than those of an interrupted formatting.
+    /// The directory contains files other than those of an interrupted formatting.
     pub fn format<D: Disk>(disk: &D, node: NodeId, id: DiskId) -> Result<Self, LogError> {
         let listed = files::list(disk)?;
         if listed.iter().any(|name| name == FORMATTING) {

@@ -1,5 +1,8 @@
 //! The data directory of a replica: its identity, the segments of its log and its snapshots.
 //!
+//! The log is stored in a sequence of files, its *segments*. All files consist of checksummed records, called *frames*. The
+//! tail of the log is *torn* if a crash has interrupted the write of its last frame.
+//!
 //! [`Log`] uses a small [`Disk`] interface. [`RealDisk`] is a directory of the file system, and [`MemDisk`] is a
 //! directory in memory. The tests and the simulator use a simulated disk that loses, tears, reorders and corrupts
 //! unsynced writes, fills up and fails (`core/tests/disk`), so that they run the same log code as production.

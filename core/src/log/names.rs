@@ -4,7 +4,7 @@
 pub(super) const IDENTITY: &str = "identity";
 /// Exists while a directory is being formatted. All other files are then ignored.
 pub(super) const FORMATTING: &str = "formatting";
-/// The last synced frame; see [`super::sync_watermark`].
+/// Contains the number of the last synced frame of the log; see [`super::sync_watermark`].
 pub(super) const MARK: &str = "mark";
 /// Exists while synced entries may be missing at the end of the log; see [`suspect_tail`](crate::replica::Boot::suspect_tail).
 pub(super) const DOUBT: &str = "doubt";
@@ -33,7 +33,7 @@ pub(super) fn snapshot(group: u32, index: u64, term: u64) -> String {
     format!("snapshot-{group:010}-{index:020}-{term:020}")
 }
 
-/// Returns the temporary name of a file. The numbers distinguish several writers.
+/// Returns the temporary name of a file. `number` distinguishes concurrent writers of the same file.
 pub(super) fn temporary(name: &str, number: u32) -> String {
     format!("{name}.{number}{TEMPORARY}")
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// The file that the process locks while it uses the directory. It contains the PID for error messages.
 const LOCK: &str = "lock";
-/// The limit on the free space that is reserved on a volume. Smaller volumes reserve a sixteenth.
+/// The free space below which a volume is nearly full. On a small volume, the threshold is a sixteenth of its size instead.
 const RESERVE_BYTES_MAX: u64 = 64 << 20;
 /// The size from which the space of a removed file is freed in the background.
 const SLOW_REMOVAL_BYTES: u64 = 4 << 20;
@@ -71,8 +71,8 @@ impl RealDisk {
         }
     }
 
-    /// Moves the files of the log to the directory `old`, and replaces them with those in `new`. The old identity is moved first and
-    /// the new one last, so that no node starts after an interruption.
+    /// Moves the files of the log to the directory `old`, and replaces them with those in `new`. The old identity file is moved
+    /// first and the new one last, so that no node starts after an interruption.
     pub(crate) fn replace_files(&self, new: &Path, old: &Path) -> Result<(), LogError> {
         let move_files = |from: &Path, to: &Path| -> io::Result<()> {
             let mut files = list(from)?;
@@ -105,7 +105,7 @@ impl RealDisk {
     }
 }
 
-/// Creates the directory and its parents, and makes their names durable with `sync`. This is repeated until the lock
+/// Creates the directory and its parents, and makes their names durable with `sync`. Each start repeats this until the lock
 /// file exists, because an earlier start may have been interrupted.
 fn create(dir: &Path, mut sync: impl FnMut(&Path) -> io::Result<()>) -> io::Result<()> {
     if dir.join(LOCK).exists() {
@@ -120,7 +120,7 @@ fn create(dir: &Path, mut sync: impl FnMut(&Path) -> io::Result<()>) -> io::Resu
             break;
         }
         match sync(parent) {
-            // This process did not create a directory that it cannot read.
+            // A parent that this process cannot read was not created by it, and is skipped.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
             synced => synced?,
         }
@@ -204,8 +204,9 @@ impl Disk for RealDisk {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        // The kernel frees a file when it is closed for the last time, which takes over 100 ms for a segment or a snapshot. Another
-        // thread does that, so that the next write does not wait, unless the write may need the space.
+        // The kernel frees a file when it is closed for the last time, which takes over 100 ms for a segment or a snapshot.
+        // Another thread therefore closes the file, so that the next write does not wait. On a nearly full disk, the file is
+        // freed immediately, because that write may need the space.
         let is_slow = |open: &RealFile| open.size >= SLOW_REMOVAL_BYTES && !self.is_nearly_full();
         let open = self.open(name).ok().filter(is_slow);
         fs::remove_file(self.at(name))?;
@@ -271,7 +272,8 @@ impl DiskFile for RealFile {
     }
 }
 
-/// Whether other users can change a directory. The group of this process does not count, because Kubernetes gives it a volume.
+/// Whether other users can change a directory. The group of this process does not count, because Kubernetes gives that group
+/// write access to a volume.
 pub(crate) fn is_shared(dir: &std::fs::Metadata) -> bool {
     let is_own_group = dir.gid() == rustix::process::getegid().as_raw();
     dir.mode() & if is_own_group { 0o002 } else { 0o022 } != 0

@@ -10,7 +10,7 @@ use crate::types::{DiskId, GroupId, LogIndex, Term};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The only group of a log at present.
+/// The ID of the Raft group. At present, a log contains only one group.
 pub(super) const GROUP: GroupId = GroupId(0);
 
 /// The state of the log at the start of a segment.

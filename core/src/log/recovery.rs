@@ -1,13 +1,13 @@
 //! Reads and checks every frame of every segment.
 //!
-//! Only the last frame of a log can be unsynced. A damaged frame is therefore an interrupted write, which can be
-//! removed, only if there is no later segment, no later frame and no sync watermark that includes it. All other damage
-//! is corruption.
+//! Only the last frame of a log can be unsynced. An invalid frame can therefore be an interrupted write only if no later frame
+//! or segment follows it, and if the sync watermark, which records the last synced frame, does not include it. Such a frame is
+//! removed. All other damage is corruption.
 //!
-//! An interrupted write is incomplete. Disks write sectors atomically, so that each of its sectors is present, or is
-//! beyond the end of the file, or reads as zeros, which no sector of a complete frame does. If the last frame is
-//! complete but has a wrong checksum, it was damaged, perhaps after it was synced. It is removed as well, but the tail
-//! of the log is then suspect.
+//! An interrupted write is incomplete. Disks write sectors atomically, so each sector of the write is either present, beyond
+//! the end of the file, or all zeros. No sector of a complete frame is all zeros. If the last frame is complete but has a wrong
+//! checksum, it was damaged, perhaps after it was synced. It is removed as well, but the tail of the log is then *suspect*,
+//! which means that acknowledged entries may be missing.
 
 use super::contents::Replay;
 use super::error::LogError;
@@ -25,10 +25,11 @@ pub(super) struct SegmentInfo {
     pub(super) id: u64,
     /// The offset after its last valid frame.
     pub(super) len: u64,
-    /// The number of bytes after it, which must be removed.
+    /// The number of bytes after the last valid frame, which must be removed.
     pub(super) torn: u64,
-    /// Whether these bytes are complete, and therefore damaged instead of interrupted.
+    /// Whether these bytes are a complete frame that was damaged, and not an interrupted write.
     pub(super) damaged: bool,
+    /// The highest index of an entry in the segment, or zero if it has no entries.
     pub(super) highest: LogIndex,
 }
 
@@ -183,7 +184,7 @@ impl SegmentReader {
         .map_err(|what| self.corrupt(0, what))
     }
 
-    /// Replays the writes in a later frame.
+    /// Replays the writes in any frame after the first one.
     fn take(
         &self,
         at: usize,

@@ -1,4 +1,4 @@
-//! The segments of the log.
+//! The segments of the log, which are the files that contain its writes.
 //!
 //! The first frame of a segment contains the state of the log ([`Base`]). It is synced before the file gets its name.
 //! Each older segment can therefore be removed when its entries are no longer needed, and a damaged first frame is
@@ -11,14 +11,15 @@ use super::record::{Base, GROUP};
 use super::{Disk, files, names};
 use crate::types::DiskId;
 
-/// Creates a segment whose first frame has the place `first`. Its content is durable when this function returns, and
-/// its name is durable after [`files::sync_dir`]. If the disk is full, nothing remains of it.
+/// Creates a segment whose first frame has the file number and the frame number in `first`. Its content is durable when this
+/// function returns, and its name is durable after [`files::sync_dir`]. If the disk is full, nothing remains of the segment.
 pub(super) fn create<D: Disk>(disk: &D, first: Place, group: &Group) -> Result<D::File, LogError> {
     let base = Base {
         disk: first.key,
         groups: vec![group.clone()],
     };
-    // The frame contains the ID of the disk, so that a segment of another disk can be detected.
+    // The ID of the disk is in the body of this frame instead of its key, so that a segment of another disk can be read and
+    // reported as such.
     let place = Place {
         key: frame::PLAIN,
         ..first

@@ -1,4 +1,4 @@
-//! Snapshot files, which contain the state of the state machine at one index in slices.
+//! Snapshot files, which contain the replicated state at one index. The state is divided into parts, called *slices*.
 //!
 //! The first frame contains the [`SnapshotMeta`], each further frame contains a slice, and an empty frame ends the
 //! file. The file has a temporary name until it is complete.
@@ -123,7 +123,7 @@ impl<D: Disk> Drop for SnapshotWriter<D> {
     }
 }
 
-/// Returns the slices of a snapshot file. It stays readable after a newer snapshot has replaced it.
+/// An iterator over the slices of a snapshot file. The open file stays readable after a newer snapshot has replaced it.
 #[derive(Debug)]
 pub struct SnapshotReader<D: Disk> {
     file: D::File,

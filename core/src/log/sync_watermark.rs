@@ -1,11 +1,11 @@
 //! The sync watermark, a small file that contains the number of the last synced frame.
 //!
-//! The log itself does not show whether its tail was lost or never written. After each sync, the number of the synced
-//! frame is therefore written to the file `mark`. It has two slots in different sectors, which are used alternately, so
-//! that a torn write leaves the other slot intact. The watermark itself is synced only when the log is opened, when a
-//! segment starts and when the log is closed, because a sync after each write would halve the speed of the log. The
-//! watermark is therefore never too high. It can be too low after a power cut, but not after a crash of the process,
-//! because the page cache survives.
+//! The log itself does not show whether its tail was lost or never written. After each sync, the number of the synced frame is
+//! therefore written to the file `mark`. The file has two slots in different sectors, which are used alternately, so that a
+//! torn write leaves the other slot intact. The watermark itself is synced only when the log is opened, when a segment starts
+//! and when the log is closed, because a sync after each write would halve the speed of the log. The watermark is never too
+//! high, because it is written only after its frame is synced. It can be too low after a power cut, but not after a crash of
+//! the process, because the page cache survives.
 
 use super::error::LogError;
 use super::frame::{self, Place};
@@ -31,7 +31,7 @@ pub(super) struct SyncWatermark {
     pub(super) end: u64,
 }
 
-/// Returns the place of the watermark with this number. No segment has the number 0.
+/// Returns the place of the frame that contains the watermark with this number. Its file number is 0, which no segment has.
 fn place(disk: DiskId, number: u64) -> Place {
     Place {
         key: disk,

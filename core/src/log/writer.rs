@@ -23,8 +23,8 @@ const FRAME_BYTES: usize = 8 * 1024 * 1024;
 /// The limit on the encoded size of a write, which is well below the limit of the codec.
 pub const WRITE_BYTES_MAX: usize = codec::BYTES_MAX - 16 * 1024 * 1024;
 
-/// The size in bytes after which a new segment starts. Only whole segments are removed, so that this is also the maximum
-/// size of unnecessary data.
+/// The size in bytes after which a new segment starts. Only whole segments are removed, so about this many bytes of entries
+/// that are no longer needed can remain on disk.
 pub const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The open log of a replica.
@@ -50,13 +50,14 @@ pub struct Log<D: Disk> {
     mark: SyncWatermarkFile<D::File>,
     /// The number of the last synced frame.
     seq: u64,
-    /// The frames that wait for the next sync, which seals them. All except the last one are full.
+    /// The frames that wait for the next sync, which adds their headers. All except the last one are full.
     waiting: VecDeque<Frame>,
     /// Whether a synced write made older files unnecessary.
     frees: bool,
-    /// Whether a write has cleared the suspect tail, but the file `doubt` still exists.
+    /// Whether a write has set `clears_suspect_tail`, and the file `doubt`, which marks a suspect log tail, must still be
+    /// removed.
     clears: bool,
-    /// Whether the current segment can end with a part of a frame for which the disk was too full.
+    /// Whether the current segment may end with a partly written frame, because the disk was full.
     torn: bool,
     /// Whether file names have changed since the last sync of the directory.
     unsynced_names: bool,
@@ -236,8 +237,8 @@ impl<D: Disk> Log<D> {
         if let Err(error) = written.and_then(|()| self.file.sync()) {
             let error = LogError::io("cannot append to the log", error);
             if let LogError::Full { .. } = error {
-                // The next sync would report success without writing anything. All earlier frames are synced, so that
-                // it is sufficient to truncate the file and to write this frame again.
+                // Retrying the sync alone would report success without writing anything. All earlier frames are synced, so it
+                // is sufficient to truncate the file and to write this frame again.
                 frame::unseal(&mut frame.bytes, place);
                 self.waiting.push_front(frame);
                 self.torn = true;
@@ -256,7 +257,7 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Removes the part of a frame for which the disk was too full.
+    /// Removes a frame that was only partly written because the disk was full.
     fn cut_torn_frame(&mut self) -> Result<(), LogError> {
         if self.torn {
             self.file

@@ -20,7 +20,8 @@ use crate::standalone::{JOIN, PEERS};
 use crate::types::{ClusterId, DiskId, NodeId};
 use std::time::Duration;
 
-/// The pause between two rounds of requests during the bootstrap, and while a node waits for an operator.
+/// The pause between two rounds of requests during the bootstrap. `PAUSE_JOINING` applies instead to a node that is configured to
+/// join, and may wait for an operator.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_JOINING: Duration = Duration::from_millis(250);
 /// The limit on the response time of one node.
@@ -42,7 +43,7 @@ enum BootstrapRound {
     Wait(String),
     /// The cluster exists without this disk. The text tells an operator how to admit the node.
     NotAdmitted(ClusterId, String),
-    /// This node cannot join without other settings.
+    /// This node cannot join unless its settings are changed.
     Refused(String),
 }
 
@@ -96,7 +97,8 @@ fn evaluate(
     let identities = responses.filter_map(|response| Some((response.identity.as_ref()?, response)));
     let (own, foreign): (Vec<_>, Vec<_>) =
         identities.partition(|(identity, _)| me.check_machine(identity).is_ok());
-    // Only a minority exits, so that one wrong node does not stop the others.
+    // This node gives up only if most of its peers run another state machine, so that one misconfigured node does not stop the
+    // others.
     if foreign.len() * 2 > answers.len()
         && let Err(refusal) = me.check_machine(foreign[0].0)
     {

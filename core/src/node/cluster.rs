@@ -23,10 +23,11 @@ const NEW_MEMBERS_MAX: usize = 5;
 const NEWCOMER_WAIT: Duration = Duration::from_secs(2);
 const NEWCOMER_PAUSE: Duration = Duration::from_millis(100);
 
-/// The limit on the time in which the leader accepts a change or a transfer.
+/// The timeout for the leader to accept a change or a transfer.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The time for which a request waits for the end of a change. The sum of these times is less than the timeout of clients.
+/// The time for which a request waits for the end of a change. Together, the three timeouts in this file are shorter than the
+/// timeout of clients.
 const CHANGE_WAIT: Duration = Duration::from_secs(5);
 
 #[async_trait]
@@ -100,7 +101,8 @@ impl<M: StateMachine> ClusterService for Node<M> {
 }
 
 impl<M: StateMachine> Node<M> {
-    /// Adds what the leader cannot know to a request: the disks of the new nodes, and the configured addresses.
+    /// Completes a request with the information that the leader lacks: the disk IDs of the new nodes, and the peer addresses that
+    /// are configured on this node.
     async fn prepare_change(&self, request: &ChangeRequest) -> Result<Change, Error> {
         if !self.shared.status.borrow().replica.ready {
             return Err(self.no_leader());
@@ -194,7 +196,7 @@ impl<M: StateMachine> Node<M> {
         let cluster = |id: &[u8]| id_from_wire(id).map(ClusterId);
         match (cluster(&identity.cluster_id), cluster(&response.joins)) {
             (None, joins) if joins == status.cluster => {}
-            // The leader reports that it is already a member.
+            // The node is already a member. The leader reports this error.
             _ if membership.admits(&identity) => {}
             (own, _) if own == status.cluster => {
                 return Err(invalid(format!("was removed from this cluster; {remedy}")));

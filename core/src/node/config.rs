@@ -14,13 +14,13 @@ use std::path::PathBuf;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {
-    /// The number of this node. It is also its ID in the cluster, unless an earlier member had that ID. A node that joins a
-    /// cluster without TLS between its nodes can leave the choice to the cluster with 0.
+    /// The number of this node. It is also its ID in the cluster, unless an earlier member had that ID. With 0, the cluster
+    /// chooses the ID. This is allowed only for a node that joins a cluster without TLS between its nodes.
     pub node: NodeId,
-    /// The peer addresses of all nodes, including this one, as `host:port`. At the bootstrap these 1, 3 or 5 nodes
-    /// become the members of the cluster. Later they only take precedence over the addresses that the cluster has recorded.
+    /// The peer addresses of all nodes, including this one, as `host:port`. At the bootstrap these 1, 3 or 5 nodes become the
+    /// members of the cluster. After the bootstrap, this field only overrides the addresses that the cluster has recorded.
     pub peers: BTreeMap<NodeId, String>,
-    /// Whether a node with an empty data directory waits to be admitted to an existing cluster. It finds the members through
+    /// If set, a node with an empty data directory waits to be admitted to an existing cluster. It finds the members through
     /// `peers`, and through the API addresses in this value.
     pub join: Option<client::Config>,
     /// The address on which the node listens for peers. A single node needs it only to grow into a cluster.
@@ -39,7 +39,7 @@ pub struct Config {
     pub upgrade_automatically: bool,
     /// The backups that this node takes while it leads.
     pub backup: Option<Schedule>,
-    /// The certificates of the API in this process and the limit on its connections, which the node only reports.
+    /// The certificates of the API in this process. The node only reports them, like `api_connections_max`, to `quorate doctor`.
     pub(crate) api_tls: Option<CertFiles>,
     pub(crate) api_connections_max: u32,
 }
@@ -149,7 +149,7 @@ impl From<TlsError> for StartError {
 }
 
 impl StartError {
-    /// Whether only an operator can correct the error (exit code 78). Other errors may disappear by themselves (69).
+    /// Whether only an operator can correct the error (exit code 78). Other errors may be temporary (exit code 69).
     pub fn is_configuration(&self) -> bool {
         !matches!(self, Self::Thread(_) | Self::Listen { .. })
     }
@@ -225,7 +225,8 @@ impl Config {
         )))
     }
 
-    /// Whether this node creates a cluster with its peers if it finds none. A node that is to join never creates one alone.
+    /// Whether this node creates a cluster with its peers if it finds none. A node that is configured to join never creates a
+    /// cluster of which it is the only member.
     pub(super) fn may_bootstrap(&self) -> bool {
         self.check_bootstrap().is_ok() && (self.join.is_none() || self.peers.len() > 1)
     }

@@ -13,13 +13,13 @@ use std::time::Duration;
 /// state of the cluster even if a node does not respond.
 const HELLO_TIMEOUT: Duration = Duration::from_millis(400);
 
-/// The lag from which a member is called slow.
+/// A member is reported as slow if it lags behind the leader by at least this many milliseconds.
 const SLOW_LAG_MS: u64 = 1_000;
 
 impl<M: StateMachine> Node<M> {
     /// Returns the recent states of the other members.
     pub(super) async fn states(&self) -> Answers {
-        // Other callers need the responses even if this one is gone.
+        // The requests run in a separate task, because other callers share the responses even if this caller is cancelled.
         let peers = Arc::clone(&self.shared.peers);
         let answers = tokio::spawn(async move { peers.recent_hello(HELLO_TIMEOUT).await });
         answers.await.unwrap_or_default()
@@ -38,7 +38,7 @@ impl<M: StateMachine> Node<M> {
         }
     }
 
-    /// Returns the cluster with these members.
+    /// Returns the description of the cluster with these members.
     pub(super) async fn describe_with(&self, members: &Members) -> pb::GetResponse {
         let (answers, progress) = futures::join!(self.states(), self.progress());
         let status = self.status().borrow().clone();
@@ -102,7 +102,7 @@ impl<M: StateMachine> Node<M> {
     }
 }
 
-/// Gives a reason to each member that reports no problem itself, but has a much slower disk than another one or lags behind.
+/// Sets the `reason` of each member that reports no problem itself, but has a much slower disk than another one or lags behind.
 fn name_slow_members(members: &mut [pb::Member]) {
     let write_times = members
         .iter()

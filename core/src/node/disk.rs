@@ -16,7 +16,7 @@ const FULL_PAUSE: Duration = Duration::from_millis(200);
 /// The interval at which the free space is checked while the disk is nearly full.
 const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A write for the log thread, and its ticket.
+/// A write for the log thread, with its *ticket*: the number by which the thread reports to the replica that the write is done.
 pub(super) type DiskJob = (u64, LogWrite);
 
 /// Writes to the log until the mailbox is closed, then closes the log. All writes that are waiting share one sync and one
@@ -30,7 +30,7 @@ pub(super) fn run_log<M: StateMachine, D: Disk>(
     let mut is_nearly_full = false;
     // An alert notices the first increase only if the counter exists before it.
     let full_total = metrics::counter!("quorate_log_full_total");
-    // While the disk is nearly full, there may be no write after which the free space could be checked.
+    // While the disk is nearly full, writes may stop. The thread then wakes up regularly to check the free space.
     while jobs.take(&mut waiting, is_nearly_full.then_some(SPACE_INTERVAL)) {
         if !waiting.is_empty() {
             match write(&mut log, &mut waiting, jobs) {
@@ -80,8 +80,8 @@ fn write<D: Disk>(
     Ok(last)
 }
 
-/// Syncs the log. If the disk is full, it retries until there is space. Meanwhile the replica notices that its write does
-/// not complete, steps down and is not ready, and nothing is acknowledged.
+/// Syncs the log. If the disk is full, it retries until there is space. Meanwhile, nothing is acknowledged. The replica notices
+/// that its write does not complete, steps down, and reports that it is not ready.
 fn sync<D: Disk>(log: &mut Log<D>, jobs: &Mailbox<DiskJob>) -> Result<(), LogError> {
     let mut is_full = false;
     loop {
@@ -125,7 +125,7 @@ pub(super) fn run_snapshots<M: StateMachine, D: Disk>(
     }
 }
 
-/// Returns a function that does the waiting work of both threads, for a node in virtual time.
+/// Returns a function that executes the queued jobs of both threads, for a node in virtual time.
 pub(super) fn without_threads<M: StateMachine, D: Disk>(
     mut log: Log<D>,
     disk: D,
@@ -151,7 +151,7 @@ pub(super) fn without_threads<M: StateMachine, D: Disk>(
     }
 }
 
-/// Does one step of the snapshot `current`. Returns only fatal errors.
+/// Executes one job for the snapshot that is being written, `current`. Returns only fatal errors.
 fn write_snapshot<M: StateMachine, D: Disk>(
     disk: &D,
     current: &mut Option<SnapshotWriter<D>>,

@@ -1,7 +1,8 @@
 //! The task that drives the replica. It passes inputs to the replica and executes its outputs.
 //!
-//! It shares the threads of the connections, because each switch to another thread costs more than a small request. The replica
-//! limits the work of a turn.
+//! The task shares the threads of the connections, because each switch to another thread costs more than a small request. It
+//! works in *turns*: each turn passes all waiting inputs to the replica, and then executes the outputs. The replica limits the
+//! work of a turn.
 
 use super::disk::DiskJob;
 use super::mailbox::Mailbox;
@@ -70,8 +71,8 @@ pub(super) struct Driver<M: StateMachine> {
     pub(super) events: broadcast::Sender<Arc<Applied<M::Event>>>,
     pub(super) applied: Applied<M::Event>,
     pub(super) status: watch::Sender<NodeStatus>,
-    /// Whether the indexes in the status have changed without a notification. They change with each entry, so that observers
-    /// are woken only at the next tick.
+    /// Whether the indexes in the status have changed without a notification. They change with each entry, so the subscribers of
+    /// the status are woken only at the next tick.
     pub(super) has_progressed: bool,
     /// The requests in flight. The permits of the node limit their number.
     pub(super) pending: HashMap<RequestId, ReplySender<M>>,
@@ -84,7 +85,7 @@ pub(super) struct Driver<M: StateMachine> {
     pub(super) on_fatal: Box<dyn Fn(&str) + Send>,
 }
 
-/// The threads end with the driver, also if its runtime drops it.
+/// Closes the mailboxes, so that the disk threads end with the driver, even if the driver is dropped by its runtime.
 impl<M: StateMachine> Drop for Driver<M> {
     fn drop(&mut self) {
         self.mailbox.close();
@@ -94,8 +95,8 @@ impl<M: StateMachine> Drop for Driver<M> {
 }
 
 impl<M: StateMachine> Driver<M> {
-    /// Runs until the mailbox is closed or a fatal error occurs. In virtual time, which does not wait for threads,
-    /// `after_turn` does their work.
+    /// Runs until the mailbox is closed or a fatal error occurs. In virtual time there are no disk threads, because virtual time
+    /// would not wait for them. `after_turn` then does their work.
     pub(super) async fn run(mut self, mut after_turn: impl FnMut()) {
         let mut timer = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         let mut timer_at = MonoInstant::default();
@@ -112,7 +113,8 @@ impl<M: StateMachine> Driver<M> {
                 tokio::task::yield_now().await;
                 continue;
             }
-            // An early turn costs less than a change of the timer after each turn.
+            // A timer that fires too early is not reset, because an unnecessary turn costs less than resetting it after each
+            // turn.
             if timer.is_elapsed() || timer_at <= now.mono || wake < timer_at {
                 let idle = wake.saturating_duration_since(now.mono);
                 timer.as_mut().reset(Instant::now() + idle);
@@ -129,14 +131,14 @@ impl<M: StateMachine> Driver<M> {
         let mut events = std::mem::take(&mut self.inputs);
         let mut outputs = std::mem::take(&mut self.outputs);
         let now = clock::now();
-        // Events come first. A message from the leader that was waiting here must count before a tick that would start
-        // an election because of its absence.
+        // Events come first. Otherwise, the tick could start an election although a message from the leader is already waiting
+        // here.
         for event in events.drain(..) {
             self.handle_event(now, event)?;
         }
         if now.mono >= self.next_tick {
             self.replica.step(now, Input::Tick);
-            // Missed ticks are not repeated after a pause, because they would all count against the leader at once.
+            // Missed ticks are not repeated after a pause, because together they would make the election timeout expire at once.
             self.next_tick = (self.next_tick + TICK).max(now.mono);
             if std::mem::take(&mut self.has_progressed) {
                 self.status.send_modify(|_| {});

@@ -12,10 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, watch};
 
-/// The limit on the time in which a node examines its host. Peers wait a little longer for its facts.
+/// The timeout for a node to examine its host. Peers wait a little longer for its facts.
 const HOST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The interval at which the wall clock is compared with the monotonic clock, and the smallest difference that is a step.
+/// The interval at which the wall clock is compared with the monotonic clock. If they have diverged by at least `STEP_MS_MIN`
+/// within one interval, the wall clock has made a *step*.
 const STEP_INTERVAL: Duration = Duration::from_secs(5);
 const STEP_MS_MIN: u64 = 1_000;
 
@@ -30,7 +31,7 @@ pub(super) struct Examiner {
     starts_alone: bool,
     /// The time and the size in milliseconds of the last step of the wall clock.
     step: watch::Sender<(MonoInstant, i64)>,
-    /// Locked while facts are collected, so that clients cannot occupy the peer ports.
+    /// Locked while facts are collected, so that many clients cannot use up the connections of the peer ports.
     collecting: Mutex<()>,
 }
 

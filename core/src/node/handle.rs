@@ -21,7 +21,7 @@ use tokio::sync::{Semaphore, broadcast, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
-/// The limit on requests in flight, including waiting ones. They need some tens of MiB.
+/// The limit on requests in flight, including long polls. At the limit, they need a few tens of MiB.
 pub(super) const REQUESTS_MAX: usize = 65_536;
 
 /// The pause before a retry if a leader is known but does not accept requests.
@@ -103,9 +103,9 @@ impl<M: StateMachine> Node<M> {
     /// Executes a command and returns its reply when a majority has stored and synced it. The flag is true if the reply is
     /// the stored one of an earlier execution.
     ///
-    /// A command that finds nothing to return waits for up to `wait`. In addition, the response may take `timeout`. Within
-    /// this time, the node retries commands that were not executed. It retries commands with an unknown outcome only if
-    /// their origin has an idempotency key.
+    /// A command that finds nothing to return waits for up to `wait`. The response may take another `timeout` after that. Until
+    /// then, the node retries commands that were not executed. It retries commands with an unknown outcome only if their origin
+    /// has an idempotency key.
     ///
     /// # Errors
     /// The error of the state machine, `no_quorum` (not executed), `outcome_unknown` or `over_quota`.
@@ -131,8 +131,8 @@ impl<M: StateMachine> Node<M> {
         self.watch(query, Duration::ZERO, timeout).await
     }
 
-    /// Like [`Node::query`], but a query that [waits for a change](StateMachine::watch_key) does so for up to `wait`. In
-    /// addition, the response may take `timeout`.
+    /// Like [`Node::query`], but a query that [waits for a change](StateMachine::watch_key) does so for up to `wait`. The
+    /// response may take another `timeout` after that.
     ///
     /// # Errors
     /// The errors of [`Node::query`].
@@ -175,8 +175,8 @@ impl<M: StateMachine> Node<M> {
         self.control(principal, control, timeout).await
     }
 
-    /// Executes a request that concerns the cluster instead of its state machine. See [`Control`]. A second execution has no
-    /// effect, so that the request is retried until there is a response.
+    /// Executes a request that concerns the cluster instead of its state machine. See [`Control`]. A second execution is
+    /// harmless, so the request is retried until there is a response.
     ///
     /// # Errors
     /// `level_not_active` for a machine level that a member does not know, `no_quorum`, `deadline_exceeded` or
@@ -262,7 +262,7 @@ impl<M: StateMachine> Node<M> {
                 || (error.code == Code::OutcomeUnknown && request.is_idempotent());
             let error = match request {
                 Request::Execute(_) => error.after(&mut unknown),
-                // A second execution has no effect, so that it does not matter whether there was a first one.
+                // Only commands report an unknown outcome here. Other requests get their own timeout error.
                 _ if error.code == Code::OutcomeUnknown => request.timeout_error(),
                 _ => error,
             };
@@ -281,7 +281,7 @@ impl<M: StateMachine> Node<M> {
             return Err(error);
         }
         if status.borrow().replica.leader.is_some() {
-            // The known leader rejected the request or is unreachable, so that it may have just changed.
+            // The known leader rejected the request or is unreachable, so the leader may have just changed.
             tokio::time::sleep(RETRY_PAUSE).await;
         } else {
             let changed =
@@ -307,7 +307,8 @@ impl<M: StateMachine> Node<M> {
         let timeout_error = request.timeout_error();
         let id = RequestId(self.shared.last_request.fetch_add(1, Ordering::Relaxed) + 1);
         let (to, response) = oneshot::channel();
-        // A command cannot be proposed before the previous entry is committed, which wakes the driver anyway.
+        // While the previous entry is uncommitted, a command cannot be proposed and need not wake the driver. The commit wakes
+        // the driver anyway.
         let send = match request {
             Request::Execute(_) => Mailbox::collect,
             _ => Mailbox::offer,
@@ -328,7 +329,8 @@ impl<M: StateMachine> Node<M> {
                 ),
             ),
         })?;
-        // A waiting command must not lease a job for a caller that is gone.
+        // If this future is dropped or times out, the replica is notified, so that a long poll does not lease a job for a caller
+        // that is gone.
         let caller_gone = scopeguard::guard((), |()| {
             let gone = DriverEvent::Input(Input::CallerGone(id));
             self.shared.mailbox.push(gone);

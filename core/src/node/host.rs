@@ -11,7 +11,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The limits on the syncs that are measured, and on the time after which no further one starts.
+/// The measurement of the disk ends after this number of syncs, or after `SYNC_TIME_MAX`.
 const SYNCS_MAX: usize = 200;
 const SYNC_TIME_MAX: Duration = Duration::from_secs(1);
 

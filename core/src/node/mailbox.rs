@@ -22,9 +22,9 @@ pub(super) struct Mailbox<T> {
 #[derive(Debug)]
 struct Inner<T> {
     items: Vec<T>,
-    /// Whether the receiver is woken, or does not wait the next time.
+    /// Whether the receiver has work to do. If so, it has been woken, or its next wait returns at once.
     is_due: bool,
-    /// Whether the receiver cannot use the items from [`Mailbox::collect`] yet, so that they do not wake it.
+    /// Whether the receiver cannot use the items from [`Mailbox::collect`] yet, in which case they do not wake it.
     is_collecting: bool,
     closed: bool,
     /// The receiver, if it is a task.
@@ -134,7 +134,7 @@ impl<T> Mailbox<T> {
         !(inner.closed && into.is_empty())
     }
 
-    /// Whether an item needs the receiver now.
+    /// Whether an item is waiting that the receiver must handle now.
     pub(super) fn is_due(&self) -> bool {
         self.lock().is_due
     }

@@ -1,4 +1,4 @@
-//! The requests of a node's callers while they are in flight.
+//! Properties of the requests in flight: whether they can be retried, and their errors after a timeout.
 
 use crate::error::{Code, Error};
 use crate::machine::{Origin, StateMachine};

@@ -33,7 +33,8 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 /// The limit on events that wait for the driver: all requests, and as many messages from peers.
 const MAILBOX_MAX: usize = 2 * REQUESTS_MAX;
 
-/// The number of turns with events that an observer can be behind before it misses some.
+/// The number of event batches by which an observer can fall behind before it misses some. Each turn of the driver sends at most
+/// one batch.
 const EVENTS_MAX: usize = 4096;
 
 /// The minimum memory of a node in bytes. With less, the limits that depend on it would reject large requests.
@@ -42,17 +43,18 @@ const MEMORY_BYTES_MIN: u64 = 64 << 20;
 /// The limit on the duration of the leadership transfer in a graceful shutdown.
 const TRANSFER_MAX: Duration = Duration::from_millis(500);
 
-/// The limits on the time in which a former leader still responds. It continues until its peers know the new leader.
+/// The minimum and the maximum time for which a former leader keeps responding during its shutdown, so that its peers can learn
+/// who the new leader is.
 const LAST_RESPONSES_MIN: Duration = Duration::from_millis(100);
 const LAST_RESPONSES_MAX: Duration = Duration::from_secs(1);
 
-/// The limit on the time until connections and disk operations end. They usually end immediately, but a large snapshot may
-/// still be read.
+/// The time for which a shutdown waits for connections and disk operations to end. They usually end immediately, but reading a
+/// large snapshot can take longer.
 const TASKS_MAX: Duration = Duration::from_secs(10);
 
 impl<M: StateMachine> Node<M> {
     /// Starts a node on the [`background`] runtime. Returns when its data directory is verified and its peer port is bound.
-    /// [`Node::status`] reports the further progress. If the clock of tokio is paused, the node runs in virtual time.
+    /// [`Node::status`] reports its progress from then on. If the clock of tokio is paused, the node runs in virtual time.
     ///
     /// # Errors
     /// The configuration contradicts itself, the port is in use, or the data directory cannot be used.
@@ -116,8 +118,8 @@ impl<M: StateMachine> Node<M> {
         self.shared.mailbox.push(transfer);
         let has_new_leader = status.wait_for(|status| status.replica.leader != Some(node));
         let _ = timeout(TRANSFER_MAX, has_new_leader).await;
-        // The new leader settles the commands in flight, and their callers then receive the outcome. Peers that still send
-        // requests to this node are rejected and switch to the new leader.
+        // The new leader commits or discards the commands in flight, and their callers then receive the outcome. Peers that still
+        // send requests to this node are rejected and switch to the new leader.
         let start = Instant::now();
         let is_idle = || self.shared.permits.available_permits() == REQUESTS_MAX;
         while start.elapsed() < LAST_RESPONSES_MIN
@@ -149,7 +151,7 @@ struct OpenedDataDir<D: Disk> {
 
 impl<D: Disk> OpenedDataDir<D> {
     /// Records the cluster of a restored state, and commits the entry with its members. The snapshot has only this node as a
-    /// member, so that no other node needs to agree.
+    /// member, so no other node needs to agree.
     fn begin_restored(
         &mut self,
         cluster: ClusterId,
@@ -210,7 +212,7 @@ async fn start_on<M: StateMachine, D: Disk>(
         disk_nearly_full: false,
         memory_bytes: memory_bytes(&config)?,
     };
-    // An interrupted bootstrap can leave members without a cluster.
+    // The stored members count only if the identity names a cluster. An interrupted bootstrap can leave members without one.
     if let Some(cluster) = opened.identity.cluster {
         let recovered = &opened.recovered;
         let members = recovered
@@ -448,7 +450,8 @@ async fn run<M: StateMachine, D: Disk>(
     Ok(())
 }
 
-/// Returns the memory for the state, the log and requests. A node without a data directory also stores its files in memory.
+/// Returns the memory for the state, the log and requests. A node without a data directory also stores its files in memory, so it
+/// gets only half of the available memory.
 fn memory_bytes(config: &Config) -> Result<u64, StartError> {
     let available = memory::available(config.memory_bytes);
     if available < MEMORY_BYTES_MIN {
@@ -489,12 +492,12 @@ fn on_fatal<M: StateMachine>(shared: &Arc<Shared<M>>, aborts: bool) -> Box<dyn F
     })
 }
 
-/// Runs blocking work. It continues if this future is dropped, so that a shutdown waits for `tasks`.
+/// Runs blocking work. The work continues if this future is dropped, so it is tracked in `tasks`, for which a shutdown waits.
 async fn blocking<T: Send + 'static>(
     tasks: &TaskTracker,
     work: impl FnOnce() -> Result<T, StartError> + Send + 'static,
 ) -> Result<T, StartError> {
-    // Other threads read the real clocks.
+    // In virtual time, the work must run on this thread, because other threads read the real clocks.
     if clock::is_virtual() {
         return work();
     }

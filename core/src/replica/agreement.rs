@@ -1,9 +1,9 @@
 //! Stops a replica whose state differs from that of a majority.
 //!
-//! The leader regularly writes its state hash to the log. Every replica looks up its own hash at the same index and
-//! reports it in its responses to heartbeats. If a majority of the voters has a different hash than the leader, the
-//! leader stops. Otherwise it sends the hash of the majority with its heartbeats, and every replica with a different
-//! one stops. Without a majority no replica stops, because it is unknown which state is correct.
+//! The leader regularly writes its state hash to the log. Every replica looks up its own hash at the same index and reports it
+//! in its responses to heartbeats. If a majority of the voters has a different hash than the leader, the leader stops.
+//! Otherwise, the leader sends the hash of the majority with its heartbeats, and every replica with a different hash stops. If
+//! no majority agrees on a hash, no replica stops, because it is unknown which state is correct.
 
 use super::members::Role;
 use super::replica::Replica;
@@ -60,7 +60,7 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Returns the hash that a majority of the voters had at the index of the last check.
+    /// Returns the hash that a majority of the voters had at the index of the last hash in the log.
     fn majority_hash(&self) -> Option<Hash> {
         let (own, leader_term) = (self.state.checked?, self.leader_term.as_ref()?);
         let hash_of = |node: NodeId| {

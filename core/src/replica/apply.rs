@@ -1,4 +1,7 @@
 //! Applies committed entries to the state and sends the outcomes to the callers.
+//!
+//! The outcome of a long poll can be that it *found nothing*, like a lease request on an empty queue. The operation then waits
+//! in a queue of `wait_queues.rs`.
 
 use super::entry::{self, Entry, LoggedOp};
 use super::membership;
@@ -31,7 +34,7 @@ impl<M: StateMachine> Replica<M> {
         self.raw.advance_apply_to(last);
     }
 
-    /// Lifts the vote restriction when an entry of a sufficiently late term is applied.
+    /// Lifts the vote restriction once the replica has applied an entry of the term in which it started, or of a later term.
     pub(super) fn check_vote_restriction(&mut self) {
         let applied = self.state.term;
         if self
@@ -77,7 +80,8 @@ impl<M: StateMachine> Replica<M> {
         let mut outcomes = std::mem::take(&mut self.outcomes);
         self.state
             .apply(index, term, decoded, &mut events, &mut outcomes);
-        // Outcomes come first, because an event of this entry can wake an operation that found nothing in it.
+        // Outcomes come first, so that an operation that found nothing is back in its wait queue when a later event of the same
+        // entry wakes that queue.
         for (waiter, outcome) in known.waiters.into_iter().zip(outcomes.drain(..)) {
             self.conclude(now, waiter, outcome);
         }
@@ -134,7 +138,7 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Returns an operation that found nothing to its old position in the queue, if it may wait longer.
+    /// Returns an operation that found nothing to its old position in its wait queue, if it may wait longer.
     fn return_to_queue(
         &mut self,
         now: ClockReading,
@@ -185,7 +189,7 @@ impl<M: StateMachine> Replica<M> {
         refused.iter().for_each(|waiter| self.refuse_size(waiter));
     }
 
-    /// Replies to the waiting operations whose time has expired.
+    /// Replies to the operations whose wait has timed out.
     pub(super) fn expire_waiting(&mut self, now: ClockReading) {
         for WaitingOp { id, op, .. } in self.wait_queues.take_expired(now.mono) {
             self.respond(id, Ok(found_nothing(&op)));
@@ -193,7 +197,7 @@ impl<M: StateMachine> Replica<M> {
     }
 }
 
-/// Returns the response to a waiting command whose time has expired.
+/// Returns the response to a command whose wait has timed out.
 fn found_nothing<M: StateMachine>(op: &Op<M::Command>) -> Response<M> {
     Response::Executed(M::wait_timeout_reply(&op.command), false)
 }

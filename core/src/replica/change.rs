@@ -6,14 +6,15 @@ use crate::standalone::PEERS;
 use crate::types::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// A node whose number was the ID of another member receives this much more, so that node 2 returns as node 102. The next
-/// free number would be that of a node that is added later.
+/// The step by which the ID of a new member is raised if it is or was in use, so that a replaced node 2 returns as node 102. A
+/// step of 1 would take an ID that a node added later needs.
 const ID_STEP: u64 = 100;
 
 /// A change of one or several members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// The new members with the role [`Role::Voter`] or [`Role::Learner`]. The leader chooses an ID that is zero.
+    /// The new members, each with the role [`Role::Voter`] or [`Role::Learner`]. If the ID of one is zero, the leader chooses
+    /// it.
     pub add: Vec<Member>,
     /// The members to remove. Removing a member that is still joining cancels the change in progress.
     pub remove: Vec<NodeId>,
@@ -21,7 +22,7 @@ pub struct Change {
     pub promote: Vec<NodeId>,
     /// The current addresses of members, which replace the recorded ones.
     pub addresses: Vec<(NodeId, String)>,
-    /// Whether the result is only returned.
+    /// Whether the leader only returns the resulting members, without making the change.
     pub dry_run: bool,
 }
 
@@ -39,7 +40,7 @@ impl Member {
 }
 
 impl Members {
-    /// Returns the configuration that begins a change.
+    /// Validates a change, and returns the members with their roles in its first step.
     pub(super) fn begin(&self, change: &Change) -> Result<Self, Error> {
         if change.add.is_empty() && change.remove.is_empty() && change.promote.is_empty() {
             return Err(Error::invalid(
@@ -181,7 +182,7 @@ impl Members {
         self.get(node).is_some() || self.removed.contains(&node)
     }
 
-    /// Returns the ID for a node with this number, or for one without a number if it is zero.
+    /// Returns an unused ID for a new member. `number` is the number in the settings of its node, or zero if it has none.
     fn free_id(&self, number: NodeId) -> NodeId {
         let step = if number.0 == 0 { 1 } else { ID_STEP };
         let mut node = number;

@@ -5,37 +5,37 @@ use super::output::{HardState, LogEntry};
 use crate::types::{ClusterId, GroupId, NodeId};
 use std::time::Duration;
 
-/// The settings of one replica. The defaults of the limits were measured.
+/// The settings of one replica. The default limits are based on measurements.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The ID of this node.
     pub node: NodeId,
     /// The group of this replica.
     pub group: GroupId,
-    /// The cluster, which every snapshot names.
+    /// The ID of the cluster, which is recorded in every snapshot.
     pub cluster: ClusterId,
     /// The seed of the election timeouts, which are the only random values in a replica.
     pub seed: u64,
-    /// A random number for each start, which identifies responses to requests from before a restart.
+    /// A random number for each start, by which the replica recognizes responses to requests that it sent before a restart.
     pub boot_nonce: u64,
-    /// The limit on the entries in one append message in bytes. Each message has at least one entry. While a follower
-    /// catches up, larger messages would delay the leader's heartbeats until it loses its leadership.
+    /// The limit on the size of the entries in one append message, in bytes. Each message has at least one entry. While a
+    /// follower catches up, larger messages would delay the leader's heartbeats until it loses its leadership.
     pub append_bytes_max: u64,
     /// The limit on the size of one operation in bytes. Larger ones are rejected with `too_large`, because a large
     /// entry, message or write would delay heartbeats.
     pub op_bytes_max: usize,
     /// The limit on operations that wait for their entry. Further ones are rejected with `over_quota`.
     pub pending_ops_max: usize,
-    /// The limit on their size in bytes.
+    /// The limit on the total size of the operations that wait for their entry, in bytes.
     pub pending_bytes_max: usize,
-    /// The minimum size of the entries between two snapshots in bytes. After a larger snapshot, the next one starts
-    /// after as many bytes as the last one had, but at most after a quarter of `log_bytes_max`.
+    /// The minimum size of the entries that are applied between two snapshots, in bytes. If the last snapshot was larger than
+    /// this, its size is used instead, up to a quarter of `log_bytes_max`.
     pub snapshot_after_bytes: u64,
-    /// The size of the entries in bytes that remain in memory after a snapshot, for followers that were briefly
-    /// disconnected.
+    /// The size of the entries that remain in memory although a snapshot covers them, in bytes. They serve followers that were
+    /// briefly disconnected.
     pub log_slack_bytes: u64,
-    /// The limit on the entries in memory in bytes. It is reached if snapshots keep failing. The leader then rejects
-    /// operations.
+    /// The limit on the size of the entries in memory, in bytes. It is reached if snapshots keep failing. The leader then
+    /// rejects operations.
     pub log_bytes_max: u64,
     /// The memory of this node in bytes. See [`Config::with_memory`].
     pub memory_bytes: u64,
@@ -82,7 +82,7 @@ impl Config {
         }
     }
 
-    /// Adapts the limits to the memory of the node in bytes. The log may need an eighth of it, and the state a third.
+    /// Adapts the limits to the memory of the node in bytes. The log may use an eighth of it, and the state a third.
     #[must_use]
     pub fn with_memory(self, bytes: u64) -> Self {
         let log_bytes_max = self.log_bytes_max.min(bytes / 8);
@@ -99,17 +99,17 @@ impl Config {
         }
     }
 
-    /// Returns the limit on the entries in bytes that a leader keeps before its snapshot for active followers that
-    /// still need them. A follower that receives a snapshot needs the entries after it. Without them, it would need
-    /// another snapshot as soon as it has installed this one, and would never catch up under load. A quarter of the log
-    /// leaves room for the entries until the next snapshot and for those that arrive while it is taken.
+    /// Returns how many bytes of entries a leader may keep for active followers, although its newest snapshot covers these
+    /// entries. A follower that is receiving an older snapshot needs the entries after that one. Without them, it would need
+    /// another snapshot as soon as it has installed the first, and would never catch up under load. A quarter of the log leaves
+    /// room for the entries until the next snapshot and for those that arrive while it is taken.
     pub fn catch_up_bytes_max(&self) -> u64 {
         self.log_bytes_max / 4
     }
 
-    /// Returns the limit on the entries in a follower's memory in bytes, above which it accepts no new ones. It is
-    /// reached if snapshots keep failing. It is higher than `log_bytes_max`, so that a leader with the same problem
-    /// rejects operations before they wait for followers in vain.
+    /// Returns the size of the entries in memory, in bytes, above which a follower accepts no new entries. This limit is
+    /// reached if snapshots keep failing. It is higher than `log_bytes_max`, so that a leader with the same problem rejects
+    /// operations instead of logging entries that its followers cannot accept.
     pub fn follower_log_bytes_max(&self) -> u64 {
         self.log_bytes_max / 4 * 5
     }

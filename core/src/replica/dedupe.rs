@@ -4,6 +4,9 @@
 //! a retry receives the stored response from any leader. All tables are limited. An operation that does not fit is
 //! rejected and not executed, and no response is removed before its guaranteed time. Errors with the outcome "not
 //! executed" are not stored, because a retry could otherwise never succeed.
+//!
+//! A *client stream* is a sequence of numbered operations of one client. Each operation carries `done_below`, the number below
+//! which the client no longer needs the responses. The response to an idempotency key is stored for a fixed time instead.
 
 use crate::codec::{self, CodecError};
 use crate::error::{Code, Error, Kind};
@@ -28,25 +31,26 @@ const STREAMS_MAX: usize = 100_000;
 /// flight.
 const STREAM_ANSWERS_MAX: u32 = 4096;
 
-/// The limit on the stored responses of one stream in bytes. Responses to lease requests contain payloads.
+/// The limit on the size of the stored responses of one stream, in bytes. Responses to lease requests contain payloads.
 const STREAM_BYTES_MAX: u64 = 64 << 20;
 
-/// The limit on the stored responses of all streams in bytes.
+/// The limit on the size of the stored responses of all streams, in bytes.
 const STREAMS_BYTES_MAX: u64 = 512 << 20;
 
 /// The limit on the stored idempotency keys of one principal.
 const KEYS_PER_PRINCIPAL_MAX: u64 = 1_000_000;
 
-/// The limit on the responses of these keys in bytes.
+/// The limit on the size of the responses to the idempotency keys of one principal, in bytes.
 const KEY_BYTES_PER_PRINCIPAL_MAX: u64 = 256 << 20;
 
-/// The size of a stored response in addition to its content.
+/// The bytes that each stored response counts toward the limits, in addition to its content.
 const ANSWER_OVERHEAD_BYTES: u64 = 96;
 
-/// The memory of an open stream, and of the stored response of a stream or of a key in addition to
-/// [`ANSWER_OVERHEAD_BYTES`]. Measured.
+/// The measured memory of an open stream, in bytes.
 const STREAM_MEMORY_BYTES: u64 = 256;
+/// The measured memory of a stream's stored response, in addition to its content and [`ANSWER_OVERHEAD_BYTES`].
 const ANSWER_MEMORY_BYTES: u64 = 64;
+/// The same for the stored response of an idempotency key.
 const KEY_MEMORY_BYTES: u64 = 160;
 
 /// The assumed size of a stored error. It does not depend on the text.
@@ -55,11 +59,11 @@ const ERROR_BYTES: u64 = 256;
 /// The limit on expired rows that are removed with each entry. It is higher than the number that an entry can add.
 const EXPIRE_PER_ENTRY_MAX: usize = 8192;
 
-/// The limit on unnecessary responses of a stream that one operation removes. It adds at most one, so that the next
-/// operations remove the rest.
+/// The limit on the responses below `done_below` that one operation of a stream removes. Each operation adds at most one
+/// response, so later operations remove the rest.
 const FORGET_PER_OP_MAX: usize = 16;
 
-/// The minimum time between two updates of a stream in the index of idle streams, which need not be exact.
+/// The minimum time between two updates of a stream in the index of idle streams. That index need not be exact.
 const TOUCH_MS: u64 = 1000;
 
 /// The delay before a caller over its quota should retry. Keys expire continuously.
@@ -83,7 +87,8 @@ pub(super) struct StoredAnswer {
 /// The stored outcome of an operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Answer {
-    /// The encoded reply of the state machine, and its length without hints.
+    /// The encoded reply of the state machine, and its length without the values that may differ between versions (see
+    /// `codec::hint`).
     Reply(Bytes, u32),
     /// The error. Its text affects neither hashes nor limits, because it can differ between versions.
     Error(Box<Error>),
@@ -185,7 +190,7 @@ impl Dedupe {
         Ok(id)
     }
 
-    /// Decides about an operation with this key at this time.
+    /// Decides whether an operation with this key is executed, answered with a stored response, or rejected.
     pub(super) fn look_up(
         &mut self,
         time: LogTime,
@@ -413,7 +418,7 @@ impl Dedupe {
     }
 
     fn forget_first_answer(&mut self, id: u64) {
-        // No number is u64::MAX, because look_up rejects it.
+        // The range covers all responses, because `look_up` rejects the sequence number `u64::MAX`.
         let first = self.answers.range((id, 0)..(id, u64::MAX)).next();
         if let Some((&(_, seq), _)) = first {
             self.forget_below(id, seq + 1, 1);

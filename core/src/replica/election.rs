@@ -1,4 +1,4 @@
-//! Election timeouts. raft-rs uses a random number generator. This module uses a hash instead, so that equal inputs
+//! Election timeouts. raft-rs draws them from a random number generator. This module uses a hash instead, so that equal inputs
 //! lead to equal runs. The hash differs between nodes and attempts, so that split votes do not repeat.
 
 use crate::hash;
@@ -11,7 +11,7 @@ const TICK_MS: u64 = 50;
 
 /// The minimum number of ticks without a message from the leader before an election starts.
 pub(super) const TICKS_MIN: usize = 3;
-/// The maximum of that number, exclusive.
+/// The exclusive upper bound of the election timeout, in ticks.
 pub(super) const TICKS_MAX: usize = 6;
 /// The longest time without a message from the leader before an election starts.
 pub(super) const ELECTION_TIMEOUT_MAX: Duration = Duration::from_millis(TICK_MS * TICKS_MAX as u64);

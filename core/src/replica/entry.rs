@@ -1,8 +1,8 @@
 //! The payload of a log entry: a header and the operations, in the order in which they are applied.
 //!
-//! Operations are encoded when they arrive and copied behind the header when their entry is proposed. Each one is
-//! therefore encoded only once, and the limits on the size of an entry are exact. The format is stored on disk, and the
-//! golden test below fails if it changes.
+//! Operations are encoded when they arrive and copied after the header when their entry is proposed. Each one is therefore
+//! encoded only once, and the limits on the size of an entry are exact. The format is stored on disk, and the golden test below
+//! fails if it changes.
 
 use crate::codec::{self, CodecError};
 use crate::machine::{Op, Origin};
@@ -16,7 +16,7 @@ pub(super) struct Header {
     /// the entry.
     pub(super) level: u16,
     pub(super) time: LogTime,
-    /// The leader's state hash after this index. The other replicas then report theirs.
+    /// An index and the leader's state hash after that index. The other replicas then report their own hashes for that index.
     pub(super) check: Option<(LogIndex, u64)>,
     #[cfg(feature = "next-level")]
     added: crate::next_level::Added,
@@ -40,8 +40,8 @@ impl Header {
 pub(super) enum Command<C> {
     /// A command of the state machine.
     Machine(C),
-    /// A command of the state machine whose caller can wait. It is not executed and has no effect if the state machine
-    /// reports that it would find nothing.
+    /// A command of the state machine whose caller can wait. It is not executed and has no effect if `StateMachine::wait_key`
+    /// reports that it would find nothing, like a lease request on an empty queue.
     Waiting(C),
     /// A request that concerns the group instead of its state machine.
     Control(Control),
@@ -53,22 +53,22 @@ pub enum Control {
     /// Opens a client stream, whose operations have the key [`crate::machine::OpKey::Stream`], and returns its ID. If a
     /// lost reply causes a second stream to be opened, the unused one expires.
     OpenStream {
-        /// The queue or election for which the stream is used. The ID is in its slot.
+        /// The queue or election for which the stream is used. The ID of the stream belongs to the slot of this name.
         home: Option<Name>,
     },
     /// Activates a machine level and returns the active one. The request is rejected if a member does not support the
     /// level, because that member could not continue. A cluster never returns to a lower level.
     Activate {
-        /// The level, or 0 for the newest one that all members support.
+        /// The level, or 0 for the newest one that any member supports. The leader replaces 0 before it logs the request.
         level: u16,
     },
-    /// Raises the counter of fencing tokens and IDs and returns its value. This is necessary after a restore, or when
-    /// another group transfers data with higher numbers.
+    /// Raises the counter of fencing tokens and IDs and returns its value. This is necessary if higher numbers have been issued
+    /// elsewhere, for example by an earlier cluster.
     RaiseCounter {
         /// The next number is higher than this one.
         at_least: u64,
     },
-    /// Returns the machine level that it requires.
+    /// A request for tests of mixed versions. It requires the next machine level, and its reply is that level.
     #[cfg(feature = "next-level")]
     NextLevel,
 }
@@ -91,7 +91,7 @@ pub(super) struct LoggedOp<C> {
 }
 
 impl<C> LoggedOp<C> {
-    /// Creates an operation of a client. `waiting` specifies whether its caller can wait.
+    /// Creates the logged form of an operation of the state machine. `waiting` specifies whether its caller can wait.
     pub(super) fn new(op: Op<C>, waiting: bool) -> Self {
         let command = if waiting {
             Command::Waiting(op.command)
@@ -108,7 +108,7 @@ impl<C> LoggedOp<C> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entry<C> {
     pub(super) header: Header,
-    /// The operations. A tick has none.
+    /// The operations. An entry that only advances the log time has none.
     pub(super) ops: Vec<LoggedOp<C>>,
 }
 

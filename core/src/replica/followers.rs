@@ -1,4 +1,7 @@
 //! A leader's view of its followers: which are active, how far they are behind, and which entries they still need.
+//!
+//! Each peer regularly sends a *report* about itself (`PeerReport`), and is *active* while its last report is recent. The *lag*
+//! of a member is the time since the commit of the oldest entry that the member has not stored.
 
 use super::election::ELECTION_TIMEOUT_MAX;
 use super::input::PeerReport;
@@ -10,19 +13,21 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// The limit on the lag of a member that has caught up. If it were needed for a majority, a commit would wait this long.
+/// The limit on the lag of a member that has caught up. If such a member were needed for a majority, it would delay a commit by
+/// up to this time.
 const CAUGHT_UP_LAG_MAX: Duration = Duration::from_millis(200);
 
-/// The limit on the lag of a member that can be relied on for a majority. One whose disk hangs still answers heartbeats.
+/// The limit on the lag of a member that can be relied on for a majority. Being active is not sufficient, because a member
+/// whose disk hangs still answers heartbeats.
 const AVAILABLE_LAG_MAX: Duration = Duration::from_millis(500);
 
-/// The limit on the recorded commit times, which is a minute of ticks.
+/// The limit on the recorded commit times. At one for each tick, they cover a minute.
 const COMMIT_TIMES_MAX: usize = 1_200;
 
 /// The last report of each peer and the time of its arrival.
 pub(super) type PeerReports = BTreeMap<NodeId, (MonoInstant, PeerReport)>;
 
-/// The replication to one member, as the leader sees it.
+/// The progress of the replication to one member, as the leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     /// The member.
@@ -49,7 +54,7 @@ impl CommitTimes {
             self.0.pop_front();
         }
         if self.0.len() > COMMIT_TIMES_MAX {
-            // The first one is the time of a member that is down.
+            // The second time is removed, because the first determines the lag of the member that is furthest behind.
             self.0.remove(1);
         }
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// An input.
 #[derive(Debug)]
 pub enum Input<M: StateMachine> {
-    /// One raft tick has passed (see `Config::tick`).
+    /// One raft tick has passed (see `TICK`).
     Tick,
     /// A message from a peer whose identity the transport has checked.
     Message {
@@ -28,11 +28,11 @@ pub enum Input<M: StateMachine> {
         /// The information.
         report: PeerReport,
     },
-    /// The committed members that another member knows. A replica that has missed changes needs them to accept the current
-    /// leader, or to learn that it was removed.
+    /// The newest committed member list that another member knows. A replica that has missed membership changes needs it to
+    /// accept the current leader, or to learn that it was removed itself.
     Members(Members),
-    /// A request, whose response is [`super::Output::Response`]. If this replica does not lead, it is an immediate
-    /// `no_quorum`.
+    /// A request, whose response is [`super::Output::Response`]. If the request needs the leader and this replica does not
+    /// lead, the response is an immediate `no_quorum` error.
     Request {
         /// The ID of the request.
         id: RequestId,
@@ -41,7 +41,7 @@ pub enum Input<M: StateMachine> {
         /// The time until which a command may wait while [`StateMachine::wait_key`] returns a key for it.
         wait_until: Option<MonoInstant>,
     },
-    /// The caller of a request no longer waits. If its operation is waiting, it is dropped.
+    /// The caller of a request no longer waits. If the request is waiting as a long poll, it is dropped without a response.
     CallerGone(RequestId),
     /// Every [`super::Output::Persist`] up to and including this ticket is written, and synced if necessary. Tickets
     /// complete in order.
@@ -49,8 +49,8 @@ pub enum Input<M: StateMachine> {
         /// The ticket.
         ticket: u64,
     },
-    /// Whether the disk is nearly full. Meanwhile a leader rejects new commands, and transfers its leadership to a node
-    /// with free space.
+    /// Whether the disk is nearly full. While it is, a leader rejects new commands, and transfers its leadership to a node with
+    /// free space.
     DiskNearlyFull(bool),
     /// The oldest unreported [`super::SnapshotJob::Slice`] was written, or dropped together with its file.
     SnapshotSliceWritten,
@@ -58,7 +58,7 @@ pub enum Input<M: StateMachine> {
     SnapshotStored(SnapshotMeta),
     /// A snapshot could not be written, for example because the disk is full. The replica retries later.
     SnapshotFailed,
-    /// A snapshot from a peer was stored durably and restored. The replica installs it unless it is out of date.
+    /// A snapshot from a peer was stored durably and restored. The replica installs the snapshot unless it is out of date.
     SnapshotReceived {
         /// The checked sender.
         from: NodeId,

@@ -1,6 +1,7 @@
-//! The state that a replica has only while it leads: the machine's [`LeaderState`], the clock that produces the log time, and the
-//! hashes by which `agreement` detects replicas that have diverged. It is created when the entry that opened the term is applied,
-//! because all entries of earlier terms are then applied too. It is dropped as soon as the leadership ends.
+//! The state that a replica has only while it leads: the machine's [`LeaderState`], the clock that produces the log time, and
+//! the hashes by which `agreement` detects replicas that have diverged. Raft opens each term with an empty entry. The state is
+//! created when that *opening entry* is applied, because all entries of earlier terms are then applied too. The state is
+//! dropped as soon as the leadership ends.
 
 use super::agreement::Hash;
 use super::election::ELECTION_TIMEOUT_MAX;
@@ -19,23 +20,27 @@ use raft::eraftpb::MessageType;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The minimum time between two calls of [`LeaderState::take_due_commands`], so that leases that expire close together share an entry.
+/// The minimum time between two calls of [`LeaderState::take_due_commands`], so that leases that expire close together share an
+/// entry.
 const DUE_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The minimum time between two state hashes in the log. All members report theirs in between.
+/// The minimum time between two state hashes in the log. It gives all members time to report their own hashes.
 const HASH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state of a leader in its term.
 pub(super) struct LeaderTerm<M: StateMachine> {
     pub(super) term: u64,
     pub(super) leader_state: M::LeaderState,
+    /// The clock that produces the log time of new entries.
     clock: TermClock,
     last_due_check: MonoInstant,
     /// The index and the time of the last state hash that was logged.
     last_hash: (u64, MonoInstant),
-    /// When memory is low, the leader proposes a command that removes data. It proposes the next one after this index is applied.
+    /// When memory is low, the leader proposes a command that removes data. It proposes the next such command only after this
+    /// index is applied.
     pub(super) releases_after: LogIndex,
-    /// Whether memory is low and responses that are stored for retries have expired. Only an entry removes them, even an empty one.
+    /// Whether memory is low and responses that are stored for retries have expired. They are removed only when an entry is
+    /// applied, so the leader proposes one even if it has no operations.
     pub(super) expires_responses: bool,
     /// The state hashes that the other members have reported.
     pub(super) hashes: BTreeMap<NodeId, Hash>,
@@ -255,7 +260,7 @@ impl<M: StateMachine> Replica<M> {
         })
     }
 
-    /// Answers the reads whose round is confirmed and whose index is applied.
+    /// Answers the reads for which a majority has confirmed the leadership, and whose read index is applied.
     fn serve_reads(&mut self, now: ClockReading) {
         while let Some(reads) = self.reads.take_answerable(self.state.index.0) {
             for read in reads {

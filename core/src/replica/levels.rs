@@ -1,9 +1,9 @@
 //! Activates machine levels, and rejects requests that require an inactive one.
 //!
-//! A machine level is a version of the replicated behavior. Members with different builds apply the log in the same
-//! way, because their behavior depends on the active level. A new cluster activates the newest level that all members
-//! support before its first operation. Later levels are activated by an operator after all members support them. Until
-//! then, the members can return to the earlier build.
+//! A machine level is a version of the replicated behavior. Members with different builds apply the log in the same way,
+//! because their behavior depends on the active level. A new cluster activates the newest level that all members support before
+//! its first operation. Later levels are activated by an operator after all members support them. Until that activation, the
+//! members can return to the earlier build.
 
 use super::entry::{Command, Control, LoggedOp};
 use super::pending::ReplyTarget;
@@ -63,7 +63,7 @@ impl<M: StateMachine> Replica<M> {
     /// level that one of them supports.
     pub(super) fn prepare_activation(&mut self, level: &mut u16) -> Result<(), Error> {
         if self.leader_term.is_none() {
-            // The levels that this node knows may be those of an earlier term.
+            // This node has not applied all entries of earlier terms yet, so its view of the levels may be out of date.
             return Err(self.no_quorum());
         }
         if *level == 0 {
@@ -81,9 +81,9 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
-    /// Activates a level without an operator: the first one of a new cluster, and later ones if this is configured. All
-    /// entries of earlier terms must be applied. The first operation waits until all members have connected to the
-    /// leader, as they did for the bootstrap.
+    /// Activates a level without an operator: the first one of a new cluster, and later ones if this is configured. All entries
+    /// of earlier terms must be applied. The first level can be activated only when all members have connected to the leader,
+    /// as they did for the bootstrap. Operations wait until then.
     pub(super) fn activate_level(&mut self, now: ClockReading) {
         self.forget_levels(now);
         let level = if self.state.level == 0 || self.config.upgrade_automatically {

@@ -1,9 +1,10 @@
 //! The leader's clock for [`LogTime`], which determines the times of entries.
 //!
-//! The target is the median wall clock of a majority, which the leader estimates from the readings in its peers'
-//! messages. Within a term, log time moves toward the target at between half and twice the speed of the leader's
-//! monotonic clock. Only the first time of a term may jump, and only forward. A single node whose wall clock is a day
-//! ahead therefore affects no delays, even if it leads, and log time never goes back.
+//! Log time follows a *target*, which is the median of the voters' wall clocks. The leader estimates these clocks from the
+//! readings in its peers' reports, and needs those of a majority. Within a term, log time moves toward the target at between
+//! half and twice the speed of the leader's monotonic clock. Only the time of the first entry of a term may jump, and only
+//! forward. A single node whose wall clock is a day ahead therefore affects no delays, even if it leads, and log time never
+//! goes back.
 
 use super::followers::PeerReports;
 use super::members::{Members, Role};
@@ -16,7 +17,8 @@ const SAMPLE_AGE_MAX: Duration = Duration::from_secs(60);
 
 const NANOS_PER_MS: u64 = 1_000_000;
 
-/// Returns the target of log time, if it is known. In a joint configuration, it is the earlier one of the old and the new voters.
+/// Returns the target of log time, if it is known. In a joint configuration, it is the median of the old voters or that of the
+/// new voters, whichever is earlier.
 pub(super) fn target(
     reports: &PeerReports,
     own: NodeId,
@@ -32,10 +34,10 @@ pub(super) fn target(
     }
 }
 
-/// Returns the lower median of the wall clocks of the voters, or `None` if fewer than a majority are
-/// known. If two of three are known, this is the earlier one. A clock that is behind slows log time down to half its speed
-/// until the third one is known, but a jump to a clock that is ahead could never be undone. The transmission time of the
-/// reports is ignored.
+/// Returns the lower median of the wall clocks of the voters, or `None` if fewer than a majority are known. If two of three are
+/// known, this is the earlier one. That choice is safer: a clock that is behind only slows log time to half its speed until the
+/// third clock is known, whereas a jump to a clock that is ahead could never be undone. The transmission time of the reports is
+/// ignored.
 fn median(
     reports: &PeerReports,
     own: NodeId,
@@ -64,11 +66,14 @@ fn median(
         .map(|median| LogTime(*median))
 }
 
+/// The clock that produces the log time during one leader term.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TermClock {
     /// The last time in nanoseconds, so that frequent calls do not accumulate rounding errors.
     last_ns: u128,
+    /// The reading of the monotonic clock at `last_ns`.
     at: MonoInstant,
+    /// Whether an entry of this term has been stamped, after which the time no longer jumps.
     stepped: bool,
 }
 

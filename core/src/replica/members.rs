@@ -12,8 +12,9 @@
 //! majority of the old voters and a majority of the new ones (Ongaro 2014, section 4.3).
 //!
 //! An old voter stays as a learner for one more entry. Replicas use a configuration only when they know that it is committed,
-//! and until then they need the old voters for an election. The removal contains that commit index. When it is committed,
-//! a majority of the new voters has therefore stored the index, and the old voter can stop.
+//! and until then they need the old voters for an election. A replica that stores the entry "removal" also stores a commit
+//! index that covers the entry "new voters". Once the removal is committed, a majority of the new voters therefore knows that
+//! the joint configuration has ended, and the old voter can stop.
 
 use crate::planted;
 use crate::types::{DiskId, LogIndex, NodeId};
@@ -30,7 +31,7 @@ crate::planted_bugs! {
         RemovedNodeVotes,
         /// A replica forgets the old voters of a joint configuration.
         JointForgotten,
-        /// A member that is being removed confirms a round of renewals and queries.
+        /// The response of a member that is being removed is enough to confirm the leadership for renewals and queries.
         RoundOfOldMembers,
         /// A node that has lost its disk returns under its old ID.
         WipedNodeKeepsId,
@@ -43,7 +44,7 @@ pub(super) const MEMBERS_MAX: usize = 10;
 /// The number of removed IDs that are remembered. They must fit into the first message between two nodes.
 const REMOVED_MAX: usize = 1_000;
 
-/// The part that a member has in the group and in the change in progress.
+/// The role of a member in the group and in the change in progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Role {
     /// Votes, and counts toward each majority.
@@ -102,7 +103,7 @@ pub struct Member {
     pub number: NodeId,
     /// The `host:port` at which the other nodes reach it. It is empty for a single node that has no address.
     pub peer: String,
-    /// The part that it has in the group.
+    /// The role of the member.
     pub role: Role,
 }
 
@@ -121,7 +122,7 @@ impl Member {
 /// A committed configuration of the group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Members {
-    /// The index of the entry that contains it, or zero for the first one.
+    /// The index of the entry that contains this configuration, or zero for the first configuration.
     pub index: LogIndex,
     /// The members in the order of their IDs.
     pub all: Vec<Member>,
@@ -154,12 +155,12 @@ impl Members {
         by_number.or_else(|| self.all.iter().find(|member| member.disk == disk))
     }
 
-    /// Whether the member with this ID exists and has such a role.
+    /// Whether the member with this ID exists and has a role that `is_one` accepts.
     pub fn has_role(&self, node: NodeId, is_one: impl Fn(Role) -> bool) -> bool {
         self.get(node).is_some_and(|member| is_one(member.role))
     }
 
-    /// Returns the IDs of the members with such a role.
+    /// Returns the IDs of the members whose role `is_one` accepts.
     pub fn nodes(&self, is_one: impl Fn(Role) -> bool) -> impl Iterator<Item = NodeId> {
         let members = self.all.iter().filter(move |member| is_one(member.role));
         members.map(|member| member.node)
@@ -188,7 +189,7 @@ impl Members {
             && self.is_majority(Role::is_new_voter, &agrees)
     }
 
-    /// Whether `agrees` accepts most of the members with such a role.
+    /// Whether `agrees` accepts a majority of the members whose role `is_one` accepts.
     pub(super) fn is_majority(
         &self,
         is_one: fn(Role) -> bool,
@@ -198,7 +199,7 @@ impl Members {
         agreeing.count() * 2 > self.nodes(is_one).count()
     }
 
-    /// Whether a leader can have proposed this configuration.
+    /// Whether this configuration is well formed, as every configuration that a leader proposes is.
     pub fn is_valid(&self) -> bool {
         let is_allowed = |node: NodeId| node.0 != 0 && !self.removed.contains(&node);
         self.all.len() <= MEMBERS_MAX

@@ -86,7 +86,8 @@ impl<M: StateMachine> Replica<M> {
         )))
     }
 
-    /// Whether the next step is safe for availability: the new voters have caught up, and most of the future voters work.
+    /// Whether the next step is safe for availability: the new voters have caught up, and a majority of the future voters is
+    /// available.
     fn may_step(&self, now: ClockReading, members: &Members) -> bool {
         let mut joining = members.nodes(|role| role == Role::Joining);
         let is_ready = joining.all(|node| self.has_caught_up(node, now))
@@ -113,8 +114,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Appends a configuration to the log, unless raft accepts no entry now. Raft's own method for this is unsuitable, because
-    /// it requires raft's encoding.
+    /// Appends a configuration to the log. Returns false if raft accepts no entry now. Raft's own method for this is
+    /// unsuitable, because it requires raft's encoding of a change.
     fn propose_members(&mut self, mut members: Members) -> bool {
         let raft = &mut self.raw.raft;
         members.index = LogIndex(raft.raft_log.last_index() + 1);
@@ -137,7 +138,7 @@ impl<M: StateMachine> Replica<M> {
             // This node has joined with a later configuration, and replays the log from before that.
             return Ok(());
         }
-        // If raft has accepted a snapshot, it already uses the members of that one.
+        // If raft has accepted a snapshot, it already uses the members of that snapshot.
         if self.raw.snap().is_none() {
             for change in wire::conf_changes(&self.members, &members) {
                 let applied = self.raw.apply_conf_change(&change);
@@ -170,7 +171,7 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Outputs the newest configuration, and stops if it has removed this node.
+    /// Outputs the newest configuration, and stops the replica if this node is no longer a member.
     pub(super) fn announce_members(&mut self) {
         self.out.push(Output::Members(self.newest.clone()));
         if self.newest.get(self.config.node).is_none() && !planted::is_active(Bug::RemovedNodeVotes)

@@ -1,25 +1,30 @@
 //! The limit on the size of the replicated state.
 //!
-//! Only the leader enforces it, before it logs a command. Replicas with different amounts of memory therefore apply the
-//! same entries in the same way. The state may need a third of the memory of the smallest node. A node that receives a
-//! snapshot needs another third for it until the old state is dropped. The rest is for the log, for requests, and for the
-//! process.
+//! Only the leader enforces the limit, before it logs a command. Replicas with different amounts of memory therefore apply the
+//! same entries in the same way. The state may use a third of the memory of the smallest node. A node that receives a snapshot
+//! needs another third for it until the old state is dropped. The rest is for the log, for requests, and for the process.
 
 use super::replica::Replica;
 use crate::error::{Code, Error};
 use crate::machine::{Growth, StateMachine};
 use crate::types::ClockReading;
 
-/// The part of the memory of a node that the state may need, as a divisor.
+/// The limit on the state is the memory of the smallest node divided by this number.
 const STATE_SHARE: u64 = 3;
 
-/// The parts of the limit, in eighths, from which the leader reacts. It first removes data that is stored only for inspection,
-/// and then rejects more and more kinds of commands. Work that has begun can therefore be completed, which makes room. Its
-/// results may exceed the limit, and a node restores a state of up to twelve eighths.
+/// The size of the state, in eighths of the limit, from which the leader removes data that is stored only for inspection.
+///
+/// At the following thresholds, also in eighths, the leader rejects more and more kinds of commands. Work that has begun can
+/// therefore be completed, which frees memory. Its results may take the state above the limit, so a node accepts a snapshot
+/// whose state needs up to twelve eighths.
 const RELEASE: u64 = 5;
+/// The threshold for commands that add data.
 const REJECT_NEW: u64 = 6;
+/// The threshold for commands that start or continue work.
 const REJECT_WORK: u64 = 7;
+/// The threshold for commands that complete work.
 const REJECT_RESULTS: u64 = 10;
+/// The threshold for new client streams and for responses that are stored for retries.
 const REJECT_KEYS: u64 = 11;
 
 /// The delay before a rejected caller should retry.
@@ -43,7 +48,8 @@ impl<M: StateMachine> Replica<M> {
         (self.state_bytes(), self.state_bytes_max() / 8 * REJECT_NEW)
     }
 
-    /// Fails if the nodes do not have enough memory for a command, or removes the part of it for which there is none.
+    /// Fails if the nodes do not have enough memory for a command. If the command completes work and there is no memory to
+    /// start new work, removes the part of the command that would do so.
     pub(super) fn check_memory(&self, command: &mut M::Command) -> Result<(), Error> {
         let part = match M::growth(command) {
             Growth::Adds => REJECT_NEW,
@@ -68,8 +74,8 @@ impl<M: StateMachine> Replica<M> {
         Err(Error::new(Code::OverQuota, detail).retry_after_ms(RETRY_AFTER_MS))
     }
 
-    /// Fails if there is no memory for another stream or stored response. Removals need them too, so they can always use an
-    /// eighth of the limit.
+    /// Fails if there is no memory for another client stream or stored response. Commands that remove data need these too, so
+    /// streams and responses may always use an eighth of the limit.
     pub(super) fn check_memory_for_retries(&self) -> Result<(), Error> {
         let eighth = self.state_bytes_max() / 8;
         if self.state_bytes() < eighth * REJECT_KEYS || self.state.dedupe.memory_bytes() < eighth {
@@ -89,7 +95,7 @@ impl<M: StateMachine> Replica<M> {
         else {
             return;
         };
-        // Stored responses expire only when an entry is applied, and there may be no other one.
+        // Stored responses expire only when an entry is applied, and an idle cluster would propose no entry.
         leader_term.expires_responses = self.state.dedupe.has_expired(time);
         let Some(command) = self.state.machine.release_memory(time) else {
             return;
@@ -100,7 +106,7 @@ impl<M: StateMachine> Replica<M> {
         if self.enqueue_own(term, command)
             && let Some(leader_term) = &mut self.leader_term
         {
-            // The next entry shows how much memory this command has released.
+            // The leader waits until this command is applied, because only then is it known how much memory it has released.
             leader_term.releases_after.0 = next;
         }
     }

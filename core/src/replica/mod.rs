@@ -1,4 +1,5 @@
-//! One replica of one group, without I/O: raft, the state machine, reads, waiting operations and log time.
+//! One replica of one Raft group, without I/O. It combines the crate `raft` with the state machine, reads, long polls and log
+//! time.
 //!
 //! Only this module imports `raft`, and it exposes no type of raft. Every event enters as an [`Input`] with a reading
 //! of the clocks, and every effect leaves as an [`Output`]. Equal inputs lead to equal outputs. `crate::node` and the

@@ -30,7 +30,7 @@ pub struct LogEntry {
     pub term: Term,
     /// The kind: 0 for operations, 2 for a configuration.
     pub kind: u8,
-    /// The payload. It is empty for the entry that opens a term.
+    /// The payload. It is empty for the entry that a new leader appends at the start of its term.
     pub data: Bytes,
 }
 
@@ -59,7 +59,7 @@ pub struct LogWrite {
     pub members: Option<Members>,
     /// The new hard state, if it has changed.
     pub hard_state: Option<HardState>,
-    /// Contiguous entries. They replace all entries of the log from the first index on.
+    /// Contiguous entries. They replace all entries of the log from the index of the first one on.
     pub entries: Vec<LogEntry>,
     /// The snapshot on which the log is based from now on. Its file is already stored and synced. The entries that it
     /// includes are no longer needed.
@@ -68,14 +68,15 @@ pub struct LogWrite {
     pub restart: bool,
     /// Whether the replica has caught up and its log tail is no longer suspect; see [`super::Boot::suspect_tail`].
     pub clears_suspect_tail: bool,
-    /// Whether the write must be synced before its ticket is reported. This is false only for a commit index alone.
+    /// Whether the write must be synced before its ticket is reported. Only a write that changes nothing but the commit index
+    /// may skip the sync.
     pub must_sync: bool,
 }
 
 /// A summary for health checks, metrics and redirection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// The leader, if this replica knows it. A replica that leads is its own leader.
+    /// The leader, if this replica knows it. It can be this replica itself.
     pub leader: Option<NodeId>,
     /// The current term.
     pub term: Term,
@@ -85,10 +86,10 @@ pub struct Status {
     pub applied: LogIndex,
     /// The active machine level; zero until it is known.
     pub level: u16,
-    /// Whether the replica can serve requests. A leader must have applied an entry of its term. A follower must know
-    /// the leader and have applied the entries up to the commit index in its first message.
+    /// Whether the replica can serve requests. A leader must have applied an entry of its term. A follower must know the leader
+    /// and have applied the entries up to the commit index in that leader's first message.
     pub ready: bool,
-    /// Whether the disk does not complete a write, for example because it is full.
+    /// Whether a write has been in progress for too long, for example because the disk is full.
     pub disk_stuck: bool,
     /// Whether the disk is nearly full, so that this replica should not lead.
     pub disk_nearly_full: bool,
@@ -101,7 +102,7 @@ pub struct Status {
 pub enum Output<M: StateMachine> {
     /// Appends to the log and syncs it if `must_sync` is set. [`super::Input::Persisted`] reports the completion.
     Persist {
-        /// The number of this write.
+        /// The sequence number of this write.
         ticket: u64,
         /// The write.
         write: LogWrite,
@@ -124,7 +125,8 @@ pub enum Output<M: StateMachine> {
     },
     /// Work on snapshots, which can take long. It must not delay other outputs.
     Snapshot(SnapshotJob),
-    /// The response to a request. There is exactly one for each request, unless the process ends.
+    /// The response to a request. There is exactly one for each request, unless the replica stops or `Input::CallerGone` drops
+    /// the request.
     Response {
         /// The ID of the request.
         id: RequestId,

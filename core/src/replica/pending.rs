@@ -1,9 +1,11 @@
-//! Operations that wait for their log entry or for its application.
+//! Operations that wait to be proposed in a log entry, or for that entry to be applied.
 //!
-//! While an entry is in flight, encoded operations accumulate in batches. Each batch becomes one entry. The operations
-//! then wait until the entry at their index is applied. Only its term shows whether it is their entry. When the leader
-//! term ends, operations that were not proposed are not executed. The outcome of proposed operations remains unknown
-//! until their index is applied or a timeout expires.
+//! While an entry is being committed, new operations are encoded and accumulate in batches. Each batch becomes one entry. Its
+//! operations then wait until an entry at that index is applied. If the applied entry has a different term, another leader has
+//! replaced theirs. The recipient of an operation's outcome is its *waiter*.
+//!
+//! When the leader term ends, operations that were not proposed are not executed. The outcome of proposed operations remains
+//! unknown until their index is applied or a timeout expires.
 
 use super::config::Config;
 use super::entry::{Entry, Header, LoggedOp};
@@ -33,7 +35,7 @@ pub(super) enum ReplyTarget {
         id: RequestId,
         /// The time until which the operation may wait.
         until: MonoInstant,
-        /// The position at which it waited before.
+        /// The position that the operation had in its wait queue, if it has waited before.
         place: Option<QueuePosition>,
     },
 }
@@ -68,14 +70,14 @@ struct Proposal<C> {
     until: Option<MonoInstant>,
 }
 
-/// The information of this replica about an entry that is being applied.
+/// The information that this replica has about an entry that is being applied.
 #[derive(Debug)]
 pub(super) struct KnownEntry<C> {
     /// The decoded entry, if this replica has proposed it in the current leader term.
     pub(super) entry: Option<Entry<C>>,
     /// The waiters of its operations.
     pub(super) waiters: Vec<ReplyTarget>,
-    /// The waiters of entries that it has superseded.
+    /// The waiters of the entries that this replica has proposed at the same index in other terms.
     pub(super) superseded: Vec<ReplyTarget>,
 }
 
@@ -128,8 +130,8 @@ impl<C: Serialize> ProposalQueue<C> {
         self.batches.len()
     }
 
-    /// Adds an operation to the last batch, or to a new one if it is full. Returns the waiter if the operation is too
-    /// large.
+    /// Adds an operation to the last batch, or to a new batch if the last one is full. Returns the waiter if the operation is
+    /// too large.
     pub(super) fn push(
         &mut self,
         config: &Config,
@@ -162,8 +164,8 @@ impl<C: Serialize> ProposalQueue<C> {
         Ok(())
     }
 
-    /// Adds the activation of a level, which is proposed before all others. Their entries already have the new level, and
-    /// they must not be committed without it.
+    /// Adds the activation of a machine level, which is proposed before all other waiting operations. The headers of their
+    /// entries will already carry the new level, so they must not be committed without the activation.
     pub(super) fn push_first(&mut self, op: LoggedOp<C>, target: ReplyTarget) {
         let mut encoded = Vec::new();
         codec::encode_into(&op, &mut encoded);
@@ -182,7 +184,7 @@ impl<C: Serialize> ProposalQueue<C> {
         Some(batch)
     }
 
-    /// Returns a batch to the queue that raft has rejected.
+    /// Puts a batch at the front of the queue, for example after raft has rejected it.
     pub(super) fn put_back(&mut self, batch: Batch<C>) {
         self.ops += batch.ops.len();
         self.bytes += batch.encoded.len();
@@ -213,7 +215,7 @@ impl<C: Serialize> ProposalQueue<C> {
         });
     }
 
-    /// Returns the entries of the current leader term.
+    /// Returns the entries *in flight*, which were proposed in the current leader term and are not applied yet.
     fn in_flight(&self) -> impl DoubleEndedIterator<Item = &Proposal<C>> {
         self.proposals.iter().filter(|one| one.entry.is_some())
     }
@@ -273,8 +275,8 @@ impl<C: Serialize> ProposalQueue<C> {
         lost
     }
 
-    /// Removes and returns the waiters whose outcome this replica will not learn, because a snapshot from the leader
-    /// skipped their index or their time has expired.
+    /// Removes and returns the waiters whose outcome this replica will not learn, because a snapshot from the leader skipped
+    /// their index or their wait has timed out. `skipped` is the index of that snapshot, or 0.
     pub(super) fn take_unresolved(&mut self, now: MonoInstant, skipped: u64) -> Vec<ReplyTarget> {
         let is_over = |one: &Proposal<C>| {
             one.until

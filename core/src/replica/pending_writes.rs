@@ -4,13 +4,15 @@
 //! therefore held back until the write of that turn and all earlier writes are durable. If a turn writes nothing, its
 //! messages wait for the writes in progress. Only responses to heartbeats are exempt, because they confirm nothing but
 //! the term.
+//!
+//! A *turn* is one call of `Replica::turn`, and a *ticket* is the sequence number of a write.
 
 use crate::types::MonoInstant;
 use raft::eraftpb::Message;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The number of writes whose median duration describes the disk.
+/// The number of recent writes whose median duration is reported as the typical write time.
 const WRITE_TIMES: usize = 16;
 
 /// The actions that follow when the write of one turn is durable.

@@ -1,9 +1,11 @@
-//! Queries and renewals, which are answered after a quorum round that started after they arrived (ReadIndex, Ongaro
-//! 2014, section 6.4). They depend on no clock and are not logged.
+//! Queries and renewals, together called *reads*. A read is answered after a *round* that started after the read arrived. In a
+//! round, a majority confirms that the leader still leads (ReadIndex, Ongaro 2014, section 6.4). Reads depend on no clock and
+//! are not logged.
 //!
-//! Only one round is in progress at a time. Requests that arrive in the meantime share the next one. The context of a
-//! round consists of the node, the boot nonce and a counter, so that responses to earlier rounds are not mistaken for
-//! responses to this one, even after a restart.
+//! Only one round is in progress at a time. Requests that arrive in the meantime share the next one. Each round has a
+//! *context*, which raft returns with the confirmation. It consists of the node ID, a random number for this start of the node
+//! (the boot nonce) and a counter. Responses to earlier rounds are therefore not mistaken for responses to the current one,
+//! even after a restart.
 
 use super::request::RequestId;
 use crate::machine::StateMachine;
@@ -11,11 +13,11 @@ use crate::planted::{self, Bug};
 use crate::types::{MonoInstant, NodeId};
 use std::collections::VecDeque;
 
-/// The number of ticks after which an unconfirmed round is restarted. Raft repeats the request with each heartbeat, so
-/// this is only necessary if raft has dropped it.
+/// The number of ticks after which an unconfirmed round is restarted. Raft repeats the request with each heartbeat, so this is
+/// only necessary if raft has dropped the request.
 const ROUND_TICKS_MAX: u64 = 6;
 
-/// A query, a renewal, or a request for the index itself.
+/// A query, a renewal, or a request for the read index itself.
 #[derive(Debug)]
 pub(super) enum Read<M: StateMachine> {
     Query {

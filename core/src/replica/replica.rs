@@ -1,4 +1,8 @@
-//! The struct [`Replica`], its start and its next wake-up time.
+//! The struct [`Replica`], its creation from the content of the disk, and its next wake-up time.
+//!
+//! A *configuration* is a list of the members and their roles. The *hard state* is raft's term, vote and commit index. A
+//! *ticket* is the sequence number of a write to the log. The tail of the log is *suspect* if synced entries may be missing
+//! from it (see `vote_restriction.rs`).
 
 use super::config::{Boot, Config};
 use super::election::{TICKS_MAX, TICKS_MIN};
@@ -31,7 +35,7 @@ use std::time::Duration;
 
 /// The limit on append messages in flight to one peer.
 const APPENDS_IN_FLIGHT_MAX: usize = 16;
-/// The limit on committed bytes that are applied in one step, so that heartbeats are answered in between.
+/// The limit on the committed bytes that are applied at a time, so that the replica can answer heartbeats in between.
 const APPLY_BYTES_MAX: u64 = 1 << 20;
 /// The limit on bytes that are appended but not committed. Further proposals wait.
 const UNCOMMITTED_BYTES_MAX: u64 = 16 << 20;
@@ -46,7 +50,7 @@ pub struct Replica<M: StateMachine> {
     pub(super) members: Members,
     /// The newest configuration that is known to be committed. It determines which nodes may send messages.
     pub(super) newest: Members,
-    /// The request whose change this leader has proposed and not applied.
+    /// The request for a membership change that this leader has proposed and not yet applied.
     pub(super) changer: Option<RequestId>,
     pub(super) pending_writes: PendingWrites,
     /// The hard state of the last write.
@@ -61,9 +65,9 @@ pub struct Replica<M: StateMachine> {
     pub(super) wait_queues: WaitQueues<M::Command>,
     pub(super) watches: Watches<M::Query>,
     pub(super) reads: Reads<M>,
-    /// The term that this replica leads and the index of the entry that opened it.
+    /// The term that this replica leads, and the index of the empty entry that raft appended at the start of that term.
     pub(super) elected: Option<(u64, u64)>,
-    /// The leader state, which exists while the replica leads and has applied that entry.
+    /// The leader state, which exists while the replica leads and has applied the entry in `elected`.
     pub(super) leader_term: Option<LeaderTerm<M>>,
     pub(super) reports: PeerReports,
     /// The machine level whose activation this leader has proposed, or zero.
@@ -72,16 +76,16 @@ pub struct Replica<M: StateMachine> {
     pub(super) ticks: u64,
     /// The term of the last known leader, and the commit index in its first message.
     pub(super) contact: Option<(u64, u64)>,
-    /// The number of consecutive heartbeats that refer to acknowledged entries which this replica no longer has.
-    /// The votes of the replica are restricted from the first one.
+    /// The number of consecutive heartbeats that refer to entries which this replica has acknowledged but no longer has, and
+    /// the vote restriction that applies from the first such heartbeat on.
     pub(super) loss_reports: Option<(u32, VoteRestriction)>,
-    /// The number of consecutive heartbeats with another state hash than that of this replica.
+    /// The number of consecutive heartbeats whose state hash differs from that of this replica.
     pub(super) divergence_reports: u32,
     /// Whether the disk is nearly full.
     pub(super) disk_nearly_full: bool,
     /// Whether a write takes too long. The replica then starts no elections.
     pub(super) disk_stuck: bool,
-    /// The nodes that were asked to lead, if this node must stop leading.
+    /// The followers that were already asked to take over the leadership. It is `Some` while this node must stop leading.
     pub(super) transfer: Option<Vec<NodeId>>,
     pub(super) snapshots: Snapshots<M>,
     /// The clock for the timers of leases and writes.
@@ -91,7 +95,7 @@ pub struct Replica<M: StateMachine> {
     pub(super) outcomes: Vec<Outcome<M>>,
     /// Committed entries that are applied before raft's next ready state is processed.
     pub(super) unapplied: Vec<raft::eraftpb::Entry>,
-    /// Whether the last turn has left work.
+    /// Whether the last call of `turn` left work undone.
     pub(super) more: bool,
     pub(super) halted: bool,
 }
@@ -109,7 +113,7 @@ impl<M: StateMachine> Replica<M> {
     /// Creates a replica from `boot` and the state of the newest snapshot in its log.
     ///
     /// # Errors
-    /// The reason why the replica cannot start from the content of its disk, and the remedy.
+    /// The replica cannot start from the content of its disk. The text gives the reason and the remedy.
     pub fn new(
         config: Config,
         boot: Boot,
@@ -203,7 +207,7 @@ impl<M: StateMachine> Replica<M> {
         {
             // No other node can lead, so the election starts immediately.
             replica.campaigns += 1;
-            // Fails only for messages from peers.
+            // The result can be ignored, because raft returns errors only for messages from peers.
             let _ = replica.raw.campaign();
         }
         Ok(replica)
@@ -233,7 +237,7 @@ impl<M: StateMachine> Replica<M> {
         .min()
     }
 
-    /// Whether new commands can only wait, because the previous entry is not committed.
+    /// Whether new commands are being collected for the next entry, because the previous entry is not committed yet.
     pub fn is_collecting(&self) -> bool {
         let newest = self.pending.newest_in_flight();
         newest.is_some_and(|(index, _)| index > self.raw.raft.raft_log.committed)
@@ -259,7 +263,7 @@ impl<M: StateMachine> Replica<M> {
         self.pending_writes.write_time()
     }
 
-    /// Returns the state machine, for observers in the same thread. Its state is not linearizable.
+    /// Returns the state machine, for observers in the same thread. Reads of this state are not linearizable.
     pub fn machine(&self) -> &M {
         &self.state.machine
     }
@@ -284,7 +288,7 @@ impl<M: StateMachine> Replica<M> {
         self.update_leadership(now);
     }
 
-    /// Stops the replica permanently. No output follows the reason.
+    /// Stops the replica permanently. `Output::Fatal` with this reason is its last output.
     pub(super) fn halt(&mut self, reason: String) {
         if !self.halted {
             self.halted = true;
@@ -364,7 +368,7 @@ fn newest_members(
     }
 }
 
-/// Creates the log window from the content of the disk.
+/// Checks the content of the disk, and creates from it the `Window`, which is the part of the log in memory.
 fn window_of(
     hard_state: HardState,
     conf: ConfState,
@@ -432,7 +436,7 @@ fn raw_node(config: &Config, applied: LogIndex, window: Window) -> Result<RawNod
         check_quorum: true,
         pre_vote: true,
         read_only_option: raft::ReadOnlyOption::Safe,
-        // Followers learn of a commit with the next entry or heartbeat, which saves one message each.
+        // Followers learn of a commit with the next entry or heartbeat, which saves one message per follower.
         skip_bcast_commit: true,
         max_uncommitted_size: UNCOMMITTED_BYTES_MAX,
         max_committed_size_per_ready: APPLY_BYTES_MAX,

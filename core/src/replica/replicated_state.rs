@@ -2,8 +2,7 @@
 //! the active machine level, the counter of fencing tokens, the stored responses, and a hash of all replies and error
 //! codes, by which replicas detect that they have diverged.
 //!
-//! It is a pure function of the log, without clocks and I/O. All replicas apply the same entries with the same
-//! outcomes.
+//! The state is a pure function of the log, without clocks and I/O. All replicas apply the same entries with the same outcomes.
 
 use super::dedupe::{Answer, Dedupe, DedupeDecision};
 use super::entry::{Command, Control, Entry, LoggedOp};
@@ -17,18 +16,19 @@ use crate::types::{FencingToken, LogIndex, LogTime, Principal, Slot, Term};
 use bytes::Bytes;
 use std::collections::VecDeque;
 
-/// The number of recent hashes that are kept for comparison. The leader's check is at most a few entries behind.
+/// The number of recent hashes that are kept for comparison. The leader regularly logs its own hash in a *check*, whose index
+/// is at most a few entries behind.
 const RECENT_HASHES_MAX: usize = 256;
 
-/// The counter of fencing tokens and IDs starts at the Unix time in seconds, including the fraction, times 2^20. If a
-/// cluster is recreated, even immediately, its numbers are therefore higher than all numbers that the old one can have
+/// The counter of fencing tokens and IDs starts at 2^20 times the Unix time in seconds, including the fraction of a second. If
+/// a cluster is recreated, even immediately, its numbers are therefore higher than all numbers that the old one could have
 /// issued.
 const NUMBERS_PER_SECOND_BITS: u32 = 20;
 
 /// The highest value at which the counter starts or to which it can be raised. It leaves 2^44 numbers below 2^52.
 pub(super) const COUNTER_BEGIN_MAX: u64 = (1 << 52) - (1 << 44);
 
-/// Returns the limit on the numbers that a cluster issues in this time.
+/// Returns the upper bound on how many fencing tokens and IDs a cluster issues in `ms` milliseconds.
 pub(super) fn numbers_in(ms: u64) -> u64 {
     u64::try_from((u128::from(ms) << NUMBERS_PER_SECOND_BITS) / 1000).unwrap_or(u64::MAX)
 }
@@ -38,7 +38,8 @@ pub(super) fn numbers_in(ms: u64) -> u64 {
 pub(super) enum Outcome<M: StateMachine> {
     /// The response to the caller.
     Response(Result<Response<M>, Error>),
-    /// The command would have found nothing and its caller can wait. It was not executed.
+    /// The command was not executed, because it would have found nothing, like a lease request on an empty queue, and its
+    /// caller can wait.
     Waits(Op<M::Command>),
     /// The operation came from the leader itself, which needs no outcome.
     Own,

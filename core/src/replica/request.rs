@@ -32,9 +32,9 @@ pub enum Request<M: StateMachine> {
     },
     /// Begins a change of the members.
     Change(Change),
-    /// Asks this voter to lead, or the most suitable one.
+    /// Transfers the leadership to this voter, or to the most suitable one if none is given.
     Transfer(Option<NodeId>),
-    /// Returns the progress of the members, without a confirmation that the node still leads.
+    /// Returns the replication progress of the members. The leader does not first confirm that it still leads.
     Progress,
     /// Returns an index that includes all acknowledged writes (linearizable).
     ReadIndex,

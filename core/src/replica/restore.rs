@@ -13,7 +13,8 @@ use crate::types::{ClusterId, FencingToken, LogIndex, LogTime, Principal, Term};
 /// The approximate size of a slice of the first snapshot in bytes.
 const SLICE_BYTES: usize = 256 << 10;
 
-/// The position of the first snapshot. The log starts again, so that extreme terms of the old cluster do not matter.
+/// The index and the term of the first snapshot. The log starts again from 1, so that the new cluster does not inherit a very
+/// high term from the old one.
 const FIRST: (LogIndex, Term) = (LogIndex(1), Term(1));
 
 impl<M: StateMachine> RestoredState<M> {
@@ -63,12 +64,14 @@ impl<M: StateMachine> RestoredState<M> {
         self.state.time
     }
 
-    /// Makes this the state of a new cluster with one member, at the wall-clock time `now`. The old cluster still had this state
-    /// at the time `taken`. Returns the duration of the longest lease that has ended, in milliseconds.
+    /// Makes this the state of a new cluster with one member, at the wall-clock time `now`. The old cluster still had this
+    /// state at the time `taken`. This ends all sessions and leases. Returns the duration of the longest of these leases, in
+    /// milliseconds.
     ///
-    /// The counter is raised by all numbers that the old cluster can have issued since then, and at least to the start
-    /// of a cluster that is created now. Log time does not change, because it must not depend on one clock. The first leader
-    /// moves it forward, so that delays and windows end when they would have ended in the old cluster.
+    /// The counter of fencing tokens and IDs is raised by as many numbers as the old cluster could have issued since `taken`,
+    /// and at least to the initial value of a cluster that is created now. Log time does not change, because it must not depend
+    /// on one clock. The first leader moves it forward, so that delays and windows end when they would have ended in the old
+    /// cluster.
     pub(crate) fn begin_cluster(
         &mut self,
         cluster: ClusterId,
@@ -113,8 +116,8 @@ impl<M: StateMachine> RestoredState<M> {
 }
 
 impl Members {
-    /// Makes this the configuration that follows the first snapshot of a restored cluster and this number of entries, and
-    /// returns its entry.
+    /// Sets the index of this configuration, and returns its log entry. That entry follows the first snapshot of a restored
+    /// cluster and the `entries` entries that the log already has after the snapshot.
     pub(crate) fn entry_after_restore(&mut self, entries: usize) -> LogEntry {
         self.index = LogIndex(FIRST.0.0 + entries as u64 + 1);
         LogEntry {

@@ -1,9 +1,9 @@
-//! Snapshots. A replica creates them from its own state in limited slices while the state continues to change, and
-//! restores them from the slices of a file or of the leader.
+//! Snapshots. A replica creates a snapshot of its own state in *slices*, which are parts of limited size, while the state
+//! continues to change. It restores a state from slices that it reads from a file or receives from the leader.
 //!
-//! The first slice contains a head with all small values. The stored responses follow, and then the slices of the state
-//! machine. The head contains the digest of the state machine, so that a restored state can be compared with the
-//! original.
+//! The first slice contains the *head*, which has the scalar values of the state, such as its index and its time. The responses
+//! that are stored for retries follow, and then the slices of the state machine. The head contains the digest of the state
+//! machine, so that a restored state can be compared with the original.
 
 use super::output::{LogWrite, Output, SnapshotJob, SnapshotMeta};
 use super::pending_writes::AfterPersist;
@@ -23,11 +23,11 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-/// The delay before a snapshot is retried that could not be written.
+/// The delay before a snapshot that could not be written is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-/// The limit on slices that are not written yet. A slow disk therefore delays the snapshot instead of filling the
-/// memory. There is more than one slice, so that the disk need not wait for the driver.
+/// The limit on slices that are not written yet. A slow disk therefore delays the snapshot instead of filling the memory. The
+/// limit is higher than one, so that the disk need not wait for the driver.
 pub(super) const SLICES_UNWRITTEN_MAX: usize = 4;
 
 /// The first slice of a snapshot.
@@ -51,7 +51,7 @@ const MACHINE: u8 = 2;
 
 /// The snapshots that are being created or received.
 pub(super) struct Snapshots<M: StateMachine> {
-    /// The size of the entries in bytes that were applied since the last snapshot started.
+    /// The size of the entries that were applied since the last snapshot started, in bytes.
     pub(super) applied_bytes: u64,
     /// The size of the last snapshot in bytes, or zero before the first one.
     last_bytes: u64,
@@ -113,7 +113,7 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Accepts a request for a snapshot that includes this index. It replaces an earlier one.
+    /// Accepts a request for a snapshot that includes this index. An earlier request that still waits fails.
     pub(super) fn request_snapshot(&mut self, id: RequestId, index: LogIndex) {
         if let Some((earlier, _)) = self.snapshots.wanted.replace((id, index)) {
             self.respond(earlier, Err(busy("another backup has begun")));
@@ -147,7 +147,8 @@ impl<M: StateMachine> Replica<M> {
                         || self.snapshot_lacks_member()
                 }
             };
-            // A new member knows its configuration before it has applied the entries up to that one.
+            // A new member knows its configuration before it has applied the entry of that configuration. It takes no snapshot
+            // until then, because the members would be newer than the state.
             if !due || self.pending_writes.installing() || self.state.index < self.members.index {
                 return;
             }
@@ -174,7 +175,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Whether a member was added after the last snapshot. It may need a snapshot, and accepts only one that contains it.
+    /// Whether a member was added after the last snapshot. That member may need a snapshot, and accepts only one that lists it
+    /// as a member.
     fn snapshot_lacks_member(&self) -> bool {
         let stored = self.raw.store().stored().filter(|_| self.is_leader());
         stored.is_some_and(|meta| {
@@ -184,9 +186,9 @@ impl<M: StateMachine> Replica<M> {
         })
     }
 
-    /// Returns the size of the entries in bytes after which the next snapshot starts. It is that of the last snapshot,
-    /// so that small changes do not cause a large state to be written again. Its limit leaves enough room in the log
-    /// for the entries that arrive while the snapshot is created.
+    /// Returns how many bytes of entries are applied before the next snapshot starts. Within limits, this is the size of the
+    /// last snapshot, so that small changes do not cause a large state to be written again. The upper limit leaves enough room
+    /// in the log for the entries that arrive while the snapshot is created.
     fn snapshot_after(&self) -> u64 {
         let least = self.config.snapshot_after_bytes;
         let most = (self.config.log_bytes_max / 4).max(least);
@@ -424,8 +426,8 @@ impl<M: StateMachine> SnapshotRestore<M> {
         Ok(())
     }
 
-    /// Fails if the state needs more than half of the memory of this node. The kernel would otherwise end the process, and
-    /// end it again after each restart.
+    /// Fails if the state needs more than half of the memory of this node. The kernel would otherwise kill the process for lack
+    /// of memory, and kill it again after each restart.
     pub fn check_memory(&self, node_bytes: u64) -> Result<(), String> {
         let bytes = self.state.memory_bytes();
         if bytes <= node_bytes / 2 {

@@ -19,14 +19,16 @@ use quorate_proto::peer::RaftMessage;
 use raft::SnapshotStatus;
 use raft::eraftpb::MessageType;
 
-/// The number of consecutive heartbeats that must report lost entries or another state before the replica stops. A leader
-/// repeats the report, and a single damaged message must not stop all followers.
+/// The number of consecutive heartbeats that must show that this replica has lost entries, or that its state has diverged,
+/// before the replica stops. A single damaged message must not stop a follower, whereas a real problem shows again in the next
+/// heartbeat.
 pub(super) const REPORTS_MIN: u32 = 3;
 
-/// The delay before a rejected caller should retry, which is about the duration of one entry under load.
+/// The delay before a rejected caller should retry, which is about the time that one entry takes to commit under load.
 const RETRY_AFTER_MS: u64 = 50;
 
-/// The limit on queries and renewals that wait for their quorum round. Further ones are rejected.
+/// The limit on queries and renewals that wait for a majority to confirm the leadership (see `reads.rs`). Further ones are
+/// rejected.
 const READS_MAX: usize = 65_536;
 
 impl<M: StateMachine> Replica<M> {
@@ -101,7 +103,8 @@ impl<M: StateMachine> Replica<M> {
         self.ticks += 1;
         self.fail_unresolved(now, 0);
         if self.is_leader() {
-            // A leader receives no heartbeat that could correct a damaged one.
+            // A report of lost entries may have come from a damaged heartbeat. A leader receives no later heartbeat that could
+            // clear the report.
             self.loss_reports = None;
             self.record_commit_time(now);
         } else if self.must_not_campaign() {
@@ -142,8 +145,9 @@ impl<M: StateMachine> Replica<M> {
         }
         if self.check_message(from, &message) {
             if self.raw.store().bytes() > self.config.follower_log_bytes_max() {
-                // Raft sends new entries again until there is room. It may also repeat entries that the log already
-                // contains, because it waits for their acknowledgement.
+                // The log in memory is full, so new entries are dropped, and the leader sends them again until there is room.
+                // Entries that the log already contains stay in the message, because the leader waits for their
+                // acknowledgement.
                 let last = self.raw.raft.raft_log.last_index();
                 message.entries.retain(|entry| entry.index <= last);
             }
@@ -192,19 +196,21 @@ impl<M: StateMachine> Replica<M> {
         self.plant_old_quorum(from, kind, message);
         match kind {
             MessageType::MsgRequestVoteResponse | MessageType::MsgRequestPreVoteResponse => {
-                // Candidates request votes only when their log is synced, so this vote belongs to an earlier candidacy.
-                // raft-rs asserts that the winner of an election has persisted all entries.
+                // A candidate requests votes only when its log is synced, so a vote that arrives while the log is not synced
+                // belongs to an earlier candidacy. It is dropped, because raft-rs asserts that the winner of an election has
+                // persisted all entries.
                 let log = &self.raw.raft.raft_log;
                 log.persisted == log.last_index()
             }
-            // The leader asks this node to start an election, to which it transfers its leadership.
+            // The leader is transferring its leadership to this node, and asks it to start an election.
             MessageType::MsgTimeoutNow => !self.must_not_campaign(),
             _ => true,
         }
     }
 
-    /// Whether the message may take part in an election. A vote restriction excludes most of them. It also applies after
-    /// a heartbeat has reported lost entries, until another one shows that the replica has them.
+    /// Whether the vote restriction, if there is one, allows this message. It affects only messages that belong to an election.
+    /// A restriction also applies after a heartbeat has shown that this replica has lost entries, until a later heartbeat shows
+    /// that the replica has them.
     fn may_elect(&mut self, from: NodeId, kind: MessageType, message: &RaftMessage) -> bool {
         let asks_for_vote = matches!(
             kind,
@@ -222,13 +228,14 @@ impl<M: StateMachine> Replica<M> {
         let candidate = match kind {
             _ if asks_for_vote => {
                 let end = (Term(message.log_term), LogIndex(message.index));
-                // The sender may know voters that are unknown here, and only they may have the missing entries.
+                // A sender with a newer configuration is not recorded. It may know voters that this replica does not know, and
+                // those could be the only ones that have the missing entries.
                 if message.members_index <= self.newest.index.0 {
                     restriction.record_log_end(from, end);
                 }
                 end
             }
-            // Candidates vote for themselves.
+            // This replica is the candidate, and the restriction also applies to its vote for itself.
             MessageType::MsgRequestVoteResponse | MessageType::MsgRequestPreVoteResponse => own,
             kind => return kind != MessageType::MsgTimeoutNow,
         };
@@ -328,7 +335,8 @@ impl<M: StateMachine> Replica<M> {
                 }
                 control.level()
             }
-            // These need the applied configuration and the state of the term, and must work when the disk is nearly full.
+            // These requests need the applied configuration and the leader state. They must also work when the disk is nearly
+            // full.
             Request::Change(_) | Request::Transfer(_) | Request::Progress => {
                 return self
                     .leader_term
@@ -361,7 +369,7 @@ impl<M: StateMachine> Replica<M> {
                 }
                 self.check_memory(&mut op.command)
             }
-            // A client opens a stream before it can remove data.
+            // Only the memory limit for retries applies, because a client must open a stream before it can remove data.
             Request::Control { .. } => {
                 self.check_log_space()?;
                 self.check_memory_for_retries()
@@ -398,8 +406,8 @@ impl<M: StateMachine> Replica<M> {
         let Some(until) = wait_until else {
             return self.enqueue(LoggedOp::new(op, false), ReplyTarget::Caller(id));
         };
-        // A stored response to an earlier attempt takes precedence, and only the order of the log determines whether
-        // there is one.
+        // A retry is logged instead of waiting, because it must receive the stored response to its earlier attempt. Whether
+        // that response exists is decided when the entry is applied.
         let is_new = match &op.origin {
             Origin::Client { key: Some(key), .. } => self.state.dedupe.is_new(key),
             _ => true,

@@ -9,8 +9,8 @@ use crate::types::{ClockReading, NodeId};
 use std::cmp::Reverse;
 use std::time::Duration;
 
-/// A disk is slow if its writes take at least this long, and this many times as long as those of another disk. A smaller
-/// difference could be noise, and the leadership would then move back and forth.
+/// A disk is slow if its writes take at least `SLOW_WRITE_MIN`, and at least `SLOW_FACTOR` times as long as those of another
+/// disk. A smaller difference could be noise, and the leadership would then move back and forth.
 const SLOW_WRITE_MIN: Duration = Duration::from_millis(20);
 const SLOW_FACTOR: u32 = 4;
 
@@ -20,7 +20,8 @@ pub(crate) fn is_much_slower(write_time: Duration, other: Duration) -> bool {
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// Asks a voter to lead, or the most suitable one, and returns its ID. Raft gives up after an election timeout.
+    /// Asks the voter `to` to lead, or the most suitable voter if `to` is `None`, and returns its ID. Raft aborts the transfer
+    /// after an election timeout.
     pub(super) fn transfer_to(
         &mut self,
         now: ClockReading,
@@ -69,7 +70,8 @@ impl<M: StateMachine> Replica<M> {
             (_, None) => {}
         }
         if let Some(node) = best {
-            // If the transfer fails, the disk is measured again before the next one, because each one delays all commands.
+            // If the transfer fails, the disk is measured again before the next attempt, because each attempt delays all
+            // commands.
             self.pending_writes.forget_write_times();
             self.raw.transfer_leader(node.0);
         }

@@ -1,4 +1,5 @@
-//! One turn of a replica: processes raft's ready state and performs the work of a leader.
+//! One *turn* of a replica, which processes raft's ready states and performs the work of a leader. A *ready state*
+//! (`raft::Ready`) is a batch of work from raft: entries to write, messages to send, and committed entries to apply.
 
 use super::output::{HardState, LogWrite, Output};
 use super::pending_writes::AfterPersist;
@@ -13,8 +14,7 @@ use raft::eraftpb::{Message, MessageType};
 const READIES_PER_TURN: usize = 8;
 
 impl<M: StateMachine> Replica<M> {
-    /// Does the work that follows from the inputs, and appends the outputs to `out`. They must be executed in this
-    /// order.
+    /// Does the work that follows from the inputs, and appends the outputs to `out`. The caller must execute them in order.
     pub fn turn(&mut self, now: ClockReading, out: &mut Vec<Output<M>>) {
         if !self.halted {
             self.observe(now);
@@ -26,9 +26,10 @@ impl<M: StateMachine> Replica<M> {
         out.append(&mut self.out);
     }
 
-    /// Does the work of a turn. Returns whether some is left.
+    /// Does the work of a turn. Returns whether work remains.
     fn work(&mut self, now: ClockReading) -> bool {
-        // Only every other turn may end early, so that snapshots continue under any load.
+        // A turn that starts with unapplied entries must not end early. Otherwise, every turn could end early under load, and
+        // the work on snapshots would never be reached.
         let may_end_early = self.unapplied.is_empty();
         for _ in 0..READIES_PER_TURN {
             let committed = std::mem::take(&mut self.unapplied);
@@ -98,9 +99,9 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Separates responses to heartbeats from all other messages. Such a response confirms the term but no log entry,
-    /// so that it waits for no write after the term is durable. A follower with a slow disk therefore stays in contact,
-    /// and reads are confirmed at the speed of the network.
+    /// Separates responses to heartbeats from all other messages. Such a response confirms the term but no log entry, so it
+    /// need not wait for any write once the term is durable. A follower with a slow disk therefore stays in contact, and reads
+    /// are confirmed at the speed of the network.
     fn split(&self, messages: Vec<Message>) -> (Vec<Message>, Vec<Message>) {
         let current = self.hard_state();
         let durable = (current.term, current.vote) == (self.written.term, self.written.vote)
@@ -110,8 +111,8 @@ impl<M: StateMachine> Replica<M> {
         })
     }
 
-    /// Outputs the write of a ready state. Returns `held` if nothing has to wait. A changed commit index alone causes
-    /// no write, because it can be lost without harm. The next write includes it.
+    /// Outputs the write of a ready state. Returns `held` if its actions need not wait for any write. A changed commit index
+    /// alone causes no write, because losing it does no harm. The next write includes the new index.
     fn persist(
         &mut self,
         ready: &Ready,

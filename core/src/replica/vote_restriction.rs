@@ -1,12 +1,11 @@
-//! Restricts the votes of a replica that may have lost synced entries at the end of its log, until the replica has
-//! caught up.
+//! Restricts the votes of a replica that may have lost synced entries at the end of its log, until the replica has caught up.
+//! Such a replica has a *suspect log tail*.
 //!
 //! A vote asserts that the candidate's log contains every entry that the voter has acknowledged. A replica that may have lost
 //! entries can assert this only after every other voter has reported the end of its log. Only reports that this replica has
-//! received after its start count. The candidate's log must be at least as up to date as all of these logs and as this replica's
-//! own. If the replica has acknowledged
-//! and lost a committed entry, another voter still has that entry, and therefore so does such a candidate. The replica votes
-//! only for such a candidate. This also applies to its vote for itself.
+//! received after its start count. The candidate's log must be at least as up to date as all of these logs and as this
+//! replica's own. If the replica has acknowledged and lost a committed entry, another voter still has that entry, and therefore
+//! so does such a candidate. The replica votes only for such a candidate. This also applies to its vote for itself.
 //!
 //! The replica starts in a new term, so that no leader of an earlier term continues to count the lost entries as stored
 //! here. The restriction ends when the replica has applied an entry of that term or a later one. The leader of that
@@ -58,7 +57,7 @@ impl VoteRestriction {
             })
     }
 
-    /// Whether the restriction ends when an entry of term `applied` is applied.
+    /// Whether the restriction has ended, given the term of the last applied entry.
     pub(super) fn is_over(&self, applied: Term) -> bool {
         applied >= self.since
     }

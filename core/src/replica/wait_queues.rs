@@ -1,8 +1,12 @@
-//! Operations that would find nothing now, such as a request for work from an empty queue, and whose callers can wait.
+//! Long polls: operations that would *find nothing* now, such as a request for work from an empty queue, and whose callers can
+//! wait.
 //!
-//! They wait in one queue for each object and are served in order of arrival. When an event makes a queue active, its first
-//! operation that would find something is proposed. As long as all proposed operations find something, the number doubles each
-//! time. An operation that finds nothing returns to its old position. The search examines one operation of each class.
+//! There is one wait queue for each *object*, such as a queue of jobs, and its operations are served in order of arrival.
+//! Operations that accept the same things form a *class*. If one of them would find nothing, the rest of its class is skipped.
+//!
+//! An event for the object makes its queue *active*. The leader then proposes the first operation that would find something. As
+//! long as all proposed operations find something, it proposes twice as many the next time. An operation that finds nothing
+//! when it is applied returns to its old position.
 
 use super::request::RequestId;
 use crate::machine::{Op, WaitKey};
@@ -34,7 +38,7 @@ pub(super) struct WaitingOp<C> {
 
 #[derive(Debug)]
 struct WaitQueue<C> {
-    /// The operations by number, each with its class.
+    /// The operations, each with its class. They are numbered in order of arrival.
     waiting: BTreeMap<u64, (u64, WaitingOp<C>)>,
     /// The number of operations in each class.
     classes: BTreeMap<u64, usize>,
@@ -138,8 +142,8 @@ impl<C> WaitQueues<C> {
         }
     }
 
-    /// Passes the operations that must be proposed now to `take`, in order. `wait_key` returns the key of an operation that
-    /// would still find nothing. If that holds for all classes of a queue, it becomes inactive.
+    /// Passes the operations that must be proposed now to `take`, in order. `wait_key` returns a key if an operation would
+    /// still find nothing. A queue becomes inactive if none of its classes would find anything.
     pub(super) fn take_woken(
         &mut self,
         mut wait_key: impl FnMut(&C) -> Option<WaitKey>,
@@ -151,7 +155,8 @@ impl<C> WaitQueues<C> {
                 continue;
             };
             if queue.woken > 0 {
-                // Their outcomes determine whether there is more. The key stays active until then.
+                // The outcomes of the operations in flight show whether there is more to find. The queue stays active until
+                // they are known.
                 self.active.insert(key);
                 continue;
             }
@@ -220,7 +225,7 @@ impl<C> WaitQueues<C> {
         !gone
     }
 
-    /// Records that an operation is in flight that has not waited before.
+    /// Records that an operation is in flight which `take_woken` did not return, such as one that has not waited yet.
     pub(super) fn proposed(&mut self, id: RequestId) {
         self.in_flight.insert(id, false);
     }
@@ -245,7 +250,7 @@ impl<C> WaitQueues<C> {
         Some(waiting_op)
     }
 
-    /// Removes and returns the operations whose time has expired.
+    /// Removes and returns the operations whose wait has timed out.
     pub(super) fn take_expired(&mut self, now: MonoInstant) -> Vec<WaitingOp<C>> {
         let mut expired = Vec::new();
         while let Some((_, id)) = self

@@ -1,7 +1,8 @@
-//! Queries that wait for a change, such as the end of a job.
+//! *Watches*, which are queries that wait for a change, such as the end of a job.
 //!
-//! A query starts to wait after its quorum round. Each later state of the leader is committed, and was the current one at some
-//! time after that round. The answer is therefore linearizable without another round.
+//! A query starts to wait after a round in which a majority has confirmed the leadership (see `reads.rs`). Each later state of
+//! the leader is committed, and was the current one at some time after that round. The answer is therefore linearizable without
+//! another round.
 
 use super::replica::Replica;
 use super::request::{RequestId, Response};
@@ -10,7 +11,7 @@ use crate::machine::StateMachine;
 use crate::types::{ClockReading, MonoInstant};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The limit on waiting queries. It leaves most of the requests that a node has in flight to commands.
+/// The limit on waiting queries. It leaves most of a node's capacity for requests in flight to commands.
 const WATCHES_MAX: usize = 16_384;
 
 /// The waiting queries of a leader.

@@ -1,5 +1,5 @@
-//! The part of the log that raft can read. It contains the entries from shortly before the newest snapshot to the end
-//! of the log in memory, whether they are synced or not. The disk is read only at the start.
+//! The part of the log that raft can read. This *window* keeps in memory all entries from shortly before the newest snapshot to
+//! the end of the log, whether they are synced or not. Entries are read from the disk only when the node starts.
 
 use super::output::SnapshotMeta;
 use crate::types::NodeId;
@@ -87,7 +87,7 @@ impl Window {
             .map(|entry| entry.term)
     }
 
-    /// Appends entries. They replace all entries of the window from the first index on.
+    /// Appends entries. They replace all entries of the window from the index of the first one on.
     pub(super) fn append(&mut self, entries: Vec<Entry>) {
         let Some(first) = entries.first().map(|entry| entry.index) else {
             return;

@@ -23,9 +23,9 @@ pub(super) const KIND_MEMBERS: u8 = EntryType::EntryConfChangeV2 as u8;
 /// The limit on terms and indexes. Real ones are much lower, and the sum of two such numbers does not overflow.
 const NUMBER_MAX: u64 = 1 << 60;
 
-/// The number of elections that can take place before a disconnected node returns, at ten elections per second for more
-/// than ten years. A damaged term that is further ahead must not become the term of the cluster, because the terms after
-/// it would soon exceed [`NUMBER_MAX`].
+/// The limit on how far the term of a message may be ahead of this replica's term. It allows a node to be disconnected for more
+/// than ten years at ten elections per second. A term that is further ahead is damaged. It must not become the term of the
+/// cluster, because the terms after it could soon exceed [`NUMBER_MAX`].
 const TERMS_AHEAD_MAX: u64 = 1 << 32;
 
 /// The limit on the length of a context, which belongs to a read index or a leadership transfer.
@@ -214,7 +214,7 @@ pub(super) fn to_raft(m: RaftMessage) -> Message {
     out
 }
 
-/// Converts a message of raft for a peer. `snapshot` is the snapshot that it announces.
+/// Converts a message from raft's type to the format of peers. `snapshot` is the snapshot that it announces.
 pub(super) fn from_raft(
     mut m: Message,
     group: GroupId,
@@ -340,12 +340,12 @@ pub(super) fn snapshot_of(meta: &SnapshotMeta) -> Snapshot {
     snapshot
 }
 
-/// Converts a 128-bit ID for peers.
+/// Encodes a 128-bit ID for a message to a peer.
 pub(crate) fn id_to_wire(id: u128) -> Bytes {
     Bytes::copy_from_slice(&id.to_be_bytes())
 }
 
-/// Converts a 128-bit ID of a peer. Returns `None` if it is malformed.
+/// Decodes a 128-bit ID from the message of a peer. Returns `None` if it is malformed.
 pub(crate) fn id_from_wire(bytes: &[u8]) -> Option<u128> {
     bytes.try_into().ok().map(u128::from_be_bytes)
 }

@@ -38,7 +38,7 @@ const ERROR_TRANSFER_MAX: Duration = Duration::from_millis(100);
 pub struct Mutation<T> {
     /// The caller, with the key of `Idempotency-Key`.
     pub caller: RequestContext,
-    /// When the request arrived, which is after it was sent.
+    /// The time at which the request arrived, on CLOCK_BOOTTIME. The client has sent it before this time.
     pub received: MonoInstant,
     /// The body.
     pub body: T,
@@ -105,7 +105,8 @@ pub fn caller(extensions: &Extensions) -> RequestContext {
     }
 }
 
-/// Returns the caller of a request with the key of `Idempotency-Key`, which contains a hash of the body.
+/// Returns the request and its caller. If the request has an `Idempotency-Key`, this reads the body, and adds a key with a hash
+/// of the body to the caller.
 ///
 /// # Errors
 /// The key is malformed, or the body cannot be read.
@@ -147,14 +148,14 @@ pub fn header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>,
 pub fn grpc_caller<T>(request: &tonic::Request<T>) -> Result<RequestContext, Error> {
     let mut caller = caller(request.extensions());
     if let Some(limit) = grpc_timeout::of(request.metadata())? {
-        // An error must arrive before the caller stops waiting, because it contains the reason.
+        // The server gives up a little before the client does, so that the client still receives the error with the reason.
         let limit = limit - (limit / 10).min(ERROR_TRANSFER_MAX);
         caller.timeout = caller.timeout.min(limit);
     }
     Ok(caller)
 }
 
-/// Returns the same with the key that makes a retry safe. `method` is the scope of an idempotency key.
+/// Like `grpc_caller`, but adds the key that makes a retry safe. `method` is the scope of an idempotency key.
 ///
 /// # Errors
 /// The metadata is malformed.
@@ -168,7 +169,8 @@ pub fn grpc_mutation<T: Message>(
     Ok(caller)
 }
 
-/// Returns the route that describes REST. It adds the routes of the container, and the errors of all operations.
+/// Returns the route that serves the OpenAPI document. Adds the routes of the container and the error responses of all operations
+/// to the document.
 ///
 /// # Errors
 /// A bug: the document cannot be encoded.
@@ -208,7 +210,8 @@ pub fn openapi_json<S: Clone + Send + Sync + 'static>(
     }))
 }
 
-/// Returns a gRPC service with its reflection, which also lists the services `others` of the same port.
+/// Returns the routes of a gRPC service and of server reflection. Reflection also lists `others`, the other services on the same
+/// port.
 ///
 /// # Errors
 /// A bug: the descriptors cannot be decoded.

@@ -24,7 +24,7 @@ const PREFIX_BYTES: usize = 5;
 /// The memory for a header in addition to its value.
 const HEADER_BYTES: usize = 256;
 
-/// Counts a request without its body, until the result is dropped.
+/// Counts the memory of a request's head, which is everything but the body, until the result is dropped.
 pub(super) fn count_head<T>(connection: &Arc<Connection>, request: &Request<T>) -> Memory {
     let headers = request.headers().values();
     let headers = headers.map(|value| HEADER_BYTES + value.len());
@@ -33,8 +33,8 @@ pub(super) fn count_head<T>(connection: &Arc<Connection>, request: &Request<T>) 
     memory
 }
 
-/// Counts the message that a gRPC client is sending, and rejects one that needs too much memory. The decoder keeps its bytes
-/// until it is complete.
+/// Counts the message that a gRPC client is sending, and rejects one that needs too much memory. The decoder buffers the bytes of
+/// a message until the message is complete.
 pub(super) fn count_messages(
     connection: &Arc<Connection>,
     request: Request<Body>,
@@ -82,12 +82,12 @@ impl HttpBody for Messages {
     }
 }
 
-/// Finds the ends of messages in a stream of gRPC.
+/// Finds the boundaries of the messages in a gRPC stream.
 #[derive(Debug, Default)]
 struct MessageSizes {
     prefix: [u8; PREFIX_BYTES],
     received: usize,
-    /// Present during a large message.
+    /// Counts the list items of the current message, if that message is large.
     items: Option<Box<ItemCounter>>,
 }
 
@@ -130,14 +130,15 @@ pub(super) struct ResponseBody {
     size: SizeHint,
     /// The first frame. It is fetched at once, so that it is counted even if the client never reads it.
     first: NextFrame,
-    /// Present while the response waits for the service, and not for the client.
+    /// Marks the connection as in use while the body waits for data from the service. It is `None` while the body waits for the
+    /// client to read.
     waiting: Option<RequestInProgress>,
 }
 
 impl ResponseBody {
     pub(super) fn new(connection: Arc<Connection>, mut body: Body) -> Self {
         let size = body.size_hint();
-        // hyper polls the body again, with its own waker.
+        // A waker that does nothing is enough, because hyper polls the body again with its own waker.
         let first = Pin::new(&mut body).poll_frame(&mut Context::from_waker(Waker::noop()));
         let mut counted = Self {
             connection,

@@ -1,7 +1,7 @@
-//! Counts decoded requests until they have a response, which takes seconds if there is no leader.
+//! Counts the memory of decoded requests until they have a response, which can take seconds if there is no leader.
 //!
-//! A listener closes a connection when its memory is full. Clients that only send too fast are slowed down before: above half
-//! of the limit, a stream executes one large message at a time, and above three quarters, large requests are rejected.
+//! A listener closes a connection when its memory is full. Clients that merely send too fast are slowed down before that happens.
+//! Above half of the limit, a stream executes one large message at a time. Above three quarters, large requests are rejected.
 
 use crate::budget::no_memory;
 use crate::connections::{Connection, MESSAGE_BYTES, Memory};
@@ -15,8 +15,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const STREAM_BYTES_MAX: u32 = 16 << 20;
 
 tokio::task_local! {
-    /// The memory of the request that this task handles, and the part of it for the head. An extension of the request would
-    /// need an allocation, and would end before the handler.
+    /// The memory of the request that this task handles, and the number of these bytes that belong to its head (path and
+    /// headers). This is not stored as an extension of the request, which would need an allocation and would be dropped before
+    /// the handler ends.
     static REQUEST: (RefCell<Memory>, usize);
 }
 
@@ -29,8 +30,8 @@ pub(super) fn until_response<F: Future>(
     REQUEST.scope((RefCell::new(head), bytes), response)
 }
 
-/// Counts a body or message of this size until the response to the current request exists. Of several, the largest one
-/// counts. Small ones are part of the count for the head.
+/// Counts a body or message of this size until the response to the current request exists. If a request has several messages,
+/// only the largest one counts. Small ones are covered by the count for the head.
 ///
 /// # Errors
 /// There is no memory for the request.
@@ -45,7 +46,8 @@ pub fn keep(bytes: usize) -> Result<(), Error> {
         memory.set(bytes);
         Ok(())
     });
-    // The response to a stream begins before its messages arrive. They have a `StreamBudget`.
+    // The messages of a stream arrive after its response has begun, when `REQUEST` is no longer set. A `StreamBudget` counts them
+    // instead.
     kept.unwrap_or(Ok(()))
 }
 
@@ -63,7 +65,7 @@ pub struct StreamBudget {
     room: Arc<Semaphore>,
 }
 
-/// A message of a stream that counts until this is dropped. A clone counts again.
+/// A guard that counts the memory of one message of a stream until it is dropped. A clone counts the same amount again.
 #[derive(Debug, Default)]
 pub struct CountedMessage {
     memory: Option<Memory>,

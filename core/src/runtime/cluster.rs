@@ -374,7 +374,8 @@ async fn snapshot(
     MutationWithoutBody(caller): MutationWithoutBody,
 ) -> Result<impl IntoResponse, Error> {
     let mut chunks = cluster.backup(&caller.principal).await?;
-    // After the status, an error can only close the connection. Most errors occur before the first chunk.
+    // Once the HTTP status is sent, an error can only close the connection. Most errors occur before the first chunk, so the
+    // response waits for that chunk.
     let first = chunks.try_next().await?;
     let body = Body::from_stream(stream::iter(first.map(Ok)).chain(chunks));
     Ok(([(CONTENT_TYPE, "application/octet-stream")], body))

@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// The share of the grace period, as a divisor, that is reserved for the shutdown of the service.
+/// The grace period divided by this number is reserved for the shutdown of the service.
 const STOP_SHARE: u32 = 4;
 
 /// The minimum time for the shutdown of the service.
@@ -48,11 +48,11 @@ pub struct ContainerSpec {
     pub role: &'static str,
     /// The version of the build.
     pub version: &'static str,
-    /// The reaction to a listener that violates the bind rules.
+    /// The reaction to a listener that violates the bind rules, which `listen.rs` describes.
     pub bind_policy: BindPolicy,
     /// A listener for the API that is already bound, for tests and socket activation.
     pub api: Option<TcpListener>,
-    /// A listener for ops that is already bound.
+    /// An ops listener, for health checks and metrics, that is already bound.
     pub ops: Option<TcpListener>,
 }
 
@@ -79,7 +79,7 @@ pub struct StartContext {
     pub api: SocketAddr,
     /// The address of the ops listener.
     pub ops: SocketAddr,
-    /// The reaction to a listener that violates the bind rules.
+    /// The reaction to a listener that violates the bind rules, which `listen.rs` describes.
     pub bind_policy: BindPolicy,
     /// Cancelled when the graceful shutdown begins. Long polls then return and streams end.
     pub drain: CancellationToken,
@@ -158,7 +158,7 @@ where
     let _end_on_return = end.clone().drop_guard();
     let (drain, cut) = (end.child_token(), end.child_token());
     let connections = TaskTracker::new();
-    // Scatter/gather holds nothing but requests and responses, which can be large.
+    // Scatter/gather gets half of the memory, because it holds nothing but requests and responses, which can be large.
     let share = match spec.pattern {
         Pattern::ScatterGather => 2,
         _ => MEMORY_SHARE,

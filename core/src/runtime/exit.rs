@@ -1,4 +1,4 @@
-//! The exit codes of a process, which are those of `sysexits.h`.
+//! The exit codes of a process, which mostly follow `sysexits.h`.
 
 use crate::error::{Code, Error, Kind};
 use crate::tls::TlsError;

@@ -1,8 +1,8 @@
-//! Extractors for requests, whose errors are problems.
+//! Extractors for axum that report errors as problem details (RFC 9457).
 //!
-//! The extractors of axum return plain text, and their JSON errors do not name the field. These return
-//! `application/problem+json` with the path of the invalid field, limit the size and the duration of the body, and accept
-//! only JSON. A form from a foreign web page is therefore rejected because of its type.
+//! The extractors of axum return plain text, and their JSON errors do not name the field. These return `application/problem+json`
+//! with the path of the invalid field, limit the size and the duration of the body, and accept only JSON. A form that a foreign
+//! web page submits is therefore rejected because of its content type.
 
 use super::{budget, json_decoder};
 use crate::connections::{Connection, Memory};
@@ -83,7 +83,7 @@ impl<T: DeserializeOwned + Default, S: Send + Sync> FromRequest<S> for OptionalJ
     }
 }
 
-/// Parses a body, whose size then counts until the response exists.
+/// Parses a body, and counts its size as memory of the request until the response exists.
 fn parse<T: DeserializeOwned>(body: Bytes) -> Result<T, Error> {
     let (value, bytes) = (json(&body)?, body.len());
     drop(body);

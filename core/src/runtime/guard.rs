@@ -1,9 +1,9 @@
 //! Authorizes the requests of a listener before routing, for REST and gRPC alike.
 //!
-//! On loopback every process of the host may send requests, but web pages may not. A web page reaches 127.0.0.1 with a
-//! foreign host name (DNS rebinding), with an `Origin` header, or, for images and links, with `Sec-Fetch-Site`. All of them
-//! are rejected. There is no CORS. A listener with a token file requires a token for every request. The only exception is the
-//! gRPC health check.
+//! On loopback every process of the host may send requests, but web pages may not. A web page reaches 127.0.0.1 with a foreign
+//! host name (DNS rebinding), with an `Origin` header, or, for images and links, with `Sec-Fetch-Site`. All such requests are
+//! rejected. There is no CORS. A listener with a token file requires a token for every request. The only exception is the gRPC
+//! health check.
 
 use super::exit::Failure;
 use super::settings::Settings;
@@ -52,8 +52,8 @@ impl Guard {
         })
     }
 
-    /// Returns the rules of a listener that changes nothing and therefore needs no token. Probes use any address of the
-    /// host, so that a listener on a non-loopback address accepts every host name.
+    /// Returns the rules of a listener that changes nothing and therefore needs no token. Probes use any address of the host, so
+    /// a listener on a non-loopback address accepts every host name.
     pub fn ops(address: SocketAddr, settings: &Settings) -> Self {
         let loopback = address.ip().is_loopback();
         Self {
@@ -160,8 +160,8 @@ impl Hosts {
     }
 }
 
-/// Whether a browser sends the request for another page. `none` stands for an address that the user has entered
-/// (<https://www.w3.org/TR/fetch-metadata/>).
+/// Whether a browser sends the request on behalf of a foreign web page. `Sec-Fetch-Site: none` stands for an address that the
+/// user has entered (<https://www.w3.org/TR/fetch-metadata/>).
 fn is_of_foreign_page(headers: &HeaderMap) -> bool {
     let mut sites = headers.get_all("sec-fetch-site").iter();
     headers.contains_key(ORIGIN) || sites.any(|site| site != "none" && site != "same-origin")

@@ -1,6 +1,6 @@
 //! Health checks: over HTTP on the ops port, and as `grpc.health.v1` on the API port.
 //!
-//! Live means that the process responds, started means that the service was started, and ready means that the container
+//! *Live* means that the process responds, *started* means that the service was started, and *ready* means that the container
 //! accepts requests. Readiness never depends on the application next to a sidecar.
 
 use super::info::{Common, Condition, Phase};

@@ -1,5 +1,5 @@
-//! The entry point of a listener. It checks each request, rejects requests for a service that is not ready, and catches
-//! panics. REST and gRPC requests pass through it before routing, so that no route can be reached around it.
+//! The entry point of a listener. It checks each request, rejects requests for a service that is not ready, and catches panics.
+//! REST and gRPC requests pass through it before routing, so that no route can bypass it.
 
 use super::guard::Guard;
 use super::info::Condition;
@@ -88,7 +88,7 @@ impl Ingress {
             if !self.guard.requires_token() {
                 connection.authorize();
             } else if principal != Principal::anonymous() {
-                // Anyone can send a health check, so that it does not authorize the connection.
+                // A health check is anonymous and does not authorize the connection, because anyone can send one.
                 connection.authorize_token(&principal);
             }
         }
@@ -101,8 +101,8 @@ impl Ingress {
         Ok(request)
     }
 
-    /// Closes connections within seconds after a token was removed that they have used, because requests can last for hours.
-    /// Ends at once if the listener requires no token.
+    /// Closes a connection within seconds after a token that it has used is removed. Checking each new request is not enough,
+    /// because a request can last for hours. Returns at once if the listener requires no token.
     pub(super) async fn enforce_revocations(&self, connections: &Connections) {
         while self.guard.requires_token() {
             tokio::time::sleep(REVOCATION_INTERVAL).await;

@@ -1,10 +1,10 @@
 //! Decodes the JSON of requests, with two rules that serde does not have.
 //!
-//! The decoded memory is limited, because the three bytes `{},` can become a struct of hundreds of bytes. Only the type knows which
-//! parts of a document are decoded. A payload stays text, however many items it has. The items are therefore measured while serde
-//! decodes them.
+//! First, the memory of the decoded value is limited, because the three bytes `{},` can become a struct of hundreds of bytes. The
+//! items are measured while serde decodes them, because only the target type knows which parts of a document are decoded. A
+//! payload, for example, stays text, however many items it has.
 //!
-//! A struct must be an object. Serde would also accept an array of its fields.
+//! Second, a struct must be a JSON object. Serde would also accept an array of its fields.
 
 use crate::error::{Code, Error};
 use serde::de::{
@@ -39,7 +39,7 @@ pub(super) fn error_path<T: DeserializeOwned>(json: &[u8]) -> Option<String> {
     Some(error.path().to_string()).filter(|path| path != ".")
 }
 
-/// A part of a deserializer, and the size of all items so far.
+/// Wraps a deserializer, visitor, seed or accessor of serde. The cell holds the total size of the items decoded so far.
 struct Measured<'a, T>(T, &'a Cell<usize>);
 
 impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for Measured<'_, T> {

@@ -1,7 +1,8 @@
 //! Binds listeners and enforces the bind rules.
 //!
-//! All listeners bind to loopback by default. A listener on a non-loopback address that would let anyone change something
-//! prevents the start: an API without authentication, and replicas without TLS.
+//! All listeners bind to loopback by default. The *bind rules* forbid a listener on a non-loopback address if anyone could change
+//! data through it. An API therefore needs authentication there, and a listener for replicas needs TLS. Otherwise, the container
+//! does not start.
 
 use super::exit::Failure;
 use super::settings::{Address, Settings};
@@ -85,7 +86,8 @@ pub(super) fn resolve(name: &str, address: &Address) -> Result<SocketAddr, Failu
     })
 }
 
-/// Returns `bound`, or else a listener on the address in the setting `name`, together with its address.
+/// Returns a listener and its local address. Uses `bound` if it is given, and otherwise binds `address`, the value of the setting
+/// `name`.
 pub(super) fn open(
     name: &str,
     bound: Option<std::net::TcpListener>,

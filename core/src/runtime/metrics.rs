@@ -10,7 +10,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Bucket limits in seconds, from a write to the page cache to a client that gives up.
+/// The upper bounds of the buckets in seconds. They range from the duration of a write to the page cache to the timeouts of
+/// clients.
 const SECONDS_BUCKETS: &[f64] = &[
     0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0,
     10.0, 30.0,
@@ -67,7 +68,7 @@ fn collect_process_metrics() {
         gauge!("process_threads").set(threads);
     }
     if let Ok(descriptors) = std::fs::read_dir("/proc/self/fd") {
-        // One of them belongs to this listing.
+        // One descriptor belongs to this directory listing itself.
         gauge!("process_open_fds").set(descriptors.count().saturating_sub(1) as f64);
     }
     if let Some(limit) = getrlimit(Resource::Nofile).current {
@@ -77,7 +78,7 @@ fn collect_process_metrics() {
     counter!("process_cpu_seconds_total").absolute(u64::try_from(cpu.tv_sec).unwrap_or(0));
 }
 
-/// Limits the memory of the recorder. Never returns.
+/// Moves observations into their buckets regularly, which limits the memory of the recorder. Never returns.
 pub(super) async fn upkeep(handle: Option<PrometheusHandle>) {
     loop {
         tokio::time::sleep(UPKEEP_INTERVAL).await;

@@ -1,4 +1,4 @@
-//! The listener for health checks and metrics, which servers, sidecars and workers have.
+//! The *ops listener*, which serves health checks and metrics. Servers, sidecars and workers have one.
 
 use super::container::ContainerSpec;
 use super::exit::Failure;

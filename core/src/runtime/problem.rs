@@ -86,8 +86,8 @@ pub fn complete(router: axum::Router) -> axum::Router {
         .layer(super::request_metrics::MetricsLayer)
 }
 
-/// The fallback for routes that exist with another method. Its status is 405, which is more precise than the status of the
-/// code.
+/// The fallback for a route that exists, but not with this method. It responds with 405, which is more precise than the 400 of
+/// `invalid_argument`.
 pub async fn wrong_method(method: Method, uri: Uri) -> Response {
     let path: String = uri.path().chars().take(200).collect();
     let error = Error::invalid(format!(

@@ -1,4 +1,4 @@
-//! The containers of a pattern, and the program of the pattern's image.
+//! Describes the containers of a pattern, and implements the command line of the pattern's container image.
 
 use super::settings::{Pattern, ServeFlags, Settings};
 use super::telemetry;
@@ -17,7 +17,7 @@ const HEALTHCHECK_TIMEOUT: Duration = Duration::from_secs(3);
 /// Starts the service of a container.
 pub type Start = fn(StartContext) -> BoxFuture<'static, Result<StartedService, Failure>>;
 
-/// The containers of a pattern. Its image and `quorate` run them.
+/// The containers of a pattern. Both the program in the pattern's image and `quorate` run them.
 #[derive(Clone, Copy, Debug)]
 pub struct Program {
     /// The pattern.
@@ -112,8 +112,8 @@ impl Program {
     }
 }
 
-/// Runs containers on all processors until they stop. A signal starts their graceful shutdown. `containers` also loads their
-/// settings, because the kernel drops signals that process 1 does not handle yet.
+/// Runs containers on all processors until they stop. A signal starts their graceful shutdown. `containers` should also load the
+/// settings, so that the signal handlers are installed first: the kernel drops the signals that process 1 does not handle.
 ///
 /// # Errors
 /// The process cannot start threads or handle signals, or `containers` fails.

@@ -1,7 +1,8 @@
-//! Limits the items in the lists of a gRPC message, before it is decoded. Two bytes can become a struct of hundreds of bytes.
+//! Limits the number of items in the repeated fields of a gRPC message before it is decoded, because an item of two bytes can
+//! become a struct of hundreds of bytes.
 //!
-//! The descriptors distinguish nested messages from payloads, which can look the same. The items are counted while the data
-//! arrives, without a copy.
+//! A nested message and a payload can look the same on the wire, so the protobuf descriptors are used to distinguish them. The
+//! items are counted while the data arrives, without a copy.
 
 use crate::error::{Code, Error};
 use prost::Message as _;
@@ -59,7 +60,7 @@ fn add_types(
 pub(super) struct ItemCounter {
     /// The types of the messages that have begun and not ended, and the positions of their ends.
     open: Vec<(&'static DescriptorProto, u64)>,
-    /// The position of the next byte, and that of the next key.
+    /// The offset of the next byte in the message. `next_key` is the offset of the next field key, up to which bytes are skipped.
     position: u64,
     next_key: u64,
     /// The key of the current field, if it is complete.

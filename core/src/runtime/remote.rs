@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The interval of requests for the state of the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The same during the graceful shutdown.
+/// The interval of these requests during the graceful shutdown.
 const POLL_INTERVAL_DRAINING: Duration = Duration::from_secs(2);
 
 impl Settings {

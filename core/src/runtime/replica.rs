@@ -52,7 +52,7 @@ impl StartContext {
             }
         };
         // By default a replica listens on its own address in the list, where the other replicas expect it. A single replica
-        // listens only on request.
+        // listens only if `peer_listen` is set explicitly.
         let is_single = config.peers.is_empty() && config.join.is_none();
         let own = settings
             .peers
@@ -80,8 +80,8 @@ impl StartContext {
         Ok(config)
     }
 
-    /// Returns how to connect to the members of the cluster that this replica joins. Its own token and certificate authority
-    /// are the defaults, because the replicas of a cluster share them.
+    /// Returns how to connect to the members of the cluster that this replica joins. The token and the certificate authority of
+    /// this replica are the defaults, because the replicas of a cluster share them.
     fn join(&self) -> Result<Option<client::Config>, Failure> {
         let mut settings = Settings::clone(&self.settings);
         let Some(join) = &self.settings.join else {
@@ -118,8 +118,8 @@ impl From<StartError> for Failure {
     }
 }
 
-/// Converts the state of a replica for its container. The returned channel closes, and with it the container, when the
-/// replica has failed.
+/// Converts the state of a replica for its container. When the replica has failed, the returned channel closes, which stops the
+/// container.
 pub fn status(mut node: watch::Receiver<NodeStatus>) -> watch::Receiver<ClusterInfo> {
     let (container, status) = watch::channel(ClusterInfo::default());
     tokio::spawn(async move {

@@ -1,8 +1,8 @@
 //! Counts and times requests by route, for Prometheus.
 //!
-//! The labels are routes, never paths, because paths contain names that users choose and their number is unlimited. axum
-//! creates one service for each route and method, so that the handles of its metrics are cached next to it instead of being
-//! looked up for every request.
+//! The labels are routes, never paths, because paths contain names that users choose and their number is unlimited. axum creates
+//! one service for each route and method. The handles of the metrics are cached in that service instead of being looked up for
+//! every request.
 
 use super::problem;
 use axum::body::Body;

@@ -31,7 +31,7 @@ use tokio_util::task::TaskTracker;
 /// The limit on the idle time of an HTTP/1.1 connection between requests.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
-/// The limit on the time in which a client that has closed its side receives its response.
+/// The time that a client has to receive its response after it has closed its side of the connection.
 const HALF_CLOSED_MAX: Duration = Duration::from_secs(30);
 
 /// The limits on the number and on the total size of the headers of a request.
@@ -131,7 +131,8 @@ impl Server {
         Ok(())
     }
 
-    /// Accepts connections until the graceful shutdown begins. Each connection has a separate task, which can run longer.
+    /// Accepts connections until the graceful shutdown begins. Each connection has a separate task, which can outlive this
+    /// function.
     pub(super) async fn run(self, listener: TcpListener) {
         let connections = Connections::new(self.name, self.connections_max, self.memory_bytes);
         let (ingress, open) = (Arc::clone(&self.ingress), Arc::clone(&connections));
@@ -164,8 +165,8 @@ impl Server {
 
 /// Waits until the client has closed its side and had time to receive its response.
 ///
-/// A client that is gone looks like one that has only closed its side. Requests that wait therefore end at once, so that they
-/// do not lease a job to it. Other requests can end.
+/// A client that is gone looks like one that has only closed its side. Long polls therefore end at once, so that they do not
+/// lease a job to a client that may be gone. Other requests may finish normally.
 async fn client_gone(socket: &Socket, connection: &Connection) {
     if socket.client_closed().await {
         connection.client_closed.cancel();
@@ -224,7 +225,7 @@ async fn serve_connection(
         let grpc = problem::is_grpc(request.headers());
         let admitted = ingress.admit(request);
         let admitted = admitted.map(|request| (count_head(&connection, &request), request));
-        // In a box, the memory of the request is free as soon as there is a response, even if the client does not read it.
+        // The future is boxed, so that its memory is freed as soon as there is a response, even if the client does not read it.
         Box::pin(async move {
             let response = match admitted {
                 Ok((head, request)) => {
@@ -240,8 +241,9 @@ async fn serve_connection(
                     };
                     let response = budget::until_response(head, ingress.respond(request));
                     if http2 {
-                        // hyper continues these requests even if their connection has ended. They must not take another step, or
-                        // all of them would create their responses after the first ones have exceeded the limit on memory.
+                        // hyper keeps polling HTTP/2 requests after their connection has ended. They must stop at once.
+                        // Otherwise, all of them would still create their responses after the connection was closed for exceeding
+                        // the memory limit.
                         tokio::select! {
                             biased;
                             () = connection.closed.cancelled() => Default::default(),
@@ -294,7 +296,7 @@ async fn is_http2(stream: &TcpStream) -> std::io::Result<bool> {
         if received == PREFACE.len() {
             return Ok(true);
         }
-        // A part of the preface stays readable, so that waiting for readiness would be a busy loop.
+        // A part of the preface stays readable, so waiting for readiness would be a busy loop.
         tokio::time::sleep(PREFACE_PAUSE).await;
     }
 }

@@ -1,7 +1,8 @@
 //! A TCP connection that can be observed while hyper reads and writes it.
 //!
-//! hyper does not read while it processes an HTTP/1.1 request, or it treats the end of the client's data as the end of the
-//! connection. A client that only closes its side (RFC 9112, section 9.6) would then get no response.
+//! The server must notice that a client has closed its side (RFC 9112, section 9.6), and still send it the response. hyper cannot
+//! do both for HTTP/1.1. Depending on its configuration, it either does not read while it processes a request, or treats the end
+//! of the client's data as the end of the connection.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
@@ -17,7 +18,7 @@ pub(super) struct Socket(pub(super) Arc<TcpStream>);
 impl Socket {
     /// Waits until the client has closed its side. Returns whether it can still receive data, as far as this is known.
     pub(super) async fn client_closed(&self) -> bool {
-        // The readiness for priority data includes the end of the data, but not the data itself.
+        // `Interest::PRIORITY` becomes ready when the client closes its side, but not when ordinary data arrives.
         let closed = self.0.ready(Interest::PRIORITY).await;
         closed.is_ok() && matches!(self.0.take_error(), Ok(None))
     }
@@ -50,7 +51,8 @@ impl AsyncRead for Socket {
             let read = self.0.try_io(Interest::READABLE, || {
                 let len = self.0.try_read_buf(buffer)?;
                 received = true;
-                // If there was less data than room, the next read must wait for more. This saves a system call.
+                // A short read has emptied the socket. `WouldBlock` clears the readiness, so that the next read waits for more
+                // data. This saves a system call.
                 if (1..room).contains(&len) {
                     return Err(ErrorKind::WouldBlock.into());
                 }

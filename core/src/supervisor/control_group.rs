@@ -6,12 +6,12 @@ use rustix::process::{Pid, getpid};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The mount points of the hierarchy: alone, or beside version 1.
+/// The mount points of cgroup v2: on a host that has only v2, and on one that also has v1.
 const MOUNTS: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"];
 const PROCESSES: &str = "cgroup.procs";
 const KILL: &str = "cgroup.kill";
 
-/// The control group of a supervisor's command, below the one of this process. It is removed on drop.
+/// The control group of a supervisor's command, nested in the control group of this process. It is removed on drop.
 pub(super) struct ControlGroup {
     parent: PathBuf,
     path: PathBuf,
@@ -38,7 +38,8 @@ impl ControlGroup {
         (can_kill && fs::write(group.path.join(PROCESSES), "0").is_ok()).then_some(group)
     }
 
-    /// Moves this process back. Its child processes stay.
+    /// Moves this process back to the parent group, and returns whether that has succeeded. Its child processes stay in this
+    /// group.
     pub(super) fn leave(&self) -> bool {
         fs::write(self.parent.join(PROCESSES), "0").is_ok()
     }

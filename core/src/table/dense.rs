@@ -1,8 +1,9 @@
 //! A [`Table`](super::Table) for many rows whose keys come from a counter.
 //!
-//! Rows with neighboring keys share a page, and a bitmap shows which of them exist. Two further levels of pages contain pages, so
-//! that a lookup among a million rows searches a tree of a few keys and then follows three pointers. A row needs little more than its
-//! own size, whereas a tree that grows at its end leaves its nodes half empty.
+//! Rows with neighboring keys share a page, and a bitmap shows which of them exist. These pages are the entries of middle-level
+//! pages, which are in turn the entries of top-level pages, so a lookup among a million rows searches a tree of a few keys and
+//! then follows three pointers. A row needs little more than its own size, whereas a B-tree that grows at its end leaves its
+//! nodes half empty.
 
 use super::Snapshot;
 use std::collections::BTreeMap;
@@ -11,7 +12,7 @@ use std::marker::PhantomData;
 /// The number of entries of a page.
 const PAGE_LEN: u64 = u64::BITS as u64;
 
-/// The number of keys that the three levels of pages cover, from the lowest one.
+/// The number of keys that one page covers at the lowest, the middle and the highest level.
 const LOW: u64 = PAGE_LEN;
 const MIDDLE: u64 = LOW * PAGE_LEN;
 const HIGH: u64 = MIDDLE * PAGE_LEN;
@@ -64,7 +65,7 @@ impl<T> Default for Page<T> {
 }
 
 impl<T> Page<T> {
-    /// Returns the position of an entry, or that at which it would be inserted.
+    /// Returns the position of an entry, or as an error the position at which it would be inserted.
     fn search(&self, number: u64) -> Result<usize, usize> {
         let before = (self.present & (bit(number) - 1)).count_ones() as usize;
         if self.present & bit(number) == 0 {
@@ -110,8 +111,8 @@ impl<T> Page<T> {
         Some(entry)
     }
 
-    /// Returns the entries from the number `first` on, with their numbers. `own` is the number of this page, which does not end
-    /// before `first`.
+    /// Returns the entries from the number `first` on, with their numbers. `own` is the number of this page. `first` must be in
+    /// this page or before it.
     fn entries_from(&self, own: u64, first: u64) -> impl Iterator<Item = (u64, &T)> {
         let first = first.max(own * PAGE_LEN);
         let (Ok(position) | Err(position)) = self.search(first);
@@ -125,7 +126,7 @@ impl<T> Page<T> {
 }
 
 impl<T> Page<Page<T>> {
-    /// Changes a page in this one. It is created if it does not exist, and removed if it is empty afterwards.
+    /// Changes a child page. The child is created if it does not exist, and removed if it is empty afterward.
     fn change<R>(&mut self, number: u64, change: impl FnOnce(&mut Page<T>) -> R) -> R {
         let position = self.search(number).unwrap_or_else(|position| {
             self.insert(number, Page::default());

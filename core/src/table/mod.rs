@@ -1,10 +1,10 @@
-//! An ordered table with snapshots that are taken in limited slices while the table changes (copy-before-write), so
-//! that a million rows cause no pause.
+//! An ordered table whose snapshot is read a few rows at a time while the table changes (copy-before-write), so that even a
+//! snapshot of a million rows causes no pause.
 //!
-//! A snapshot visits the keys in order and stores its position in a cursor. Rows up to the cursor are complete. Before
-//! a row after the cursor is changed or removed for the first time, its old value is set aside, and the snapshot uses
-//! that value. New rows do not appear in the snapshot: those above the last original key are outside its range, and for
-//! all others "no row" is set aside. The memory for these values is limited by the number of changes during the
+//! A snapshot visits the keys in order and stores its position in a cursor. The rows up to the cursor have already been
+//! visited. Before a row after the cursor is changed or removed for the first time, its old value is set aside, and the
+//! snapshot uses that value. New rows do not appear in the snapshot: those above the last original key are outside its range,
+//! and for all others "no row" is set aside. The memory for these values is limited by the number of changes during the
 //! snapshot, and is released when the cursor passes them.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
@@ -41,7 +41,8 @@ impl<K: Ord + Clone, V> Snapshot<K, V> {
         }
     }
 
-    /// Sets the value of `key` aside before it changes, if the snapshot will visit it and has not done so before.
+    /// Sets the value of `key` aside before it changes, if the snapshot has yet to visit the key and no value is set aside for
+    /// it.
     fn set_aside(&mut self, key: &K, old: impl FnOnce() -> Option<V>) {
         if *key <= self.last && self.cursor.as_ref().is_none_or(|cursor| cursor < key) {
             self.aside.entry(key.clone()).or_insert_with(old);

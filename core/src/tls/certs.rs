@@ -35,7 +35,7 @@ impl std::fmt::Debug for Issued {
     }
 }
 
-/// Parses a host name, which may begin with `*.`, or an IP address. Returns it in the form of [`hosts`].
+/// Parses a host name, which may begin with `*.`, or an IP address. Returns it in the normalized form that [`hosts`] uses.
 ///
 /// # Errors
 /// It is neither.
@@ -241,11 +241,12 @@ fn failed(error: impl std::fmt::Display) -> TlsError {
     TlsError::new(error.to_string())
 }
 
-/// Returns the same parameters for a cluster every time, so that loading needs no parser for the certificate.
+/// Returns the parameters of a cluster's authority. They depend only on the name of the cluster, so that an authority can be
+/// loaded without parsing its certificate.
 pub(super) fn authority_params(cluster: &Name) -> Result<CertificateParams, TlsError> {
     let mut params = CertificateParams::new(Vec::new()).map_err(failed)?;
     params.distinguished_name = distinguished(&format!("{cluster} authority"));
-    // The authority signs only end certificates.
+    // The authority signs only end-entity certificates.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     Ok(params)

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The limit on the size of a file, which allows some hundred certificates.
+/// The limit on the size of a file, which allows several hundred certificates.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// A certificate expires soon if less than this time is left, or less than a quarter of its validity.
@@ -81,8 +81,8 @@ impl CertFiles {
         self.client(rustls::DEFAULT_VERSIONS, None).map(drop)
     }
 
-    /// Returns the validity of each file of certificates. A chain expires with its first certificate that does, and a set of
-    /// authorities with its last one.
+    /// Returns the validity of each file of certificates. A chain expires as soon as one of its certificates does. A set of
+    /// authorities expires only when all of them have.
     pub(crate) fn validities(&self) -> Result<Vec<(&Path, Validity)>, TlsError> {
         let mut found = Vec::new();
         if let Some((file, _)) = &self.own {
@@ -218,7 +218,7 @@ impl Validity {
         }
     }
 
-    /// Describes a certificate that has expired or expires soon at this time.
+    /// Returns a warning if the certificate has expired at the time `now_s`, or expires soon after it.
     pub fn warning(self, now_s: u64) -> Option<String> {
         let length = self.not_after_s.saturating_sub(self.not_before_s);
         match self.not_after_s.saturating_sub(now_s) {

@@ -34,7 +34,7 @@ impl ListenerTls {
         files.reloaded(load).map(Self)
     }
 
-    /// Logs problems of the files when they change. Never returns.
+    /// Reloads the files when they change, and logs any problems with them. Never returns.
     pub(crate) async fn watch(&self) {
         self.0.watch().await;
     }

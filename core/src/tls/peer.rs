@@ -42,7 +42,7 @@ impl PeerTls {
         files.reloaded(move |files| load(files, node)).map(Self)
     }
 
-    /// Logs problems of the files when they change. Never returns.
+    /// Reloads the files when they change, and logs any problems with them. Never returns.
     pub(crate) async fn watch(&self) {
         self.0.watch().await;
     }

@@ -6,7 +6,8 @@ use serde_json::Value;
 use std::fmt;
 use std::sync::Arc;
 
-/// Reads an integer below 2^63, which many languages cannot exceed. JSON may also contain it as a float, such as `5.0`.
+/// Deserializes an integer below 2^63, because many languages cannot represent larger ones. In JSON, it may also be written as
+/// a float, such as `5.0`.
 ///
 /// # Errors
 /// The value is not such an integer, or `T` cannot represent it.
@@ -51,7 +52,8 @@ number! {
     NodeId(u64)
 }
 number! {
-    /// The ID of a replicated group. A node currently has only one group, but all keys in the log contain its ID.
+    /// The ID of a replicated group. A node currently has only one group, but every write in the log records the ID of its
+    /// group.
     GroupId(u32)
 }
 number! {
@@ -100,8 +102,9 @@ wide! {
     DiskId
 }
 
-/// Declares an ID that users see as an opaque text, also in JSON: a letter for the kind, the format version `1`, and the ID
-/// in hexadecimal. The top 12 bits are the [slot](crate::types::Slot) of its queue or election. The log contains a number.
+/// Declares an ID that users see as an opaque text, also in JSON: a letter for the kind, the format version `1`, and the ID in
+/// hexadecimal. The top 12 bits are the [slot](crate::types::Slot) of its queue or election. In the log, the ID is stored as a
+/// number.
 #[macro_export]
 macro_rules! text_id {
     ($(#[$doc:meta])* $name:ident $noun:literal $prefix:literal $pattern:literal) => {

@@ -1,9 +1,9 @@
-//! Slots, which will determine the group of an ID when there are several groups.
+//! Slots, which will determine the Raft group of an ID when there are several groups.
 
 use super::Name;
 use crate::hash;
 
-/// One of 4,096 parts of all data. A queue or an election belongs to the slot of its name, and so does everything that
+/// One of the 4,096 partitions of the data. A queue or an election belongs to the slot of its name, and so does everything that
 /// it contains. Slots are assigned to groups. Currently one group contains all of them.
 ///
 /// An ID has 64 bits: the slot in the upper 12 and a number from the group's counter in the lower 52. Users store IDs,

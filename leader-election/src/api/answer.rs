@@ -1,11 +1,11 @@
-//! The election answer contains the state of an election, and whether a candidate may act as leader and for how long.
-//! It is the same for REST and gRPC.
+//! Computes the *election answer*, which REST and gRPC both return. It contains the state of an election, and says whether one
+//! candidate may act as leader and for how long. That duration is the *validity* of the answer.
 //!
-//! **What `valid_for_ms` means.** The caller reads its clock before it sends a request, and may act as leader until
-//! that reading plus `valid_for_ms`. So the value never exceeds the remaining lease at the time when the request
-//! arrives. If the renewal is forwarded at once, it is the lease's validity d(1−ρ). If a request waited for w before
-//! its last renewal was sent, it is w·(1−ρ)/(1+ρ) + d(1−ρ). If the rates of both clocks are within ρ of true time,
-//! w·(1−ρ)/(1+ρ) of the caller's clock is no longer than w of this one. See docs/leases.md.
+//! **The meaning of `valid_for_ms`.** The caller reads its clock before it sends a request, and may act as leader until that
+//! reading plus `valid_for_ms`. Let d be the duration of the session, and let the rate of every clock be within ρ of true time.
+//! If the server forwards a renewal at once, the validity is d(1−ρ). If the request has waited for the time w before its last
+//! renewal is sent, the validity is w·(1−ρ)/(1+ρ) + d(1−ρ). The wait is scaled down because the server's clock may be fast and
+//! the caller's clock slow. See `docs/leases.md`.
 
 use super::json::{Named, SelfRole};
 use super::{Api, millis};
@@ -25,10 +25,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// Timeout of the query that a sidecar sends for its own candidates. After this time, it returns an unknown state.
+/// The timeout of a sidecar's query for the state of an election. After this time, the sidecar reports the state as unknown.
 const LOCAL_ANSWER_MAX: Duration = Duration::from_millis(1_500);
 
-/// Wait after a renewal that failed.
+/// The delay before a failed renewal is retried.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The state of an election, and the role and validity of one candidate.
@@ -40,12 +40,13 @@ pub(super) struct ElectionAnswer {
     pub(super) role: SelfRole,
     /// The token with which the candidate may act as leader. `None` if it may not.
     pub(super) token: Option<FencingToken>,
-    /// Zero unless the candidate leads. `None` in streams and long-polls, which cannot have a validity.
+    /// The validity, which is zero unless the candidate leads. It is `None` in streams and long polls, which report no
+    /// validity.
     pub(super) valid_for: Option<Duration>,
 }
 
 impl ElectionAnswer {
-    /// Returns the answer from a linearizable read, which has no validity.
+    /// Returns the answer for a state that was read without a renewal. Its validity is zero.
     pub(super) fn read(view: ElectionView, candidate: Option<&Name>) -> Self {
         Self {
             election: view.election.clone(),
@@ -86,8 +87,8 @@ fn role_of(view: &ElectionView, candidate: &Name) -> SelfRole {
     }
 }
 
-/// Returns the validity of an answer from before its request was sent, if its last renewal was sent `waited` after the
-/// request arrived.
+/// Returns the validity of an answer, counted from before the caller sent its request. `waited` is the time between the arrival
+/// of the request and the sending of its last renewal.
 fn validity(terms: LeaseParams, waited: Duration) -> Duration {
     let drift = u128::from(terms.drift_permille.min(1_000));
     let micros = waited.as_micros() * (1_000 - drift) / (1_000 + drift);
@@ -127,7 +128,7 @@ impl Api {
             answer.token = Some(token);
             answer.valid_for = Some(valid_for);
         } else if answer.role == SelfRole::Leader {
-            // The cluster still shows it as leader, but its lease has expired or is not known here.
+            // The cluster still shows the candidate as the leader, but this sidecar has no valid lease for it.
             answer.role = SelfRole::Unknown;
         }
         Ok(answer)
@@ -135,7 +136,7 @@ impl Api {
 
     /// Returns the answer of the old Kubernetes leader-elector sidecar. The name is empty if the leader is not known.
     pub(crate) async fn named(&self, election: Name) -> Named {
-        // The valid lease of the own candidate decides the answer, so that it needs no request to the cluster.
+        // If the sidecar's own candidate has a valid lease, it is the leader, and no request to the cluster is needed.
         if let (Some(sessions), Some(own)) = (&self.sessions, &self.candidate)
             && let Some((token, valid_for)) =
                 sessions.promise_validity(&(election.clone(), own.clone()))
@@ -209,9 +210,9 @@ impl Api {
     /// Campaigns and waits up to `wait_ms` for leadership. Returns the candidacy, whether the response is a stored one,
     /// and the answer. `received` is when the request arrived here.
     ///
-    /// While the request waits, it renews the session of the candidate. The wait ends with a leadership that a renewal
-    /// has covered, never with an event alone. If a renewal fails, the state is unknown. The response contains the session
-    /// in any case, because the candidate ID is taken until it expires.
+    /// While the request waits, it renews the session of the candidate. An event that announces the candidate's election is not
+    /// enough to report it as the leader: a renewal must confirm this. If a renewal fails, the state is unknown. The response
+    /// contains the session in any case, because the candidate ID stays taken until that session expires.
     pub(super) async fn campaign(
         &self,
         caller: &RequestContext,
@@ -246,7 +247,8 @@ impl Api {
         let mut observation = observe::resume(begin, after, None, None);
         let is_ending = || self.drain.is_cancelled() || caller.client_closed.is_cancelled();
         while answer.token.is_none() && Instant::now() < until && !is_ending() {
-            // The candidate may lead already, and then no event follows.
+            // After a failed renewal, the candidate may already lead. No event would then follow, so the renewal is retried
+            // soon.
             let is_unknown = answer.view.is_none();
             let pause = if is_unknown { PAUSE } else { interval };
             let next_renewal = sleep_until((Instant::now() + pause).min(until));

@@ -1,4 +1,4 @@
-//! gRPC: the same operations as REST, and the streams KeepAlive, Observe and Watch.
+//! The gRPC API. It has the same operations as REST, and also the streams `KeepAlive`, `Observe` and `Watch`.
 
 use super::{Api, answer::ElectionAnswer, watch};
 use crate::machine::{Campaign, Command, ElectionView, Query, Renewal, Renewed};
@@ -23,10 +23,11 @@ pub const SERVICE: &str = "quorate.election.v1.Elections";
 /// Maximum size of a message from a client. A renewal of a thousand sessions has 16 KiB.
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
 
-/// Limit of renewals in flight on one stream. At the limit, the next one is read when one is answered.
+/// The maximum number of renewals in flight on one stream. At the limit, the server reads no further renewal until it has
+/// answered one.
 const RENEWALS_IN_FLIGHT_MAX: usize = 64;
 
-/// Returns the service and its reflection.
+/// Returns the routes of the gRPC service and of gRPC reflection.
 pub(super) fn router(api: &Api) -> Result<axum::Router, Error> {
     let service = ElectionsServer::new(Elections(api.clone()));
     grpc_routes(

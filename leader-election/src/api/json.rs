@@ -179,7 +179,7 @@ impl Election {
     }
 }
 
-/// Converts a state that does not concern a particular candidate.
+/// Converts the state of an election for a request that names no candidate.
 impl From<ElectionView> for Election {
     fn from(view: ElectionView) -> Self {
         ElectionAnswer::read(view, None).without_validity().into()

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// The approximate memory of an observation with its own HTTP stream.
+/// The approximate memory, in bytes, of an observation that has a separate HTTP stream.
 const STREAM_BYTES: usize = 8 << 10;
 
 /// The state that all handlers share.
@@ -42,8 +42,8 @@ impl std::fmt::Debug for Api {
 }
 
 impl Api {
-    /// Returns the API of a service. `role` is `serve`, `sidecar` or `dev`. A request that names no candidate concerns
-    /// `candidate`. Once `drain` is cancelled, long-polls return and streams end.
+    /// Returns the API of a service. `role` is `serve`, `sidecar` or `dev`. `candidate` is the default for requests that name
+    /// no candidate. Once `drain` is cancelled, long polls return and streams end.
     pub fn new(
         service: Arc<dyn ElectionService>,
         role: &'static str,
@@ -59,14 +59,15 @@ impl Api {
         }
     }
 
-    /// Adds the sessions of a sidecar. Their leases are valid for a time even if the cluster cannot be reached.
+    /// Adds the sessions of a sidecar, so that the API can report their valid leases even while the cluster is unreachable.
     #[must_use]
     pub(crate) fn with_sessions(mut self, sessions: Arc<SessionManager>) -> Self {
         self.sessions = Some(sessions);
         self
     }
 
-    /// Begins an observation that is the response to a request. See [`ElectionService::observe`].
+    /// Begins an observation that is streamed to the caller, and charges its memory to the caller's budget. See
+    /// [`ElectionService::observe`].
     async fn observe(
         &self,
         caller: &RequestContext,
@@ -82,8 +83,8 @@ impl Api {
         Ok(observation.boxed())
     }
 
-    /// Returns REST with `/openapi.json`, and gRPC with reflection, on one router. The container runtime adds
-    /// `/v1/info`, `/v1/wait`, `grpc.health.v1` and the fallbacks.
+    /// Returns one router for the REST API, `/openapi.json`, the gRPC API and gRPC reflection. The container runtime adds
+    /// `/v1/info`, `/v1/wait`, `grpc.health.v1` and the fallbacks for unknown routes.
     ///
     /// # Errors
     /// The descriptions of the API cannot be encoded, which is a bug.

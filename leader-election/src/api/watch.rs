@@ -1,7 +1,8 @@
-//! Many observations over one stream. The caller gives a number to each.
+//! The server side of the gRPC method `Watch`, which carries many observations over one stream. An *observation* delivers the
+//! changes of one election. On this stream it is called a *watch*, and the caller identifies it by a number of its choice.
 //!
-//! Each is a separate stream of the service, and all are polled together. If the caller reads slowly, an observation
-//! that falls behind catches up, like one that has its own stream.
+//! Each watch is a separate observation of the service, and all of them are polled together. If the caller reads slowly, a
+//! watch falls behind and later catches up, like an observation that has a separate stream.
 
 use crate::machine::limits;
 use crate::service::{ElectionService, Observed, RequestContext};
@@ -19,13 +20,13 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tonic::Status;
 
-/// The approximate memory of a watch, with the channel of its election.
+/// The approximate memory of a watch in bytes, including the channel of its election.
 const WATCH_BYTES: usize = 2 << 10;
 
-/// The events of one observation, and `None` at the end, so that its number becomes free.
+/// The events of one watch. The last item is `None`, which frees the number of the watch.
 type Watch = BoxStream<'static, (Serial, Option<Event>)>;
 
-/// The caller's number of a watch, and a unique number, because the caller may reuse its numbers.
+/// The caller's number for a watch, and a unique serial number. The second is needed because the caller may reuse its numbers.
 type Serial = (u64, u64);
 
 struct Watches<R> {
@@ -33,12 +34,13 @@ struct Watches<R> {
     caller: RequestContext,
     requests: R,
     watches: SelectAll<Watch>,
-    /// The unique number of each watch, a sender that ends the watch when it is dropped, and its memory.
+    /// The open watches, by the caller's number. Each has its serial number, a sender that ends the watch when it is dropped,
+    /// and its reserved memory.
     open: HashMap<u64, (u64, oneshot::Sender<()>, Counted)>,
     last_serial: u64,
 }
 
-/// Returns the responses on a stream with these requests. It ends when they do.
+/// Returns the stream of responses to `requests`. It ends when `requests` ends.
 pub(super) fn responses<R>(
     service: Arc<dyn ElectionService>,
     caller: RequestContext,
@@ -77,7 +79,8 @@ where
                     }
                 }
                 Some(((watch, serial), event)) = self.watches.next(), if !self.watches.is_empty() => {
-                    // A watch that was ended may still have events, which do not belong to a later one of this number.
+                    // A watch that the caller has ended may still yield events. They must not be taken for those of a later
+                    // watch with the same number.
                     let is_open = self.open.get(&watch).is_some_and(|(open, ..)| *open == serial);
                     match event.filter(|_| is_open) {
                         Some(event) => return Some((watch, event)),

@@ -1,9 +1,9 @@
 //! The client of a cluster: [`ElectionService`] over gRPC.
 //!
-//! It has the addresses of several servers, and uses one that responds. Any node forwards requests to the leader. A
-//! command without a response is retried, so a copy of it may arrive at any later time. Such a copy has no effect: some
-//! commands name the leadership, candidacy or session that they end, and the others are numbered in a client stream.
-//! The observations of all elections share one stream (`watch`).
+//! The client has the addresses of several servers, and uses one that responds. Every node forwards requests to the Raft
+//! leader. A command that gets no response is retried, so a duplicate of it may arrive at any later time. Such a duplicate has
+//! no effect: some commands name the leadership, candidacy or session that they end, and the others have a sequence number
+//! (module `numbered`). The observations of all elections share one gRPC stream (module `watch`).
 
 mod watch;
 
@@ -27,14 +27,14 @@ use watch::WatchStreams;
 
 pub use quorate_core::client::Config;
 
-/// The limit for a response. An election with all its candidates is smaller, and so is a page of elections.
+/// The maximum size of a response. Both an election with all its candidates and a page of elections are smaller.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 
 /// The generated client over one connection.
 pub(crate) type Grpc = ElectionsClient<Channel>;
 type Servers = quorate_core::client::Servers<Elections>;
 
-/// The API of the servers.
+/// The factory that creates the generated client for each server.
 #[derive(Debug)]
 pub(crate) struct Elections;
 
@@ -62,7 +62,7 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// Sends a message by a method of the generated client, and returns the response.
+    /// Sends a message with a method of the generated client, and returns the response.
     pub(crate) async fn send<M, R, F>(
         self,
         message: M,
@@ -79,7 +79,7 @@ impl Call {
     }
 }
 
-/// A client. Clones are cheap and share the connections, the numbers of commands, and the streams of observations.
+/// A client. Clones are cheap and share the connections, the sequence numbers of commands, and the streams of observations.
 #[derive(Clone, Debug)]
 pub struct Client {
     servers: Arc<Servers>,
@@ -102,7 +102,7 @@ impl Client {
         })
     }
 
-    /// Makes a call until it succeeds, is rejected or times out. A second execution must have no effect.
+    /// Retries a call until it succeeds, is rejected or times out. The call must be safe to execute twice.
     async fn call<T, F>(
         &self,
         timeout: Duration,
@@ -146,7 +146,7 @@ impl ElectionService for Client {
             let renewal: pb::KeepAliveRequest = renewal.clone().into_pb();
             let method = |mut grpc: Grpc, request| async move { grpc.keep_alive(request).await };
             async move {
-                // A stream with one request.
+                // `KeepAlive` is a streaming method, so the renewal is sent as a stream with one request.
                 let requests = futures::stream::iter([renewal]);
                 let mut responses = call.send(requests, method).await?;
                 let response = responses.message().await;

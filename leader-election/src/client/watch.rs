@@ -1,5 +1,6 @@
-//! Observations over one stream. A connection is limited to a hundred streams, but a client may be a candidate in ten
-//! thousand elections.
+//! Carries all observations of a client over one gRPC stream. An *observation* delivers the changes of one election, and on
+//! this stream it is called a *watch*. Separate streams would not do, because a connection is limited to a hundred streams, and
+//! a client may be a candidate in ten thousand elections.
 //!
 //! Each watch has a bounded channel. If an observer does not read its channel, the watch ends, and the observer begins
 //! another one after the last revision that it received. So a slow observer neither delays the others nor misses a change.
@@ -22,13 +23,13 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Timeout for opening the stream and for beginning a watch, after which the client changes the server.
+/// The timeout for opening the stream and for beginning a watch. After it, the client switches to another server.
 const OPEN_MAX: Duration = Duration::from_secs(3);
-/// Limit of events that wait for one observer.
+/// The maximum number of events that are buffered for one observer.
 const BEHIND_MAX: usize = 64;
 
-/// The stream of a client to its current server. It is locked while it is opened. Watches at an earlier server keep the
-/// stream to that server open.
+/// The client's stream to its current server. `current` stays locked while a stream is being opened. The stream to an earlier
+/// server stays open as long as watches use it.
 #[derive(Clone, Debug)]
 pub(super) struct WatchStreams {
     servers: Arc<Servers>,
@@ -38,8 +39,8 @@ pub(super) struct WatchStreams {
 #[derive(Debug)]
 struct WatchStream {
     server: usize,
-    /// The channel is unbounded, because a watch cannot wait while it is dropped. There are at most two requests for each
-    /// watch, and an observer waits until its watch has begun.
+    /// The channel is unbounded, because `Watch::drop` cannot wait for room. Each watch sends at most two requests, and an
+    /// observer waits until its watch has begun.
     requests: mpsc::UnboundedSender<pb::WatchRequest>,
     watches: Arc<Mutex<Watches>>,
     _task: AbortOnDropHandle<()>,
@@ -53,7 +54,8 @@ struct Watches {
     has_ended: bool,
 }
 
-/// An event of one watch, which counts toward the memory of a sidecar's client. `None` means that the watch has begun.
+/// An event of one watch. In a sidecar, its memory is charged to the client that observes. `Ok(None)` means that the watch has
+/// begun.
 type WatchEvent = Result<Option<Box<(Observed, Counted)>>, Error>;
 
 /// An observation of one election at one server.
@@ -103,8 +105,8 @@ impl WatchStreams {
         }
     }
 
-    /// Begins to observe an election at the current server. Failures count against that server. The observation ends
-    /// without an error if the observer did not keep up.
+    /// Begins to observe an election at the current server. If the server fails to begin the watch, it is marked as failed. The
+    /// observation ends without an error if the observer did not keep up.
     pub(super) async fn begin(
         self,
         request: pb::ObserveRequest,
@@ -150,7 +152,8 @@ impl WatchStreams {
                     && up.send(request).await.is_ok()
                 {}
             };
-            // Responses are read while a request waits, because the server may wait for this too.
+            // Responses are read even while a request waits to be sent, because the server may accept no request until they are
+            // read.
             tokio::join!(received, sent);
         });
         let open = Arc::new(WatchStream {
@@ -177,7 +180,7 @@ async fn receive(
         let event = match response.what {
             Some(Response::Begun(_)) => Ok(None),
             Some(Response::Told(observed)) => match Option::<Observed>::from_pb(observed) {
-                // This version does not know the event, as below.
+                // Events that this version does not know are skipped, here and in the last arm below.
                 Ok(None) => continue,
                 observed => observed,
             },
@@ -197,7 +200,7 @@ async fn receive(
             Box::new((observed, counted))
         };
         if to.try_send(event.map(|event| event.map(count))).is_err() {
-            // The observer is behind, and finds its channel closed.
+            // The observer has fallen behind. Removing the sender closes its channel, which ends the watch.
             open.remove(&response.watch);
         }
     };

@@ -22,7 +22,7 @@ use std::time::Duration;
 /// **No two guards have the same fencing token.** A second campaign for the same election, on the same handle or on a clone,
 /// waits as long as the first one leads. Drop the first [`Guard`] to let it continue, unless [`Guard::run`] has returned
 /// [`Lost`](super::Lost). A campaign also waits while another process uses its [candidate ID](Election::candidate), for example
-/// its predecessor before a restart.
+/// an earlier run of this program whose session has not expired yet.
 ///
 /// # Errors
 /// The campaign fails only if a retry is useless: an argument or a credential is invalid, the handle is `stopped`, or the
@@ -50,7 +50,8 @@ impl Campaign {
         }
     }
 
-    /// Sets the priority, up to 1000. Higher is elected first, and among equals the first that joined. Default: 0.
+    /// Sets the priority, up to 1000. The candidate with the highest priority is elected first. In a tie, the one that joined
+    /// first wins. Default: 0.
     pub fn priority(mut self, priority: u32) -> Self {
         self.priority = priority;
         self
@@ -75,7 +76,8 @@ impl Campaign {
         self
     }
 
-    /// Waits until this process leads. A caller that keeps `candidacy` stays a candidate after the leadership.
+    /// Waits until this process leads, and stores its candidacy in `candidacy`. If the caller keeps that value, the process
+    /// stays a candidate after the leadership has ended.
     pub(crate) async fn run(&self, candidacy: &mut Option<Arc<Candidacy>>) -> Result<Guard, Error> {
         let key = (Name::new(&self.election)?, self.handle.candidate.clone());
         check::campaign(&machine::Campaign {
@@ -124,7 +126,7 @@ impl Campaign {
         candidacy: &mut Option<Arc<Candidacy>>,
     ) -> Result<Option<Guard>, Error> {
         let handle = &self.handle;
-        // A request fails before the campaign does, so that the error can name the cause.
+        // A request times out before the campaign does, so that the campaign's error can name the cause.
         let caller = with_timeout(handle.timeout.min(self.timeout / 2));
         let session = handle
             .sessions
@@ -152,7 +154,8 @@ impl Campaign {
             if let Some(lease) = lease
                 && lease.becomes_valid().await
             {
-                // From now on, the state of the election is valid as long as the lease.
+                // Observers in this process now consider the election's state stale when the lease expires, so they must
+                // recompute their deadlines.
                 handle.sessions.probe.recheck();
                 let (handle, candidacy) = (handle.clone(), Arc::clone(candidacy));
                 return Ok(Some(Guard::new(handle, candidacy, lease, self.margin)));

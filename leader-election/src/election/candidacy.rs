@@ -1,8 +1,9 @@
-//! A candidacy of this process. It exists as long as a campaign or a guard needs it.
+//! A *candidacy* is the participation of this process in one election. It exists as long as a `Campaign` or a `Guard` needs it.
 //!
-//! It belongs to one campaign and then to its guard, and is given up when it is dropped. From then on, no
-//! lease of the candidacy is valid. The request to end it is repeated until the cluster responds, and no new campaign
-//! begins before that. So no copy of the request can end a later leadership.
+//! A candidacy belongs first to one campaign and then to the guard that the campaign returns. Dropping the candidacy gives it
+//! up, and none of its leases is valid from then on. The request that ends it in the cluster is retried until the cluster
+//! responds, and no new campaign for the same candidate begins before that. The request names the number that the cluster gave
+//! to the candidacy, so a late duplicate cannot end a later leadership.
 
 use super::session::{Key, Session};
 use crate::lock;
@@ -19,17 +20,18 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 /// The time after which a campaign logs that it waits for an earlier one.
 const WAIT_LOGGED: Duration = Duration::from_secs(10);
 
-/// The candidacies of one session. The token is cancelled when the cluster has ended the candidacy.
+/// The candidacies of one session. Each `CancellationToken` is cancelled when its candidacy has been given up and the next one
+/// may begin.
 pub(super) type Candidacies = Mutex<HashMap<Key, CancellationToken>>;
 
 /// The known state of a candidacy in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CandidacyStatus {
-    /// There is none.
+    /// The cluster has no such candidacy.
     Absent,
     /// A campaign was sent, and its outcome is not known.
     Requested,
-    /// It has this number.
+    /// The cluster has accepted the candidacy and given it this number.
     Known(u64),
 }
 
@@ -37,14 +39,14 @@ pub(crate) struct Candidacy {
     pub(super) session: Arc<Session>,
     key: Key,
     status: Mutex<CandidacyStatus>,
-    /// The background runtime, because this may be dropped on any thread.
+    /// The background runtime. It is stored here because the candidacy may be dropped on any thread.
     runtime: tokio::runtime::Handle,
-    /// `None` once it is given up.
+    /// Dropping this lets the next candidacy begin. `None` once this candidacy has been given up.
     given_up: Option<DropGuard>,
 }
 
 impl Candidacy {
-    /// Returns a new candidacy. Waits until an earlier one has ended, so that no two guards have the same token.
+    /// Returns a new candidacy. Waits until an earlier one has ended, so that no two guards have the same fencing token.
     pub(super) async fn of(session: &Arc<Session>, key: &Key) -> Arc<Self> {
         loop {
             let given_up = {
@@ -83,7 +85,7 @@ impl Candidacy {
         metadata: &Arc<str>,
     ) -> Result<Campaigned, Error> {
         let command = self.command(priority, metadata);
-        // A known candidacy may have ended. Then this command begins one with another number.
+        // Even a known number may become outdated: if that candidacy has ended, this command begins a new one.
         let before = std::mem::replace(&mut *lock(&self.status), CandidacyStatus::Requested);
         match self.session.service.execute(caller, command).await {
             Ok(executed) => {
@@ -117,7 +119,8 @@ impl Candidacy {
         })
     }
 
-    /// Ends its leases, and then the candidacy itself in the background. Returns the task that does so.
+    /// Ends the leases of the candidacy at once, and starts a background task that ends the candidacy in the cluster. Returns
+    /// that task, if one is needed.
     pub(super) fn give_up(&mut self) -> Option<JoinHandle<()>> {
         let given_up = self.given_up.take()?;
         self.session.end_candidacy(&self.key);
@@ -142,7 +145,7 @@ impl Drop for Candidacy {
     }
 }
 
-/// A candidacy that is given up. The next one begins when this is dropped.
+/// A candidacy that is being ended in the cluster. The next candidacy can begin when this value is dropped.
 struct EndingCandidacy {
     session: Arc<Session>,
     key: Key,
@@ -166,7 +169,8 @@ impl EndingCandidacy {
                     session: self.session.id,
                     candidacy: Some(candidacy),
                 },
-                // The response to a campaign contains the number, whether the candidacy existed or not.
+                // `Leave` needs the number of the candidacy. The response to a campaign contains it, whether the candidacy
+                // existed before or not.
                 CandidacyStatus::Absent | CandidacyStatus::Requested => campaign.clone(),
             };
             match self
@@ -183,8 +187,9 @@ impl EndingCandidacy {
                 },
                 Err(error) if error.outcome == Kind::Rejected => {
                     if matches!(error.code, Code::Unauthenticated | Code::NoQuorum) {
-                        // A credential or a certificate was not accepted, so the candidacy remains. It must expire
-                        // with its session. Otherwise, it would lead without a guard, or pass its token to the next one.
+                        // A credential or a certificate was not accepted, so the candidacy remains. It must expire with its
+                        // session. Otherwise, it could lead without a guard, or the next guard could get the same fencing
+                        // token.
                         tracing::warn!(%error, election = %self.key.0, "a candidacy cannot be ended; its session expires");
                         self.session.end();
                     }

@@ -36,7 +36,8 @@ pub struct Guard {
     stopped: AtomicBool,
     margin: Duration,
     session: Arc<Session>,
-    /// `None` after the work was stopped. This field precedes `_handle`, so that it is dropped while the session is renewed.
+    /// `None` after the work was stopped. This field is declared before `_handle`, so that it is dropped first, while the
+    /// session is still being renewed.
     candidacy: Mutex<Option<Arc<Candidacy>>>,
     _handle: Election,
 }
@@ -56,7 +57,7 @@ impl std::fmt::Debug for Guard {
 pub struct Lost {
     /// The election.
     pub election: Name,
-    /// The token, which is stale.
+    /// The fencing token of the lost leadership. It is now stale.
     pub token: FencingToken,
     /// The reason.
     pub reason: LostReason,
@@ -148,18 +149,18 @@ impl Guard {
 
     /// Runs `work` as long as this process leads, and returns its result.
     ///
-    /// `work` is dropped before the lease expires, by the [margin](super::Campaign::margin). The clock is read before each
-    /// poll, so this also holds if the whole process was paused. When a transfer is requested, `work` is dropped at once, and
-    /// the transfer is confirmed. This does not stop what `work` has spawned or computes without an `await`: check
-    /// [`Guard::is_leader`] there, and let the fencing token protect what it writes.
+    /// If the lease is about to expire, `work` is dropped the [margin](super::Campaign::margin) before the expiry. The clock is
+    /// read before each poll, so this also holds if the whole process was paused. When a transfer is requested, `work` is
+    /// dropped at once, and the transfer is confirmed. Dropping `work` stops neither the tasks that it has spawned nor a
+    /// computation without an `await`. Check [`Guard::is_leader`] in such code, and protect its writes with the fencing token.
     ///
     /// `work` runs in the span `leader`, with the fields `election`, `candidate` and `token`. If this future is dropped, so is
     /// `work`, and the process leads until the guard is dropped.
     ///
     /// # Blocking
-    /// A separate thread renews the lease, so the process continues to lead while its runtime is blocked. But work that blocks
-    /// cannot be stopped, so a blocked runtime is logged: use `spawn_blocking`. After [`Election::blocked_max`], the process
-    /// counts as hung. Then the renewals stop, and another candidate is elected.
+    /// A separate thread renews the lease, so the process continues to lead while its runtime is blocked. However, work that
+    /// blocks cannot be stopped, so a blocked runtime causes a warning in the log. Use `spawn_blocking` for such work. After
+    /// [`Election::blocked_max`], the process counts as hung. Then the renewals stop, and another candidate is elected.
     ///
     /// # Errors
     /// The leadership was lost before `work` ended. The process leaves the election, and can campaign again.
@@ -171,8 +172,8 @@ impl Guard {
     }
 
     /// Runs `work` like [`Guard::run`], but lets it finish before a transfer. When a transfer is requested, the token `drain`
-    /// is cancelled, and `work` continues until it ends or its time has passed. Its end confirms the transfer, so this process
-    /// no longer leads, even if this returns `Ok`. If this future is dropped, so is `work`.
+    /// is cancelled, and `work` continues until it ends or the leadership is lost. When `work` ends, the transfer is confirmed.
+    /// This process then no longer leads, even though the method returns `Ok`. If this future is dropped, so is `work`.
     ///
     /// # Errors
     /// The leadership was lost before `work` ended.
@@ -197,7 +198,7 @@ impl Guard {
         let (election, candidate, token) = (self.election(), self.candidate(), self.token());
         let span = tracing::info_span!("leader", %election, %candidate, %token);
         let outcome = {
-            // The function itself is also called only while this process leads.
+            // The closure `work` is called inside the future, so that the call also happens only while this process leads.
             let mut work = pin!(async { work(token).await }.instrument(span));
             loop {
                 let now = status.borrow_and_update().clone();
@@ -227,7 +228,7 @@ impl Guard {
                     },
                 }
             }
-            // The work is dropped here, before its end is confirmed.
+            // The work is dropped here, before the cluster is notified that it has stopped.
         };
         let reason = match outcome {
             Ok(done) => {
@@ -264,7 +265,7 @@ impl Guard {
         match reason {
             LostReason::HandedOver | LostReason::Revoked => drop(self.acknowledge().await),
             LostReason::Expired => {
-                // The work has the rest of the margin to end.
+                // The process stays a candidate for the rest of the margin, in which the work may still be ending.
                 let left = self
                     .lease
                     .until()
@@ -279,7 +280,7 @@ impl Guard {
         }
     }
 
-    /// Returns when the work must have stopped.
+    /// Returns the time at which the work is dropped, which is the expiry of the lease minus the margin.
     fn stop_at(&self) -> MonoInstant {
         let margin = u64::try_from(self.margin.as_nanos()).unwrap_or(u64::MAX);
         MonoInstant(self.valid_until().0.saturating_sub(margin))
@@ -317,7 +318,7 @@ impl Guard {
     /// # Errors
     /// `outcome_unknown` if the cluster has not confirmed it in time. Leadership ends with the lease in any case.
     pub async fn resign(self) -> Result<(), Error> {
-        // The lease has expired by then.
+        // A longer wait is useless, because the lease has expired after this time.
         let timeout = self.session.terms.expiry_timeout();
         let candidacy = lock(&self.candidacy).take().and_then(Arc::into_inner);
         let Some(ending) = candidacy.and_then(|mut candidacy| candidacy.give_up()) else {
@@ -341,7 +342,7 @@ impl Guard {
 
     /// Confirms that the work has stopped. Returns whether the cluster has received this.
     pub(crate) async fn acknowledge(&self) -> bool {
-        // The lease ends before this is sent.
+        // The lease must end locally before the command is sent, because a successor may be elected at once.
         self.lease.end(LeadershipStatus::Over);
         let session = &self.session;
         let command = Command::Drained {

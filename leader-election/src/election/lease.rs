@@ -1,4 +1,7 @@
-//! The lease of a leadership that this process holds.
+//! The lease of a leadership that this process holds. It is valid until a deadline, which the renewals of its session extend.
+//!
+//! In a sidecar, the leader is really the application, which learns from the sidecar's responses how long it may act. The lease
+//! therefore also records until when the application may *rely on* such a response.
 #![cfg_attr(
     not(feature = "server"),
     allow(dead_code, reason = "some methods are only for the sidecar")
@@ -19,13 +22,13 @@ use tokio::sync::watch;
 /// The state of a leadership, apart from its deadline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum LeadershipStatus {
-    /// It continues.
+    /// The leadership continues.
     Leading,
     /// The leader is asked to finish within this time and to confirm. Its lease is still renewed.
     Draining(Duration),
     /// The lease can no longer be renewed. It ends when it expires, or when the holder confirms.
     Revoked,
-    /// It has ended.
+    /// The leadership has ended.
     Over,
 }
 
@@ -41,9 +44,10 @@ pub(crate) struct LeadershipLease {
     pub(crate) election: Name,
     pub(crate) candidate: Name,
     pub(crate) token: FencingToken,
-    /// The last revision as of which it is known to be held.
+    /// The latest revision at which this process is known to have held the leadership.
     confirmed: AtomicU64,
-    /// A reading of CLOCK_BOOTTIME in nanoseconds. 0 before the first renewal and after the end.
+    /// The deadline of the lease, as a reading of CLOCK_BOOTTIME in nanoseconds. It is 0 before the first renewal and after the
+    /// end.
     until: AtomicU64,
     validity: Mutex<Validity>,
     status: watch::Sender<LeadershipStatus>,
@@ -52,9 +56,9 @@ pub(crate) struct LeadershipLease {
 #[derive(Debug)]
 struct Validity {
     holder: ClientLease,
-    /// The reason for its end.
+    /// The reason why the lease has ended, if it has.
     lost: Option<LostReason>,
-    /// The application of a sidecar may rely on the lease until then, also after its end.
+    /// The time until which the application of a sidecar may rely on the lease, even if the lease ends earlier.
     relied_on_until: MonoInstant,
 }
 
@@ -72,7 +76,7 @@ impl LeadershipLease {
             confirmed: AtomicU64::new(confirmed),
             until: AtomicU64::new(0),
             validity: Mutex::new(Validity {
-                // A grant has no validity until it is renewed.
+                // A new lease is not valid until its first renewal.
                 holder: ClientLease::replayed(terms),
                 lost: None,
                 relied_on_until: MonoInstant(0),
@@ -125,13 +129,13 @@ impl LeadershipLease {
     pub(super) fn renewed(&self, sent: MonoInstant) {
         let mut validity = lock(&self.validity);
         validity.holder.renewed(sent);
-        // This is written under the lock, so that no earlier renewal restores a lease that has ended.
+        // `until` is written under the lock, so that a concurrent renewal cannot restore a lease that has just ended.
         let until = validity.holder.trusted_until().unwrap_or_default();
         let before = MonoInstant(self.until.swap(until.0, Ordering::AcqRel));
         drop(validity);
         let now = clock::boottime();
         if before <= now && now < until {
-            // Campaigns wait for a valid lease.
+            // The lease has become valid. This wakes the tasks that wait in `becomes_valid`.
             self.status.send_modify(|_| {});
         }
     }
@@ -141,7 +145,7 @@ impl LeadershipLease {
         self.status.borrow().is_final()
     }
 
-    /// Applies the phase of the leadership as of this log time.
+    /// Updates the status from the phase that the cluster reports for the leadership. `time` is the log time of that report.
     pub(super) fn turn(&self, leader: &Leadership, time: LogTime) {
         match &leader.phase {
             Phase::Leading => self.drain(None),
@@ -153,7 +157,8 @@ impl LeadershipLease {
         }
     }
 
-    /// Requests a transfer for which the leader may drain for this time, or cancels it.
+    /// Records that a transfer was requested, and that the leader has `time` to finish its work. `None` means that no transfer
+    /// is in progress.
     fn drain(&self, time: Option<Duration>) {
         self.status.send_if_modified(|status| {
             let next = match (&*status, time) {
@@ -169,7 +174,7 @@ impl LeadershipLease {
         });
     }
 
-    /// Ends the lease for this reason.
+    /// Ends the lease. `how` is the new status, `Revoked` or `Over`.
     pub(super) fn end(&self, how: LeadershipStatus) {
         let mut validity = lock(&self.validity);
         validity.holder.release();
@@ -189,8 +194,8 @@ impl LeadershipLease {
         });
     }
 
-    /// Returns why the work must stop, if the lease has ended or is about to expire. The status does not show this, because another
-    /// thread changes it only after the validity.
+    /// Returns why the work must stop, if the lease has ended or is about to expire. The reason is not derived from `status`,
+    /// because `end`, which may run on another thread, updates `status` only after it has invalidated the lease.
     pub(super) fn lost_reason(&self) -> LostReason {
         lock(&self.validity).lost.unwrap_or(LostReason::Expired)
     }

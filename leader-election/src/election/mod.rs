@@ -38,9 +38,9 @@ const TTL: Duration = Duration::from_secs(2);
 
 /// A handle on leader election. Clones are cheap and share one session, so that one renewal covers all their candidacies.
 ///
-/// Each request is retried within the [timeout](Election::timeout). Then it fails with `no_quorum`, `deadline_exceeded` or
-/// `outcome_unknown`, and [`Error::outcome`](Error#structfield.outcome) shows whether it may have been executed. An invalid
-/// name is an `invalid_argument`. After [`Election::shutdown`], each request fails with `stopped`.
+/// Each request is retried within the [timeout](Election::timeout). After that time, it fails with `no_quorum`,
+/// `deadline_exceeded` or `outcome_unknown`, and [`Error::outcome`](Error#structfield.outcome) shows whether it may have been
+/// executed. An invalid name is an `invalid_argument`. After [`Election::shutdown`], each request fails with `stopped`.
 #[derive(Clone)]
 pub struct Election {
     timeout: Duration,
@@ -199,8 +199,8 @@ impl Election {
         Ok(stream::try_unfold((self.clone(), observation), next).boxed())
     }
 
-    /// Returns the state of an election. An election that does not exist is vacant. Linearizable.
-    /// Dropping the future has no effect.
+    /// Returns the state of an election. An election that does not exist is vacant. The read is linearizable. Dropping the
+    /// future has no effect.
     ///
     /// # Errors
     /// Those of [each request](Election).
@@ -227,8 +227,7 @@ impl Election {
         .await
     }
 
-    /// Returns whether a token belongs to the present leadership. Linearizable.
-    /// Dropping the future has no effect.
+    /// Returns whether a token belongs to the current leadership. The read is linearizable. Dropping the future has no effect.
     ///
     /// # Errors
     /// Those of [each request](Election).
@@ -281,7 +280,8 @@ impl Election {
         }
     }
 
-    /// Runs a call until the shutdown. `interrupted` is the outcome of a call that has begun by then.
+    /// Runs a call, unless the handle is shut down first. `interrupted` is the outcome that the error reports if the shutdown
+    /// interrupts the call.
     async fn until_stopped<T>(
         &self,
         interrupted: Kind,

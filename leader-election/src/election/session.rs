@@ -1,8 +1,16 @@
-//! A session, and the leases that depend on it.
+//! A session of this process, and the leases of its leaderships.
 //!
-//! A session is renewed until it ends. The clock is read before each renewal is sent. An acknowledgement extends a
-//! lease only if this process knows that the leadership was held at some revision since the last loss of the session. A
-//! loss is a revocation, or an end that the holder did not request. After a loss, the session is queried and renewed again. See `docs/leases.md`.
+//! A session is renewed until it ends. The clock is read before each renewal is sent, and the *acknowledgement*, which is the
+//! response to the renewal, extends the leases from that time. One renewal covers all leaderships of the session, so it must
+//! not extend one that was lost without this process noticing. A *loss* is a revocation, or an end that the holder did not
+//! request.
+//!
+//! Each acknowledgement therefore contains the revision of the session's latest loss. It extends a lease only if this process
+//! knows that it held the leadership at that revision or a later one. Otherwise, the process queries which leaderships it still
+//! has, and renews again. See `docs/leases.md`.
+//!
+//! In a sidecar, the leader is really the application, which learns from the sidecar's responses how long it may act. The
+//! session records until when the application may *rely on* these responses, so that the sidecar does not end it earlier.
 #![cfg_attr(
     not(feature = "server"),
     allow(dead_code, reason = "some methods are only for the sidecar")
@@ -34,15 +42,16 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// Delay after a renewal that failed. Another server may respond before the leases expire.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// Timeout of one renewal, so that the client changes from a server that hangs to another one before the leases expire.
+/// The timeout of one renewal. It lets the client switch from an unresponsive server to another one before the leases expire.
 const RENEWAL_MAX: Duration = Duration::from_secs(2);
-/// Limit of released tokens that a session stores. Only a few responses are in flight at a time.
+/// The maximum number of tokens in `Session::released`. Older ones are not needed, because only a few responses are in flight
+/// at a time.
 const RELEASED_MAX: usize = 1_024;
 
 /// An election, and the ID of a candidate in it.
 pub(crate) type Key = (Name, Name);
 
-/// Returns the time between two renewals. Two of them may get lost before a lease expires.
+/// Returns the time between two renewals. It is a third of the lease's validity, so a lease survives a lost renewal.
 pub(crate) fn renewal_interval(terms: LeaseParams) -> Duration {
     terms.holder_validity() / 3
 }
@@ -62,12 +71,12 @@ pub(crate) struct Session {
     ended: CancellationToken,
 }
 
-/// A candidacy whose election is observed.
+/// A candidacy whose election this process observes, to keep its lease up to date.
 struct FollowedCandidacy {
     number: u64,
-    /// The latest leadership. If it has ended, its lease stays here, so that no late response makes it valid again.
+    /// The lease of the latest leadership. It stays here after it has ended, so that no late response makes it valid again.
     lease: watch::Sender<Option<Arc<LeadershipLease>>>,
-    /// `None`: the application of a sidecar has left the election.
+    /// The task that observes the election. `None` if the application of a sidecar has left the election.
     task: Option<AbortOnDropHandle<()>>,
 }
 
@@ -121,13 +130,14 @@ impl Session {
         }
     }
 
-    /// The application of a sidecar no longer relies on the session, and is about to end it.
+    /// Ends all leases, because the application of a sidecar has stopped relying on the session and is about to close it.
     pub(crate) fn stopped(&self) {
         self.end();
         *lock(&self.relied_on_until) = MonoInstant(0);
     }
 
-    /// The application of a sidecar no longer relies on a leadership, and is about to end it.
+    /// Ends the lease with this token, because the application of a sidecar has stopped relying on it and is about to give up
+    /// the leadership.
     pub(crate) fn release(&self, token: FencingToken) {
         let mut released = lock(&self.released);
         released.insert(token);
@@ -141,8 +151,9 @@ impl Session {
         }
     }
 
-    /// The application of a sidecar no longer relies on a candidacy, and is about to end it. Without a number, the session
-    /// leaves the election for good. A request that names an earlier candidacy than the present one changes nothing.
+    /// Ends the lease of a candidacy, because the application of a sidecar has stopped relying on it and is about to leave the
+    /// election. `candidacy` is the number of the candidacy. Without a number, the session leaves the election permanently. The
+    /// number of an earlier candidacy than the current one changes nothing.
     pub(crate) fn leave(&self, key: Key, candidacy: Option<u64>) {
         let number = candidacy.unwrap_or(u64::MAX);
         let mut followed = lock(&self.followed);
@@ -171,7 +182,7 @@ impl Session {
         followed.get(key)?.lease.borrow().clone()
     }
 
-    /// Returns the end of this process's leadership in an election, if it leads.
+    /// Returns the time at which this session's lease in an election expires or has expired. `None` if it has no lease there.
     pub(super) fn valid_until(&self, election: &Name) -> Option<MonoInstant> {
         let followed = lock(&self.followed);
         let candidacies = followed.iter().filter(|((of, _), _)| of == election);
@@ -208,8 +219,9 @@ impl Session {
         lease.relied_on_until().max(*lock(&self.relied_on_until))
     }
 
-    /// Keeps the lease of a candidacy up to date until the candidacy ends, and returns its latest lease. The channel
-    /// closes at the end. The election is observed after the revision `after`, or from its present state on.
+    /// Keeps the lease of a candidacy up to date, and returns a channel with its latest lease. The channel closes when the
+    /// candidacy ends. The election is observed from the revision after `after`, or from its current state if `after` is
+    /// `None`.
     pub(crate) fn follow(
         self: &Arc<Self>,
         key: &Key,
@@ -217,7 +229,7 @@ impl Session {
         after: Option<u64>,
     ) -> watch::Receiver<Option<Arc<LeadershipLease>>> {
         let mut followed = lock(&self.followed);
-        // `end` sets this before it locks.
+        // `end` cancels `ended` before it locks `followed`, so it cannot miss a candidacy that is added below.
         if self.has_ended() {
             return watch::channel(None).1;
         }
@@ -268,7 +280,7 @@ impl Session {
         }
         self.end_lease(candidacy);
         candidacy.lease.send_replace(Some(Arc::clone(&lease)));
-        // The next renewal makes it valid.
+        // The new lease is not valid until the next renewal, so that renewal is sent at once.
         self.nudge();
         lease
     }
@@ -303,7 +315,7 @@ impl Session {
     fn observed(&self, key: &Key, number: u64, observed: &Observed) -> bool {
         let id = &key.1;
         let (is_candidate, revision, time) = match observed {
-            // The lease has its own deadline.
+            // A stale state needs no action, because the lease expires by itself.
             Observed::Unknown => return true,
             Observed::State(view) => {
                 let mut candidates = view.candidates.iter();
@@ -332,7 +344,7 @@ impl Session {
             }
             None => {
                 let lease = candidacy.lease.borrow().clone();
-                // An event from before the election of the leader does not concern it.
+                // An event that is older than the lease's last confirmation does not end the lease.
                 if let Some(lease) = lease.filter(|lease| lease.confirmed() <= revision) {
                     lease.end(LeadershipStatus::Over);
                 }
@@ -370,14 +382,15 @@ impl Session {
         has_loss
     }
 
-    /// Applies a leadership of this session that the acknowledgement of a renewal contains.
+    /// Confirms the lease of a leadership, if the election in an acknowledgement shows that this session holds it.
     fn shown(&self, view: &ElectionView) {
         let Some(leader) = view.own_leadership() else {
             return;
         };
         let key = (view.election.clone(), leader.candidate.clone());
         let followed = lock(&self.followed);
-        // The renewal may have named other sessions too. The number of a candidacy belongs to one session.
+        // The renewal may have named other sessions too. The number of the candidacy shows that the candidate belongs to this
+        // one.
         let candidacy = followed.get(&key).filter(|known| {
             let mut candidates = view.candidates.iter();
             candidates.any(|candidate| candidate.number == known.number)
@@ -449,12 +462,13 @@ impl Session {
             }
             pause = interval;
             let result = if runtime.as_ref().is_some_and(RuntimeMonitor::is_hung) {
-                // This detects the expiry.
+                // The session is left to expire. The query detects when it has.
                 self.query_leaderships().await
             } else if *is_active.borrow_and_update() {
                 self.renew(&caller, probe).await
             } else {
-                // The application may renew it. Otherwise, it expires.
+                // The sidecar has no proof that the application is alive. The session expires unless the application renews it
+                // itself.
                 pause = self.terms.expiry_timeout();
                 self.query_leaderships().await
             };

@@ -61,7 +61,8 @@ pub(crate) struct SessionManager {
     pub(crate) probe: Arc<ClusterProbe>,
     /// Cancelled by the shutdown.
     pub(super) stopped: CancellationToken,
-    /// Whether this process campaigns and renews its sessions.
+    /// Whether this process campaigns and renews its sessions. It is false while a sidecar has no proof that its application is
+    /// alive.
     is_active: watch::Receiver<bool>,
     open: Arc<Mutex<BTreeMap<SessionId, Arc<Session>>>>,
 }
@@ -113,14 +114,15 @@ impl SessionManager {
         let runtime = RuntimeMonitor::new(own.blocked_max, span);
         let session = self.adopt(opened.session, opened.terms, Some(runtime));
         if self.stopped.is_cancelled() {
-            // The shutdown may have missed it.
+            // A shutdown that ran while the session was being opened has not ended it.
             session.end();
         }
         *current = Some(Arc::clone(&session));
         Ok(session)
     }
 
-    /// Returns an open session, which this process renews from now on, unless `runtime` is hung.
+    /// Registers a session that is open in the cluster, and returns it. This process renews it from now on, except while
+    /// `runtime` is hung.
     pub(crate) fn adopt(
         &self,
         id: SessionId,
@@ -137,7 +139,8 @@ impl SessionManager {
                 renewed.end();
                 drop((renewed, probe));
                 if !is_expired {
-                    // A late response may refer to the session until the cluster has ended it.
+                    // The ended session stays in `open` until the cluster has ended it too. Otherwise, a late response could
+                    // register it again.
                     sleep(terms.expiry_timeout()).await;
                 }
                 if let Some(open) = open.upgrade() {
@@ -169,9 +172,9 @@ impl SessionManager {
         (!valid_for.is_zero()).then_some((lease.token, valid_for))
     }
 
-    /// Observes an election from a revision on, as [`ElectionService::observe`] does. The observation continues if
-    /// connections or servers fail. It returns `Unknown` when the last known state may be stale. If this process leads
-    /// the election, the state is valid as long as the lease.
+    /// Observes an election from a revision on, as [`ElectionService::observe`] does. The observation continues if connections
+    /// or servers fail. It returns `Unknown` when the last known state may be stale. If this process leads the election, the
+    /// state becomes stale when its lease expires.
     pub(crate) async fn observe(
         self: &Arc<Self>,
         caller: &RequestContext,
@@ -207,7 +210,7 @@ impl SessionManager {
     /// # Errors
     /// The session may still be open. It is no longer renewed, and this can be called again.
     pub(crate) async fn close(&self, session: &Session) -> Result<(), Error> {
-        // Its leases end before the request is sent.
+        // The leases must end locally before the request is sent, because a successor may be elected at once.
         session.end();
         let id = session.id;
         let command = Command::CloseSession { session: id };

@@ -1,14 +1,14 @@
 //! A file that several processes share, for example on a disk that two hosts mount, and that rejects writes of an old leader.
 //!
-//! `plan.json.token` contains the highest token in decimal, and every step takes an exclusive `flock` on `plan.json.lock`. A
-//! write raises and syncs the token first, and then replaces the file. Both are replaced by a new file that is synced, renamed
-//! and made durable by a sync of the directory. So after a power failure, the file is either the old or the new one, and the
-//! token is never older than the content.
+//! For a file `plan.json`, the file `plan.json.token` contains the highest token in decimal, and every seal and write takes an
+//! exclusive `flock` on `plan.json.lock`. A write raises and syncs the token first, and then replaces the file. To replace
+//! either file, it writes and syncs a temporary file, renames it, and syncs the directory. So after a power failure, the file
+//! is either the old or the new one, and the token is never older than the content.
 //!
-//! This requires that every writer uses this guard, because the file system itself rejects nothing, and that the file system
-//! keeps an `flock` as long as the process that holds it is alive. Local file systems do. A network file system that takes a lock
-//! from a client that it cannot reach, and lets that client write afterwards, does not. Put such resources behind a server that
-//! checks the token.
+//! This has two requirements. Every writer must use this guard, because the file system itself rejects nothing. The file system
+//! must also keep an `flock` as long as the process that holds it is alive. Local file systems do so. Some network file systems
+//! take the lock away from an unreachable client, and still let that client write afterwards. Put such resources behind a
+//! server that checks the token.
 
 use super::{Stale, admit};
 use quorate_core::types::FencingToken;
@@ -116,7 +116,8 @@ impl SharedFile {
         Ok(())
     }
 
-    /// Locks the files for one step. The kernel releases the lock when the descriptor is closed, and when the process dies.
+    /// Locks the files for one operation. The kernel releases the lock when the descriptor is closed, and when the process
+    /// dies.
     fn lock(&self) -> Result<File, FileError> {
         let path = self.beside(".lock");
         let file = OpenOptions::new()
@@ -145,7 +146,8 @@ impl SharedFile {
     /// Replaces or creates a file with synced content.
     fn replace(&self, path: &Path, content: &[u8]) -> Result<(), FileError> {
         let mut fresh = path.as_os_str().to_owned();
-        // One name is enough, because only the holder of the lock writes it. The remains of a crash are overwritten.
+        // A fixed temporary name is enough, because only the holder of the lock writes. A file that a crash has left behind is
+        // overwritten.
         fresh.push(".new");
         let fresh = PathBuf::from(fresh);
         let mut file = File::create(&fresh).map_err(failed("create", &fresh))?;

@@ -3,13 +3,15 @@
 //! A request with a token below the highest that was seen is rejected with 409 and `stale_fencing_token`. A request that changes
 //! something and has no token is rejected with 400. Reads need no token.
 //!
-//! Comparing tokens is not enough, because a request could pass the check, be slow, and write after a request of a newer leader.
-//! So requests with the same token run at the same time, and a request with a newer token first waits until those with older
-//! tokens have been answered. To **seal**, send any request with the new token, for example the `GET` that reads the state. No
-//! older leader can change what it returns.
+//! Comparing tokens is not enough, because a request could pass the check, be slow, and write after a request of a newer
+//! leader. So requests with the same token run at the same time, and a request with a newer token first waits until those with
+//! older tokens have been answered. A new leader must **seal** the resource, which means raising its highest token, before it
+//! reads. Any request with the new token does so, for example the `GET` that reads the state. No older leader can change what
+//! that request returns.
 //!
-//! This requires that the handler finishes its work before it responds. The fence does not cover what a handler continues in the
-//! background, or another replica of the service with a separate fence. Put the fence into the database then (module `sql`).
+//! This requires that the handler finishes its work before it responds. The check, which is called a *fence*, does not cover
+//! work that a handler continues in the background, or another replica of the service with a separate fence. In these cases,
+//! put the fence into the database (module `sql`).
 
 use super::{FileError, SharedFile, admit};
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
@@ -48,7 +50,7 @@ pub struct FenceLayer {
 
 #[derive(Debug)]
 struct Fence {
-    /// The highest token. Each request holds it for reading while it runs. It is held for writing while it is raised.
+    /// The highest token. Each request holds the read lock while it runs. Raising the token takes the write lock.
     highest: Arc<RwLock<FencingToken>>,
     kept: Option<SharedFile>,
 }
@@ -119,7 +121,8 @@ where
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        // The inner service is polled when the fence has accepted the request, so that a request that waits holds no place in it.
+        // The inner service is polled only after the fence has accepted the request, so that a waiting request reserves none of
+        // its capacity.
         Poll::Ready(Ok(()))
     }
 
@@ -142,7 +145,7 @@ where
 type InFlight = OwnedRwLockReadGuard<FencingToken>;
 
 impl FenceLayer {
-    /// Accepts a request. One that needs no token and has none does not wait, and no other request waits for it.
+    /// Admits or rejects a request. A read without a token is admitted at once, and no other request waits for it.
     async fn enter(&self, method: &Method, headers: &HeaderMap) -> Result<Option<InFlight>, Error> {
         match token(headers)? {
             Some(token) => {
@@ -164,7 +167,7 @@ impl Fence {
             return Ok(seen);
         }
         drop(seen);
-        // This waits for all requests that run. Those that arrive in the meantime wait for it.
+        // The write lock waits for all running requests. Requests that arrive in the meantime wait behind it.
         let mut highest = Arc::clone(&self.highest).write_owned().await;
         if admit(*highest, token)? > *highest {
             self.keep(token).await?;

@@ -3,7 +3,7 @@
 //! An election alone cannot keep an old leader from writing. A process may be paused for a minute between "I lead" and its
 //! write. When it continues, another process leads, and the write is still sent (Kleppmann, "How to do distributed locking",
 //! 2016). So every leadership has a token that is higher than all before it, and the resource rejects a token below the highest
-//! that it has seen. These are such resources:
+//! that it has seen. This module has guards for the following resources:
 //!
 //! | Guard | Resource |
 //! | --- | --- |
@@ -17,7 +17,7 @@
 //! more. So each guard has a step `seal(token)`, which raises the highest token without writing anything else. A new leader
 //! seals first and reads afterwards. No older leader can change what it reads.
 //!
-//! A guard needs no clock and no limit for delays: once a token was sealed or has written, nothing with an older token changes
+//! A guard needs no clock and no limit on delays. After a seal or a write with a token, no request with an older token changes
 //! the resource.
 
 mod file;
@@ -52,7 +52,8 @@ impl From<Stale> for Error {
     }
 }
 
-/// Compares a token for all guards. Returns the highest token from now on.
+/// Rejects a token below `highest`, and otherwise returns it as the new highest token. All guards except `sql` use this
+/// comparison.
 fn admit(highest: FencingToken, token: FencingToken) -> Result<FencingToken, Stale> {
     if token < highest {
         Err(Stale { token, highest })

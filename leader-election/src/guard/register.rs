@@ -51,7 +51,8 @@ impl<T> Register<T> {
         Ok(read(&inner.value))
     }
 
-    /// Changes the value, unless the register has seen a newer token. A `write` that panics leaves the value as it is.
+    /// Changes the value, unless the register has seen a newer token. If `write` panics, the changes that it has made so far
+    /// remain.
     ///
     /// # Errors
     /// The register has seen a newer token. Nothing was changed.

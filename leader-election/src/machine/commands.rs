@@ -1,7 +1,9 @@
-//! The commands for one election. Each checks its arguments, and then calls a rule of the election's row.
+//! Executes commands. Each function checks the arguments of a command, and then calls a method of `Election`, the table row
+//! that contains the state of one election.
 //!
-//! A copy of a command can arrive long after the command was acknowledged. A command of a holder names the leadership,
-//! candidacy or session that it ends, so a copy has no effect. See `docs/leases.md`.
+//! A duplicate of a command can arrive long after the command was acknowledged. A command of the *holder*, the process that
+//! owns a session, names the leadership, candidacy or session that it ends, so its duplicate has no effect. See
+//! `docs/leases.md`.
 
 use super::election::Election;
 use super::planted::{self, Bug};
@@ -97,7 +99,8 @@ impl ElectionStateMachine {
         }
     }
 
-    /// Changes and reconciles an election. `change` returns whether it ended a leadership.
+    /// Applies `change` to an election, and then whatever has become due, such as the election of a new leader. `change`
+    /// returns whether it ended a leadership.
     fn change(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -196,8 +199,8 @@ impl ElectionStateMachine {
         Err(Error::new(Code::OverQuota, reason))
     }
 
-    /// Executes `Resign` and `Drained`. A token that is not current is a no-op. The holder is a session, and a candidate if it
-    /// is named.
+    /// Executes `Resign` and `Drained`. A token that is not current is a no-op. Otherwise, the leadership must belong to
+    /// `session`, and to `candidate` if one is given.
     fn release_leadership(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -246,7 +249,8 @@ impl ElectionStateMachine {
         let key = (election.clone(), candidate.clone());
         let holder = present.map(|present| present.session);
         if candidacy.is_none() {
-            // Also if the command is rejected, because a late copy of it must not end a later candidacy.
+            // The exclusion is recorded even if the command is rejected below, because a late duplicate must not end a later
+            // candidacy.
             self.leave_for_good(session, &key, holder == Some(session))?;
         }
         self.existing_election(election)?;
@@ -269,8 +273,8 @@ impl ElectionStateMachine {
         }))
     }
 
-    /// Excludes a candidate of this session from an election until the session ends. This counts as a candidacy, so
-    /// leaving an existing candidacy needs no additional room.
+    /// Excludes a candidate of this session from an election until the session ends. The exclusion counts toward the limits
+    /// like a candidacy. If it replaces an existing candidacy, it needs no additional room.
     fn leave_for_good(
         &mut self,
         session: SessionId,

@@ -23,11 +23,12 @@ pub(super) struct Election {
     pub(super) changed: u64,
     /// The current leadership. It is in an `Arc`, because the stored changes of the election share it.
     pub(super) leader: Option<Arc<Leadership>>,
-    /// No leader is elected before this time.
+    /// The end of the *lock delay*, a configurable pause after a leadership has expired or was revoked. No leader is elected
+    /// before this time.
     pub(super) locked_until: Option<LogTime>,
-    /// The candidate that a transfer named. It is elected next, also after a lock-delay.
+    /// The candidate that a transfer named. It is elected next, even if a lock delay comes first.
     successor: Option<Name>,
-    /// In the order in which they joined.
+    /// The candidates, in the order in which they joined.
     pub(super) candidates: Vec<Member>,
 }
 
@@ -110,7 +111,7 @@ impl Election {
                 since: step.now(),
                 passed_over: false,
                 number,
-                // Only responses set it.
+                // This flag is set only in responses.
                 own: false,
             };
             self.candidates.push(Member { session, candidate });
@@ -211,7 +212,8 @@ impl Election {
         }
     }
 
-    /// Asks the leader to drain, so that `to` can follow. A leader without time to drain is revoked at once.
+    /// Asks the leader to drain, which means to finish its work, so that `to` can take over. If no time is left for that, the
+    /// leadership is revoked at once.
     fn hand_over(&mut self, step: &mut Step<'_, '_>, to: Name, until: LogTime) {
         let phase = if until <= step.now() {
             revoking(None, Some(to))
@@ -251,7 +253,7 @@ impl Election {
         self.turn(step, revoking(Some(order), to));
     }
 
-    /// Replaces the settings. They may shorten the current lock-delay, but not extend it.
+    /// Replaces the settings. They may shorten the current lock delay, but not extend it.
     pub(super) fn configure(&mut self, step: &mut Step<'_, '_>, settings: Option<Settings>) {
         if self.settings == settings && self.changed != 0 {
             return;
@@ -264,8 +266,8 @@ impl Election {
         step.record(self, ChangeKind::Configured, None, |_| {});
     }
 
-    /// Applies what is due: revokes a leader whose time to drain is over, elects a leader if there is none, and begins a transfer
-    /// to a better candidate.
+    /// Applies what is due: revokes a leader that has not drained in time, elects a leader if there is none, and begins a
+    /// transfer to a better candidate.
     pub(super) fn reconcile(&mut self, step: &mut Step<'_, '_>) {
         let now = step.now();
         let phase = self.leader.as_ref().map(|leader| leader.phase.clone());
@@ -351,7 +353,7 @@ impl Election {
         }
     }
 
-    /// Whether the election has no candidates, no settings and no lock-delay, so that it can be removed.
+    /// Whether the election has no candidates, no settings and no lock delay, so that it can be removed.
     pub(super) fn is_idle(&self) -> bool {
         self.candidates.is_empty() && self.settings.is_none() && self.locked_until.is_none()
     }

@@ -19,8 +19,8 @@ use std::collections::BTreeSet;
 /// Limit of sessions and revoked leaderships that one proposal ends.
 const ENDS_MAX: usize = 1_000;
 
-/// Limit of candidacies that one proposal ends, unless a single session has more. An entry that ends them takes about
-/// ten milliseconds, which is well below the election timeout.
+/// The maximum number of candidacies that one proposal ends. The last session that is added to the proposal may exceed it.
+/// Applying an entry that ends this many takes about ten milliseconds, which is well below the election timeout of Raft.
 const CANDIDACIES_DUE_MAX: usize = 10_000;
 
 /// The expiry timers of the Raft leader. The IDs of sessions never equal fencing tokens, so one set of timers contains both.
@@ -114,7 +114,7 @@ impl LeaderState<ElectionStateMachine> for ElectionLeaderState {
                 revision: machine.header.revision,
             });
         }
-        // The state has not changed since the log time of the last change.
+        // A renewal has no log time. The time of the last change is used instead, because the state has not changed since then.
         let last = machine.history.iter().next_back();
         let as_of = last.map_or(LogTime::default(), |(_, change)| change.time);
         renewed.elections = renewal
@@ -129,7 +129,7 @@ impl LeaderState<ElectionStateMachine> for ElectionLeaderState {
     fn event_applied(&mut self, machine: &ElectionStateMachine, event: &Event, now: MonoInstant) {
         match event {
             Event::SessionOpened { session, terms } => {
-                // It may have ended later in the same entry.
+                // The session may have ended later in the same entry.
                 if machine.sessions.contains_key(session) {
                     self.start_session(*session, *terms, now);
                 }

@@ -1,9 +1,9 @@
 //! The replicated state machine of leader election, a pure function of the log.
 //!
-//! [`ElectionStateMachine`] contains all logic of leader election. An election is one row (`election`), and its rules
-//! are methods of that row. `store` contains the tables and the one function that changes a row. The commands are in
-//! `commands` and `session`, and queries in `query`. [`ElectionLeaderState`] contains the expiry timers, which only the
-//! Raft leader has. `snapshot` serializes the state while it continues to change.
+//! [`ElectionStateMachine`] contains all logic of leader election. An election is one row of a table (module `election`), and
+//! its rules are methods of that row. `store` contains the tables and the one function that changes a row. The commands are in
+//! `commands` and `session`, and queries in `query`. [`ElectionLeaderState`] contains the expiry timers, which only the Raft
+//! leader has. `snapshot` serializes the state while it continues to change.
 //!
 //! Invariants: a leadership belongs to a candidate, and a candidacy to an open session. Tokens, revisions, and the numbers
 //! of sessions and candidacies come from one counter, so they only grow and are never used again. A leadership ends only

@@ -1,5 +1,5 @@
-//! Planted bugs of the state machine, which show that the checkers detect them. See [`quorate_core::planted`]. Those of
-//! holders and resources, which are clients, are in the simulator.
+//! Planted bugs of the state machine, which show that the checkers detect them. See [`quorate_core::planted`]. The planted bugs
+//! of clients and of protected resources are in the simulator. P3 and P4 are promises in `ARCHITECTURE.md`.
 
 pub(super) use quorate_core::planted::is_active;
 
@@ -8,11 +8,11 @@ quorate_core::planted_bugs! {
     {
         /// P4: a new Raft leader continues the timers of sessions from before its term.
         NewLeaderKeepsOldCount,
-        /// P4: the Raft leader waits for half of each session.
+        /// P4: the Raft leader expires a session after half of its duration.
         CountTooShort,
         /// P4: a revoked leadership ends at once, although its lease is still valid.
         RevokedEndsAtOnce,
-        /// P4: an acknowledgement does not contain the loss of a leadership.
+        /// P4: an acknowledgement of a renewal does not report the loss of a leadership.
         LossUntold,
         /// P4: a late copy of `Leave` ends a later candidacy.
         CandidacyIgnored,

@@ -1,3 +1,5 @@
+//! Answers queries: the state of an election, the list of elections, the candidacies of a session, and the history of changes.
+
 use super::store::ElectionStateMachine;
 use super::types::{
     Answer, Candidacy, Candidate, ElectionPage, ElectionSummary, ElectionView, History, Query,
@@ -81,7 +83,7 @@ impl ElectionStateMachine {
 
     fn list(&self, after: Option<&Name>, prefix: &str, max: usize) -> ElectionPage {
         let from = after.map_or(Bound::Unbounded, |after| Bound::Excluded(after.clone()));
-        // If the prefix is a valid name, as nearly all are, the range can begin at it.
+        // Nearly every prefix is itself a valid name, and the range can then begin there.
         let from = match Name::new(prefix) {
             Ok(prefix) if after.is_none_or(|after| *after < prefix) => Bound::Included(prefix),
             _ => from,
@@ -120,7 +122,7 @@ impl ElectionStateMachine {
             .filter(|(election, _)| after.is_none_or(|after| election > after))
             .peekable();
         let mut items: Vec<Candidacy> = Vec::new();
-        // All candidacies in one election are on one page, so that its name is enough to continue.
+        // A page never splits the candidacies in one election, so the name of the election is enough as the page token.
         while let Some((election, candidate)) = rest.next_if(|(election, _)| {
             items.len() < max || items.last().is_some_and(|last| last.election == *election)
         }) {
@@ -150,8 +152,8 @@ impl ElectionStateMachine {
         now: LogTime,
     ) -> History {
         let last = self.header.revision;
-        // A revision without a change is too old, or belongs to another cluster or to a state that a restore has
-        // reverted.
+        // If the history does not contain `after`, that revision is too old, belongs to another cluster, or was undone by a
+        // restore. The caller then receives the full state.
         let is_known = |after: &u64| match *after == self.header.start {
             true => self.history.len() < self.bounds.history,
             false => self.history.get(after).is_some(),

@@ -1,4 +1,7 @@
-//! The tables, the numbering of changes, and the one function that changes an election.
+//! The tables of the state machine, the history of changes, and `with`, the only function that changes an election.
+//!
+//! Each change gets a number, its *revision*. To *reconcile* an election means to apply whatever is due, such as the election
+//! of a leader. A session that *leaves an election for good* can never campaign there again with the same candidate ID.
 
 use super::election::{Derived, Election};
 use super::planted::{self, Bug};
@@ -49,7 +52,7 @@ impl Default for Bounds {
     }
 }
 
-/// A session, under its ID.
+/// The state of one session. Its ID is the key of this row in the table of sessions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Session {
     pub(super) terms: LeaseParams,
@@ -87,19 +90,19 @@ pub struct ElectionStateMachine {
     pub(super) index: Index,
     /// The candidacies of each session: election and candidate.
     pub(super) candidacies: BTreeMap<SessionId, BTreeSet<(Name, Name)>>,
-    /// Elections that open sessions have left for good. They count as candidacies.
+    /// The total number of entries in `Session::left`. They count toward the limit on candidacies.
     pub(super) left: usize,
 
     /// The header and the digest of a snapshot that is being written or restored.
     pub(super) snapshot: Option<(Header, u64)>,
 }
 
-/// Elections by properties of their rows.
+/// Indexes and totals that are derived from the rows of the elections.
 #[derive(Debug, Default)]
 pub(super) struct Index {
-    /// By the time at which something is due.
+    /// The elections that will change without a command, by the time of that change.
     pub(super) timers: BTreeSet<(LogTime, Name)>,
-    /// By the leadership that is being revoked.
+    /// The elections whose leadership is being revoked, by its fencing token.
     pub(super) revoking: BTreeMap<FencingToken, Name>,
     /// Number of candidates in all elections.
     pub(super) candidates: usize,
@@ -316,7 +319,7 @@ impl Step<'_, '_> {
         revision
     }
 
-    /// Records that a leadership of this session was revoked, or ended without its holder, at this revision.
+    /// Records that a leadership of this session was revoked, or ended without a request of its holder, at this revision.
     pub(super) fn lost(&mut self, session: Option<SessionId>, revision: u64) {
         if let Some(row) = session.and_then(|session| self.sessions.get_mut(&session)) {
             row.last_loss_revision = revision;

@@ -1,12 +1,13 @@
-//! Observations that continue when a connection or a server fails, and that report when the last known state may be stale.
+//! An *observation* is the stream of the changes of one election. This module makes it continue when a connection or a server
+//! fails, and report when the last known state may be stale.
 //!
 //! An observer that loses contact with the cluster would otherwise keep the last known leader forever. So an observation
-//! returns [`Observed::Unknown`] when the lease of the leader has expired, if this process holds it, and otherwise when the
-//! cluster has not responded for 1.5 s. When it responds again, the observation returns the changes that were missed, and
-//! then [`Observed::State`].
+//! returns [`Observed::Unknown`] when the cluster has not responded for 1.5 s. If this process is the leader, it does so when
+//! the lease expires instead. When the cluster responds again, the observation returns the changes that were missed, and then
+//! [`Observed::State`].
 //!
-//! The Rust library does this itself, so it also covers a lost connection to a sidecar. A sidecar does it for
-//! applications in other languages, and because it holds their leases.
+//! The Rust library runs this check itself, so it also notices a lost connection to a sidecar. A sidecar runs it too, because
+//! applications in other languages do not, and because the sidecar holds their leases.
 
 #[cfg(test)]
 mod tests;
@@ -29,7 +30,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// Time between two probes of the cluster while at least one observer is active.
 const PROBE_EVERY: Duration = Duration::from_millis(500);
-/// The time after the last contact for which the last known state is valid. Two probes may get lost.
+/// The time after the last contact for which the last known state is valid. It spans three probe intervals, so a single lost
+/// probe does not make the state stale.
 const STALE_AFTER: Duration = Duration::from_millis(1_500);
 
 /// Begins an observation. The arguments are the last known revision, and whether the present state must follow the
@@ -53,8 +55,8 @@ pub(crate) fn at(
 /// Tracks the last contact with the cluster.
 pub(crate) struct ClusterProbe {
     service: Arc<dyn ElectionService>,
-    /// The time at which the last successful request was sent, by CLOCK_BOOTTIME. Observers are notified when a state
-    /// may have become stale or known.
+    /// The time at which the last successful request was sent, by CLOCK_BOOTTIME. Observers are notified when the contact is
+    /// restored, and by `recheck`.
     last_contact: watch::Sender<MonoInstant>,
     task: Mutex<Weak<AbortOnDropHandle<()>>>,
 }
@@ -152,7 +154,8 @@ struct ResumingObservation {
     begin: Begin,
     /// The revision up to which all changes were returned.
     after: Option<u64>,
-    /// Whether the last event about the state was `Unknown`. If so, the state must follow the changes that were missed.
+    /// Whether the observer lacks the current state, because it has received `Unknown` or has requested the state at the start.
+    /// If so, the state must follow the changes that were missed.
     is_unknown: bool,
     open: Option<Observation>,
     backoff: Backoff,
@@ -226,7 +229,7 @@ impl ResumingObservation {
         }
     }
 
-    /// Returns the observation that begins after a pause.
+    /// Returns a new observation, which begins after `pause`.
     fn reopen(&self, pause: Duration) -> Observation {
         let begun = (self.begin)(self.after, self.is_unknown);
         let begun = sleep(pause).then(|()| begun);
@@ -242,7 +245,7 @@ async fn next_event(open: &mut Option<Observation>) -> Option<Result<Observed, E
 }
 
 async fn changed(staleness: &mut Option<Staleness>) {
-    // The sender lives as long as its task, unless the runtime shuts down.
+    // The probe task keeps the sender alive, so `changed` fails only when the runtime shuts down.
     if let Some(staleness) = staleness
         && staleness.last_contact.changed().await.is_ok()
     {

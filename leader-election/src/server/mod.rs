@@ -1,6 +1,8 @@
-//! The container: the API over an [`ElectionService`](crate::service::ElectionService), which the container runtime serves.
+//! The containers of leader election. Each builds the API on an [`ElectionService`](crate::service::ElectionService), and
+//! passes it to the container runtime of `quorate_core`, which serves it.
 //!
-//! `replica` runs a voting node in this process. `sidecar` is the API of a remote cluster beside one application.
+//! `replica` runs a voting node in this process. `sidecar` runs next to one application, and forwards its requests to a remote
+//! cluster.
 
 mod replica;
 mod sidecar;
@@ -49,7 +51,7 @@ fn started(
     }
 }
 
-/// Returns the name in a setting.
+/// Parses the value of a setting as a name.
 fn name(setting: &str, value: Option<&String>) -> Result<Option<Name>, Failure> {
     let name = value.map(|value| Name::new(value)).transpose();
     name.map_err(|error| Failure::config(format!("{setting}: {error}")))

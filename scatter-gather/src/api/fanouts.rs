@@ -111,8 +111,8 @@ async fn targets(
 }
 
 impl Api {
-    /// A definition decides which hosts this process calls. On other listeners than loopback, only the file defines
-    /// them.
+    /// Rejects a change of definitions if this API does not allow it. A definition decides which hosts this process calls, so a
+    /// non-loopback listener accepts changes only with `QUORATE_FANOUTS_API=1`.
     fn check_definable(&self) -> Result<(), Error> {
         if self.definable {
             return Ok(());

@@ -114,7 +114,8 @@ async fn forward(shared: &Shared, request: Request, grpc: bool) -> Result<Respon
         ));
     }
     let given = request.headers().clone();
-    // A root cancels a call by closing the connection. Other clients may have closed only their side of it.
+    // A root cancels a call by closing the connection. Other clients may close only their sending side and still wait for the
+    // response, so their calls to the leaf continue.
     let client_closed = caller(request.extensions()).client_closed;
     let cancelled = match given.contains_key(forward::VIA) {
         true => client_closed.clone(),
@@ -182,7 +183,7 @@ async fn forward(shared: &Shared, request: Request, grpc: bool) -> Result<Respon
     for (name, value) in forward::end_to_end(&reply.headers) {
         response.headers_mut().append(name.clone(), value.clone());
     }
-    // Without a body, only the leaf knows its length.
+    // These responses have no body from which to compute `Content-Length`, so the leaf's value is forwarded.
     if (head || reply.status == StatusCode::NOT_MODIFIED)
         && let Some(length) = reply.headers.get(CONTENT_LENGTH)
     {

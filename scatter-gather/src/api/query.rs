@@ -56,7 +56,7 @@ pub(super) async fn route(State(api): State<Api>, mut request: Request) -> Resul
     let (method, uri) = (request.method().clone(), request.uri().clone());
     let path = forward::normal_path(&uri)?;
     if method == Method::HEAD {
-        // The leaves return what there is to merge, and the server omits the body of the response.
+        // The merger needs the bodies of the leaves' answers. The server then omits the body of its own response.
         *request.method_mut() = Method::GET;
     }
     let grpc = problem::is_grpc(request.headers());

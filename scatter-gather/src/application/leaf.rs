@@ -21,13 +21,13 @@ use quorate_proto::scatter::leaf_server::{self, LeafServer};
 use std::sync::Arc;
 use tonic::Status;
 
-/// When a client may retry a request that the busy leaf rejected.
+/// The delay after which a client may retry a request that the busy leaf rejected.
 const RETRY_AFTER_MS: u64 = 50;
 
 /// Serves a leaf. An answer that misses its deadline is abandoned.
 ///
 /// # Errors
-/// A bug: the descriptions of the API cannot be encoded.
+/// The descriptors for gRPC reflection cannot be loaded, which is a bug.
 pub fn leaf_router(leaf: Arc<dyn Leaf>) -> Result<Router, Error> {
     let grpc = LeafServer::new(Grpc(Arc::clone(&leaf)));
     let grpc = grpc_routes(grpc.max_decoding_message_size(REQUEST_BYTES_MAX), &[])?;

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Status, Streaming};
 
-/// The time for a request without a deadline.
+/// The timeout of a request without a deadline.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 
 /// A merger with the memory that one request may use.
@@ -33,7 +33,7 @@ struct Service {
 /// Serves a merger. One request may hold `merge_bytes` in its state and send up to 64 MiB of lines.
 ///
 /// # Errors
-/// A bug: the descriptions of the API cannot be encoded.
+/// The descriptors for gRPC reflection cannot be loaded, which is a bug.
 pub fn merge_router(merger: impl Merger, merge_bytes: usize) -> Result<Router, Error> {
     let service = Service {
         merger: Arc::new(merger),

@@ -33,7 +33,7 @@ use http::header::{CONTENT_TYPE, HeaderValue};
 /// The largest request in bytes.
 const REQUEST_BYTES_MAX: usize = 64 << 20;
 
-/// Returns an HTTP response with this content type, if it is one.
+/// Returns an HTTP response with this content type, which is omitted if it is not a valid header value.
 fn respond(content_type: Option<&str>, body: Bytes) -> Response {
     let mut response = body.into_response();
     response.headers_mut().remove(CONTENT_TYPE);

@@ -26,7 +26,7 @@ pub const ATTEMPTS_MAX: u8 = Plan::ATTEMPTS_MAX;
 const ROUTES_MAX: usize = 100;
 /// The largest number of headers that a definition sets.
 const HEADERS_MAX: usize = 50;
-/// The longest end of a key range in bytes.
+/// The maximum length of the start or the end of a key range, in bytes.
 const KEY_BYTES_MAX: usize = 1_024;
 /// The longest ID of a shard in bytes.
 const ID_BYTES_MAX: usize = 128;
@@ -58,8 +58,7 @@ fn within<N: Copy + PartialOrd + Display>(
 }
 
 impl FanoutSpec {
-    /// Rejects a definition that cannot work or would lead to false results. The message contains the field and what to
-    /// write.
+    /// Rejects a definition that cannot work or would lead to wrong results. The message names the field and the remedy.
     pub fn check(&self) -> Result<(), Error> {
         if self.version == Some(0) {
             return reject("version", "versions start at 1: use 1, or leave it out");
@@ -221,7 +220,7 @@ impl FanoutSpec {
                     "write /path?query, with other characters as %XX",
                 );
             }
-            // A client could change the path.
+            // Otherwise, a client could change the path with its query string.
             if path.split('?').next() != sample("x").split('?').next() {
                 return reject("request.path", "${query} must be after the question mark");
             }
@@ -285,7 +284,7 @@ impl FanoutSpec {
         Ok(())
     }
 
-    /// Returns the hedging of the engine, if there is any.
+    /// Returns the hedging policy for the engine, if the definition has one.
     pub(crate) fn hedge_policy(&self) -> Option<HedgePolicy> {
         let hedge = self.hedge.as_ref()?;
         let policy = match (hedge.quantile, hedge.delay_ms) {
@@ -307,7 +306,7 @@ fn is_method(text: &str) -> bool {
         .is_ok_and(|method| forward::is_forwarded(&method))
 }
 
-/// Cuts a text for a message.
+/// Truncates a text for an error message.
 pub(super) fn cut(text: &str) -> String {
     text.chars().take(64).collect()
 }

@@ -1,14 +1,14 @@
-//! The shards of a key.
+//! Finds the shards that contain a key or a range of keys.
 //!
-//! With ranges, a key belongs to the shard whose range contains it. Without ranges, it belongs to the shard with the
-//! highest hash of key and shard ID: rendezvous hashing (Thaler and Ravishankar 1998), where a shard that is added or
-//! removed moves only its own keys.
+//! With ranges, a key belongs to the shard whose range contains it. Without ranges, it belongs to the shard with the highest
+//! hash of key and shard ID. This is rendezvous hashing (Thaler and Ravishankar 1998). When a shard is added or removed, only
+//! the keys of that shard move.
 
 use super::ShardSpec;
 use super::check::cut;
 use quorate_core::hash;
 
-/// A key or range without shards.
+/// The reason why no shard was found for a key or a range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum KeyError {
     /// The key is in no range.
@@ -31,7 +31,7 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
-    /// Returns the keys of checked shards.
+    /// Builds the lookup table for shards that have passed validation.
     pub(crate) fn new(shards: &[ShardSpec]) -> Self {
         let range = |(i, shard): (usize, &ShardSpec)| {
             let (from, to) = shard.range.clone()?;
@@ -61,7 +61,7 @@ impl Keys {
         found.ok_or_else(|| KeyError::Outside(cut(key)))
     }
 
-    /// Returns the positions of the shards with keys from `from` up to but without `to`. An empty `to` is the end of
+    /// Returns the positions of the shards with keys from `from` (inclusive) to `to` (exclusive). An empty `to` is the end of
     /// all keys.
     pub(crate) fn shards(&self, from: &str, to: &str) -> Result<Vec<usize>, KeyError> {
         let ranges = self.ranges.as_ref().ok_or(KeyError::NoRanges)?;
@@ -80,8 +80,8 @@ impl Keys {
     }
 }
 
-/// Returns the position of the ID with the highest hash for this key. The hash is part of the interface: with another
-/// one, keys would move to other shards.
+/// Returns the position of the ID with the highest hash for this key. The hash function must never change, because keys would
+/// move to other shards.
 pub fn rendezvous<S: AsRef<str>>(key: &str, ids: &[S]) -> Option<usize> {
     let weight = |id: &str| hash::of_text(key.bytes().chain([0]).chain(id.bytes()));
     (0..ids.len()).max_by_key(|i| (weight(ids[*i].as_ref()), std::cmp::Reverse(*i)))

@@ -1,8 +1,8 @@
-//! Definitions of fan-outs: the shards, when an answer is good enough, and how answers become one.
+//! Definitions of fan-outs: their shards, their policy, and their merger.
 //!
-//! A definition comes from a file or over the API as a [`FanoutSpec`]. Unknown fields are rejected by name, and
-//! [`FanoutSpec::check`] rejects what cannot work or would lead to false results, such as a map with a hole or an
-//! overlap.
+//! A definition comes from a file or over the API as a [`FanoutSpec`]. An unknown field causes an error that names it.
+//! [`FanoutSpec::check`] rejects a definition that cannot work or would lead to wrong results, such as one whose key ranges
+//! have a gap or overlap.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 mod check;

@@ -1,4 +1,5 @@
-//! `"policy"`: `"all"`, `"deadline"`, or minimums and stops that combine. See [`crate::gather::Policy`].
+//! The field `policy` of a definition. It is `"all"`, `"deadline"`, or an object that combines *minimums*, which an answer must
+//! meet, with *stops*, which end the wait for the remaining shards. See [`crate::gather::Policy`].
 
 use crate::gather::{Policy, Share};
 use serde::de::value::MapAccessDeserializer;
@@ -6,7 +7,7 @@ use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 use std::fmt;
 
-/// When an answer is good enough.
+/// The shards that an answer must contain, and how long a request waits for the others.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub enum PolicySpec {
@@ -75,7 +76,7 @@ impl PolicySpec {
         }
     }
 
-    /// Returns the policy of a request to this many of the shards. It needs no more shards than that.
+    /// Returns the policy for a request that calls `shards` shards. `quorum` and `first` are reduced to that number.
     pub(crate) fn policy(&self, shards: usize) -> Policy {
         let most = u32::try_from(shards).unwrap_or(u32::MAX);
         match self {

@@ -1,4 +1,5 @@
-//! Replicas as a definition lists them: a URL, all addresses of a name, or the services of a name.
+//! Replicas as a definition lists them: a URL, all addresses of a DNS name, or the *services* of a DNS name, which are its SRV
+//! records.
 
 use crate::pool::{LeafUrl, UrlError};
 

@@ -1,4 +1,5 @@
-//! Texts with placeholders for what differs from shard to shard, such as `/shard/${shard}?${query}`.
+//! Templates for the requests to leaves, with placeholders for the values that differ between shards or requests, such as
+//! `/shard/${shard}?${query}`.
 //!
 //! The values are escaped for a path, a header or a body, so that a key cannot add a header or change a path.
 
@@ -102,7 +103,7 @@ impl Template {
         })
     }
 
-    /// Returns the value of a header. Control characters become blanks.
+    /// Returns the value of a header. Control characters become spaces.
     pub(crate) fn header(&self, values: &Values<'_>) -> String {
         self.text(values, |_, text| {
             text.replace(|c: char| c.is_ascii_control(), " ")
@@ -122,7 +123,7 @@ impl Template {
         whole
     }
 
-    /// Returns a body. The values are escaped as in a JSON string, except the body, which stays unchanged.
+    /// Returns a body. The values are escaped as in a JSON string, except `${body}`, which is inserted unchanged.
     pub(crate) fn body(&self, values: &Values<'_>) -> Bytes {
         let mut whole = BytesMut::new();
         for part in &self.parts {
@@ -146,7 +147,7 @@ impl<'a> Values<'a> {
             Placeholder::From => self.from,
             Placeholder::To => self.to,
             Placeholder::Query => self.query,
-            // The check of a definition allows it only in bodies.
+            // Validation allows `${body}` only in the template of a body, and `Template::body` inserts it itself.
             Placeholder::Body => "",
         }
     }

@@ -1,4 +1,4 @@
-//! The engine on tokio. One request is one future, which polls its calls itself.
+//! Runs the gather engine on tokio. One request is one future, which polls its calls itself.
 //!
 //! There is no task for each remote call: a thousand calls are a thousand futures of one task. A cancelled call is
 //! dropped, and all calls end with the future of the request.
@@ -32,7 +32,7 @@ pub(crate) trait CallHandler: GatherHandler {
 
 /// Runs a request to its end. `send` returns the future of a call, which is dropped to cancel the call.
 ///
-/// Needs a tokio runtime with time.
+/// Needs a tokio runtime with timers enabled.
 pub(crate) async fn drive<H, C>(
     plan: Plan,
     budgets: Budgets<'_>,
@@ -46,7 +46,7 @@ where
     let shards = plan.shards.len();
     let mut gather = Gather::new(plan);
     let mut calls = FuturesUnordered::new();
-    // By attempt. `None` for a call that has ended.
+    // Indexed by attempt. The entry of a call that has ended is `None`.
     let mut running: Vec<Option<AbortHandle>> = Vec::with_capacity(shards);
     let mut out = Vec::with_capacity(shards + 1);
     let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
@@ -75,8 +75,8 @@ where
             }
         }
         (now, input) = loop {
-            // A reply counts once toward the budget of the task. If the calls used the budget themselves, all those that
-            // are ready would be polled in vain each time that it runs out.
+            // Each reply counts once toward tokio's cooperative scheduling budget for this task. If the calls consumed that
+            // budget themselves, all ready calls would be polled in vain each time it runs out.
             let next = cooperative(unconstrained(calls.next()));
             tokio::select! {
                 biased;

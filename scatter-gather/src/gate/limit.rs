@@ -1,19 +1,19 @@
 //! The number of requests that a leaf can process at the same time without a queue.
 //!
-//! The algorithm is that of TCP Vegas (Brakmo and Peterson 1994), as in Netflix's concurrency-limits. If `n` requests
-//! in flight take `rtt`, and one alone takes `rtt0`, then about n(1 − rtt0/rtt) of them wait in a queue. The limit
-//! grows while there are few of them and shrinks while there are many. An overload reduces it by a tenth.
+//! The algorithm is that of TCP Vegas (Brakmo and Peterson 1994), as in Netflix's concurrency-limits. If the latency is `rtt`
+//! with `n` requests in flight, and `rtt0` with a single one, then about n(1 − rtt0/rtt) requests wait in a queue inside the
+//! leaf. The limit grows while few requests wait, and shrinks while many do. An overload reduces it by a tenth.
 
 use std::time::Duration;
 
-/// The first limit.
+/// The initial limit.
 const INITIAL: f64 = 16.0;
 /// The range of the limit.
 const MIN: f64 = 1.0;
 const MAX: f64 = 4_096.0;
 /// The number of answers after which the latency of an idle leaf is measured again.
 const PROBE_EVERY: u32 = 1_000;
-/// The shortest latency that is not noise.
+/// Shorter latencies are rounded up to this one, because their differences are noise.
 const RTT_MIN: Duration = Duration::from_micros(50);
 
 /// The limit, which adapts to the latency of the leaf.
@@ -51,7 +51,7 @@ impl AdaptiveLimit {
         let took = took.max(RTT_MIN);
         #[allow(clippy::cast_precision_loss, reason = "a count of requests")]
         let in_flight = in_flight as f64;
-        // Only a limit that is reached can grow.
+        // The limit grows only while at least half of it is in use.
         let used = in_flight * 2.0 >= self.limit;
         self.since_probe += 1;
         if self.since_probe >= PROBE_EVERY {

@@ -22,19 +22,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// The time of a request without a deadline.
+/// The timeout of a request without a deadline.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 /// The largest number of waiting requests.
 pub const QUEUE_MAX: usize = 256;
 /// The largest response of a leaf in bytes.
 pub const REPLY_BYTES_MAX: u64 = 64 << 20;
-/// When a rejected client may try again.
+/// The delay after which a rejected client may retry.
 const RETRY_AFTER_MS: u64 = 50;
 
 /// A gate in front of one leaf.
 #[derive(Debug)]
 pub struct Gate {
-    /// Identifies this gate in the requests that pass it.
+    /// Identifies this gate in the header `Quorate-Via`, which detects loops.
     hop_id: String,
     url: LeafUrl,
     host: Arc<Host>,
@@ -74,8 +74,8 @@ impl Gate {
         self.queue.load()
     }
 
-    /// Forwards a call within the given time. The leaf receives the time that is left after the queue. A hedge does not
-    /// wait, and neither does a call whose client has closed its side of the connection, because it may be gone.
+    /// Forwards a call within the given time. The leaf receives the time that is left after the queue. A hedge does not wait in
+    /// the queue. Neither does a call whose client has closed its side of the connection, because that client may be gone.
     pub async fn call(
         &self,
         call: Call,
@@ -115,7 +115,7 @@ impl Gate {
             }
             Ok(Err(error)) => Err(failed(&error, repeatable)),
             Ok(Ok(reply)) => {
-                // The latency of a rejection is not that of the leaf.
+                // The latency of a rejection does not show how long the leaf needs for a request.
                 match Reason::of_status(reply.status.as_u16()) {
                     Reason::Pushback => permit.overloaded(),
                     _ => permit.record_latency(monotonic().saturating_duration_since(start)),

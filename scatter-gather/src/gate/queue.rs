@@ -1,8 +1,8 @@
 //! The queue of a gate.
 //!
-//! In a queue that is too long, requests are served after their clients have given up, and the leaf works for nothing.
-//! A request is therefore rejected at once if it would wait for more than half of the time until its deadline, or if it
-//! has less time left than the leaf needs. Its client can then still use another replica.
+//! In a queue that is too long, requests are served after their clients have given up, and the leaf works for nothing. A
+//! request is therefore rejected at once if twice its expected wait, plus the latency of the leaf, exceeds the time until its
+//! deadline. Its client can then still use another replica.
 
 use super::limit::AdaptiveLimit;
 use super::service_rate::ServiceRate;

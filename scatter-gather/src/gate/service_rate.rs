@@ -3,17 +3,17 @@
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The weight of a new observation in the averages. A leaf with many workers completes requests in bursts.
+/// The weight of a new observation in the averages. It is small, because a leaf with many workers completes requests in bursts.
 const WEIGHT: f64 = 1.0 / 64.0;
 
-/// The averages of a leaf.
+/// Moving averages of the speed of a leaf. The leaf is *busy* while it has as many requests in flight as the gate allows.
 #[derive(Debug, Default)]
 pub(super) struct ServiceRate {
     /// The seconds between two completed requests while the leaf was busy.
     interval: Option<f64>,
     /// The latency of the leaf in seconds.
     latency: Option<f64>,
-    /// The last completed request, if the leaf was busy then.
+    /// When the last request completed, if the leaf was busy then.
     last: Option<Instant>,
 }
 
@@ -31,13 +31,13 @@ impl ServiceRate {
         learn(&mut self.latency, took);
     }
 
-    /// Returns the latency of the leaf. Zero: unknown.
+    /// Returns the latency of the leaf, or zero if it is unknown.
     pub(super) fn latency(&self) -> Duration {
         Duration::from_secs_f64(self.latency.unwrap_or(0.0))
     }
 
-    /// Whether a request at this position of the queue, counted from one, would wait for more than half of its time, or
-    /// have too little left for the leaf. The other half covers deviations from the average.
+    /// Whether a request at this position of the queue, counted from one, would probably miss its deadline. The expected wait
+    /// counts twice, to allow for deviations from the average.
     pub(super) fn is_late(&self, position: usize, remaining: Duration) -> bool {
         #[allow(clippy::cast_precision_loss, reason = "the queue is short")]
         let wait = self.interval.unwrap_or(0.0) * position as f64;

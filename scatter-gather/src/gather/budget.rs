@@ -1,12 +1,13 @@
 //! The budget for hedges and retries of all requests.
 //!
-//! Each primary call adds `ratio` of a token to a bucket that holds at most `burst` tokens. Each hedge or retry takes
-//! one. The additional load is therefore at most `ratio` of the primary calls plus `burst`, even if all leaves are
-//! slow. The budget has no lock, because all requests share it.
+//! A *primary* call is the first call for a shard. Each one adds the fraction `ratio` of a token to a bucket that holds at most
+//! `burst` tokens. Each hedge or retry takes one token. The additional load is therefore at most `ratio` of the primary calls
+//! plus `burst`, even if all leaves are slow. All requests of a fan-out share the budget, so it uses atomics instead of a lock.
 //!
-//! It also detects when the shards of most requests are late together. Then it allows no hedges for [`Budget::PAUSE`].
-//! The thresholds follow the latency. Without the pause, hedging would soon resume at the new latency, although the
-//! leaves need less load.
+//! A call is *late* when it has run long enough to be hedged. A request is *late together* when enough of its shards are late
+//! to indicate a common cause, such as an overload. If this happens to many requests, the budget allows no hedges for
+//! [`Budget::PAUSE`]. The time after which a call is late adapts to the measured latency. Without the pause, hedging would
+//! therefore soon resume at the higher latency, although the leaves need less load.
 
 use super::policy::Share;
 use quorate_core::types::MonoInstant;
@@ -22,24 +23,24 @@ pub struct Budget {
     burst: u64,
     // In millionths of a token.
     level: AtomicU64,
-    /// A score of common slowness. It grows by [`COMMON_UP`] with each request whose shards were late together, and
-    /// shrinks by one with each other request.
+    /// A score for how often requests are late together. It grows by [`COMMON_UP`] with each request whose shards were late
+    /// together, and shrinks by one with each other request.
     common: AtomicU32,
     /// In nanoseconds of the monotonic clock.
     paused_until: AtomicU64,
 }
 
-/// The score stays constant if one request in three is late together.
+/// The increase of the score for a request that is late together. The score stays constant if one request in three is.
 const COMMON_UP: u32 = 2;
-/// The score at which hedging pauses, after four such requests in a row.
+/// The score at which hedging pauses. Four requests in a row that are late together reach it.
 const COMMON_PAUSE: u32 = 8;
-/// The maximum score, after which as many good requests reset it to zero.
+/// The maximum score. It limits the number of normal requests that are needed to bring the score back to zero.
 const COMMON_MAX: u32 = 16;
 
 impl Budget {
     /// The maximum `burst`.
     pub const BURST_MAX: u32 = 1_000_000;
-    /// The duration of a pause after common slowness.
+    /// The time for which hedging pauses when too many requests are late together.
     pub const PAUSE: Duration = Duration::from_secs(10);
 
     /// Creates a full budget with `ratio` tokens for each primary call and at most `burst` tokens.
@@ -93,7 +94,7 @@ impl Budget {
         }
     }
 
-    /// Records any other request.
+    /// Records a request whose shards were not late together.
     pub(super) fn not_together(&self) {
         // Usually the score is zero. A write would slow down the other threads.
         if self.common.load(Ordering::Relaxed) > 0 {

@@ -3,7 +3,7 @@
 use super::policy::Share;
 use std::time::Duration;
 
-/// The minimum time before a hedge. Below it, a second call costs more than it can save (Finagle uses the same).
+/// The minimum time before a hedge. Below it, a second call costs more than it can save (Finagle uses the same minimum).
 pub(super) const DELAY_MIN: Duration = Duration::from_millis(1);
 
 /// The condition under which a call is late.
@@ -23,13 +23,13 @@ pub struct HedgePolicy {
     pub trigger: Trigger,
     /// The maximum number of hedges for one shard.
     pub hedges_max: u8,
-    /// The share of late shards above which a request is no longer hedged. So many late shards have a common cause, and
+    /// The share of late shards above which a request is no longer hedged. That many late shards indicate a common cause, and
     /// hedges would only add load.
     pub late_together_max: Share,
 }
 
 impl HedgePolicy {
-    /// One hedge for each shard, not before 1 ms, and not if more than 20 % are late.
+    /// One hedge for each shard, after the 95th percentile of the latency, unless more than 20 % of the shards are late.
     const DEFAULT: Self = Self {
         trigger: Trigger::Quantile(Share::ppm(950_000)),
         hedges_max: 1,
@@ -52,7 +52,8 @@ impl HedgePolicy {
         }
     }
 
-    /// Returns the time after which a call is late. `known` is the quantile of its replica.
+    /// Returns the time after which a call is late. `known` is the latency of its replica at the trigger's quantile, if it is
+    /// known.
     pub(super) fn late_after(&self, known: Option<Duration>) -> Option<Duration> {
         let late = match self.trigger {
             Trigger::Delay(delay) => Some(delay),

@@ -13,7 +13,8 @@ impl ShardIndex {
     }
 }
 
-/// The number of a call, from zero without gaps. A driver can use it as an index.
+/// The number of an attempt, which is one call to a leaf. The numbers start at zero and have no gaps. A driver can use it as an
+/// index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AttemptId(pub u32);
 
@@ -33,7 +34,7 @@ pub struct Replica(pub u8);
 pub struct ReplicaSet(u64);
 
 impl ReplicaSet {
-    /// The maximum number of replicas of a shard, because a set is one word.
+    /// The maximum number of replicas of a shard, because a set has 64 bits.
     pub const REPLICAS_MAX: u8 = 64;
     /// The empty set.
     pub const EMPTY: Self = Self(0);

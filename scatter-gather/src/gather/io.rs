@@ -1,4 +1,5 @@
-//! The interface of the engine.
+//! The interface of the engine. An *attempt* is one call to a leaf. The *cutoff* is the time at which the engine stops waiting
+//! for answers.
 
 use super::ids::{AttemptId, Replica, ReplicaSet, ShardIndex};
 use super::nested::Nested;
@@ -63,9 +64,9 @@ pub enum Output {
 pub enum CallKind {
     /// The first call for its shard.
     Primary,
-    /// The previous call has failed.
+    /// A call that replaces a failed one.
     Retry,
-    /// The previous call is late. The leaf receives it with a low priority.
+    /// An additional call while the previous one is late. The leaf receives the hedge with a low priority.
     Hedge,
 }
 
@@ -110,8 +111,8 @@ pub struct ReplicaChoice {
 
 /// The balancer and the merger of a request.
 pub trait GatherHandler {
-    /// Returns a replica of a shard that is not `excluded`, if there is one. Ejected replicas are offered only if there
-    /// is no other.
+    /// Returns a replica of a shard that is not `excluded`, if there is one. A replica that was ejected for its failures is
+    /// offered only if there is no other.
     fn choose(
         &mut self,
         now: MonoInstant,
@@ -123,6 +124,6 @@ pub trait GatherHandler {
     /// Merges the answer of the [`Input::Reply`] of this step.
     ///
     /// # Errors
-    /// The merger rejected the answer for this reason. It must be unchanged.
+    /// The reason why the merger rejected the answer. The state of the merger must then be unchanged.
     fn merge(&mut self, attempt: AttemptId, shard: ShardIndex) -> Result<(), Reason>;
 }

@@ -1,17 +1,17 @@
 //! The latency of one endpoint over the last seconds.
 //!
-//! A cancelled call counts as *censored*: it would have taken at least this long. Without these calls, hedging would
-//! make an endpoint look faster, because its slow answers are cancelled. The quantiles are those of the Kaplan–Meier
-//! estimator, which uses both kinds.
+//! A cancelled call counts as *censored*: it would have taken at least this long. Without these calls, hedging would make an
+//! endpoint look faster, because its slow answers are cancelled. The quantiles are those of the Kaplan–Meier estimator, which
+//! uses both completed and censored calls.
 
 use quorate_core::types::MonoInstant;
 use std::ops::Range;
 use std::time::Duration;
 
-// 32 buckets for each octave of microseconds, so that a bucket is at most 3.1 % wide.
+// Each octave (a doubling of the latency in microseconds) has 32 buckets, so that a bucket is at most 3.1 % wide.
 const SUB_BITS: u32 = 5;
 const SUB: usize = 1 << SUB_BITS;
-// Up to 2^32 µs, or 71 minutes. Longer latencies are counted in the last bucket.
+// The buckets cover up to 2^32 µs, or 71 minutes. Longer latencies are counted in the last bucket.
 const VALUE_BITS: u32 = 32;
 const BUCKETS: usize = (VALUE_BITS - SUB_BITS + 1) as usize * SUB;
 
@@ -24,6 +24,7 @@ pub struct LatencyHistogram {
     before: Half,
 }
 
+/// The observations of one half of the window.
 #[derive(Debug, Default)]
 struct Half {
     ended: Cells,
@@ -114,9 +115,9 @@ impl LatencyHistogram {
         self.now.count + self.before.count
     }
 
-    /// Returns the latency that this share of answers does not exceed, rounded up to its bucket, or `None` if there are
-    /// too few observations. If too many calls were cancelled to determine it, returns the longest observation. This
-    /// value may be too low for a short time, until the slower answers that it permits have arrived.
+    /// Returns the latency that this share of answers does not exceed, rounded up to its bucket, or `None` if there are too few
+    /// observations. If too many calls were cancelled to determine it, returns the longest observation. That value may be too
+    /// low for a short time, until slower answers have been recorded.
     pub fn quantile(&self, quantile: super::Share) -> Option<Duration> {
         self.quantiles([quantile])[0]
     }
@@ -167,6 +168,7 @@ impl LatencyHistogram {
         a.start.min(b.start)..a.end.max(b.end)
     }
 
+    /// Starts a new half of the window if the current one has ended, and drops the older observations.
     fn turn(&mut self, now: MonoInstant) {
         let age = now.saturating_duration_since(self.turned);
         if age < self.half {
@@ -197,7 +199,7 @@ fn bucket(took: Duration) -> usize {
     (octave as usize) * SUB + (micros >> octave)
 }
 
-/// Returns the first value after the bucket.
+/// Returns the exclusive upper bound of a bucket.
 fn upper(bucket: usize) -> Duration {
     let micros = if bucket < 2 * SUB {
         bucket as u64 + 1

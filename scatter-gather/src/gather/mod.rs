@@ -1,7 +1,7 @@
 //! The gather engine: a pure state machine for one request.
 //!
-//! A driver passes an [`Input`] to [`Gather::step`] and executes the [`Output`]s in their order. The engine has no
-//! clock, no randomness, no I/O and no bytes of any answer. It calls the balancer and the merger through
+//! A driver passes an [`Input`] to [`Gather::step`] and executes the [`Output`]s in their order. The engine has no clock, no
+//! randomness and no I/O, and it never sees the body of an answer. It calls the balancer and the merger through
 //! [`GatherHandler`]. Equal inputs and equal results of these calls give equal outputs.
 //!
 //! ```text
@@ -11,9 +11,9 @@
 //! Timer ──▶ a hedge (Call), a timeout (Cancel), or the end (Finish)
 //! ```
 //!
-//! The engine decides *that* a shard is called, and it excludes the replicas that this request has tried. The balancer
-//! decides *which* of the others is called and returns its latency. The engine then makes the call, or not: the time
-//! that is left may be shorter than the median of the replica, or the budget may be empty.
+//! The engine decides *that* a shard is called, and it excludes the replicas that this request has tried. The balancer decides
+//! *which* of the others is called and returns its latency. The engine omits a hedge or a retry if less time is left than the
+//! median latency of that replica, or if the budget for such calls is empty.
 //!
 //! **Invariants**, whatever the order of the inputs (see `gather/tests`):
 //!

@@ -1,7 +1,8 @@
 //! Reports of inner nodes about the leaves below them.
 //!
-//! Two inner answers may be merged only if they cover different leaves of one version of a map. Otherwise, a leaf would
-//! count twice. Each inner answer therefore lists its leaves, and the engine rejects an overlap before the merge.
+//! The answers of two inner nodes may be merged only if they cover different leaves. If they cover the same map, they must also
+//! use the same version of it. Otherwise, a leaf could count twice. Each such answer therefore lists its leaves, and the engine
+//! rejects an overlap before the merge.
 
 use super::plan::MapId;
 use super::reason::Reason;
@@ -50,7 +51,7 @@ impl Nested {
     }
 }
 
-/// The merged leaves.
+/// The leaves that the merged answers of inner nodes cover.
 #[derive(Debug, Default)]
 pub(super) struct LeafCoverage {
     maps: BTreeMap<Arc<str>, (u64, BTreeSet<Arc<str>>)>,
@@ -60,7 +61,8 @@ pub(super) struct LeafCoverage {
 impl LeafCoverage {
     /// Adds the leaves of an answer, or returns the reason why the answer must not be merged.
     ///
-    /// `own` is the map of the parent. If an inner answer covers it, the tree contains itself.
+    /// `own` is the map of this request. An answer that covers it reveals a cycle in the tree. `max` limits the number of
+    /// leaves that all answers together may list.
     pub(super) fn add(&mut self, nested: &Nested, own: &MapId, max: u32) -> Result<(), Reason> {
         if !nested.leaves.adds_up() {
             return Err(Reason::Malformed);

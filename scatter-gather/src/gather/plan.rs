@@ -23,7 +23,7 @@ pub struct MapId {
 pub struct ShardPlan {
     /// The number of replicas, at most [`super::ReplicaSet::REPLICAS_MAX`].
     pub replicas: u8,
-    /// Its share of the data, for the coverage. The minimum is 1.
+    /// The shard's relative amount of data, which the policy `coverage` uses. The minimum is 1.
     pub weight: u32,
     /// Whether the request fails without this shard.
     pub required: bool,

@@ -1,7 +1,8 @@
-//! When an answer is good enough.
+//! Policies, which define how many shards a request needs and how long it waits for the others.
 //!
-//! The **minimum** is what an answer must contain. Otherwise the request fails. The **stop** is when the request no
-//! longer waits for the missing shards, after the minimum is met. No request waits after the cutoff.
+//! The **minimum** is the shards that an answer must contain. Without them, the request fails. The **stop** is the time at
+//! which a request that has met its minimum no longer waits for the missing shards. No request waits after the **cutoff**,
+//! which is its deadline minus the time reserved for merging. The **weight** of a shard is its relative amount of data.
 //!
 //! | policy | minimum | stop |
 //! | --- | --- | --- |
@@ -32,7 +33,7 @@ impl Share {
         }
     }
 
-    /// Returns the share of a fraction, which is limited to 0 and 1.
+    /// Converts a fraction to a share. The fraction is clamped to the range from 0 to 1.
     pub fn of(fraction: f64) -> Self {
         #[allow(
             clippy::cast_possible_truncation,
@@ -73,8 +74,8 @@ pub struct Policy {
     pub quorum: Option<u32>,
     /// The minimum share of the weight.
     ///
-    /// When it is met, the request waits for a part of the remaining time, as in Vespa's adaptive timeout. The more
-    /// weight is missing, the longer is the wait.
+    /// When it is met, the request waits for a part of the remaining time, as in Vespa's adaptive timeout. The more weight is
+    /// missing, the longer it waits.
     pub coverage: Option<Share>,
     /// The number of shards at which the request stops waiting.
     pub first: Option<u32>,

@@ -36,7 +36,7 @@ pub enum Reason {
     MapVersion,
     /// The call exceeded `attempt_timeout_ms`.
     Timeout,
-    /// The cutoff of the request was reached.
+    /// The request reached its cutoff, which is its deadline minus the time reserved for merging.
     Deadline,
     /// The policy was met without the shard.
     PolicyMet,
@@ -58,7 +58,7 @@ impl Reason {
             Self::RequestBytes => "request_bytes",
             Self::ProcessBytes => "process_bytes",
             Self::ContentType => "content_type",
-            // Scripts of users search for this value.
+            // The name differs from that of the variant, because users' scripts search for this value.
             Self::Malformed => "nonsense",
             Self::MergeBytes => "merge_bytes",
             Self::Overlap => "overlap",

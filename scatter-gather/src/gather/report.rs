@@ -1,4 +1,6 @@
 //! The report of a request: the outcome of every planned shard, and the number of calls.
+//!
+//! The *cutoff* is the time at which a request stops waiting for answers.
 
 use super::ids::Replica;
 use super::nested::Covered;
@@ -130,7 +132,7 @@ pub struct CallStats {
     pub hedges_won: u32,
     /// The number of hedges and retries that the budget did not allow.
     pub denied: u32,
-    /// Whether hedging stopped because many shards were late together.
+    /// Whether hedging stopped because many shards were slow at the same time.
     pub late_together: bool,
     /// Whether hedging stopped because a leaf asked for less load.
     pub pushback: bool,

@@ -1,7 +1,7 @@
 //! `concat`: joins answers in the order of the shards.
 //!
-//! Without a pointer, it joins whole bodies, which is useful for lines and CSV. With a pointer, it joins the arrays
-//! there.
+//! Without a JSON pointer, it joins whole bodies, which is useful for lines and CSV. With a JSON pointer, it joins the arrays
+//! at that pointer.
 
 use super::fold::Fold;
 use super::{MergeFailure, Merged, Pointer, RejectedAnswer, ShardAnswer, json};
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
-/// The size of a map entry without its text, in bytes.
+/// The size of an entry of `Concat::parts` without its text, in bytes.
 const ENTRY_BYTES: usize = 64;
 
 /// The options of `concat`.

@@ -1,4 +1,4 @@
-//! `first`: returns one answer unchanged. If there are several, it returns that of the first shard in the map, so that
+//! `first`: returns one answer unchanged. If there are several, it returns the answer of the first shard in the map, so that
 //! the result does not depend on the order of arrival. With the policy `{"first":1}`, it returns the fastest answer.
 
 use super::fold::Fold;

@@ -19,7 +19,7 @@ pub(super) trait Fold: Send + 'static {
         Ok(())
     }
 
-    /// Returns the JSON pointers to the result in its document. If there are none, the result is a whole body.
+    /// Returns the JSON pointers at which the merger writes its result. If there are none, the result is a whole body.
     fn places(&self) -> Vec<&Pointer> {
         Vec::new()
     }
@@ -29,7 +29,7 @@ pub(super) trait Fold: Send + 'static {
         !self.places().is_empty()
     }
 
-    /// Reads an answer. Returns the input of `commit`, and the size of the state after it in bytes.
+    /// Reads an answer. Returns the input of `commit`, and the size in bytes that the state will have after the commit.
     fn stage(&self, answer: &ShardAnswer) -> Result<(Self::Staged, usize), RejectedAnswer>;
 
     /// Adds a staged answer. The state must not have changed since it was staged.
@@ -44,7 +44,7 @@ pub(super) trait Fold: Send + 'static {
     fn finish(&self) -> Result<Merged, MergeFailure>;
 }
 
-/// A [`Fold`] of any type.
+/// A type-erased [`Fold`].
 pub(super) trait AnyFold: Send {
     fn check(&self) -> Result<(), Error>;
     fn places(&self) -> Vec<&Pointer>;

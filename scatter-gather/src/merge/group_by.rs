@@ -1,9 +1,10 @@
-//! `group_by`: adds up the numbers of objects by member, for example facet counts.
+//! `group_by`: adds up the members with the same name in the JSON objects of all answers, for example facet counts. Each name
+//! is a *group*.
 //!
-//! At most `groups_max` groups are kept. The choice must not depend on the order of arrival, so these are the first
-//! groups by name, and `other` contains the sum of the rest. Without `other`, an answer that exceeds the limit is
-//! rejected. A dropped group never returns, because the set of names only grows. Therefore the sums of the kept groups
-//! are exact.
+//! At most `groups_max` groups are kept. The choice must not depend on the order of arrival, so the groups whose names sort
+//! first are kept. The sum of the rest is written at the pointer in the option `other`. Without `other`, an answer that exceeds
+//! the limit is rejected. A dropped group never returns, because the set of names only grows. Therefore the sums of the kept
+//! groups are exact.
 
 use super::fold::Fold;
 use super::number::Sum;
@@ -59,7 +60,7 @@ pub(super) struct GroupBy {
 pub(super) struct Change {
     /// The new sums of the groups of the answer.
     groups: BTreeMap<Box<str>, Sum>,
-    /// The number of kept groups, from the end by name, to drop.
+    /// The number of stored groups to drop. They are those whose names sort last.
     dropped: usize,
     other: Sum,
     bytes: usize,
@@ -75,7 +76,8 @@ impl GroupBy {
         }
     }
 
-    /// Moves the last groups by name to the sum of the others until at most `groups_max` are left.
+    /// Adds the groups whose names sort last to `other` and drops them, until at most `groups_max` are left. `new` is the
+    /// number of groups that the answer adds.
     fn limit(&self, change: &mut Change, new: usize) -> Result<(), RejectedAnswer> {
         let GroupByOptions {
             groups_max, other, ..
@@ -210,7 +212,7 @@ impl Fold for GroupBy {
             let added = other.add(sum);
             added.map_err(|rejected| MergeFailure::NoResult(rejected.detail))?;
         }
-        // The names are in order.
+        // The result lists the groups by name.
         groups.sort_by_key(|(name, _)| *name);
         self.write(groups.into_iter(), &other)
     }

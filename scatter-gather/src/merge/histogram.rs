@@ -39,7 +39,7 @@ pub(super) struct Histogram {
 
 impl Histogram {
     pub(super) fn new(options: HistogramOptions) -> Self {
-        // Every number of a definition is within the limits.
+        // No bound is dropped here, because `Decimal` can represent every `Number`.
         let bounds = options.bounds.iter();
         let bounds = bounds.filter_map(|bound| Decimal::read(&bound.to_string()));
         Self {

@@ -1,4 +1,5 @@
-//! Finds and compares values in JSON answers. Only the values that are kept are allocated, with their text.
+//! Finds and compares values in JSON answers. Values are borrowed from the answer as raw text, so that only those that a merger
+//! keeps need to be copied.
 
 use super::number::Decimal;
 use super::{Pointer, RejectedAnswer, ShardAnswer};
@@ -8,7 +9,8 @@ use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The largest number of levels at which values are compared or merged. Below, equal values have the same text.
+/// The maximum depth to which values are compared or merged by their structure. Deeper objects and arrays are equal only if
+/// they have the same text.
 pub(super) const LEVELS_MAX: usize = 32;
 
 /// Returns the text of a JSON document without a byte order mark, which parsers may ignore (RFC 8259, section 8.1).
@@ -63,7 +65,7 @@ pub(super) fn read<'a, T: serde::Deserialize<'a>>(
         .map_err(|_| RejectedAnswer::malformed(format!("the answer's {pointer} is not {what}")))
 }
 
-/// Reads a number to compare.
+/// Reads a number for comparisons.
 pub(super) fn decimal(raw: &RawValue, pointer: &Pointer) -> Result<Decimal, RejectedAnswer> {
     Decimal::read(raw.get()).ok_or_else(|| no_number(pointer))
 }
@@ -104,8 +106,8 @@ pub(super) fn is_json(content_type: &str) -> bool {
     essence == "application/json" || essence == "text/json" || essence.ends_with("+json")
 }
 
-/// Returns a text that equal values share. The order of members, white space, and the notation of numbers and strings
-/// do not matter, down to [`LEVELS_MAX`].
+/// Returns a canonical text, which is the same for equal values. The order of members, white space, and the notation of numbers
+/// and strings do not matter, down to [`LEVELS_MAX`].
 pub(super) fn canonical(value: &RawValue) -> String {
     canonical_within(value, LEVELS_MAX)
 }
@@ -155,6 +157,7 @@ fn not_json(error: &serde_json::Error) -> RejectedAnswer {
     ))
 }
 
+/// Follows the remaining names of a pointer through nested objects, and returns the value at its end.
 struct Descend<'p>(&'p [String]);
 
 impl<'de> DeserializeSeed<'de> for Descend<'_> {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
-/// The memory that a member or an element takes beside its text while documents are merged, in bytes.
+/// The memory that a member or an element takes in addition to its text while documents are merged, in bytes.
 const PART_BYTES: usize = 64;
 
 /// The action if two documents have different values at the same place.
@@ -113,16 +113,16 @@ pub(super) fn unite(documents: &[Bytes], options: JsonOptions) -> Result<Merged,
     Ok(Merged::json(union.text))
 }
 
-/// A document that is being written. Values without a counterpart keep their text.
+/// The merged document while it is being written. A value that only one document has is copied unchanged.
 struct Union {
     options: JsonOptions,
-    /// The names of the members on the way to the present place.
+    /// The path of member names from the top of the document to the current value.
     place: Vec<String>,
     text: String,
 }
 
 impl Union {
-    /// Writes the value that follows from the values of several documents at the same place.
+    /// Merges the values that several documents have at the current path, and writes the result.
     fn add(&mut self, values: &[&RawValue]) -> Result<(), MergeFailure> {
         let mut kept: Vec<&RawValue> = Vec::new();
         for value in values {

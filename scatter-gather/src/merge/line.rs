@@ -39,7 +39,7 @@ pub(crate) fn line(answer: &ShardAnswer) -> Result<Bytes, RejectedAnswer> {
             "the content type of the answer is JSON but the body is not",
         ));
     }
-    // Line breaks in JSON are white space between tokens, so blanks can replace them.
+    // Line breaks in JSON are white space between tokens, so spaces can replace them.
     let text = parsed
         .filter(|_| is_json || given.is_none())
         .map(|raw| raw.get().replace(['\n', '\r'], " "));

@@ -1,7 +1,8 @@
 //! `majority`: returns the answer that more than half of the merged shards sent.
 //!
-//! Answers are compared byte by byte, or by the JSON value at a pointer, for which the order of members and white space
-//! do not matter. The result is the body of the first shard with the winning answer.
+//! Answers are compared byte by byte, or by the JSON value at a pointer, for which the order of members and white space do not
+//! matter. The result is the body of the first shard with the winning answer. A *ballot* counts the votes for one distinct
+//! answer.
 
 use super::fold::Fold;
 use super::{MergeFailure, Merged, Pointer, RejectedAnswer, ShardAnswer, json};

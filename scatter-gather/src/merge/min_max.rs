@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 /// The state of `min` and `max`.
 pub(super) struct MinMax {
     pointer: Pointer,
-    /// The order of a better number relative to the current one.
+    /// How a number must compare to the best one so far to replace it: `Less` for `min`, and `Greater` for `max`.
     better: Ordering,
     best: Option<BestNumber>,
 }
@@ -45,7 +45,7 @@ impl Fold for MinMax {
             .best
             .as_ref()
             .is_none_or(|best| match number.cmp(&best.number) {
-                // 1 and 1.0 are equal but have different texts: that of the first shard is kept.
+                // 1 and 1.0 are equal but have different texts. The text of the first shard is kept.
                 Ordering::Equal => answer.index < best.index,
                 other => other == self.better,
             });

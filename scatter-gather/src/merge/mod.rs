@@ -4,11 +4,11 @@
 //! whole answers one by one, and its result has the same bytes for every order of arrival. It rejects an answer that it
 //! cannot read, or for which it has no memory. A rejected answer changes nothing, and its shard is reported as failed.
 //!
-//! **Trees.** A result has the same structure as the answers, so an inner node is a leaf to its parent. Some results
-//! cannot be merged further, such as the page of a `top_k`, a rounded sum or the winner of a `majority`. An inner node
-//! therefore sends its state ([`MergeAccumulator::partial`]), which its parent receives as a nested [`ShardAnswer`].
-//! `merge(merge(a, b), c)` equals `merge(a, b, c)`. `concat`, `first` and equal elements follow the order of the shards
-//! in the map, at each level.
+//! **Trees.** A result has the same structure as the answers, so an inner node is a leaf to its parent. Some results cannot be
+//! merged further, such as one page of a `top_k`, the largest groups of a `group_by`, or the winner of a `majority`. An inner
+//! node therefore sends its state ([`MergeAccumulator::partial`]), which its parent receives as a nested [`ShardAnswer`].
+//! `merge(merge(a, b), c)` equals `merge(a, b, c)`. At each level, the order of the shards in the map determines the results of
+//! `concat` and `first`, and breaks ties between equal elements.
 //!
 //! **Memory.** `merge_bytes` limits the state. The answer that exceeds it is rejected with [`Reason::MergeBytes`].
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
@@ -144,7 +144,7 @@ pub enum MergeFailure {
     /// The answers contradict each other, or no result can be derived from them.
     #[error("{0}")]
     NoResult(String),
-    /// A merge container did not respond in time.
+    /// A merge container, which is a merger in a separate service, did not respond in time.
     #[error("the merge container {0} did not respond in time: raise reserve_ms, which is its time")]
     Timeout(String),
     /// A merge container failed.

@@ -1,7 +1,7 @@
 //! Numbers of any size and precision, as JSON allows them.
 //!
 //! A double cannot distinguish 1720000000000000000 from 1720000000000000001. Numbers are therefore compared by their exact
-//! value, and added exactly, so that a sum does not depend on the order of the answers or on the tree.
+//! value, and added exactly, so that a sum does not depend on the order of the answers or on the shape of the tree of roots.
 
 use super::RejectedAnswer;
 use num_bigint::BigInt;
@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::fmt;
 
-/// The longest text of a number in bytes, which is longer than that of any [`Sum`].
+/// The maximum length of the text of a number in bytes. The text of every [`Sum`] is shorter.
 pub(super) const TEXT_MAX: usize = 4_096;
 /// The largest number of digits before the decimal point of a [`Sum`], and after it.
 const DIGITS_MAX: u32 = 1_000;
@@ -23,8 +23,8 @@ struct Parts<'a> {
 }
 
 impl<'a> Parts<'a> {
-    /// Splits the text of a JSON value. `None` for another value than a number, and for a number that is too long or
-    /// has an exponent of more than 32 bits.
+    /// Splits the text of a JSON value. Returns `None` if the value is not a number, is too long, or has an exponent of more
+    /// than 32 bits.
     fn read(text: &'a str) -> Option<Self> {
         let rest = text.strip_prefix('-').unwrap_or(text);
         if text.len() > TEXT_MAX || !rest.starts_with(|c: char| c.is_ascii_digit()) {
@@ -50,7 +50,7 @@ impl<'a> Parts<'a> {
 pub(super) struct Decimal {
     negative: bool,
     magnitude: i64,
-    /// The digits without zeros at both ends. Zero has none.
+    /// The digits without leading and trailing zeros. The number zero has no digits.
     digits: Box<str>,
 }
 
@@ -60,7 +60,7 @@ impl Decimal {
         let parts = Parts::read(text)?;
         let all = parts.digits();
         let digits = all.trim_start_matches('0');
-        // Minus zero is zero, and below every positive number.
+        // Minus zero equals zero. Zero gets the lowest magnitude, so that it sorts below every positive number.
         let zero = digits.is_empty();
         let point = i64::try_from(digits.len()).ok()? - i64::try_from(parts.fraction.len()).ok()?;
         Some(Self {
@@ -98,7 +98,7 @@ impl PartialOrd for Decimal {
 }
 
 impl fmt::Display for Decimal {
-    /// Writes the same text for equal numbers, and whole numbers as usual.
+    /// Writes the same text for equal numbers. An integer with at most 40 trailing zeros is written without an exponent.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             magnitude, digits, ..
@@ -121,7 +121,7 @@ pub(super) struct Sum {
 }
 
 impl Sum {
-    /// Reads the text of a JSON value. `None` for another value than a number, and for one with too many digits.
+    /// Reads the text of a JSON value. Returns `None` if the value is not a number or has too many digits.
     pub(super) fn read(text: &str) -> Option<Self> {
         let parts = Parts::read(text)?;
         let mantissa: BigInt = parts.digits().parse().ok()?;
@@ -162,7 +162,7 @@ impl Sum {
         )))
     }
 
-    /// Returns the mantissa for a larger fraction.
+    /// Returns the mantissa of this sum with `fraction` decimal places, which must be at least as many as it has.
     fn scaled(&self, fraction: u32) -> Cow<'_, BigInt> {
         match fraction - self.fraction {
             0 => Cow::Borrowed(&self.mantissa),

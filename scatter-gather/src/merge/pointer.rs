@@ -1,7 +1,7 @@
 //! JSON pointers (RFC 6901) to members of objects.
 //!
-//! A pointer also defines the structure of the result, which an array index cannot. Therefore each token is the name of
-//! a member.
+//! A merger also uses its pointer to build the objects around its result, which is not possible with an array index. Therefore
+//! each token of a pointer is the name of a member.
 
 use super::json;
 use serde::de::Error as _;
@@ -41,12 +41,12 @@ impl Pointer {
         &self.tokens
     }
 
-    /// Returns whether one place contains the other, so that a document cannot have separate values at both.
+    /// Returns whether one pointer is a prefix of the other, so that a document cannot have separate values at both.
     pub fn overlaps(&self, other: &Self) -> bool {
         self.tokens.starts_with(&other.tokens) || other.tokens.starts_with(&self.tokens)
     }
 
-    /// Returns the text of a document with the JSON text `value` at this place.
+    /// Returns the text of a document with the JSON text `value` at this pointer.
     pub(super) fn wrap(&self, value: &str) -> String {
         let names = self.tokens.iter().map(|t| t.len() + 8).sum::<usize>();
         let mut text = String::with_capacity(value.len() + names);

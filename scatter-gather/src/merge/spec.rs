@@ -175,7 +175,7 @@ impl MergeSpec {
         self.fold().map_or(Ok(()), |fold| fold.check())
     }
 
-    /// Returns the state without answers. Returns `None` for a merge container, which keeps its own state.
+    /// Returns the initial state of the merger. Returns `None` for a merge container, which keeps its own state.
     pub(super) fn fold(&self) -> Option<Box<dyn AnyFold>> {
         Some(match self.clone() {
             Self::Concat(options) => Box::new(Concat::new(options)),

@@ -1,8 +1,8 @@
 //! `top_k`: returns the best elements of the arrays of all shards.
 //!
-//! At most `k + offset` elements are kept. They are ordered by score, key, shard and position, so that elements with
-//! equal scores have the same order for every order of arrival. With a key, only the best of the elements with the same
-//! key counts.
+//! At most `k + offset` elements are kept. They are ordered by score, key, shard and position, so that elements with equal
+//! scores have the same order for every order of arrival. If the option `key` is set, only the best element for each key
+//! counts.
 
 use super::fold::Fold;
 use super::number::Decimal;
@@ -78,7 +78,7 @@ struct Rank {
     position: usize,
 }
 
-/// An element of the next state: a current one by its position, or a new one.
+/// An element to keep after an answer is merged: the position of an element that is already kept, or a new element.
 pub(super) enum Pick {
     Kept(usize),
     New(Entry),
@@ -205,7 +205,7 @@ impl Fold for TopK {
         let sizes = all.iter().map(|(_, (rank, element))| size(rank, element));
         let bytes = sizes.sum();
         let page: Vec<usize> = all.into_iter().map(|(at, _)| at).collect();
-        // Only the elements of the page are copied.
+        // Only the new elements that are kept are copied.
         let mut new: Vec<_> = new.into_iter().map(Some).collect();
         let picks = page.into_iter().filter_map(|at| {
             let Some(at) = at.checked_sub(self.kept.len()) else {

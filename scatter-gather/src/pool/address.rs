@@ -1,8 +1,8 @@
 //! URLs of leaves, and addresses that are never called.
 //!
-//! A definition may come over the API. It must not give access to services that only the container can reach. The
-//! addresses where clouds serve metadata and credentials are therefore rejected when a definition is read, and again
-//! for each connection after its name has been resolved.
+//! A definition may come over the API. Its author must not gain access to services that only this process can reach. The
+//! addresses where clouds serve metadata and credentials are therefore rejected when a definition is read, and again for each
+//! connection after its name has been resolved.
 
 use http::uri::PathAndQuery;
 use std::fmt;
@@ -37,7 +37,7 @@ pub struct LeafUrl {
 pub struct UrlError {
     /// The URL without a credential, cut to 100 characters.
     pub url: String,
-    /// The problem, which completes the sentence.
+    /// The problem, worded as a predicate that follows the URL in the message.
     pub problem: String,
 }
 
@@ -119,7 +119,7 @@ impl LeafUrl {
         self.port
     }
 
-    /// Returns the prefix of all paths, which is empty or does not end with a slash.
+    /// Returns the prefix of all paths. It may be empty, and never ends with a slash.
     pub fn base(&self) -> &str {
         &self.path
     }
@@ -131,7 +131,7 @@ impl LeafUrl {
         } else {
             &self.path
         };
-        // The URL was parsed with this path.
+        // This cannot fail, because `parse` has checked the path.
         path.parse()
             .unwrap_or_else(|_| PathAndQuery::from_static("/"))
     }
@@ -164,13 +164,13 @@ impl fmt::Display for LeafUrl {
     }
 }
 
-/// Returns why a host must not be called, if so.
+/// Returns the reason why a host must not be called, or `None` if it is allowed.
 fn refused_host(host: &str) -> Option<&'static str> {
     let name = host.trim_end_matches('.');
     if METADATA_NAMES.contains(&name) {
         return Some("is a metadata service: name a leaf");
     }
-    // Resolvers accept numbers as addresses that the parser rejects: 0xa9fea9fe, 2852039166, 169.254.1.
+    // Resolvers accept numeric forms of addresses that `IpAddr` does not parse, such as 0xa9fea9fe, 2852039166, 169.254.1.
     let numeric = name
         .rsplit('.')
         .next()
@@ -182,7 +182,8 @@ fn refused_host(host: &str) -> Option<&'static str> {
     }
 }
 
-/// Returns why an address must not be called, if so. Leaves may be on loopback and private networks.
+/// Returns the reason why an address must not be called, or `None` if it is allowed. Leaves may be on loopback and private
+/// networks.
 pub(super) fn refused_address(address: IpAddr) -> Option<&'static str> {
     const METADATA: &str =
         "is link-local or belongs to a metadata service: use an address of the leaf's network";
@@ -206,7 +207,7 @@ pub(super) fn refused_address(address: IpAddr) -> Option<&'static str> {
     }
 }
 
-/// Returns the IPv4 address that a gateway or the system takes from an IPv6 address.
+/// Returns the IPv4 address that is embedded in an IPv6 address, to which a gateway or the OS may send the packets.
 fn embedded(address: Ipv6Addr) -> Option<Ipv4Addr> {
     let (high, low) = match address.segments() {
         // IPv4-compatible and IPv4-mapped (RFC 4291), IPv4-translated (RFC 2765), NAT64 (RFC 6052 and 8215), ISATAP

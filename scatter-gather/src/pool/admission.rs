@@ -1,7 +1,7 @@
-//! The limits of the process over all requests.
+//! Admission control: the limits on the calls in flight and on the memory of answers, which all requests of a process share.
 //!
-//! A request is admitted or rejected as a whole, before its first call. Half a fan-out is of no use, and a queue in
-//! front of the leaves would only make everything late.
+//! A request is admitted or rejected as a whole, before its first call. A request that can call only some of its shards is of
+//! no use, and a queue in front of the leaves would only make everything late.
 
 use super::CallError;
 use crate::gather::Reason;
@@ -10,16 +10,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// When a rejected client may try again.
+/// The delay after which a rejected client may retry.
 const RETRY_AFTER_MS: u64 = 100;
 
-/// The limits.
+/// The limits for all requests together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AdmissionCaps {
-    /// The number of calls at the same time. An admitted request counts with all its shards.
+    /// The maximum number of calls in flight. An admitted request counts one call for each of its shards, up to its
+    /// `limits.calls`.
     pub calls: u32,
-    /// The answers in memory in bytes.
+    /// The maximum size of all answers in memory, in bytes.
     pub bytes: u64,
 }
 
@@ -33,13 +34,13 @@ impl Default for AdmissionCaps {
     }
 }
 
-/// The calls and answers of the process, or the answers of one request.
+/// Counts the calls in flight and the memory of answers for the process, or only the memory of answers for one request.
 #[derive(Debug)]
 pub struct Admission {
     caps: AdmissionCaps,
     free_calls: Arc<Semaphore>,
     bytes: AtomicU64,
-    /// For one request: the process, which also counts its answers.
+    /// If this belongs to a request, the `Admission` of the process, which counts the same answers.
     process: Option<Arc<Self>>,
 }
 
@@ -127,7 +128,7 @@ impl Admission {
         }
     }
 
-    /// Returns the request, if this is one, and the process.
+    /// Returns this `Admission` and, if it belongs to a request, also that of the process.
     fn levels(&self) -> impl Iterator<Item = &Self> {
         std::iter::successors(Some(self), |level| level.process.as_deref())
     }

@@ -11,20 +11,20 @@ use hyper::body::{Body as _, Incoming};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A call. A clone copies no text.
+/// A request to a leaf or a merge container. Clones share the path, the headers and the body.
 #[derive(Clone, Debug)]
 pub struct Call {
     /// The method.
     pub method: Method,
     /// The path and query at the target.
     pub path: PathAndQuery,
-    /// The headers of HTTP without `Host`. `Content-Length` is added if it is absent.
+    /// The HTTP headers, without `Host`. `Content-Length` is added if it is absent.
     pub headers: Arc<HeaderMap>,
     /// The body.
     pub body: Bytes,
-    /// The longest response in bytes.
+    /// The maximum size of the response body in bytes.
     pub reply_bytes: u64,
-    /// The memory for all answers of the request. Absent: that of the process.
+    /// The memory limit for all answers of the request. If it is `None`, only the limit of the process applies.
     pub room: Option<Arc<Admission>>,
     /// The time that is left, for gRPC and for leaves of this process. Over HTTP it is a header.
     pub remaining: Option<Duration>,
@@ -93,7 +93,7 @@ pub struct Reply {
     pub body: Bytes,
     /// The trailers.
     pub trailers: Option<HeaderMap>,
-    /// The memory of the body.
+    /// The reservation for the memory of the body.
     pub reserved: ReservedBytes,
 }
 
@@ -223,7 +223,7 @@ struct Whole {
     announced: Option<usize>,
 }
 
-/// The largest allocation before the bytes arrive, so that a false `Content-Length` takes little memory.
+/// The largest allocation before the bytes arrive, so that an incorrect `Content-Length` takes little memory.
 const ROOM_FIRST: usize = 2 << 20;
 
 impl Whole {

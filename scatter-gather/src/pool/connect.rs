@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio_util::either::Either;
 
-/// A connector without TLS, which cannot exist.
+/// A placeholder for builds without TLS. It has no values.
 #[cfg(not(feature = "tls"))]
 #[derive(Clone, Debug)]
 pub(crate) enum Connector {}
@@ -90,7 +90,8 @@ impl ConnectOptions {
     }
 }
 
-/// Connects to the first address that responds. Each address is checked, because a name can have any.
+/// Connects to the first address that responds. Each address is checked first, because a name can resolve to a forbidden
+/// address.
 async fn tcp(addresses: Vec<SocketAddr>, port: u16) -> io::Result<TcpStream> {
     let mut last = io::Error::new(io::ErrorKind::NotFound, "no address");
     for mut address in addresses {
@@ -102,7 +103,7 @@ async fn tcp(addresses: Vec<SocketAddr>, port: u16) -> io::Result<TcpStream> {
         }
         match TcpStream::connect(address).await {
             Ok(stream) => {
-                // An error means that the socket fails anyway.
+                // If this fails, the socket is broken and the next operation reports it.
                 let _ = stream.set_nodelay(true);
                 return Ok(stream);
             }

@@ -1,7 +1,7 @@
 //! Calls over HTTP/1.1, one at a time on each connection.
 //!
-//! If a call is cancelled, a task reads the rest of its response, so that the connection can be used again. A long or
-//! slow rest closes the connection.
+//! If a call is cancelled, a task reads the rest of its response, so that the connection can be used again. If the rest is too
+//! long or too slow, the connection is closed instead.
 
 use super::admission::Admission;
 use super::call::{CallError, Reply, read};
@@ -27,10 +27,10 @@ const CONNECTIONS_MAX: usize = 256;
 const IDLE_CONNECTIONS_MAX: usize = 32;
 /// How long an idle connection is kept.
 const IDLE_MAX: Duration = Duration::from_secs(15);
-/// The longest rest of a response that is read to keep a connection.
+/// The limits on the size and the time for reading the rest of a cancelled call's response.
 const DRAIN_BYTES_MAX: usize = 16 << 10;
 const DRAIN_TIME_MAX: Duration = Duration::from_millis(50);
-/// How long an idle connection may take to become ready, which needs one run of its task.
+/// How long an idle connection may take to become ready, which requires that its task runs once.
 const READY_WITHIN: Duration = Duration::from_millis(20);
 /// The largest number of interim responses (1xx). An endless sequence would occupy a thread of the runtime.
 const INTERIM_MAX: u32 = 16;
@@ -137,7 +137,7 @@ impl H1 {
             let sent = tokio::select! {
                 biased;
                 () = interim.notified() => {
-                    // Without a reader, the connection closes.
+                    // Dropping the sender and the pending response closes the connection.
                     exchange.open = None;
                     let detail = format!("the leaf sent {INTERIM_MAX} interim responses");
                     return Err(CallError::new(Reason::Malformed, detail));
@@ -156,7 +156,7 @@ impl H1 {
     }
 }
 
-/// Returns what is notified when the response to a request has too many interim responses.
+/// Returns a `Notify` that fires when `request` has received too many interim responses.
 fn limit_interim(request: &mut Request<Full<Bytes>>) -> Arc<Notify> {
     let (count, limit) = (AtomicU32::new(0), Arc::new(Notify::new()));
     let reached = Arc::clone(&limit);
@@ -168,7 +168,7 @@ fn limit_interim(request: &mut Request<Full<Bytes>>) -> Arc<Notify> {
     limit
 }
 
-/// The part of an exchange that has not arrived.
+/// The part of a response that has not arrived yet: all of it, or its body.
 enum Rest {
     Response(Pin<Box<dyn Future<Output = SendResult> + Send>>),
     Body(Box<Response<Incoming>>),

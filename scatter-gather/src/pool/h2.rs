@@ -1,8 +1,8 @@
 //! Calls over HTTP/2, many at the same time on a few connections.
 //!
-//! A connection has one lock and one TCP window, so a busy host gets several. The peer and the `h2` crate tolerate only
-//! a limited number of reset streams on a connection (CVE-2023-44487). Each connection therefore counts its resets.
-//! Before it reaches the limit, it gets no more calls, finishes those in flight, and closes, while another one replaces
+//! A connection has one lock and one TCP window, so a busy host gets several. The peer and the `h2` crate tolerate only a
+//! limited number of reset streams on a connection (CVE-2023-44487). Each connection therefore counts its resets. Before it
+//! reaches the limit, it is *retired*: it gets no more calls, finishes those in flight, and closes. A new connection replaces
 //! it.
 
 use super::admission::Admission;
@@ -26,16 +26,16 @@ use std::time::Duration;
 const CONNECTIONS_MAX: usize = 4;
 /// The number of calls at which a connection is busy.
 const CALLS_COMFORTABLE: u32 = 32;
-/// The number of resets after which a connection is retired: half of what `h2` tolerates, and enough that less than one
-/// per cent of the calls need a new connection.
+/// The number of resets after which a connection is retired. It is half of what `h2` tolerates, and high enough that less than
+/// one percent of the calls need a new connection.
 const RESETS_MAX: u32 = 512;
-/// The number of reset streams that are remembered, so that their late frames are no error.
+/// The number of reset streams that are remembered, so that frames that arrive for them later do not cause an error.
 const RESETS_REMEMBERED: usize = 1_024;
-/// The flow-control windows. Each stream may fill its window before the response is read. Leaves are near, and 256 KiB
-/// allow 250 MB/s with a round trip of one millisecond.
+/// The flow-control windows. Each stream may fill its window before the response is read. Leaves are usually on a nearby
+/// network, and 256 KiB allow 250 MB/s with a round trip of one millisecond.
 const STREAM_WINDOW: u32 = 256 << 10;
 const CONNECTION_WINDOW: u32 = 8 << 20;
-/// A lost peer is detected after the interval and the timeout.
+/// A lost peer is detected after the sum of this interval and `PING_TIMEOUT`.
 const PING_EVERY: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -141,14 +141,14 @@ impl H2 {
         }
         let best = all.iter().min_by_key(|connection| calls(connection))?;
         if all.len() < CONNECTIONS_MAX {
-            // The task connects for the calls to come.
+            // A background task opens the connection for later calls.
             drop(self.connect());
         }
         Some(Arc::clone(best))
     }
 
-    /// Opens a connection, unless this is in progress. The task continues if no call waits for it, and its error is
-    /// that of all waiting calls, so that a dead host costs one timeout and not one for each call.
+    /// Opens a connection in a separate task, unless such a task is already in progress. The task continues even if no call
+    /// waits for it. All waiting calls receive its error, so that a dead host costs one timeout and not one for each call.
     fn connect(&self) -> Connecting {
         let connecting = self.connecting.lock();
         let mut connecting = connecting.unwrap_or_else(PoisonError::into_inner);
@@ -219,7 +219,7 @@ impl H2 {
     }
 }
 
-/// A call on a connection. A call that is dropped before it has finished is a reset.
+/// A call on a connection. A call that is dropped before it has finished counts as a reset stream.
 struct Stream {
     connection: Arc<Connection>,
     finished: bool,

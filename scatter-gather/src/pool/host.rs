@@ -55,12 +55,12 @@ impl fmt::Debug for Hosts {
 }
 
 impl Hosts {
-    /// Returns no hosts. `admission` counts the answers.
+    /// Creates an empty set of hosts. `admission` counts the memory of their answers.
     pub fn new(admission: Arc<Admission>) -> Arc<Self> {
         Self::with(admission, Arc::new(SystemResolver::default()), None)
     }
 
-    /// Returns no hosts, with a resolver and a connector for `https://`.
+    /// Creates an empty set of hosts with a resolver and a connector for `https://`.
     pub(crate) fn with(
         admission: Arc<Admission>,
         names: Arc<dyn Resolve>,
@@ -74,7 +74,7 @@ impl Hosts {
         })
     }
 
-    /// Returns no hosts, with the certificate authorities for `https://`.
+    /// Creates an empty set of hosts with the certificate authorities for `https://`.
     ///
     /// # Errors
     /// A file that cannot be used.
@@ -97,12 +97,12 @@ impl Hosts {
         &self.names
     }
 
-    /// Returns what counts the answers.
+    /// Returns the admission control of the process.
     pub fn admission(&self) -> &Arc<Admission> {
         &self.admission
     }
 
-    /// Makes a leaf of this process the host of a URL, as long as the returned host exists.
+    /// Registers a leaf of this process as the host of a URL. The registration lasts as long as the returned host exists.
     pub(crate) fn put_local(
         &self,
         url: &LeafUrl,
@@ -163,7 +163,7 @@ impl Host {
         let host_header = HeaderValue::from_str(&authority);
         Self {
             local,
-            // An authority is also a valid header.
+            // This cannot fail, because an authority is also a valid header value.
             host_header: host_header.unwrap_or_else(|_| HeaderValue::from_static("leaf")),
             authority: Authority::try_from(authority).ok(),
             protocol: match protocol {
@@ -188,7 +188,7 @@ impl Host {
         self.h1.connections() + self.h2.connections()
     }
 
-    /// Returns the number of all connections since the start.
+    /// Returns the total number of connections that have been opened.
     pub fn connected(&self) -> u64 {
         self.h1.connected() + self.h2.connected()
     }

@@ -1,4 +1,5 @@
-//! A merger in a separate container, in any language: `POST /merge`, or `quorate.scatter.v1.Merge` over gRPC.
+//! The client of a *merge container*, which is a merger that runs as a separate service and can be written in any language. It
+//! serves `POST /merge`, or `quorate.scatter.v1.Merge` over gRPC.
 //!
 //! The whole answers are stored until all shards have an outcome. Then one call sends them in the order of the shards.
 //! Over HTTP, each is a JSON line. Over gRPC, they are the messages of a stream. A successful response is the result.
@@ -30,9 +31,9 @@ pub struct MergeClient {
     pub(crate) grpc: bool,
     /// Whether a failed call is repeated once.
     pub(crate) pure: bool,
-    /// The largest result.
+    /// The maximum size of the result in bytes.
     pub(crate) reply_bytes: u64,
-    /// Recognizes a fan-out that is its own merge container.
+    /// The value of the header `Quorate-Via`, with which a fan-out detects that it is its own merge container.
     pub(crate) via: Option<HeaderValue>,
 }
 

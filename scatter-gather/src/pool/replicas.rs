@@ -6,8 +6,9 @@ use crate::gather::{CallKind, Replica, ReplicaChoice, ReplicaSet, Share};
 use quorate_core::types::MonoInstant;
 use std::sync::Arc;
 
-/// A replica is preferred if its cost is below this share of that of the other. Averages decay with time, so two of
-/// them are never equal, and chance decides between replicas that are about equal.
+/// The second of two random replicas is chosen only if its cost is below this fraction of the first one's cost. The cost grows
+/// with the average latency and the calls in flight. Two averages are never exactly equal, so this margin keeps the choice
+/// random between similar replicas.
 const CLEARLY_BETTER: f64 = 0.95;
 
 /// The replicas of one shard.
@@ -27,8 +28,8 @@ impl Replicas {
         &self.targets
     }
 
-    /// Returns a replica that is not excluded: the cheaper of two random ones (Mitzenmacher 2001, "The power of two
-    /// choices"). Ejected replicas are offered if no other is left, but not for a hedge.
+    /// Returns a replica that is not excluded: the cheaper of two random ones (Mitzenmacher 2001, "The power of two choices").
+    /// Replicas that were ejected for their failures are offered if no other is left, but not for a hedge.
     pub fn choose(
         &self,
         excluded: ReplicaSet,
@@ -75,8 +76,8 @@ impl Replicas {
         })
     }
 
-    /// Updates the statistics, and ejects a replica that fails if another one is healthy. `late` is the quantile of the
-    /// latency after which a call is late.
+    /// Updates the statistics, and ejects each failing replica if another one is healthy. `late` is the quantile of the latency
+    /// after which a call may be hedged.
     pub fn upkeep(&self, late: Share) {
         self.upkeep_at(late, monotonic());
     }

@@ -1,7 +1,7 @@
-//! The addresses and services (SRV, RFC 2782) of names.
+//! Resolves DNS names to addresses, or to *services*, which are SRV records (RFC 2782).
 //!
-//! The system resolves addresses, so that `/etc/hosts` is used. It does not resolve services, so they come directly
-//! from the name servers in `/etc/resolv.conf` (feature `dns`).
+//! The OS resolves addresses, so that `/etc/hosts` is used. It does not resolve services, so they come directly from the name
+//! servers in `/etc/resolv.conf` (feature `dns`).
 
 use async_trait::async_trait;
 use std::io;
@@ -126,7 +126,7 @@ mod dns {
                     RData::SRV(service) => Some(service),
                     _ => None,
                 })
-                // A target that is the root means that there is no such service.
+                // The target `.` (the DNS root) means that there is no such service.
                 .filter(|service| !service.target.is_root())
                 .collect();
             let best = records.iter().map(|service| service.priority).min();

@@ -1,8 +1,10 @@
 //! One replica of one shard of one fan-out: its URL, its latency and its health.
 //!
-//! After five failures in a row, a replica is ejected for five seconds, and twice as long each time without a success
-//! in between. Then it returns, one failure away from the next ejection. [`super::Replicas`] never ejects the last
-//! replica of a shard.
+//! After five failures in a row, a replica is *ejected* for five seconds, which means that the balancer avoids it. Each further
+//! ejection without a success in between lasts twice as long, up to a minute. When a replica returns, a single failure ejects
+//! it again. [`super::Replicas`] ejects a replica only if another replica of its shard is healthy.
+//!
+//! A call is *late* when it has run long enough to be hedged.
 
 use super::address::LeafUrl;
 use super::call::{Call, CallError, Reply};
@@ -17,19 +19,20 @@ use std::time::Duration;
 
 /// The time constant of the moving average.
 const DECAY: Duration = Duration::from_secs(10);
-/// The latency of a failure, so that a replica that fails fast does not look fast.
+/// A failure raises the average latency to at least this value, so that a replica that fails fast does not look fast.
 const PENALTY_US: f64 = 1e6;
 const PENALTY_MAX_US: f64 = 60e6;
-/// The latency of a failure relative to the average.
+/// A failure multiplies the average latency by this factor, within the two limits above.
 const PENALTY_FACTOR: f64 = 10.0;
-/// The average of a new replica.
+/// The initial average latency of a new replica.
 const INITIAL_US: f64 = 1e3;
 /// The number of failures in a row that eject a replica, as in Envoy's outlier detection.
 const FAILURES_MAX: u32 = 5;
 /// The duration of the first ejection.
 const EJECTED_FOR: Duration = Duration::from_secs(5);
 const EJECTED_FOR_MAX: Duration = Duration::from_secs(60);
-/// A cancelled call is a failure if it took this long, and this many times the median.
+/// A cancelled call counts as a failure if it took longer than the average, at least `HUNG_MIN`, and at least `HUNG_FACTOR`
+/// times the median.
 const HUNG_MIN: Duration = Duration::from_millis(100);
 const HUNG_FACTOR: u32 = 10;
 
@@ -52,7 +55,7 @@ struct Stats {
     failures: u64,
     /// The moving average of the latency, including penalties for failures.
     average_us: f64,
-    /// When the average has changed.
+    /// When the average last changed.
     changed: MonoInstant,
     histogram: LatencyHistogram,
     /// Whether the histogram has changed since the quantiles were computed.
@@ -70,7 +73,7 @@ struct Stats {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TargetState {
     pub(super) health: TargetHealth,
-    /// The average latency, multiplied by the number of calls in flight.
+    /// The average latency, multiplied by the number of calls in flight plus one.
     pub(super) cost: f64,
     pub(super) p50: Duration,
     pub(super) late_after: Option<Duration>,
@@ -270,12 +273,13 @@ impl Stats {
         self.average_us * self.kept(now)
     }
 
-    /// Returns the weight of the average after the time since its last change.
+    /// Returns the factor by which the average has decayed since its last change.
     fn kept(&self, now: MonoInstant) -> f64 {
         (-now.saturating_duration_since(self.changed).as_secs_f64() / DECAY.as_secs_f64()).exp()
     }
 
-    /// Adds a latency to the average. A higher latency counts more.
+    /// Adds a latency to the average. A latency above the average moves the average halfway toward it, so that a slowdown shows
+    /// quickly.
     fn observe(&mut self, took: Duration, now: MonoInstant) {
         let took_us = took.as_secs_f64() * 1e6;
         let keep = if took_us > self.average_us {

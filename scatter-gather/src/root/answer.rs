@@ -32,7 +32,7 @@ pub struct Answer {
     pub status: u16,
     /// The numbers of shards and calls.
     pub report: GatherReport,
-    /// The time from the request to the last answer.
+    /// The time for which the request waited for its shards. It excludes the final step of the merger.
     pub elapsed: Duration,
     pub(super) record: RequestRecord,
 }
@@ -42,10 +42,10 @@ pub struct Answer {
 pub(super) struct RequestRecord {
     pub(super) fanout: Arc<Fanout>,
     pub(super) replicas: Arc<ReplicaMap>,
-    /// The called shards by their position in the map.
+    /// The positions in the map of the shards that this request calls.
     pub(super) shards: Vec<usize>,
     pub(super) started: MonoInstant,
-    /// By attempt.
+    /// The calls, indexed by attempt.
     pub(super) calls: Vec<CallRecord>,
     /// Descriptions of failed calls.
     pub(super) details: Vec<(AttemptId, String)>,

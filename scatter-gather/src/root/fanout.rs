@@ -21,7 +21,7 @@ use tokio::sync::OnceCell;
 
 /// The interval at which the health of the replicas is checked.
 const UPKEEP_EVERY: Duration = Duration::from_millis(250);
-/// The number of upkeeps between two resolutions of names: 5 s.
+/// The number of these intervals between two DNS lookups of the replicas, which makes 5 s.
 const RESOLVE_UPKEEPS: u32 = 20;
 /// The largest number of replicas of one shard that names may resolve to.
 const RESOLVED_MAX: usize = 64;
@@ -29,7 +29,7 @@ const RESOLVED_MAX: usize = 64;
 /// A fan-out of a [`super::Root`].
 pub struct Fanout {
     name: Name,
-    /// Identifies this fan-out in the requests that pass it.
+    /// Identifies this fan-out in the header `Quorate-Via`, which detects loops.
     pub(super) hop_id: String,
     spec: FanoutSpec,
     origin: Origin,
@@ -152,8 +152,8 @@ impl Fanout {
             let sources: Vec<ReplicaSource> = sources
                 .collect::<Result<_, _>>()
                 .map_err(|error| Error::invalid(error.to_string()))?;
-            // Names are resolved right after the start. Until then, a host stands for its addresses, and the services
-            // of a name are unknown.
+            // Names are resolved right after the start. Until then, a `dns+` name is used as a single replica, and a `srv+`
+            // name has no replicas.
             let urls = sources
                 .iter()
                 .filter(|s| s.discovery != Discovery::Services);
@@ -227,7 +227,7 @@ impl Fanout {
         &self.map
     }
 
-    /// Returns the shards by key.
+    /// Returns the table that maps keys to shards.
     pub(super) fn keys(&self) -> &Keys {
         &self.keys
     }
@@ -255,12 +255,12 @@ impl Fanout {
         &self.shards[shard].addressed
     }
 
-    /// Returns the present replicas.
+    /// Returns the current replicas.
     pub(super) fn replicas(&self) -> Arc<ReplicaMap> {
         Arc::clone(&self.replicas.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Returns the memory for the answers of one request.
+    /// Returns a new memory limit for the answers of one request.
     pub(super) fn room(&self) -> Arc<Admission> {
         let admission = self.hosts.admission();
         admission.request(self.spec.limits.request_bytes)
@@ -294,7 +294,7 @@ impl Fanout {
         shards.zip(self.replicas().shards.iter().cloned()).collect()
     }
 
-    /// Whether some replicas are still unknown, because services have not been resolved.
+    /// Whether some replicas are still unknown, because their SRV records have not been resolved.
     pub(super) fn is_unresolved(&self) -> bool {
         let services = |s: &Shard| s.sources.iter().any(|r| r.discovery == Discovery::Services);
         !self.resolved.initialized() && self.shards.iter().any(services)
@@ -416,7 +416,7 @@ async fn upkeep(fanout: Weak<Fanout>) {
     }
 }
 
-/// Returns the target of a URL, with its statistics if it is known.
+/// Returns the target of a URL, and reuses the one in `known`, with its statistics, if there is one.
 fn target(
     hosts: &Hosts,
     protocol: Protocol,
@@ -430,7 +430,8 @@ fn target(
     }
 }
 
-/// Returns the budgets. They stay if their part of the definition stays, so that a new definition does not refill them.
+/// Returns the budgets for hedges and retries. The previous ones are reused if `hedge` and `retry` are unchanged, so that a new
+/// definition does not refill them.
 fn budgets(spec: &FanoutSpec, before: Option<&Fanout>) -> (Arc<Budget>, Arc<Budget>) {
     if let Some(before) = before
         && before.spec.retry == spec.retry
@@ -492,7 +493,7 @@ impl RequestTemplate {
         self.path.is_none() && self.body.is_none() && self.headers.is_empty()
     }
 
-    /// Returns the additional headers. A value that is not allowed in a header is empty.
+    /// Returns the additional headers. A value that is not allowed in a header is replaced by an empty one.
     pub(super) fn headers(
         &self,
         values: &Values<'_>,

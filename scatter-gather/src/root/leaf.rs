@@ -34,12 +34,13 @@ pub(super) struct Outgoing<'a> {
     request: &'a ScatterRequest,
     method: Method,
     headers: HeaderMap,
-    /// The body, which some methods do not have.
+    /// The body. It is empty for methods without a body, such as `GET`.
     body: Bytes,
-    /// The headers of the previous call, with their deadline and priority. The first calls have the same ones.
+    /// The remaining milliseconds, the low-priority flag and the headers of the previous call. Calls that are sent together
+    /// share these headers.
     last: Option<(u64, bool, Arc<HeaderMap>)>,
     reply_bytes: u64,
-    /// The memory for answers that arrive at the same time.
+    /// The memory limit for answers that arrive at the same time.
     room: Arc<Admission>,
 }
 
@@ -55,7 +56,7 @@ impl<'a> Outgoing<'a> {
         let mut headers = headers(fanout, request, drops_body);
         headers.insert(forward::VIA, via);
         if has_content && spec.request.body.is_none() {
-            // Otherwise, hyper formats the length and enlarges the map for each call.
+            // Otherwise, hyper would format the length and grow the header map for each call.
             headers.insert(CONTENT_LENGTH, request.body.len().into());
         }
         let limit = spec.limits.reply_bytes;
@@ -71,7 +72,7 @@ impl<'a> Outgoing<'a> {
             },
             last: None,
             room: fanout.room(),
-            // An envelope is a third larger than its content, and lists leaves.
+            // An envelope needs a higher limit, because base64 adds a third to its content, and because it lists leaves.
             reply_bytes: match spec.leaves {
                 LeafKind::Nodes => limit.saturating_mul(2),
                 LeafKind::Http | LeafKind::Grpc => limit,
@@ -82,7 +83,7 @@ impl<'a> Outgoing<'a> {
     /// Returns the call to one replica of a shard.
     ///
     /// # Errors
-    /// A template that does not make a path.
+    /// The path for the leaf is not valid.
     pub(super) fn call(
         &mut self,
         shard: usize,
@@ -92,7 +93,7 @@ impl<'a> Outgoing<'a> {
     ) -> Result<Call, CallError> {
         let low_priority = kind == CallKind::Hedge;
         let (spec, request) = (self.fanout.spec(), self.request);
-        // Over HTTP, the leaf does not receive the shard.
+        // Only gRPC leaves and leaves in this process receive the ID and the key range of the shard as fields.
         let addressed = spec.leaves == LeafKind::Grpc || target.is_local();
         let mut call = Call {
             method: self.method.clone(),
@@ -142,7 +143,7 @@ impl<'a> Outgoing<'a> {
         Ok(call)
     }
 
-    /// Adds the keys of this shard for the node below.
+    /// Adds the request's keys that belong to this shard as headers, so that the inner node can select its own shards.
     fn add_keys(&self, shard: usize, call: &mut Call) {
         let headers = Arc::make_mut(&mut call.headers);
         for key in &self.request.keys {
@@ -171,7 +172,8 @@ impl<'a> Outgoing<'a> {
     }
 }
 
-/// Headers that some services take as another method or path than that of the request, which the routes allow.
+/// Headers with which some services let a client override the method or the path. They are not forwarded, because a client
+/// could use them to bypass the routes of the fan-out.
 const OVERRIDES: &[&str] = &[
     "x-http-method",
     "x-http-method-override",
@@ -180,7 +182,7 @@ const OVERRIDES: &[&str] = &[
     "x-rewrite-url",
 ];
 
-/// Returns the common headers of all calls. No header describes a body that is not sent.
+/// Returns the common headers of all calls. With `drops_body`, the body is not sent, so the `Content-` headers are omitted.
 fn headers(fanout: &Fanout, request: &ScatterRequest, drops_body: bool) -> HeaderMap {
     let mut headers = HeaderMap::with_capacity(request.headers.len() + 4);
     for (name, value) in forward::end_to_end(&request.headers) {
@@ -238,7 +240,7 @@ fn percent(key: &str) -> String {
     utf8_percent_encode(key, NON_ALPHANUMERIC).to_string()
 }
 
-/// Reads a response. Returns what it reports about itself, and the answer to merge.
+/// Reads a response. Returns the completeness that the leaf reports, and the answer to merge.
 pub(super) fn read(
     fanout: &Fanout,
     shard: usize,

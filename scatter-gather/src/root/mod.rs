@@ -33,7 +33,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 #[derive(Debug)]
 pub struct Root {
     hosts: Arc<Hosts>,
-    /// The token for the leaves of fan-outs from the file.
+    /// The token that is sent to the leaves of the fan-outs in `QUORATE_FANOUTS_FILE`.
     token: Option<BearerToken>,
     fanouts: RwLock<BTreeMap<Name, Arc<Fanout>>>,
 }
@@ -60,8 +60,8 @@ impl Root {
         Self::over(Hosts::with(Admission::new(caps), names, None), None)
     }
 
-    /// Returns a root with these connections and a token for the leaves of fan-outs from the file. Clients that define
-    /// fan-outs over the API must not receive this token.
+    /// Returns a root with these connections. `token` is sent only to the leaves of fan-outs from the file of definitions.
+    /// Otherwise, a client could obtain it by defining a fan-out over the API that calls the client's own server.
     pub fn over(hosts: Arc<Hosts>, token: Option<BearerToken>) -> Arc<Self> {
         Arc::new(Self {
             hosts,
@@ -75,7 +75,7 @@ impl Root {
         &self.hosts
     }
 
-    /// Returns the calls and bytes in flight.
+    /// Returns the admission control, which counts the calls in flight and the memory of answers.
     pub fn admission(&self) -> &Arc<Admission> {
         self.hosts.admission()
     }
@@ -100,13 +100,13 @@ impl Root {
     /// flight use the old definition. Needs a tokio runtime.
     ///
     /// # Errors
-    /// A definition that fails its check, a version that does not grow, a route of another fan-out, or a change over
-    /// the API of a fan-out from the file.
+    /// The definition is invalid, its version is not higher than the current one, another fan-out has one of its routes, or the
+    /// API tries to change a fan-out that the file defines.
     pub fn put(&self, name: &Name, spec: FanoutSpec, origin: Origin) -> Result<Arc<Fanout>, Error> {
         self.put_with(name, spec, origin, None)
     }
 
-    /// Defines a fan-out with a merger of this process instead of that of the definition.
+    /// Defines a fan-out like `put`. If `merger` is set, it replaces the merger of the definition.
     pub(crate) fn put_with(
         &self,
         name: &Name,

@@ -42,9 +42,10 @@ pub struct ScatterRequest {
     pub range: Option<(String, String)>,
     /// A shorter timeout than that of the fan-out.
     pub timeout: Option<Duration>,
-    /// Whether the nodes above allow hedges at this level.
+    /// Whether the roots above this one in a tree allow it to hedge.
     pub(crate) may_hedge: bool,
-    /// Whether the client is a node that merges the answer, and therefore needs the state instead of the result.
+    /// Whether the client is another root, which merges the answer and therefore needs the merger's state instead of its
+    /// result.
     pub(crate) nested: bool,
 }
 
@@ -83,11 +84,11 @@ impl ScatterRequest {
         self
     }
 
-    /// Adds the headers of an incoming request, and applies those for a root, such as `Quorate-Deadline-Ms` and
+    /// Adds the headers of an incoming request, and applies those that control a root, such as `Quorate-Deadline-Ms` and
     /// `Quorate-Key`. Headers that the request already has keep their values.
     ///
     /// # Errors
-    /// `invalid_argument` if a header for a root is malformed.
+    /// `invalid_argument` if one of these control headers is malformed.
     pub fn with_headers(mut self, mut headers: HeaderMap) -> Result<Self, Error> {
         if let Some(timeout) = deadline(&headers)? {
             self.timeout = Some(timeout);
@@ -122,10 +123,10 @@ impl ScatterRequest {
         Ok(self)
     }
 
-    /// Adds keys, and sets the range, of the shards to call.
+    /// Restricts the request to the shards of these keys or of this range. The keys are added to those that it already has.
     ///
     /// # Errors
-    /// Too many keys, or keys and a range.
+    /// The request has too many keys, or has both keys and a range.
     pub(crate) fn only(
         &mut self,
         keys: Vec<String>,
@@ -162,7 +163,7 @@ impl ScatterRequest {
         let refused = |error: crate::definition::KeyError| Error::invalid(error.to_string());
         if let Some((from, to)) = &self.range {
             match fanout.keys().shards(from, to) {
-                // All shards of a node belong to the range of its parent.
+                // An inner node without ranges calls all of its shards, because its parent has selected it for this range.
                 Err(crate::definition::KeyError::NoRanges) if self.nested => {}
                 found => return found.map_err(refused),
             }
@@ -179,7 +180,7 @@ impl ScatterRequest {
         Ok(shards)
     }
 
-    /// Returns the time of the request: that of the client, at most that of the definition.
+    /// Returns the timeout of the request, which is the shorter of the client's timeout and the definition's.
     pub(super) fn allowed(&self, fanout: &Fanout) -> Result<Duration, Error> {
         let most = Duration::from_millis(fanout.spec().timeout_ms);
         let allowed = self.timeout.map_or(most, |timeout| timeout.min(most));
@@ -196,7 +197,7 @@ impl ScatterRequest {
 /// The largest number of keys of one request.
 const KEYS_MAX: usize = 256;
 
-/// Returns the time that is left, by the header `Quorate-Deadline-Ms`.
+/// Returns the time that is left, according to the header `Quorate-Deadline-Ms`.
 pub(crate) fn deadline(headers: &HeaderMap) -> Result<Option<Duration>, Error> {
     let Some(value) = text(headers, "quorate-deadline-ms")? else {
         return Ok(None);

@@ -21,7 +21,8 @@ use quorate_core::types::MonoInstant;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The longest default reserve, which is a twentieth of the time.
+/// The *reserve* is the time before the deadline that is kept for merging and responding. By default, it is a twentieth of the
+/// timeout, up to this limit.
 const RESERVE_MAX: Duration = Duration::from_millis(50);
 
 impl Root {
@@ -166,7 +167,7 @@ impl<'a> Run<'a> {
         let shard = self.record.shards[call.shard.index()];
         let request = self.outgoing.call(shard, target, call.kind, call.remaining);
         async move {
-            // By reference: a value that moves within a future takes its memory twice.
+            // The request is borrowed, because a value that is moved within a future occupies memory twice.
             match &request {
                 Ok(request) => target.call(request, call.sent).await,
                 Err(error) => Err(error.clone()),

@@ -95,7 +95,7 @@ impl Builder {
         });
     }
 
-    /// Sets when an answer is good enough. By default, every shard must answer.
+    /// Sets the policy, which defines how many shards must answer. By default, every shard must answer.
     #[must_use]
     pub fn policy(self, policy: PolicySpec) -> Self {
         self.edit(|spec| spec.policy = policy)
@@ -133,7 +133,7 @@ impl Builder {
         self.edit(|spec| spec.timeout_ms = ms)
     }
 
-    /// Sets the time after which a call has failed.
+    /// Sets the time after which a call counts as failed.
     #[must_use]
     pub fn attempt_timeout(self, timeout: Duration) -> Self {
         let ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
@@ -198,7 +198,7 @@ impl Builder {
     /// Returns the fan-out.
     ///
     /// # Errors
-    /// A definition that cannot work, with the field.
+    /// The definition is invalid. The message names the field.
     ///
     /// # Panics
     /// Outside a tokio runtime.

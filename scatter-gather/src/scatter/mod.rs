@@ -33,7 +33,7 @@ pub struct Scatter {
 struct Inner {
     root: Arc<Root>,
     fanout: Arc<Fanout>,
-    /// The hosts of leaves in this process, which exist as long as these references.
+    /// The hosts of leaves in this process, which stay registered only as long as these references exist.
     _local: Vec<Arc<Host>>,
 }
 

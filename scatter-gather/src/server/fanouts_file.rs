@@ -1,4 +1,4 @@
-//! The file `QUORATE_FANOUTS_FILE` with definitions in JSON or TOML, by the name of the fan-out.
+//! The file `QUORATE_FANOUTS_FILE` maps the names of fan-outs to their definitions, in JSON or TOML.
 //!
 //! ```toml
 //! [search]
@@ -25,7 +25,7 @@ pub(super) struct Loaded {
     pub(super) text: String,
 }
 
-/// Reads a file and checks the definitions. Blocks.
+/// Reads a file and checks the definitions. This blocks the thread.
 pub(super) fn load(path: &Path) -> Result<Loaded, String> {
     let refuse = |problem: String| format!("{}: {problem}", path.display());
     let size = std::fs::metadata(path)
@@ -47,7 +47,7 @@ pub(super) fn load(path: &Path) -> Result<Loaded, String> {
 /// Returns the checked definitions of a file in TOML or JSON.
 ///
 /// # Errors
-/// A definition is invalid. The text names it.
+/// A definition is invalid. The error message names it.
 pub fn parse(text: &str, toml: bool) -> Result<BTreeMap<Name, FanoutSpec>, String> {
     // Some editors start a file with a byte order mark.
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);

@@ -8,10 +8,10 @@ use quorate_core::runtime::{ClusterInfo, Failure, StartContext, StartedService};
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Returns a gate in front of the leaf of the settings. It is ready even if the leaf is not.
+/// Returns a gate in front of the leaf that the setting `upstream` names. The gate is ready even if the leaf is not.
 ///
 /// # Errors
-/// No leaf, or one that must not be called.
+/// The setting is missing, or its URL must not be called.
 pub async fn gate(starting: StartContext) -> Result<StartedService, Failure> {
     let settings = &starting.settings;
     let Some(upstream) = &settings.upstream else {

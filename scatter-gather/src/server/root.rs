@@ -9,7 +9,8 @@ use crate::server::watch::{apply, watch};
 use quorate_core::runtime::{ClusterInfo, Failure, StartContext, StartedService};
 use std::sync::Arc;
 
-/// Returns a root with the definitions of `QUORATE_FANOUTS_FILE`, which it reloads on change, and those of its API.
+/// Returns a root that serves the fan-outs in `QUORATE_FANOUTS_FILE` and those that clients define over its API. It reloads the
+/// file when it changes.
 ///
 /// # Errors
 /// A file that cannot be used.

@@ -1,10 +1,11 @@
-//! The connections to leaves and roots by the settings, for a root, a gate and the command line.
+//! Creates the connection pool from the settings. Roots, gates and the command line use it to call leaves and roots.
 
 use crate::pool::{Admission, AdmissionCaps, Hosts, LeafUrl};
 use quorate_core::runtime::{Failure, Settings};
 use std::sync::Arc;
 
-/// Returns the connections with the TLS settings. They must be able to reach `url`, which the setting `field` contains.
+/// Returns a connection pool with the TLS settings. `url` is the name of a setting and the URL in it, which the pool must be
+/// able to call.
 ///
 /// # Errors
 /// Files that cannot be used, or `https://` without a certificate authority.

@@ -1,8 +1,8 @@
 //! Reloads the file of definitions when it changes.
 //!
-//! The file is read every second. This works for every way to replace a file: writing, renaming, or a link that
-//! Kubernetes moves. A file that fails its check changes nothing. The log, a metric and the reason of the readiness
-//! report it.
+//! The file is read every second. This works for every way to replace a file: writing, renaming, or switching a symbolic link,
+//! as Kubernetes does. A file that fails its check changes nothing. The failure appears in the log, in a metric, and in the
+//! field `reason` of the container's status.
 
 use super::fanouts_file::{Loaded, load};
 use crate::root::{Origin, Root};

@@ -23,7 +23,7 @@ pub trait Leaves: GatherHandler {
 /// Runs one request from `start` to its end.
 ///
 /// # Panics
-/// If the engine waits for nothing, which is a bug.
+/// If the engine has neither finished nor set a timer, which is a bug.
 pub fn drive(
     plan: Plan,
     start: MonoInstant,
@@ -31,9 +31,9 @@ pub fn drive(
     budgets: Budgets<'_>,
 ) -> Outcome {
     let mut gather = Gather::new(plan);
-    // By attempt.
+    // Indexed by attempt.
     let mut calls: Vec<LeafCall> = Vec::new();
-    // By attempt. `None` for a call that hangs, or has ended.
+    // Indexed by attempt. The entry of a call that hangs or has ended is `None`.
     let mut answers = Vec::new();
     let mut events: BinaryHeap<Reverse<(MonoInstant, AttemptId)>> = BinaryHeap::new();
     let mut timer = None;
@@ -60,7 +60,7 @@ pub fn drive(
             }
         }
         let due = timer.expect("the engine waits for a timer until the end");
-        // An answer at the time of a timer arrives before it.
+        // Skips the events of cancelled calls. An answer that is due at the same time as the timer arrives first.
         while let Some(&Reverse((at, attempt))) = events.peek()
             && answers[attempt.index()].is_none()
             && at <= due

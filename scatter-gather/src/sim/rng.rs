@@ -1,4 +1,4 @@
-//! A small generator whose every number follows from its seed: splitmix64.
+//! A small deterministic generator of random numbers (splitmix64).
 
 /// A stream of random numbers.
 #[derive(Clone, Debug)]
@@ -10,7 +10,8 @@ impl Rng {
         Self(seed)
     }
 
-    /// Returns a stream that depends on every part and on their order, for example of request, shard and replica.
+    /// Returns a stream whose seed depends on all `parts` and their order. The parts are, for example, the numbers of a
+    /// request, a shard and a replica.
     pub fn of(parts: &[u64]) -> Self {
         let mut rng = Self(0x9e37_79b9_7f4a_7c15);
         for part in parts {

@@ -26,7 +26,7 @@ const EXIT_DEAD: i32 = 65;
 
 /// Interval at which the progress file is read.
 const PROGRESS_EVERY: Duration = Duration::from_millis(250);
-/// Interval at which the checkpoint directory is examined. Each checkpoint is a write to the log.
+/// Interval at which the checkpoint directory is examined. Each checkpoint is a write to the replicated log.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(2);
 
 /// One attempt to run a job with the configured command.
@@ -38,7 +38,7 @@ pub(super) struct Attempt<'a> {
     pub(super) context: &'a Context,
 }
 
-/// Adds the failed step of the attempt to a failure.
+/// Returns a function that prefixes the error of a failure with the step that failed.
 fn failed_step(step: &str) -> impl FnOnce(Failure) -> Failure {
     move |failure| Failure {
         error: format!("{step}: {}", failure.error).into(),
@@ -46,8 +46,8 @@ fn failed_step(step: &str) -> impl FnOnce(Failure) -> Failure {
     }
 }
 
-/// Adds the failed step before the start of the command to a failure. The attempt does not count, because the cause is often
-/// this worker: its disk, or the directory of its blob store.
+/// Like `failed_step`, but for a step before the start of the command. The attempt does not count, because the cause is often
+/// local to this worker, such as its disk or the directory of its blob store.
 fn cannot_start(step: &str) -> impl FnOnce(Failure) -> Failure {
     move |failure| failed_step(step)(failure).uncounted()
 }
@@ -88,7 +88,8 @@ impl Attempt<'_> {
         let exit =
             exit.map_err(|error| Failure::new(format!("cannot wait for the command: {error}")))?;
         let Some(exit) = exit else {
-            // Many commands exit with 0 after SIGTERM, although they have not done their work.
+            // The command was stopped. Its exit code is ignored, because many commands exit with 0 after SIGTERM without
+            // finishing.
             self.save(&mut checkpoints, true).await;
             return Ok(Settlement::Release);
         };
@@ -114,7 +115,7 @@ impl Attempt<'_> {
         })
     }
 
-    /// Stores the output of a command, if there is a blob store. Without the log, the attempt is still reported.
+    /// Stores the output of a command, if there is a blob store. If this fails, the attempt is reported without the log.
     async fn store_log(&self, log: Vec<u8>, prefix: &str) -> Option<Box<Blob>> {
         let blobs = self.setup.blobs.as_ref().filter(|_| !log.is_empty())?;
         let stored = blobs.put(&format!("{prefix}.log"), log.into()).await;
@@ -125,7 +126,7 @@ impl Attempt<'_> {
     async fn prepare(&self, dir: &AttemptDir) -> Result<(), Failure> {
         let blobs = self.setup.blobs.as_ref();
         if let Some(blobs) = blobs {
-            // Otherwise, the outputs of the command may be lost.
+            // Checks the store before the command runs, because its outputs would be lost if they cannot be stored.
             let usable = blobs.check().await.map_err(Failure::from);
             usable.map_err(cannot_start("cannot use the blob store"))?;
         }
@@ -175,7 +176,7 @@ impl Attempt<'_> {
                 }
                 _ = look.tick() => tokio::select! {
                     () = self.report(&tail) => {}
-                    // The next call returns the same exit.
+                    // The next iteration handles the exit, because `wait` returns it again.
                     _ = process.wait(deadline) => {}
                     () = self.context.cancelled() => {}
                 },
@@ -183,7 +184,7 @@ impl Attempt<'_> {
                     let mut saving = pin!(self.save(checkpoints, false));
                     tokio::select! {
                         () = &mut saving => {}
-                        // The next call returns the same exit.
+                        // The next iteration handles the exit, because `wait` returns it again.
                         _ = process.wait(deadline) => saving.await,
                         () = self.context.cancelled() => {}
                     }
@@ -205,8 +206,8 @@ impl Attempt<'_> {
         }
     }
 
-    /// Saves the checkpoint if it changed. A failure is only logged, because it costs repeated work but not
-    /// correctness.
+    /// Saves the checkpoint if it changed. A failure is only logged, because a missing checkpoint causes repeated work but no
+    /// wrong result.
     async fn save(&self, checkpoints: &mut Checkpoints, last: bool) {
         // The queue accepts no checkpoint under an expired lease.
         if !self.context.is_valid() {

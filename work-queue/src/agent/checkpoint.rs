@@ -69,8 +69,8 @@ impl Checkpoints {
         }
     }
 
-    /// Returns the checkpoint to save, if the files changed since the last one. While the command runs, they must also
-    /// be unchanged since the last call. `last` skips this condition.
+    /// Returns the checkpoint to save, if the files changed since the last one. Unless `last` is set, the files must also be
+    /// unchanged since the previous call, because a running command may still be writing them.
     pub(crate) async fn changed(
         &mut self,
         blobs: Option<&Blobs>,

@@ -39,9 +39,9 @@ pub(crate) struct ProgressDisplay {
 #[derive(Debug)]
 pub(crate) struct Entry<'a> {
     board: &'a ProgressDisplay,
-    /// The job, with its file.
+    /// The text that identifies the job in log lines: its ID, its place in a batch, and the name of its first input file.
     name: String,
-    /// The file of the job, or the job, for the bar.
+    /// The text next to the bar: the name of the first input file, or else the job ID.
     title: String,
     bar: Option<ProgressBar>,
     began: Instant,
@@ -52,7 +52,7 @@ impl ProgressDisplay {
     pub(crate) fn new(display: DisplayMode) -> Self {
         let stderr = Destination::Stderr;
         let bars = (display == DisplayMode::Auto && stderr.is_terminal()).then(|| {
-            // Jobs do not wait for the terminal.
+            // Writes through `Destination`, so that a slow terminal does not block jobs.
             let terminal = Term::read_write_pair(io::stdin(), stderr);
             MultiProgress::with_draw_target(ProgressDrawTarget::term(terminal, DRAWS_PER_SECOND))
         });
@@ -182,7 +182,7 @@ fn thousandths(amount: f64) -> u64 {
     thousandths
 }
 
-/// Returns the progress for a terminal or a log. The command controls the texts.
+/// Returns the progress as one line that is safe for a terminal or a log, because its texts come from the command.
 fn text(progress: &Progress) -> String {
     on_one_line(&progress.to_string())
 }

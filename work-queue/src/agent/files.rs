@@ -63,15 +63,15 @@ pub(crate) fn prefix(lease: &Lease) -> String {
     format!("jobs/{}/{}", lease.job, lease.id.token())
 }
 
-/// Returns `PREFIX-NAME`, without the beginning of the name if the result would be too long for a file.
+/// Returns `PREFIX-NAME`. If that is too long for a file name, the beginning of `name` is cut off.
 fn prefixed(prefix: &str, name: &str) -> String {
     let excess = (prefix.len() + 1 + name.len()).saturating_sub(NAME_BYTES_MAX);
     let end = (excess..).find_map(|start| name.get(start..));
     format!("{prefix}-{}", end.unwrap_or_default())
 }
 
-/// Returns the file names of the outputs of a job, which are the last parts of their names in the blob store. The index of
-/// the job in its batch comes first, as in the directory of a join.
+/// Returns the file names of the outputs of a job, which are the last segments of their names in the blob store. If `index` is
+/// given, each name is prefixed with this index of the job in its batch, as in the input directory of a join job.
 pub fn output_names(outputs: &[Blob], index: Option<u32>) -> Vec<String> {
     let mut taken = BTreeSet::new();
     let names = outputs.iter().enumerate();
@@ -84,13 +84,13 @@ pub fn output_names(outputs: &[Blob], index: Option<u32>) -> Vec<String> {
         .collect()
 }
 
-/// Returns the file name of an input, which is its name in the blob store. If another input has the same, its index comes
-/// first.
+/// Returns the file name of an input, which is the last segment of its name in the blob store. If that name is already taken, it
+/// is prefixed with `index`.
 pub(crate) fn input_name(uri: &str, index: usize, taken: &mut BTreeSet<String>) -> String {
     let path = url_path(uri);
     let path = path.as_deref().unwrap_or(Path::new(uri)).to_string_lossy();
     let segment = path.rsplit('/').next().unwrap_or_default();
-    // No file name can contain it, so the blob store rejects the reference.
+    // A file name cannot contain NUL. The blob store rejects such a reference later.
     let plain = segment.replace('\0', "");
     let mut prefix = index.to_string();
     let plain = match plain.as_str() {
@@ -99,7 +99,7 @@ pub(crate) fn input_name(uri: &str, index: usize, taken: &mut BTreeSet<String>) 
         _ => plain,
     };
     let mut name = plain.clone();
-    // The prefix becomes longer, so that each name is new.
+    // The prefix grows in each iteration, so that the loop finds a free name.
     while !taken.insert(name.clone()) {
         name = prefixed(&prefix, &plain);
         prefix = format!("{index}-{prefix}");
@@ -122,7 +122,7 @@ pub(crate) async fn fetch_inputs(
     Ok(())
 }
 
-/// Fetches a blob before the command starts. A part of it is never used, because the directory is removed after a failure.
+/// Fetches a blob before the command starts. A partial file is never used, because the directory is removed after a failure.
 pub(crate) async fn fetch(
     blobs: &Blobs,
     blob: &Blob,
@@ -371,7 +371,7 @@ fn list_blocking(dir: &Dir, folder: &str, max: usize) -> Result<Vec<LocalFile>, 
         }
         let here = format!("{folder}/{prefix}");
         let entries = dir.dir(&here);
-        // With more entries, one of the two limits is exceeded.
+        // This number of entries is enough to exceed either `max` or `DIRECTORIES_MAX`, so further ones need not be read.
         let entries = entries.and_then(|dir| dir.entries(max + DIRECTORIES_MAX + 1));
         for entry in entries.map_err(io_failure(&here))? {
             let name = String::from_utf8_lossy(&entry.name);

@@ -1,9 +1,14 @@
 //! Runs a job by sending a POST request to an endpoint of the application next to the agent.
 //!
-//! The body is the payload, and headers contain the metadata. 2xx completes the job with the body as the result. 429
-//! and 503 return the job to the queue, for `Retry-After` seconds if given, as does an application that does not accept
-//! connections. Any other 4xx makes the job dead, and everything else is a failed attempt. The endpoint must be on this host,
-//! because the agent is a sidecar and not a gateway.
+//! The body of the request is the payload, and its headers contain the metadata. The status of the response decides the outcome:
+//!
+//! - 2xx completes the job, with the body as the result.
+//! - 429 and 503 return the job to the queue, with a delay of `Retry-After` seconds if given. The job also returns if the
+//!   application does not accept the connection.
+//! - Any other 4xx makes the job dead.
+//! - Everything else is a failed attempt.
+//!
+//! The endpoint must be on this host, because the agent is a sidecar and not a gateway.
 
 use super::StartError;
 use crate::machine::{Completion, Failure, Lease, Settlement, limits};

@@ -17,18 +17,19 @@
 //! | `WORK_MANIFEST_FILE` | for a join job: file with one JSON line for each child, by index |
 //! | `WORK_FENCING_TOKEN` | fencing token, which is higher than that of every earlier attempt of the job |
 //! | `WORK_JOB_ID`, `WORK_ATTEMPT`, `WORK_QUEUE`, `WORK_BATCH_ID`, `WORK_BATCH_INDEX` | IDs and numbers of the job; the last two only for jobs of batches |
+//! | `WORK_SCHEDULE`, `WORK_TICK` | for a job of a schedule: the name of the schedule and the time of the tick |
 //! | `TRACEPARENT` | W3C trace context of the enqueuer, if any |
 //!
 //! Exit code 0 completes the job, 75 means that it cannot run now, and 65 that no attempt can succeed. Any other exit is a
 //! failed attempt. The exit code, the signal and the last 4 KiB of output are reported.
 //!
-//! After exit code 75, the job returns to the queue with a growing delay. This does not count towards `max_attempts` but as a
-//! release, of which a job can have 1,000. The same happens if the agent cannot start the command, for example because it
-//! cannot read the blob store.
+//! After exit code 75, the job returns to the queue with a growing delay. The attempt does not count towards `max_attempts`. It
+//! counts as a release, and a job is dead after 1,000 releases. The same happens if the agent cannot start the command, for
+//! example because it cannot read the blob store.
 //!
-//! When the command must stop (the lease was lost, the job was cancelled, the agent shuts down), its process group
-//! receives SIGTERM, and SIGKILL after a grace period or at the end of the lease. All processes that the command leaves
-//! are killed, including daemons. They also end if the agent is killed, and with their lease if the agent is paused; see
+//! When the command must stop (the lease was lost, the job was cancelled, the agent shuts down), its process group receives
+//! SIGTERM, and SIGKILL after a grace period or at the end of the lease. All processes that the command leaves behind are killed,
+//! including daemons. They are also killed if the agent is killed, or if their lease expires while the agent is paused; see
 //! [`supervisor`].
 
 mod attempt;
@@ -83,13 +84,13 @@ pub enum JobExecutor {
     Http(String),
 }
 
-/// How the agent uses the standard output of a command. Otherwise, it only reports the last 4 KiB of all output after a
-/// failure.
+/// How the agent uses the standard output of a command. By default, it is combined with standard error in the log of the attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StdoutUse {
-    /// It becomes the result of the job, unless the command writes `result.json`. Text that is not JSON becomes a JSON string.
+    /// The output becomes the result of the job, unless the command writes `result.json`. Text that is not JSON becomes a JSON
+    /// string.
     Result,
-    /// It becomes the standard output of the agent, which is in the log of a container.
+    /// The output goes to the standard output of the agent, and therefore to the log of its container.
     Log,
 }
 
@@ -123,15 +124,15 @@ pub struct Config {
     pub stdout: Option<StdoutUse>,
     /// JSON pointer (RFC 6901) to the total number of frames in the payload, for the progress of ffmpeg.
     pub progress_total: Option<String>,
-    /// The time limit of a shutdown. Running jobs can finish within at least half of it.
+    /// The time limit of a shutdown. Running jobs get at least half of it to finish.
     pub drain: Duration,
-    /// The time between SIGTERM and SIGKILL. It is shorter at a shutdown with a short `drain`.
+    /// The time between SIGTERM and SIGKILL. During a shutdown, it is at most a quarter of `drain`.
     pub grace: Duration,
     /// How the agent displays its jobs.
     pub display: DisplayMode,
     /// Command that starts the supervisor. `None` starts the current program.
     pub helper: Option<Helper>,
-    /// Receives whether the agent is connected to its queue.
+    /// The channel on which the agent reports whether it is connected to its queue.
     pub status: watch::Sender<ClusterInfo>,
 }
 
@@ -265,7 +266,8 @@ pub async fn run(
         .slots(config.slots)
         .provides(config.provides)
         .drain(drain)
-        // The engine drops a handler after its grace period. The handler itself must kill the command before.
+        // The engine drops a handler after its grace period. The margin lets the handler kill the command and save a checkpoint
+        // first.
         .grace(config.grace + STOP_MARGIN)
         .status(config.status)
         .shutdown(shutdown);
@@ -283,7 +285,7 @@ pub async fn run(
     }
 }
 
-/// The time for the last checkpoint after SIGKILL.
+/// The time that is reserved after SIGKILL for saving the last checkpoint.
 const STOP_MARGIN: Duration = Duration::from_secs(3);
 
 /// How the time of a shutdown is divided.
@@ -291,13 +293,13 @@ const STOP_MARGIN: Duration = Duration::from_secs(3);
 struct ShutdownTimes {
     /// Running jobs can finish within this time.
     drain: Duration,
-    /// The time between SIGTERM and SIGKILL after it.
+    /// The time between SIGTERM and SIGKILL for jobs that still run after `drain`.
     grace: Duration,
 }
 
 impl ShutdownTimes {
-    /// Leaves at least half of the time to running jobs, and a quarter to their last checkpoints if that is less than
-    /// [`STOP_MARGIN`].
+    /// Reserves [`STOP_MARGIN`] for the last checkpoints, and the configured grace period, but at most a quarter of the time for
+    /// each. Running jobs get the rest, which is at least half.
     fn new(config: &Config) -> Self {
         let quarter = config.drain / 4;
         let grace = config.grace.min(quarter);
@@ -328,8 +330,8 @@ fn setup(config: &Config, argv: &[OsString]) -> Result<Setup, StartError> {
     })
 }
 
-/// Returns the environment of the command, without the variables of the job. The agent's own variables can name its
-/// secrets.
+/// Returns the environment of the command, without the variables of the job. The command inherits only a few variables, because
+/// the others may reveal the agent's secrets.
 fn environment(config: &Config) -> Vec<(OsString, OsString)> {
     let inherited = |name: &str| Some((name.into(), std::env::var_os(name)?));
     let home = match &config.user {

@@ -1,4 +1,4 @@
-//! The command of an attempt, and the end of its output.
+//! Runs the command of an attempt, and captures the last part of its output.
 
 use super::StdoutUse;
 use crate::machine::limits;
@@ -21,7 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 /// that was started with sudo, can keep the pipe open.
 const OUTPUT_END_MAX: Duration = Duration::from_millis(500);
 
-/// The end of the output that is kept for the log of an attempt.
+/// Maximum size of the log of an attempt. If the output is longer, its last bytes are kept.
 const LOG_BYTES_MAX: usize = 1 << 20;
 
 /// A running command. All its processes are killed on drop.
@@ -32,7 +32,7 @@ pub(crate) struct Process {
     /// The standard output, if it is the result of the job.
     result: Option<Log>,
     readers: Vec<AbortOnDropHandle<()>>,
-    /// The end of the wait for the output, after the exit of the command.
+    /// The deadline for reading the remaining output. It is set when the command exits.
     output_until: Option<Instant>,
 }
 
@@ -51,7 +51,7 @@ impl Process {
         let mut pipe = |log: &Log| {
             let (output, input) = io::pipe()?;
             if let Isolation::User { uid, .. } = isolation {
-                // The command may open it again as /dev/stdout.
+                // The command must own the pipe, because it may open it again as /dev/stdout.
                 rustix::fs::fchown(&input, Some(Uid::from_raw(uid)), None)?;
             }
             let output = pipe::Receiver::from_owned_fd(output.into())?;
@@ -112,7 +112,7 @@ impl Process {
         self.wait(deadline).await
     }
 
-    /// Returns the end of the output.
+    /// Returns the last part of the output, for the report of a failure.
     pub(crate) fn log_tail(&self) -> String {
         self.log.tail(limits::LOG_TAIL_BYTES_MAX)
     }

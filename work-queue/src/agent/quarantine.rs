@@ -1,4 +1,4 @@
-//! Logs the quarantine of the agent, which would otherwise look like an empty queue.
+//! Logs when the queue quarantines this agent. Otherwise, a quarantine would look like an empty queue.
 
 use crate::machine::WorkerState;
 use crate::queue::Queue;
@@ -12,7 +12,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 pub(super) async fn log_changes(client: &Queue, queue: &str, worker: &str) -> Infallible {
     let mut logged = (WorkerState::Active, String::new());
     loop {
-        // The engine logs failures of the connection. A new worker is unknown until it has opened its session.
+        // Errors are ignored. The engine logs connection failures, and a new worker is unknown until it has opened its session.
         let records = client.worker(worker).await.map(|view| view.queues);
         let mut records = records.into_iter().flatten();
         if let Some(record) = records.find(|record| record.queue.as_str() == queue)

@@ -1,7 +1,7 @@
 //! The directory in which an attempt works. It is removed when the attempt ends.
 //!
-//! Each agent has a directory within the configured one and holds a lock on it. Several agents can therefore share the
-//! configured directory, and the next agent removes what a killed one left.
+//! Each agent has a directory within the configured one and holds a lock on it. Several agents can therefore share the configured
+//! directory. An agent that starts removes the directories that killed agents have left behind.
 
 use super::{StartError, User};
 use crate::dir::Dir;
@@ -94,8 +94,8 @@ fn claim(dir: &Dir) -> io::Result<Option<File>> {
     };
     match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
         Err(Errno::WOULDBLOCK) => Ok(None),
-        // A sweep holds the lock until everything is removed, so the next owner of the lock sees whether the file still
-        // exists.
+        // `sweep` in another agent holds the lock until it has removed everything. If the lock file still exists now, the
+        // directory was therefore not removed.
         locked => {
             locked?;
             Ok(dir.open_file(LOCK).is_ok().then_some(lock))

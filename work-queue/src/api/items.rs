@@ -1,15 +1,17 @@
-//! Counts the items in the lists of a request, which need more memory when they are decoded than in their encoding.
+//! Counts the items in the lists of a request, in order to estimate its memory. A decoded item can be much larger than its
+//! encoding.
 
 use crate::machine::{Command, NewJob, Settle, Settlement};
 use quorate_proto::queue as pb;
 use quorate_proto::queue::settlement::Outcome;
 
-/// The memory of a decoded item of a list, such as a job or a label, in addition to its data. Its encoding can have two bytes.
+/// The memory of a decoded list item, such as a job or a label, in addition to its data. Its encoding can be as small as two
+/// bytes.
 pub(super) const ITEM_BYTES: usize = 200;
 
 /// A request, or a part of one.
 pub(super) trait Items {
-    /// Returns the number of items in its lists and in theirs.
+    /// Returns the number of items in its lists, including nested lists.
     fn items(&self) -> usize;
 }
 

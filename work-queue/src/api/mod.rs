@@ -1,8 +1,8 @@
 //! REST and gRPC for one [`QueueService`], on one port.
 //!
-//! Both convert a request to a command, a query or a renewal, pass it to the service and convert the response. The service
-//! is a replica in this process (`serve`) or the client of a cluster (`sidecar`); nothing here depends on which. The guard
-//! of the container has authenticated the caller and left its principal in the request's extensions.
+//! Both convert a request to a command, a query or a renewal, pass it to the service and convert the response. The service is a
+//! replica in this process (`serve`) or the client of a cluster (`sidecar`); nothing here depends on which. The container runtime
+//! has already authenticated the caller and stored its principal in the request's extensions.
 
 pub mod grpc;
 pub mod rest;
@@ -19,7 +19,7 @@ use quorate_core::runtime::budget;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// The number of pages of lists that are fetched at the same time.
+/// Maximum number of list queries that run at the same time.
 const PAGES_MAX: usize = 4;
 
 /// State that all handlers share.
@@ -67,7 +67,7 @@ impl Api {
         self
     }
 
-    /// Executes the command of a request. Its lists count toward the memory of the connection until there is a response.
+    /// Executes the command of a request. The memory of its decoded lists is charged to the request until the response is sent.
     async fn execute(&self, caller: &RequestContext, command: Command) -> Result<Reply, Error> {
         budget::keep(command.items() * ITEM_BYTES)?;
         self.service.execute(caller, command).await
@@ -80,9 +80,9 @@ impl Api {
     }
 }
 
-/// Stores the W3C trace context of a request with its jobs that have none.
+/// Copies the W3C trace context of a request to those of its jobs that have none.
 fn trace(command: &mut Command, context: Option<&Arc<str>>) {
-    // The ticks of a schedule are not a part of the request that stored it.
+    // The jobs that a schedule enqueues later do not belong to the trace of the request that stored the schedule.
     let Some(context) = context.filter(|_| !matches!(command, Command::PutSchedule { .. })) else {
         return;
     };

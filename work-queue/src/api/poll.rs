@@ -1,8 +1,8 @@
 //! Long polls for work and for changes, for REST and gRPC.
 //!
-//! A long poll for work consists of several short ones. Each waits for at most [`WORK_WAIT_MAX`]. A container can
-//! therefore stop quickly, without interrupting a request whose lease may already be granted. A short poll that finds
-//! no work is not logged.
+//! A long poll for work consists of several short ones. Each waits for at most [`WORK_WAIT_MAX`]. A container can therefore stop
+//! quickly, without interrupting a request whose lease may already be granted. A short poll that finds no work is not written to
+//! the replicated log.
 
 use super::Api;
 use crate::check;
@@ -20,8 +20,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The first wait for work. It is not interrupted if the client closes its side of the connection, so that the client
-/// receives the jobs that are ready. A request without a wait would be logged.
+/// The wait of the first short poll. This poll is not interrupted if the client closes its side of the connection, so that the
+/// client receives the jobs that are ready. The wait is not zero, because a request without a wait is written to the log even if
+/// it finds no work.
 const FIRST_WAIT: Duration = Duration::from_millis(5);
 
 /// A query may wait longer than requested if it is retried. It is ended after this additional time.
@@ -31,7 +32,8 @@ const OVERTIME_MAX: Duration = Duration::from_secs(1);
 const STREAM_BYTES: usize = 8 << 10;
 
 impl Api {
-    /// Executes a query. One that waits returns the present state when the container stops or the client may be gone.
+    /// Executes a query. A waiting query returns the current state early if the container stops or the client closes its side of
+    /// the connection.
     pub(super) async fn query(
         &self,
         caller: &RequestContext,
@@ -56,7 +58,7 @@ impl Api {
         self.service.query(caller, query.at_once()).await
     }
 
-    /// Returns the events after a position, until the container stops or the client may be gone.
+    /// Returns the events after a position, until the container stops or the client closes its side of the connection.
     pub(super) async fn events(
         &self,
         caller: RequestContext,
@@ -158,7 +160,8 @@ impl Api {
                 return Ok((request.session.unwrap_or(SessionId::NONE), Vec::new()));
             };
             let (session, leases) = reply?.leased()?;
-            // An early response without a lease is the stored one of an earlier request with the same key.
+            // An empty response that arrives before the wait has ended is the stored response to an earlier request with the same
+            // key.
             let is_stored = begin.elapsed() < wait;
             if !leases.is_empty() || wait == left || is_ending || is_stored {
                 return Ok((session, leases));
@@ -168,8 +171,8 @@ impl Api {
     }
 }
 
-/// Returns the key for the second operation of a request. A sequence number stands for one operation only, so the second one
-/// has no key.
+/// Returns the deduplication key for the wait for work that follows the settlements of a request. It is derived from the
+/// request's idempotency key. A sequence number identifies only one operation, so the wait has no key in that case.
 fn second_step(key: &OpKey) -> Option<OpKey> {
     match key {
         OpKey::Idempotency { key, body } => Some(OpKey::Idempotency {

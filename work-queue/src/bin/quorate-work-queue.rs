@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-/// The allocator of glibc needs a sixth more processor time for a request.
+/// With the allocator of glibc, a request needs a sixth more processor time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

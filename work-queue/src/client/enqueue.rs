@@ -1,6 +1,6 @@
-//! The enqueue stream, which all producers of a client share. A message costs a fifth of a call.
+//! The gRPC enqueue stream, which all producers of a client share. A message on it costs a fifth as much as a unary call.
 //!
-//! If the stream breaks, all requests in flight fail. Their numbers make it safe to retry them.
+//! If the stream breaks, all requests in flight fail. Their sequence numbers make it safe to retry them.
 
 use super::{Grpc, Queues, Servers};
 use crate::machine::Reply;
@@ -22,7 +22,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(2);
 type Responder = oneshot::Sender<Result<Reply, Error>>;
 type Request = (pb::EnqueueStreamRequest, Responder);
 type Stream = Duplex<Queues, pb::EnqueueStreamRequest, pb::EnqueueStreamResponse>;
-/// Requests without a response, by client stream and number. A retry can overlap with the original request.
+/// Requests without a response, by their deduplication key: the ID of a client stream (see `QueueService::open_stream`) and a
+/// sequence number. A key can have several callers, because a retry can overlap with the original request.
 type InFlight = HashMap<(u64, u64), Vec<Responder>>;
 
 /// A handle to the stream. Its task ends when the last handle is dropped.
@@ -52,7 +53,7 @@ impl EnqueueStream {
         Self(to)
     }
 
-    /// Makes one attempt.
+    /// Sends a request once, without retries, and waits for its response.
     pub(super) async fn enqueue(&self, request: pb::EnqueueStreamRequest) -> Result<Reply, Error> {
         let (to, response) = oneshot::channel();
         let gone = || {
@@ -66,7 +67,8 @@ impl EnqueueStream {
     }
 }
 
-/// Sends requests and dispatches responses until the stream breaks or moves to the leader. Returns the reason.
+/// Sends requests and dispatches responses until the stream breaks or the client switches to another server, such as the leader.
+/// Returns the reason.
 async fn exchange(
     mut stream: Stream,
     first: pb::EnqueueStreamRequest,
@@ -104,7 +106,8 @@ async fn exchange(
                     last_response = Instant::now();
                     let mut is_left = false;
                     for ack in response.acks {
-                        // If this server has no leader, another one may have one.
+                        // An error can make the client switch servers. For example, if this server knows no leader, another one
+                        // may.
                         let result = acknowledge(ack, in_flight);
                         is_left |= result.is_err_and(|error| stream.failed(&error));
                     }

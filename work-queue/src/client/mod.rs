@@ -1,9 +1,9 @@
 //! The client of a cluster. It implements [`QueueService`] over gRPC.
 //!
-//! The client has a list of servers and keeps one connection to a working one. Any node forwards requests to the
-//! leader. Commands that are not idempotent are numbered in a client stream, which is opened in the log. If a response
-//! is lost, the command is retried and executed once. If its outcome is unknown and a retry is not safe, the client
-//! returns `outcome_unknown`.
+//! The client has a list of servers and keeps one connection to a working one. Any node forwards requests to the leader. Commands
+//! that are not idempotent get sequence numbers within a *client stream*, which the cluster records in its log and uses to
+//! deduplicate them. If a response is lost, the command is retried and executed only once. If its outcome is unknown and a retry
+//! is not safe, the client returns `outcome_unknown`.
 
 mod call;
 mod enqueue;
@@ -44,7 +44,7 @@ pub(crate) type WorkStream = Duplex<Queues, pb::WorkRequest, pb::WorkResponse>;
 pub(crate) struct Queues;
 
 impl StubFactory for Queues {
-    /// The windows are large, so that a batch of jobs does not wait for flow control.
+    /// The HTTP/2 flow-control windows are large, so that a request with many jobs does not wait for them.
     const STREAM_WINDOW_BYTES: Option<u32> = Some(4 << 20);
     const CONNECTION_WINDOW_BYTES: Option<u32> = Some(16 << 20);
     type Stub = Grpc;
@@ -133,7 +133,8 @@ impl Client {
 #[async_trait]
 impl QueueService for Client {
     async fn execute(&self, caller: &RequestContext, mut command: Command) -> Result<Reply, Error> {
-        // A message that is too large for gRPC would break the stream that all enqueues share.
+        // The command is checked here too, because a message that is too large for gRPC would break the stream that all enqueues
+        // share.
         check::command(&mut command)?;
         if caller.key.is_some() || !is_numbered(&command) {
             let key = caller.key.clone();
@@ -161,7 +162,7 @@ impl QueueService for Client {
     }
 
     async fn renew(&self, caller: &RequestContext, renewal: Renewal) -> Result<Renewed, Error> {
-        // Heartbeats are not retried. The holder counts the validity of its leases from before it sent this one, and
+        // Heartbeats are not retried. The worker measures the validity of its leases from before it sent this heartbeat, and
         // sends the next one itself.
         let (server, mut grpc) = self.servers.current();
         let (servers, timeout) = (&self.servers, caller.timeout);

@@ -1,5 +1,8 @@
-//! Applies the passage of time: delayed jobs become ready, deadlines pass, retention ends, schedules become due, buckets refill,
-//! quarantines end, and sweeps continue.
+//! Applies the passage of log time: delayed jobs become ready, deadlines pass, retention ends, schedules become due, the token
+//! buckets of rate limits refill, quarantines end, and sweeps continue.
+//!
+//! Each log entry does a limited amount of this work, which is counted in *steps*. A step handles one row. A *sweep* is work on
+//! all jobs of a queue or batch, such as a purge, that is spread over many log entries.
 
 use super::limit::BucketKey;
 use super::rows::QueueId;
@@ -8,7 +11,8 @@ use super::types::State;
 use quorate_core::types::LogTime;
 use std::sync::Arc;
 
-/// An object that changes at a time.
+/// An object that must be updated at a certain log time: a token bucket, a worker, or the slow attempts of a queue, which may get
+/// speculative copies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Alarm {
     Bucket(BucketKey),
@@ -63,7 +67,7 @@ impl QueueStateMachine {
             && let Some((_, next)) = self.next_due(queue)
         {
             left -= 1;
-            // A delayed job does not wait until a backlog of final jobs is removed.
+            // Due waiting jobs come first, so that they do not wait behind the removal of many final jobs.
             let id = self
                 .index(queue)
                 .next_waiting()
@@ -100,7 +104,7 @@ impl QueueStateMachine {
         self.advance_dependents(ctx);
     }
 
-    /// Returns when the next step is due. During a sweep, this is immediately.
+    /// Returns when the next step is due. While a sweep or an update of dependent jobs is in progress, it is due immediately.
     pub(super) fn next_step(&self) -> Option<LogTime> {
         if !self.sweeps.is_empty() || !self.resolutions.is_empty() {
             return Some(LogTime(0));

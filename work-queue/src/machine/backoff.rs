@@ -6,7 +6,7 @@
 use super::types::{JobId, Settings};
 use quorate_core::hash;
 
-/// Returns the delay after the `nth` failure (from 1) of this job. 0 means no failure.
+/// Returns the delay after the `nth` failure of this job, counted from 1. If `nth` is 0, there is no delay.
 pub(super) fn delay_ms(settings: &Settings, job: JobId, nth: u32) -> u64 {
     let Some(doublings) = nth.checked_sub(1) else {
         return 0;

@@ -1,9 +1,9 @@
 //! Batches: child jobs, and one job that joins them.
 //!
-//! A batch is *open* while it accepts jobs. It is then sealed with their number. Once it is sealed and all children are
-//! final, its join job is enqueued exactly once: `fired` is set in the same step and never cleared. The batch is
-//! *closed* when its children are no longer needed, because the join job is final or the batch was cancelled. Only then
-//! does the retention of its children start.
+//! A batch is *open* while it accepts children. It is then *sealed* with their number. Once it is sealed and all children are
+//! final, its join job is enqueued exactly once: `Batch::fired` is set in the same step and never cleared. The batch is *closed*
+//! when its children are no longer needed, for example because the join job is completed or the batch was cancelled. Only then
+//! does the retention of its children start. A *sweep* visits the children for this purpose, a limited number in each log entry.
 
 use super::dependency::Resolution;
 use super::enqueue;
@@ -83,7 +83,7 @@ impl QueueStateMachine {
             *count_mut(&mut counts, job.state) += 1;
             skipped += u64::from(job.flags.has(JobFlags::SKIPPED));
         }
-        // IDs increase, so a key names its last batch.
+        // Batches are inserted in the order of their IDs, so a reused key ends up naming the newest batch.
         if let Some(key) = &batch.key {
             self.batch_keys.insert((batch.queue, key.clone()), id);
         }
@@ -111,7 +111,7 @@ impl QueueStateMachine {
             && self.batches.insert(id, batch).is_none()
     }
 
-    /// Returns the batch with this key, unless it was cancelled. In that case, the key may name a new batch.
+    /// Returns the batch with this key, unless it was cancelled. The key of a cancelled batch can be used for a new one.
     fn attach(&self, name: &Name, key: Option<&Arc<str>>) -> Option<BatchId> {
         let queue = *self.names.get(name)?;
         let id = *self.batch_keys.get(&(queue, key?.clone()))?;
@@ -127,7 +127,7 @@ impl QueueStateMachine {
             OverQuota,
             "queue {name} has no space for the join job, because its limit is {max} bytes; wait for its workers, or raise max_bytes"
         );
-        // The quota of its key may have room again when the join is enqueued.
+        // Only the requirements are checked. The quota of the fairness key may have room again when the join job is enqueued.
         let sharing = Sharing {
             requires: job.sharing().requires.clone(),
             ..Sharing::default()
@@ -187,7 +187,7 @@ impl QueueStateMachine {
             "batch {id} has a job at index {}, so it has more than the {expected} expected; seal it with the right number",
             end - 1
         );
-        // All indexes are unique and below `expected`, so it is sufficient to compare the numbers.
+        // All indexes are unique and below `expected`, so there is no gap if there are `expected` children.
         let there = self.batch(id)?.children();
         if there == u64::from(expected) || planted::is_active(Bug::SealIgnoresGaps) {
             return Ok(());
@@ -256,7 +256,7 @@ impl QueueStateMachine {
         Ok(Reply::Done)
     }
 
-    /// Returns a batch by the ID that a user gave.
+    /// Returns a batch by an ID that a user gave. Fails if it does not exist.
     pub(super) fn batch(&self, id: BatchId) -> Result<&Batch, Error> {
         self.batches.get(&id).ok_or_else(|| {
             Error::not_found(format!(
@@ -278,7 +278,8 @@ impl QueueStateMachine {
             .is_some_and(|batch| batch.state == BatchState::Cancelled)
     }
 
-    /// Inserts a new child, and merges it with the adjacent runs of children.
+    /// Inserts a child, and merges its index with the adjacent *runs*, which are ranges of indexes without a gap. Returns the job
+    /// that was at this index before, if any.
     pub(super) fn add_child(&mut self, place: (BatchId, u32), id: JobId) -> Option<JobId> {
         let (batch, index) = place;
         let next = index.saturating_add(1);
@@ -387,7 +388,7 @@ impl QueueStateMachine {
         }
     }
 
-    /// Updates a batch after its join job was removed. A dead join job that was not retried within its retention ends
+    /// Updates a batch after its join job was removed. If the join job was dead and not retried within its retention, this closes
     /// the batch.
     pub(super) fn join_removed(&mut self, ctx: &mut Ctx<'_>, id: BatchId) {
         if let Some(batch) = self.batches.get(&id)

@@ -1,4 +1,5 @@
-//! Computes the ticks of a schedule. The result depends on the time zone data of the build, so that only the leader may use it.
+//! Computes the ticks of a schedule. The result depends on the time zone data of the build, so replicas must not use it when they
+//! apply the log. The leader computes each tick and writes it to the log instead.
 
 use super::types::Schedule;
 use quorate_core::error::Error;
@@ -13,7 +14,7 @@ impl Calendar {
     /// Parses the expression and the time zone of a schedule.
     pub(crate) fn of(schedule: &Schedule) -> Result<Self, Error> {
         use croner::parser::{CronParser, FixedTimeRule, Year};
-        // As in Vixie cron, `30 2,14 * * *` runs once on the days on which the clocks change.
+        // As in Vixie cron, a fixed time such as `30 2,14 * * *` is neither skipped nor repeated when the clocks change.
         let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard);
         let cron = parser.year(Year::Disallowed).build().parse(&schedule.cron).map_err(|error| {
             Error::invalid(format!(
@@ -65,7 +66,7 @@ impl Calendar {
     }
 }
 
-/// A build without the feature `node` runs no replica, and has no time zone data.
+/// A stub for builds without the feature `node`, which run no replica and have no time zone data.
 #[cfg(not(feature = "node"))]
 pub(crate) enum Calendar {}
 

@@ -36,7 +36,7 @@ impl QueueStateMachine {
         }
     }
 
-    /// Returns a job by the ID that a user gave.
+    /// Returns a job by an ID that a user gave. Fails if the job does not exist or its queue was deleted.
     pub(super) fn existing_job(&self, id: JobId) -> Result<&super::rows::Job, Error> {
         self.jobs
             .get(&id)

@@ -7,7 +7,7 @@ use quorate_core::error::{Code, Error};
 
 /// The state of a lease.
 pub(super) enum LeaseStatus {
-    /// The lease is live, but may be revoked.
+    /// The lease has not ended, although it may have been revoked.
     Live(JobId),
     /// The lease ended with this outcome.
     Ended(JobId, AttemptOutcome),

@@ -1,8 +1,9 @@
 //! Administrative commands of a queue: configure, pause, drain, purge and delete.
 //!
-//! Purges and deletions take effect immediately, regardless of the size of the queue. A purge flips the epoch of the
-//! queue, and waiting jobs of the old epoch are no longer leased. A deletion frees the name. The rows follow in bounded
-//! steps, the first of them within the command.
+//! Purges and deletions take effect immediately, regardless of the size of the queue. A purge flips the *epoch* of the queue, a
+//! bit that each job copies when it begins to wait. Waiting jobs of the old epoch are no longer leased. A deletion frees the name
+//! of the queue. In both cases, a *sweep* then cancels or removes the jobs. It begins within the command, and each later log
+//! entry continues it for a limited number of steps.
 
 use super::index::WAITING_END;
 use super::planted::{self, Bug};
@@ -183,7 +184,7 @@ impl QueueStateMachine {
             };
             let batch = self.job(job).batch();
             self.remove(ctx, job);
-            // The batch would report that none of its jobs has completed.
+            // The batch is removed too. Without its children, it would report that none of its jobs has completed.
             if let Some((batch, _)) = batch.filter(|(batch, _)| self.batches.contains_key(batch)) {
                 self.expire_batch(batch);
             }

@@ -1,4 +1,4 @@
-//! The reason why a job is dead. Its text is not stored, so that versions may use different ones.
+//! The reason why a job is dead. The text is generated when it is queried and never stored, so versions may word it differently.
 
 use super::rows::Job;
 use super::types::{AttemptOutcome, DependencyId, Origin, State};
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// The error of a stalled attempt.
 pub(super) const STALLED: &str = "no progress within the stall_ms of the queue";
 
-/// The cause of the death of a job. A number counts the attempts that were charged to the limit that it has reached.
+/// The reason why a job is dead. The number in a variant counts the attempts that were charged to the limit that the job reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Death {
     Deadline,

@@ -1,4 +1,5 @@
-//! Dedupe keys that last for a time. They have their own rows, because their jobs may be removed earlier.
+//! Dedupe keys that apply for a fixed time, which is called their *window*. Windows have separate rows, because a job may be
+//! removed before its window ends.
 
 use super::rows::QueueId;
 use super::types::JobId;

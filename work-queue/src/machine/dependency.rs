@@ -1,8 +1,9 @@
 //! Dependencies. A job is blocked until the jobs and batches that it depends on are completed.
 //!
-//! Any number of jobs can depend on one. Its end is therefore recorded as a *resolution*, which the next log entries apply to
-//! its dependents in bounded steps. A resolution outlasts its job, which may be removed in the meantime. Dead jobs remain
-//! dependents, so that a retry does not let them run early.
+//! Any number of jobs, the *dependents*, can wait for one job or batch. When that job or batch ends, the outcome is therefore
+//! recorded as a *resolution*, which the next log entries apply to the dependents in bounded steps. A resolution outlives its
+//! job, which may be removed in the meantime. A dead job remains a dependent, so that a retry does not let it run before its
+//! dependencies are completed.
 
 use super::index::IndexedFields;
 use super::planted::{self, Bug};
@@ -21,19 +22,19 @@ const SEARCH_MAX: usize = 20_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Resolution {
     Completed,
-    /// It is dead and may be retried.
+    /// The dependency is dead and may be retried.
     Dead,
-    /// It can never be completed, because it was cancelled, moved or removed.
+    /// The dependency can never be completed, because it was cancelled, moved or removed.
     Abandoned,
 }
 
-/// Returns the dependencies of a list that have a bit in `mask`, with their bits.
+/// Returns the dependencies whose bits are set in `mask`, each with its bit. Bit `i` belongs to `all[i]`.
 pub(super) fn masked(all: &[Dependency], mask: u64) -> impl Iterator<Item = (u64, &Dependency)> {
     let bits = (0..u64::BITS).map(|place| 1 << place).zip(all);
     bits.filter(move |(bit, _)| mask & bit != 0)
 }
 
-/// Updates the index of dependents after the unmet dependencies of a job have changed.
+/// Updates the index of dependents after the bit mask of a job's unmet dependencies has changed from `before` to `after`.
 pub(super) fn relink(
     dependents: &mut BTreeSet<(DependencyId, JobId)>,
     id: JobId,
@@ -74,7 +75,7 @@ impl QueueStateMachine {
         })
     }
 
-    /// Returns the bits of the dependencies that a new job waits for. Adds those of them that have died to `dead`.
+    /// Returns the bit mask of the dependencies that a new job waits for. Adds those that are dead or abandoned to `dead`.
     pub(super) fn unmet(
         &self,
         id: JobId,
@@ -94,7 +95,7 @@ impl QueueStateMachine {
         unmet
     }
 
-    /// Records that a job or batch has ended, or with `None` that it was retried.
+    /// Records that a job or batch has ended. `None` means that it was retried, and removes its resolution.
     pub(super) fn resolve(&mut self, id: DependencyId, resolution: Option<Resolution>) {
         match resolution.filter(|_| self.dependents_of(id, JobId(0)).next().is_some()) {
             Some(resolution) => self.resolutions.insert(id, (resolution, JobId(0))),
@@ -163,10 +164,10 @@ impl QueueStateMachine {
         });
     }
 
-    /// Rejects new jobs whose dependencies do not exist or would form a cycle. A job can only name what exists before it, so that
-    /// each cycle contains a batch, which waits for jobs that are added later.
+    /// Rejects new jobs whose dependencies do not exist or would form a cycle. A job can depend only on jobs and batches that
+    /// already exist. Every cycle therefore contains a batch, because only a batch can wait for jobs that are added later.
     pub(super) fn check_dependencies(&mut self, jobs: &[&NewJob]) -> Result<(), Error> {
-        // The batches that will wait for each dependency.
+        // Maps each dependency of the new jobs to their batches, which will then wait for it too.
         let mut added = BTreeMap::<DependencyId, BTreeSet<DependencyId>>::new();
         for job in jobs {
             for dependency in &job.rules().depends_on {
@@ -190,7 +191,8 @@ impl QueueStateMachine {
         checked
     }
 
-    /// Visits everything that waits for a batch. Fails if the batch is among it.
+    /// Visits all jobs and batches that wait for `batch`, directly or indirectly. Fails if `batch` itself is among them. `left`
+    /// is the number of edges that the search may still follow.
     fn check_cycle(
         &self,
         batch: DependencyId,

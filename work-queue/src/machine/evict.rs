@@ -7,15 +7,15 @@ use quorate_core::types::{LogTime, Name};
 /// Maximum number of jobs to remove with one command, which takes a few milliseconds.
 const JOBS_MAX: u64 = 1_000;
 
-/// Size of the jobs to remove with one command, in bytes. A log entry adds less.
+/// Size of the jobs to remove with one command, in bytes. It is more than one log entry can add.
 const BYTES: u64 = 4 << 20;
 
-/// Time for which a final job is kept in any case, so that a worker whose response was lost can repeat its settlement. It is a
-/// part of the replicated behavior, unlike the limits of requests.
+/// Minimum time for which a final job is safe from `Evict`, so that a worker whose response was lost can repeat its settlement.
+/// Unlike the limits of requests, this value is part of the replicated behavior.
 const KEPT_MS: u64 = 10_000;
 
 impl QueueStateMachine {
-    /// Returns the command that removes jobs from the queue that stores the most of them for inspection.
+    /// Returns the command that evicts jobs from the queue whose evictable jobs take the most bytes.
     pub(super) fn next_eviction(&self, time: LogTime) -> Option<Command> {
         let kept = |id| {
             let index = self.index(id);
@@ -25,7 +25,7 @@ impl QueueStateMachine {
         let queues = queues.filter(|(_, id)| self.index(**id).evictable(time, KEPT_MS).is_some());
         let queues = queues.map(|(name, id)| (kept(*id), name));
         let ((bytes, jobs), queue) = queues.max()?;
-        // Jobs of average size.
+        // Converts `BYTES` to a number of jobs by their average size.
         let max = (BYTES * jobs / bytes.max(1)).clamp(1, JOBS_MAX);
         (jobs > 0).then(|| Command::Evict {
             queue: queue.clone(),

@@ -1,8 +1,10 @@
 //! The last changes of jobs, and the queries that wait for changes.
 //!
-//! Each change has a *revision*, which is the same on all replicas. Each replica stores the changes that it has applied, so that
-//! a stream continues after a change of leader. A ring contains the changes of all queues. To detect a gap although other queues
-//! overwrite the ring, each change names the previous revision of its queue, and each job counts its changes.
+//! Each change has a number, its *revision*, which is the same on all replicas. Each replica stores the changes that it has
+//! applied, so that an event stream can continue after a change of leader.
+//!
+//! One ring buffer contains the changes of all queues, so busy queues overwrite the changes of others. To detect whether a client
+//! has missed any, each change names the previous revision of its queue, and each job counts its changes.
 
 use super::planted::{self, Bug};
 use super::rows::{Job, QueueId};
@@ -14,7 +16,7 @@ use quorate_core::error::Error;
 use quorate_core::types::{FencingToken, LogTime};
 use std::collections::{BTreeMap, VecDeque};
 
-/// A position contains a revision and, in its lowest byte, the number of changes of a job.
+/// Returns the position of an event. It contains a revision and, in its lowest byte, the number of changes of the job.
 fn position(revision: u64, changes: u8) -> Position {
     Position(revision << 8 | u64::from(changes))
 }
@@ -22,7 +24,7 @@ fn position(revision: u64, changes: u8) -> Position {
 #[derive(Debug)]
 struct Change {
     revision: u64,
-    /// The revision of the change before it in the same queue.
+    /// The revision of the previous change in the same queue.
     previous: u64,
     job: JobId,
     at: LogTime,
@@ -64,7 +66,7 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Returns a history that knows nothing up to this revision.
+    /// Returns an empty history that starts after this revision.
     pub(super) fn after(revision: u64) -> Self {
         Self {
             start: revision,
@@ -73,7 +75,8 @@ impl History {
         }
     }
 
-    /// Begins a log entry. Revisions follow the counter of the group, so that those of a recreated cluster are new.
+    /// Begins a log entry. The revision is raised to the counter of fencing tokens, so that a recreated cluster does not reuse
+    /// revisions.
     pub(super) fn begin_entry(&mut self, revision: &mut u64, counter: FencingToken) {
         if *revision == 0 {
             *self = Self::after(counter.0);
@@ -113,7 +116,7 @@ impl History {
         self.last.remove(&queue);
     }
 
-    /// Returns the keys of the jobs, queues and batches that the last log entry has changed.
+    /// Returns the IDs of the jobs, queues and batches that the last log entry has changed. Waiting queries use them as keys.
     pub(super) fn changed_keys(&self) -> impl Iterator<Item = u64> {
         let jobs = self
             .since(self.entry)
@@ -161,7 +164,8 @@ impl History {
 }
 
 impl QueueStateMachine {
-    /// Returns the events after a position, and the position after them unless no event can follow.
+    /// Returns the events after a position, and the position at which the next query continues. The latter is `None` if no event
+    /// can follow.
     pub(super) fn events(
         &self,
         subject: &Subject,
@@ -204,7 +208,8 @@ impl QueueStateMachine {
                 .into_iter()
                 .flatten()
                 .map(|kind| QueueEvent {
-                    // A client that disconnects after the reset must still receive the state of its job.
+                    // The reset keeps the old position, so that a client that disconnects right after it still receives the state
+                    // of its job.
                     position: after
                         .filter(|_| kind == EventKind::Reset && job.is_some())
                         .unwrap_or(now),
@@ -218,7 +223,7 @@ impl QueueStateMachine {
         Ok((events, rest.or((!has_ended).then_some(now))))
     }
 
-    /// Returns the key of the job, batch or queue whose change a query waits for.
+    /// Returns the ID of the job, batch or queue whose change a query waits for, or `None` if the query can be answered now.
     pub(super) fn awaited(&self, query: &Query) -> Option<u64> {
         match query {
             Query::WaitJob { job, .. } => (!self.jobs.get(job)?.state.is_final()).then_some(job.0),

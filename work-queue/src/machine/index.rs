@@ -1,8 +1,15 @@
 //! Data derived from the jobs of one queue. Snapshots do not contain it, and a restore rebuilds it.
 //!
-//! One ordered set contains every job of the queue under its state, so that a job is in exactly one state by
-//! construction. Lists by state are ranges. Among *plain* jobs, which have no keys and requirements, the first ready key is the
-//! next job to lease. `lanes` orders the other ready jobs.
+//! One ordered set contains every job of the queue exactly once, so a job is in exactly one state by construction. The *key* of a
+//! job in this set consists of a *class*, which encodes its state and, if it is ready, its priority, followed by the number in
+//! its ID. The jobs in one state are therefore a range of keys.
+//!
+//! A *plain* job has no concurrency key, no fairness key and no required resources. All other jobs are *keyed*, and `lanes`
+//! orders them. With strict priorities and FIFO order, the plain ready job with the lowest key is the next plain job to lease.
+//!
+//! A final job is *retired* once no batch needs it, and its retention then starts. A retired job is *kept* if it is stored only
+//! for inspection and may be evicted before its retention ends. Jobs of batches, and dead jobs that have not moved to another
+//! queue, are never evicted.
 
 use super::dependency::Resolution;
 use super::lanes::Lanes;
@@ -15,12 +22,13 @@ use quorate_core::types::{LogTime, NUMBER_BITS, Slot, number_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Classes of keys: one for each priority of plain ready jobs, the same for the other ready jobs, then one for each other state.
+/// All classes, in this order: one for each priority of plain ready jobs, one for each priority of keyed ready jobs, and one for
+/// each other state.
 const CLASSES: std::ops::RangeInclusive<u8> = 0..=class(State::Cancelled, 0);
 const KEYED: u8 = NewJob::PRIORITY_MAX + 1;
 const READY_CLASSES: u8 = 2 * KEYED;
 
-/// End of the classes of waiting jobs, which are ready, delayed or blocked.
+/// The first key after those of the waiting jobs, which are ready, delayed or blocked.
 pub(super) const WAITING_END: u64 = (class(State::Leased, 0) as u64) << NUMBER_BITS;
 
 const fn class(state: State, priority: u8) -> u8 {
@@ -38,7 +46,7 @@ const fn class(state: State, priority: u8) -> u8 {
 /// The final states, in the order of their classes.
 const FINAL: [State; 3] = [State::Completed, State::Dead, State::Cancelled];
 
-/// Jobs by a time.
+/// Jobs ordered by a time.
 type Timeline = BTreeSet<(LogTime, JobId)>;
 
 pub(super) fn toggle<T: Ord>(set: &mut BTreeSet<T>, item: T, add: bool) {
@@ -49,7 +57,8 @@ pub(super) fn toggle<T: Ord>(set: &mut BTreeSet<T>, item: T, add: bool) {
     }
 }
 
-/// Returns the key of a job: its class and its number. All jobs of a queue have the same slot, so the key omits it.
+/// Returns the key of a job, which consists of its class and the number in its ID. The key omits the `Slot` in the upper bits of
+/// the ID, because it is the same for all jobs of a queue.
 fn key(class: u8, number: u64) -> u64 {
     (u64::from(class) << NUMBER_BITS) + number
 }
@@ -76,9 +85,9 @@ pub(super) struct IndexedFields {
     has_begun: bool,
     pub(super) has_moved: bool,
     is_keyed: bool,
-    /// The number of live leases, each of which occupies a slot.
+    /// The number of live leases, each of which counts toward the concurrency limits.
     pub(super) slots: u32,
-    /// The start of the attempt, if it may get a copy.
+    /// The start of the running attempt, if the job may get a speculative copy.
     copyable: Option<LogTime>,
     /// See [`Job::unmet`].
     pub(super) unmet: u64,
@@ -109,7 +118,7 @@ impl IndexedFields {
         }
     }
 
-    /// Returns what the job means for those that depend on it.
+    /// Returns how the job has ended for the jobs that depend on it, or `None` if it has not ended.
     pub(super) fn resolution(&self) -> Option<Resolution> {
         match self.state {
             State::Completed => Some(Resolution::Completed),
@@ -122,7 +131,7 @@ impl IndexedFields {
         }
     }
 
-    /// Whether the job can determine the timer of its queue.
+    /// Whether the job has a delay, a retention or a deadline, and can therefore affect the timer of its queue.
     pub(super) fn is_timed(&self) -> bool {
         self.state == State::Delayed || self.retired || self.deadline.is_some()
     }
@@ -154,7 +163,7 @@ impl IndexedFields {
 /// The index of one queue.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct QueueIndex {
-    /// The slot of the queue's name, which is part of the IDs of everything in the queue.
+    /// The hash of the queue's name, which forms the upper bits of all IDs in the queue.
     pub(super) slot: Slot,
     /// Every job of the queue, by class and number.
     jobs: DenseTable<u64, ()>,
@@ -164,31 +173,31 @@ pub(super) struct QueueIndex {
     expiring: Timeline,
     /// Plain ready jobs that have a deadline, by priority and deadline.
     urgent: BTreeSet<(u8, LogTime, JobId)>,
-    /// For each final state: retired jobs that are removed only after their retention, by the time at which they became final.
+    /// For each final state, the retired jobs that cannot be evicted, ordered by the time at which they became final.
     retired: [Timeline; 3],
-    /// For each final state: retired jobs that are removed earlier if too many are stored.
+    /// For each final state, the retired jobs that are evicted if too many are stored, in the same order.
     kept: [Timeline; 3],
     pub(super) counts: Counts,
     /// The number of live leases.
     pub(super) slots: u64,
-    /// The jobs with keys or requirements.
+    /// The index of the keyed jobs.
     pub(super) lanes: Lanes,
-    /// Running jobs that may get a copy, by the start of their attempt.
+    /// Running jobs that may get a speculative copy, by the start of their attempt.
     pub(super) copyable: Timeline,
-    /// The time of this queue's alarm for stragglers.
+    /// The time at which the next attempt becomes slow enough for a speculative copy.
     pub(super) straggler_alarm: Option<LogTime>,
     /// The workers that have requested work.
     pub(super) workers: BTreeSet<Arc<str>>,
     /// Number of jobs that count towards `max_jobs`: all except those in `kept`.
     pub(super) held_jobs: u64,
-    /// Size of these jobs, and of join jobs that are not enqueued yet.
+    /// Size of the jobs in `held_jobs`, and of join jobs that are not enqueued yet.
     pub(super) held_bytes: u64,
     /// Size of the jobs in `kept`.
     pub(super) kept_bytes: u64,
     pub(super) dedupe: BTreeMap<Arc<str>, JobId>,
     /// Number of batches that are not closed and name this queue.
     pub(super) open_batches: u64,
-    /// The entry of this queue in the machine's timers.
+    /// The time of this queue's entry in `QueueStateMachine::timers`.
     pub(super) deadline: Option<LogTime>,
 }
 
@@ -259,13 +268,14 @@ impl QueueIndex {
         toggle(timed, (fields.at, fields.id), add);
     }
 
-    /// Returns the oldest plain ready job of the highest priority from this one on, with its priority.
+    /// Returns the oldest plain ready job of the first priority, starting at `priority`, that has one. Also returns that
+    /// priority.
     pub(super) fn first_plain(&self, priority: u8) -> Option<(u8, JobId)> {
         let key = self.first_from(key(priority, 0), key(KEYED, 0))?;
         Some((u8::try_from(key >> NUMBER_BITS).ok()?, self.job_of(key)))
     }
 
-    /// Returns the jobs in a state, oldest first. Of the ready ones, it returns the plain jobs with this priority.
+    /// Returns the jobs in a state, oldest first. For `State::Ready`, it returns only the plain jobs with this priority.
     pub(super) fn in_state(&self, state: State, priority: u8) -> impl Iterator<Item = JobId> {
         let class = class(state, priority);
         self.keys(key(class, 0), key(class + 1, 0))
@@ -312,7 +322,7 @@ impl QueueIndex {
         self.counts.dead - self.kept[1].len() as u64
     }
 
-    /// Returns a job that counts towards the limit of stored jobs although its retention has ended.
+    /// Returns a job in `kept` whose retention has ended but that was not removed yet.
     pub(super) fn expired(&self, now: LogTime, retention: Retention) -> Option<JobId> {
         FINAL.iter().zip(&self.kept).find_map(|(state, kept)| {
             let (at, id) = kept.first()?;
@@ -320,7 +330,7 @@ impl QueueIndex {
         })
     }
 
-    /// Returns the job to remove first if too many are stored, if it has been final for this time.
+    /// Returns the oldest job in `kept`, if it has been final for at least `kept_ms`.
     pub(super) fn evictable(&self, now: LogTime, kept_ms: u64) -> Option<JobId> {
         let (at, id) = self.kept.iter().filter_map(Timeline::first).min()?;
         (now.saturating_ms_since(*at) >= kept_ms).then_some(*id)

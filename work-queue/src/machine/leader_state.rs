@@ -1,14 +1,16 @@
 //! State that only the leader has: the timers of leases and sessions, the progress of attempts, and the
 //! schedules that are due. The next leader starts all timers again.
 //!
-//! The leader follows the lease rule of `quorate_core::lease`. A timer starts when the lease is granted, and restarts
-//! when a renewal is received that is then acknowledged. No renewal is acknowledged after the end of the lease was
-//! proposed or the lease was revoked. A revoked lease ends one full duration after its revocation.
+//! The leader follows the lease rule of `quorate_core::lease`. The timer of a lease starts when the lease is granted. An
+//! acknowledged renewal restarts it from the time at which that renewal was received. No renewal is acknowledged after the end of
+//! the lease was proposed or the lease was revoked. A revoked lease ends one full duration after its revocation.
 //!
-//! The leader also revokes the lease of a job whose progress does not change for `stall_ms`, and ends a lease that the
-//! heartbeats of its worker do not list, because the response that granted it was lost. It ends the lease after two
-//! heartbeats that were sent after the request. Heartbeats have numbers for this, because a delayed or repeated one proves
-//! nothing. If the heartbeats have no numbers, such a lease ends when it expires. Its attempt is never counted.
+//! The leader also revokes the lease of a *stalled* job, whose progress has not changed for `stall_ms`.
+//!
+//! A lease is *unclaimed* if the response that granted it was lost, so that the worker's heartbeats do not list it. The leader
+//! ends such a lease after two heartbeats that were sent after the request for work. It recognizes them by their numbers, because
+//! a delayed or repeated heartbeat proves nothing. If the heartbeats have no numbers, the lease ends when it expires. In both
+//! cases, it does not count as a failed attempt or a lost lease.
 
 use super::planted::{self, Bug};
 use super::rows::{Job, LiveLease};
@@ -23,16 +25,16 @@ use quorate_core::machine::LeaderState;
 use quorate_core::types::{MonoInstant, Name};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Leases or sessions in one proposal. An entry that ends them takes a few milliseconds.
+/// Maximum number of leases or sessions in one command. A log entry that ends them takes a few milliseconds to apply.
 const DUE_MAX: usize = 1_000;
 
-/// Schedules whose ticks are computed at a time, which takes a few milliseconds.
+/// Maximum number of schedules whose ticks are computed at a time. This takes a few milliseconds.
 const TICKS_MAX: usize = 100;
 
-/// Consecutive heartbeats that do not list a lease before it counts as unclaimed.
+/// Number of consecutive heartbeats that must omit a lease before it counts as unclaimed.
 const UNLISTED_MAX: u32 = 2;
 
-/// A timer that does not depend on the clock of another host.
+/// Returns the parameters of a timer that needs no margin for clock drift, because no other host measures the same interval.
 fn local(ms: u64) -> LeaseParams {
     LeaseParams {
         lease_ms: ms,
@@ -48,9 +50,9 @@ pub struct QueueLeaderState {
     stalls: LeaseTimers<LeaseId>,
     sessions: LeaseTimers<SessionId>,
     watched: BTreeMap<LeaseId, Watch>,
-    /// Leases whose workers do not know them, to be proposed.
+    /// Unclaimed leases whose end has yet to be proposed.
     unclaimed: BTreeSet<LeaseId>,
-    /// The last numbered heartbeat of each session that holds leases.
+    /// The number of the last heartbeat of each session that numbers its heartbeats.
     numbers: BTreeMap<SessionId, u64>,
     /// Schedules whose next tick is to be proposed.
     schedules: BTreeSet<Name>,
@@ -64,12 +66,12 @@ struct Watch {
     grant: LiveLease,
     /// When the grant was applied on this replica, or when this leader term began.
     since: MonoInstant,
-    /// Consecutive numbered heartbeats that did not list the lease. `missed` counts all heartbeats.
+    /// Number of consecutive numbered heartbeats that did not list the lease. `missed` also includes those without a number.
     missed_numbered: u32,
     missed: u32,
     stall_ms: u64,
     progress: Option<Progress>,
-    /// Number of the heartbeat that reported it.
+    /// Number of the heartbeat that reported `progress`.
     reported: u64,
 }
 
@@ -182,7 +184,7 @@ fn is_same(a: &Progress, b: &Progress) -> bool {
         && a.message == b.message
 }
 
-/// Returns the session of a renewal. A report of progress may name none: then its lease, which only the holder knows,
+/// Returns the session of a renewal. A progress report may omit the session. Its lease, whose ID only the holder knows, then
 /// identifies the session.
 fn sender(machine: &QueueStateMachine, renewal: &Renewal) -> SessionId {
     match renewal.leases.as_slice() {
@@ -194,7 +196,7 @@ fn sender(machine: &QueueStateMachine, renewal: &Renewal) -> SessionId {
     }
 }
 
-/// Returns the leases of a renewal that its session holds. The renewal defers only their expiry.
+/// Returns the leases of a renewal that its session holds. Only these leases are renewed.
 fn owned(machine: &QueueStateMachine, renewal: &Renewal) -> BTreeSet<LeaseId> {
     let held = machine.holds.get(&sender(machine, renewal));
     let leases = renewal.leases.iter().copied();

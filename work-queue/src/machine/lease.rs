@@ -12,9 +12,9 @@ use bytes::Bytes;
 use quorate_core::error::Error;
 use std::collections::BTreeSet;
 
-/// Each log entry has a budget of steps, which bounds the time to apply it. The choice of a job compares the worker with each distinct
-/// set of requirements in the queue. It costs one step, plus one for every `ITEMS_PER_STEP` items in those sets. An item is a resource
-/// or one of its labels, such as `av1` in `codec=av1`.
+/// Each log entry has a budget of steps, which bounds the time to apply it. The choice of a job compares the worker with each
+/// distinct set of requirements in the queue. It costs one step, plus one for every `ITEMS_PER_STEP` items in those sets. An item
+/// is a resource or one of its labels, such as `av1` in `codec=av1`.
 const ITEMS_PER_STEP: usize = 50;
 
 impl QueueStateMachine {
@@ -98,7 +98,7 @@ impl QueueStateMachine {
         leases
     }
 
-    /// Leases a ready job, or a copy of a running one.
+    /// Leases a ready job, or starts a speculative copy of a running one.
     fn grant(&mut self, ctx: &mut Ctx<'_>, id: JobId, grant: LiveLease) {
         let (now, job, worker) = (
             ctx.time,
@@ -126,7 +126,7 @@ impl QueueStateMachine {
                 forgotten = Some(run.tried.remove(0).lease);
             }
             if run.tried.is_empty() {
-                // Most jobs need one attempt, and a queue stores many completed jobs.
+                // A queue stores many completed jobs, and most of them need only one attempt, so this reserves no spare capacity.
                 run.tried.reserve_exact(1);
             }
             run.tried.push(AttemptRow {
@@ -152,9 +152,9 @@ impl QueueStateMachine {
             self.take_turn(queue, priority, group);
         }
         self.count_attempt(queue, is_copy);
-        // This grant can unblock other workers. A worker with many failures does not get the next job if it has just failed that job
-        // (`must_leave_to_others`). With that job leased, it can take the following one. Also, each attempt adds to the budget for
-        // speculative copies (`count_attempt`).
+        // This grant can unblock other workers. A worker with many failures does not get the next job if it has just failed that
+        // job (`must_leave_to_others`). With that job leased, it can take the following one. Also, each attempt adds to the
+        // budget for speculative copies (`count_attempt`).
         let settings = &self.queue(queue).settings;
         if settings.quarantine.is_some() || settings.speculation.is_some() {
             self.emit_ready(ctx, queue);
@@ -249,7 +249,7 @@ impl QueueStateMachine {
         let id = self.live(lease, session)?;
         let job = self.job(id);
         if job.state == State::Completed {
-            // The other one of two speculative attempts has completed the job. This lease is revoked, but has not ended yet.
+            // A concurrent attempt has completed the job. This lease is revoked, but has not ended yet.
             return Err(super::check::ended(job, lease, AttemptOutcome::Cancelled));
         }
         let cancel_requested = self.is_cancelled(job);

@@ -1,11 +1,16 @@
 //! The replicated queue, without I/O.
 //!
-//! [`QueueStateMachine`] is the queue as a function of the log. [`QueueLeaderState`] is the state that only its leader
-//! has. `store` contains the tables and the functions through which jobs change, `rows` their rows, and `index` what is
-//! derived from the jobs of a queue. The other modules execute the commands, answer queries and write snapshots.
+//! [`QueueStateMachine`] is the queue as a function of the log. [`QueueLeaderState`] is the state that only its leader has.
+//! `store` contains the tables and the functions through which jobs change, `rows` the rows of the tables, and `index` the data
+//! that is derived from the jobs of a queue. The other modules execute the commands, answer queries and write snapshots.
 //!
-//! Invariants, asserted in release builds: a job is in exactly one state and has at most one live lease and one copy;
-//! counts never fall below zero and match after a restore; IDs are never reused; a join is fired once.
+//! These invariants are asserted in release builds too:
+//!
+//! - A job is in exactly one state.
+//! - A job has at most one live lease, plus one for a speculative copy.
+//! - Counts never fall below zero, and they match after a restore.
+//! - IDs are never reused.
+//! - The join job of a batch is enqueued only once.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 mod advance;
@@ -277,7 +282,7 @@ impl StateMachine for QueueStateMachine {
     }
 }
 
-/// Returns the request of a command that only requests work.
+/// Returns the request for work of a command that settles no lease.
 fn asks_for_work_only(command: &Command) -> Option<&LeaseRequest> {
     match command {
         Command::Settle { settle, then } if settle.is_empty() => then.as_ref(),

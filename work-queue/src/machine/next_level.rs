@@ -1,8 +1,8 @@
 //! The queue at the next machine level: one change of each kind, for tests of mixed versions. See
 //! [`quorate_core::next_level`].
 //!
-//! - A field, `Settings::added`, of a command, a row and a response.
-//! - New behavior of all commands: they are counted.
+//! - A new field, `Settings::added`, which appears in a command, a row and a response.
+//! - New behavior for all commands, which are counted.
 
 use super::types::{Answer, Command};
 use quorate_core::next_level::{self, Added};

@@ -1,4 +1,6 @@
 //! Planted bugs, which the simulator and the model tests must detect. See [`quorate_core::planted`].
+//!
+//! P1 to P23 refer to the table of promises in ARCHITECTURE.md.
 
 pub(super) use quorate_core::planted::is_active;
 
@@ -51,7 +53,7 @@ quorate_core::planted_bugs! {
         DrainAcceptsJobs,
         /// A drain continues after the last job has ended.
         DrainNeverEnds,
-        /// P7: jobs are leased in the order of their arrival although the queue has the order by deadline.
+        /// P7: jobs are leased in the order of their arrival although the queue is ordered by deadline.
         DeadlineOrderIgnored,
         /// P14: a dedupe key that lasts until its job is final is free when the job has begun.
         KeyFreedEarly,
@@ -67,35 +69,35 @@ quorate_core::planted_bugs! {
         DryRunMoves,
         /// P19: a limit on concurrency allows one more lease.
         LimitExceeded,
-        /// P19: a lease frees its slot when it is revoked.
+        /// P19: a lease stops counting toward concurrency limits when it is revoked, instead of when it ends.
         SlotFreedEarly,
-        /// P19: a bucket contains one more token.
+        /// P19: the token bucket of a rate limit holds one token too many.
         BurstTooLarge,
         /// P19: running jobs do not use up the resources of their worker.
         ResourcesNotUsedUp,
         /// P19: a fairness key can exceed its quota.
         QuotaIgnored,
-        /// P20: each turn of a fairness key has one more job.
+        /// P20: each turn of a fairness key has one job too many.
         TurnTooLong,
         /// P21: a quarantined worker receives jobs.
         QuarantinedWorkerServed,
-        /// P6: the slower attempt of a straggler is not cancelled, and can complete the job again.
+        /// P6: the slower of two concurrent attempts is not cancelled, and can complete the job again.
         BothCopiesRecorded,
         /// A paused queue grants leases.
         PauseIgnored,
         /// The cancellation of a running job has no effect.
         CancellationLost,
-        /// P22: a ready job that only waits for a worker has no reason.
+        /// P22: no reason is reported for a ready job that only waits for a worker.
         ReasonMissing,
-        /// P22: only ready jobs name the pause of their queue.
+        /// P22: the pause of a queue is reported as a reason only for ready jobs.
         PauseOmitted,
-        /// P22: a job names dependencies that are completed.
+        /// P22: a dependency that is already completed is reported as a reason.
         MetDependencyNamed,
         /// P23: the cancellation of a sealed batch has no effect.
         BatchCancellationLost,
         /// P23: a job can be retried after its batch has ended.
         RetryAfterBatchEnded,
-        /// P23: a skipped job still holds its batch.
+        /// P23: a skipped job still holds back the join job of its batch.
         SkipLost,
         /// P23: the deletion of a queue has no effect.
         DeletionLost,

@@ -16,7 +16,8 @@ use std::sync::Arc;
 /// Maximum number of jobs that a query with a filter examines. This takes a few milliseconds.
 const SCAN_MAX: usize = 5_000;
 
-/// The number of jobs before a ready job that are counted for one job, and for each job of a list.
+/// Maximum number of jobs ahead of a ready job that a query counts to report its position. The second limit applies to each job
+/// of a list.
 const AHEAD_MAX: usize = 10_000;
 const AHEAD_IN_LIST_MAX: usize = 20;
 
@@ -132,7 +133,7 @@ impl QueueStateMachine {
             }
             let job = self.job(*id);
             if label.is_none_or(|label| job.has_label(label)) {
-                // The view of a job has a text for each dependency, which can be much larger than the job.
+                // The overhead counts too, because the view has a text for each dependency and can be much larger than the job.
                 bytes += usize::try_from(job.bytes() + job.overhead()).unwrap_or(usize::MAX);
                 page.push(self.job_view(leader, *id, job, now, AHEAD_IN_LIST_MAX));
             }

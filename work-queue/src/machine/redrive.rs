@@ -1,7 +1,7 @@
-//! Dead letters and `Redrive`.
+//! Dead-letter queues, to which dead jobs move, and `Redrive`, which makes dead jobs ready again or moves jobs to another queue.
 //!
-//! A job that moves to another queue gets a new ID there, because an ID contains the slot of its queue. The old row remains for
-//! its retention, with its attempts and the new ID. Jobs of a batch never move, because their batch needs them.
+//! A job that moves to another queue gets a new ID there, because an ID contains a hash of its queue's name. The old row remains
+//! for its retention, with its attempts and the new ID. Jobs of a batch never move, because their batch needs them.
 
 use super::planted::{self, Bug};
 use super::rows::{Job, JobLinks, QueueId};
@@ -66,7 +66,7 @@ impl QueueStateMachine {
         }
     }
 
-    /// Adds a job to another queue, without its dedupe key, deadline and dependencies.
+    /// Enqueues a copy of a job in another queue, without its dedupe key, deadline and dependencies. Returns the ID of the copy.
     fn enqueue_copy(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -95,7 +95,8 @@ impl QueueStateMachine {
         self.enqueue_own(ctx, queue, copy, links)
     }
 
-    /// Executes a redrive for a limited number of jobs after `after`. The pace is a delay of each job, so that no work remains.
+    /// Executes a redrive for a limited number of jobs after `after`. It limits the rate by giving each job a delay, so that no
+    /// work remains after the command.
     pub(super) fn redrive(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -126,7 +127,7 @@ impl QueueStateMachine {
                 next = last;
                 break;
             }
-            // A job that has moved may be evicted when another one moves.
+            // Moving an earlier job may have evicted this one, if it had already moved.
             let Some(job) = self.jobs.get(&id) else {
                 last = Some(id);
                 continue;
@@ -139,7 +140,7 @@ impl QueueStateMachine {
             if is_eligible && is_selected(redrive, job, now) {
                 match to.map_or(Ok(()), |to| self.check_job(to, job.group(), job.bytes())) {
                     Err(error) if count == 0 => return Err(error),
-                    // The next request receives the error.
+                    // This request returns the jobs so far. The next request fails with this error.
                     Err(_) => {
                         next = last;
                         break;

@@ -7,7 +7,7 @@ use super::types::AttemptOutcome;
 impl QueueStateMachine {
     /// Ends all leases without counting their attempts, and removes all sessions. Returns the longest duration of these leases.
     pub(super) fn end_all_sessions(&mut self, ctx: &mut Ctx<'_>) -> u64 {
-        // All positions of the old cluster are then too old, so that its event streams continue with a reset.
+        // Makes all event positions of the old cluster too old, so that its event streams continue with the event `reset`.
         self.history
             .begin_entry(&mut self.header.revision, *ctx.token_last);
         for queue in Vec::from_iter(self.index.keys().copied()) {
@@ -17,7 +17,8 @@ impl QueueStateMachine {
         for lease in Vec::from_iter(self.holds.values().flatten().copied()) {
             if let Some(grant) = self.live_grant(lease) {
                 longest_ms = longest_ms.max(grant.lease_ms);
-                // After a release, the holder would receive `already_settled` instead of `lease_expired`.
+                // The outcome is not `Released`, because the holder would then receive `already_settled` instead of
+                // `lease_expired`.
                 self.end_lease(ctx, lease, LeaseEnd::Expired(AttemptOutcome::Unclaimed));
             }
         }

@@ -1,5 +1,5 @@
-//! `RetryJob`: makes a dead or delayed job ready now. Its counts are reset, and its history is kept. A job with
-//! unmet dependencies becomes blocked instead.
+//! `RetryJob`: makes a dead or delayed job ready now. Its counts of failures, lost leases and releases are reset, and its
+//! attempts are kept. A job with unmet dependencies becomes blocked instead.
 
 use super::planted::{self, Bug};
 use super::rows::JobFlags;

@@ -1,6 +1,6 @@
 //! The rows of the tables, as they are stored in memory and in snapshots.
 //!
-//! Most jobs of a backlog wait, so [`Job`] contains what each of them needs in 72 bytes, and boxes the rest:
+//! Most jobs in a backlog are waiting. [`Job`] therefore contains only what a waiting job needs, in 72 bytes, and boxes the rest:
 //! [`JobOptions`] for options that few jobs have, and [`ExecutionState`] for jobs that were leased.
 //!
 //! Snapshots contain these rows in the encoding of `quorate_core::codec`: a row gets new fields only in a new record (see
@@ -45,18 +45,19 @@ pub(super) struct Queue {
     pub(super) name: Name,
     pub(super) settings: Settings,
     pub(super) paused: bool,
-    /// Flips with every purge. Waiting jobs with the other value are to be cancelled.
+    /// Flips with every purge. The purge cancels the waiting jobs whose flag `EPOCH` has the other value.
     pub(super) epoch: bool,
-    /// The part of the index that a purge or a deletion has yet to process.
+    /// The purge or deletion that is in progress.
     pub(super) sweep: Option<QueueSweep>,
     /// When a worker last requested work.
     pub(super) asked: Option<LogTime>,
-    /// The time in microseconds at which the next job of the last paced redrive becomes ready.
+    /// The time in microseconds at which the next job of the last rate-limited redrive becomes ready.
     pub(super) paced_us: u64,
     /// When the queue was last paused.
     pub(super) paused_at: LogTime,
     pub(super) draining: bool,
-    /// The revision at which the queue was created or restored from a backup. Earlier positions belong to other events.
+    /// The revision (see `history`) at which the queue was created or restored from a backup. An event stream cannot continue
+    /// from an earlier position.
     pub(super) first_revision: u64,
     pub(super) stragglers: Stragglers,
 }
@@ -70,7 +71,7 @@ pub(super) enum QueueSweep {
     Delete,
 }
 
-/// One incarnation of a worker.
+/// A session, which is one run of a worker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Session {
     pub(super) worker: Arc<str>,
@@ -85,7 +86,7 @@ pub(super) struct Job {
     pub(super) enqueued: LogTime,
     /// For a delayed job: when it becomes ready. Otherwise: when it entered its state.
     pub(super) at: LogTime,
-    /// Jobs with equal options can share them.
+    /// The options that few jobs have. Jobs with equal options can share one allocation.
     pub(super) extra: Option<Arc<JobOptions>>,
     pub(super) run: Option<Box<ExecutionState>>,
     pub(super) queue: QueueId,
@@ -107,7 +108,7 @@ impl JobFlags {
     pub(super) const EPOCH: u8 = 2;
     /// The job is final, no batch needs it, and its retention has started.
     pub(super) const RETIRED: u8 = 4;
-    /// A dead child that counts as final.
+    /// The job is a dead child that was skipped, so its batch no longer waits for it.
     pub(super) const SKIPPED: u8 = 8;
     /// The dedupe key no longer applies.
     pub(super) const KEY_FREED: u8 = 16;
@@ -130,12 +131,12 @@ impl JobFlags {
 /// Data that few jobs have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct JobOptions {
-    /// The job as it was enqueued, without what its row contains: payload, content type and priority.
+    /// The job as it was enqueued, without the payload, content type and priority, which are in `Job`.
     pub(super) options: NewJob,
     /// For a join job: its batch.
     pub(super) joins: Option<BatchId>,
     pub(super) links: Option<Box<JobLinks>>,
-    /// It is derived from the options for sharing when the job is stored.
+    /// The sharing options with the digests of their keys. They are computed when the job is stored.
     #[serde(skip)]
     pub(super) group: Option<Arc<Group>>,
 }
@@ -145,7 +146,7 @@ pub(super) struct JobOptions {
 pub(super) struct JobLinks {
     /// One bit for each dependency that the job waits for, or would wait for after a retry.
     pub(super) unmet: u64,
-    /// The dependency because of which the job is dead.
+    /// The dependency that caused the death of the job.
     pub(super) failed: Option<DependencyId>,
     pub(super) origin: Option<Origin>,
     pub(super) moved_to: Option<JobId>,
@@ -157,7 +158,7 @@ pub(super) struct JobLinks {
 /// The state of a job that was leased at least once.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ExecutionState {
-    /// The live lease. A completed job has one while its slower attempt is being revoked.
+    /// The live lease. A completed job still has one while the slower of two concurrent attempts is being revoked.
     pub(super) grant: Option<LiveLease>,
     /// The most recent attempts, oldest first.
     pub(super) tried: Vec<AttemptRow>,
@@ -168,9 +169,9 @@ pub(super) struct ExecutionState {
     pub(super) releases: u32,
     pub(super) checkpoint: Option<Bytes>,
     pub(super) outcome: Option<Box<Completion>>,
-    /// The second live lease, while two attempts run.
+    /// The second live lease, while a speculative copy runs next to the original attempt.
     pub(super) copy: Option<Box<LiveLease>>,
-    /// The number of the attempt that was a copy, or 0. A job gets only one.
+    /// The number of the attempt that was a speculative copy, or 0. A job gets at most one copy.
     pub(super) copy_attempt: u32,
 }
 
@@ -222,7 +223,7 @@ pub(super) struct Batch {
     pub(super) finished: Option<LogTime>,
     /// Whether the batch has ended permanently. Its children are then no longer needed, and their retention starts.
     pub(super) closed: bool,
-    /// The next child that the sweep of a closed batch visits.
+    /// The index of the next child that the sweep of a closed batch visits (see `sweep_batch`).
     pub(super) sweep: Option<u32>,
     /// End of the batch's retention. Set when the batch is closed.
     pub(super) due: Option<LogTime>,
@@ -242,7 +243,7 @@ impl Job {
             .map_or(JobRules::NONE, |extra| extra.options.rules())
     }
 
-    /// Returns the group of a stored job, unless its options for sharing are the default.
+    /// Returns the sharing options of a stored job with the digests of their keys, or `None` if the job has the default options.
     pub(super) fn group(&self) -> Option<&Arc<Group>> {
         self.extra.as_ref()?.group.as_ref()
     }
@@ -282,7 +283,7 @@ impl Job {
         links.map_or(0, |links| links.unmet)
     }
 
-    /// Returns the deadline of a waiting job, which also determines its order after the first attempt.
+    /// Returns the deadline of a waiting job. After the first attempt, the deadline affects only the order of the job.
     pub(super) fn deadline(&self) -> Option<LogTime> {
         let applies = |_: &LogTime| self.waits() && !self.flags.has(JobFlags::DEADLINE_WAIVED);
         self.rules().deadline.filter(applies)
@@ -307,14 +308,14 @@ impl Job {
         own.or_else(|| Some(&self.links()?.origin.as_ref()?.error))
     }
 
-    /// Returns the dedupe key that lasts as long as the job holds it. A key with a window has its own row.
+    /// Returns the dedupe key, unless it was freed. Keys with a time window are not returned, because `dedupe` stores them.
     pub(super) fn held_key(&self) -> Option<&Arc<str>> {
         let key = self.extra.as_ref()?.options.dedupe_key.as_ref()?;
         let has_window = matches!(self.rules().dedupe, Some(Dedupe::WindowMs(_)));
         (!has_window && !self.flags.has(JobFlags::KEY_FREED)).then_some(key)
     }
 
-    /// Frees the dedupe key if the state of the job ends it, and returns it. A retry does not take it again.
+    /// Frees and returns the dedupe key if the job has reached the state in which the key ends. A retry does not restore the key.
     pub(super) fn free_key(&mut self) -> Option<Arc<str>> {
         let has_ended = match self.rules().dedupe? {
             Dedupe::Until(DedupeUntil::Begun) => !self.waits(),
@@ -378,7 +379,7 @@ impl Job {
         self.grants().find(|grant| grant.lease == lease)
     }
 
-    /// Whether the job was cancelled or completed while an attempt runs.
+    /// Whether a live lease was revoked because the job was cancelled, or because a concurrent attempt completed it.
     pub(super) fn cancel_requested(&self) -> bool {
         self.grants()
             .any(|grant| grant.revoking == Some(RevokeCause::Cancelled))
@@ -418,7 +419,7 @@ impl Job {
 
 /// Returns the approximate memory of a job's options in addition to their texts, in bytes.
 fn options_overhead(options: &NewJob) -> usize {
-    // A deadline has entries in two indexes.
+    // The 2 accounts for a deadline, which has entries in two indexes.
     let rules = options
         .rules
         .as_ref()
@@ -436,7 +437,8 @@ pub(super) fn new_job_memory(join: &NewJob) -> u64 {
 }
 
 impl ExecutionState {
-    /// Returns the attempt that has determined the state of a job without a lease. It is the last one, unless two ran together.
+    /// Returns the attempt that determined the state of a job that is no longer leased. This is normally the last attempt. Of a
+    /// speculative copy and its original, it is the one that completed the job, or else the one that ended later.
     pub(super) fn decisive(&self) -> Option<&AttemptRow> {
         let mut tried = self.tried.iter().rev();
         let last = tried.next()?;
@@ -509,7 +511,8 @@ impl Batch {
         (BATCH_MEMORY + self.key.as_ref().map_or(0, |key| key.len())) as u64 + join
     }
 
-    /// Returns the number of final children. Dead children that hold the join do not count.
+    /// Returns the number of children that the join job no longer waits for. A dead child counts only if it was skipped or
+    /// `on_dead` is `Join`.
     pub(super) fn finals(&self) -> u64 {
         let dead = match self.on_dead {
             OnDead::Join => self.counts.dead,

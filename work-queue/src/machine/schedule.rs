@@ -1,4 +1,5 @@
-//! Schedules. The leader computes each tick and logs it, because time zone data differs between builds.
+//! Schedules. A *tick* is a time that matches the cron expression of a schedule. The leader computes each tick and writes it to
+//! the log, because time zone data differs between builds.
 //!
 //! When the timer of a schedule is due, the leader proposes `Tick` with the first tick after the last one that was handled, and
 //! with the time for the next timer. The command enqueues the job and records the tick in one step. A new leader continues from
@@ -30,7 +31,7 @@ const SCHEDULE_MEMORY: u64 = 1024;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ScheduleRow {
     schedule: Schedule,
-    /// Changes with the row, so that a command that was computed from an older one has no effect.
+    /// Changes whenever the row changes, so that a `Tick` that was computed from an older row has no effect.
     version: u64,
     /// All ticks up to this time are handled.
     after: LogTime,
@@ -43,11 +44,11 @@ pub(super) struct ScheduleRow {
 /// The event for which a schedule waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Timer {
-    /// It is paused, or waits for the end of its previous job.
+    /// The schedule is paused, or waits until its previous job is final.
     Off,
-    /// It waits for this time.
+    /// The schedule waits for this time.
     At(LogTime),
-    /// It has waited for the leader since this time.
+    /// The schedule became due at this time, and waits for the leader to propose `Tick`.
     Due(LogTime),
 }
 
@@ -65,7 +66,8 @@ impl ScheduleRow {
         matches!(self.timer, Timer::Due(_))
     }
 
-    /// Returns the command of the leader for a schedule that is due. `is_first` is true for the first one of its term.
+    /// Returns the `Tick` that the leader proposes for a schedule that is due. `is_first` is true for the first `Tick` of a
+    /// leader term. Only planted bugs depend on it.
     pub(super) fn command(&self, name: Name, is_first: bool) -> Option<Command> {
         let Timer::Due(now) = self.timer else {
             return None;
@@ -87,7 +89,7 @@ impl ScheduleRow {
             }
             Some((Some(tick), calendar.after(tick)?))
         });
-        // This build may not know a time zone that the next leader knows.
+        // If no tick can be computed, the schedule tries again later. Another leader may know a time zone that this build lacks.
         let (due, next) = ticks.unwrap_or((None, now.saturating_add_ms(limits::TICK_LATE_MS)));
         Some(Command::Tick {
             name,
@@ -113,7 +115,7 @@ impl QueueStateMachine {
         );
         self.queue_or_new(&schedule.queue)?;
         let old = self.unlink_schedule(&name);
-        // A deployment that stores its schedules again must not drop a tick that is due.
+        // An application may store its schedules again at each start. This must not drop a tick that is due.
         let continues = |old: &&ScheduleRow| {
             let old = &old.schedule;
             !old.paused && old.cron == schedule.cron && old.timezone == schedule.timezone
@@ -171,7 +173,7 @@ impl QueueStateMachine {
         Some(row)
     }
 
-    /// Inserts a row that was unlinked, with a new timer and a new version.
+    /// Inserts a row that `unlink_schedule` has removed, or a new one. The row gets this timer and a new version.
     fn store_schedule(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -192,7 +194,7 @@ impl QueueStateMachine {
         }
     }
 
-    /// Passes a limited number of schedules whose timers are due to the leader.
+    /// Marks a limited number of schedules whose timers have expired as due, so that the leader computes their ticks.
     pub(super) fn advance_schedules(&mut self, ctx: &mut Ctx<'_>) {
         for _ in 0..self.capacity.steps {
             match self.schedule_timers.first() {
@@ -202,7 +204,7 @@ impl QueueStateMachine {
         }
     }
 
-    /// Continues the schedule of a job that has become final, if a tick waits for it.
+    /// Wakes the schedule of a job that has become final, if a tick waits for that job.
     pub(super) fn wake_schedule(&mut self, ctx: &mut Ctx<'_>, id: JobId) {
         if !self.schedules.is_empty()
             && let Some(name) = self
@@ -225,7 +227,7 @@ impl QueueStateMachine {
             .filter(|_| !planted::is_active(Bug::OverlapIgnored))
     }
 
-    /// Returns the rules for which the next tick would wait, with their explanations.
+    /// Returns the rules that would hold back the next tick, with their explanations.
     fn obstacles(&self, row: &ScheduleRow) -> impl Iterator<Item = (Rule, String)> + use<> {
         let Schedule {
             queue,

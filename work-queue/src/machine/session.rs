@@ -1,4 +1,4 @@
-//! Sessions. Each is one incarnation of a worker.
+//! Sessions. A session is one run of a worker, and holds its leases.
 
 use super::rows::{Job, LiveLease, QueueId, Session};
 use super::settle::LeaseEnd;
@@ -11,8 +11,8 @@ use quorate_core::types::{Name, Slot};
 use std::sync::Arc;
 
 impl QueueStateMachine {
-    /// Opens a session. If there are too many, the one without leases that was used least recently is closed. Its worker
-    /// gets `session_expired` and opens another one.
+    /// Opens a session. At the limit of sessions, this closes the least recently used session without leases. Its worker gets
+    /// `session_expired` and opens another one.
     pub(super) fn open_session(
         &mut self,
         ctx: &mut Ctx<'_>,

@@ -1,12 +1,14 @@
 //! Ends leases. Exactly one outcome is recorded for each attempt.
 //!
-//! - The same settlement again returns the first response. A different one is rejected with `already_settled`.
-//! - While a stalled lease is being revoked, its holder may still settle it. The first outcome counts: that of the
-//!   holder or that of the revocation.
-//! - After a cancel, the job ends cancelled. A completion is rejected with `already_settled` and its result is dropped. A
-//!   failure or a release is accepted. Each of them confirms that the holder has stopped, and ends the lease immediately.
-//! - Of two attempts that run together, the first completion counts, and cancels the other attempt. Any other end of the first
-//!   one leaves the job to the second, and is not charged.
+//! The holder *settles* a lease by completing, failing or releasing its job. These rules apply:
+//!
+//! - A repeated settlement returns the original response. A different one is rejected with `already_settled`.
+//! - While a stalled lease is being revoked, its holder may still settle it. Whichever comes first counts, the settlement or the
+//!   expiry of the lease.
+//! - A job that is cancelled while it runs ends as cancelled. A completion is rejected with `already_settled` and its result is
+//!   dropped. A failure or a release is accepted. All three confirm that the holder has stopped, and end the lease immediately.
+//! - If a speculative copy runs next to the original attempt, the first completion counts and cancels the other attempt. If one
+//!   attempt ends in any other way while the other still runs, it does not count toward the job's limits on attempts.
 
 use super::backoff;
 use super::check::{self, LeaseStatus};
@@ -48,7 +50,7 @@ impl QueueStateMachine {
 
     fn settle_one(&mut self, ctx: &mut Ctx<'_>, settle: Settle) -> Settled {
         let (lease, mut settlement) = (settle.lease, settle.settlement);
-        // A part of the replicated behavior: another limit needs a new machine level.
+        // This check is part of the replicated behavior, so a change of its limits needs a new machine level.
         check_settlement(&mut settlement)?;
         match self.lease_status(lease, settle.session)? {
             LeaseStatus::Live(id) if self.is_cancelled(self.job(id)) => {
@@ -201,7 +203,7 @@ impl QueueStateMachine {
     }
 }
 
-/// Whether this settlement ended the attempt.
+/// Whether this settlement matches the recorded outcome of the attempt, so that it succeeds as a retry.
 fn is_recorded(
     settlement: &Settlement,
     job: &Job,

@@ -1,8 +1,10 @@
-//! Snapshots: the state as bytes, in slices, while it continues to change.
+//! Snapshots. The state is written in slices while it continues to change.
 //!
-//! A slice is a sequence of [`Record`]s in the encoding of `quorate_core::codec`. It contains the rows of each table by
-//! key. Derived data is rebuilt. **Format rule**: new records and enum variants are added only at the end. A row with
-//! other fields is a new record, and both remain readable.
+//! A slice is a sequence of [`Record`]s in the encoding of `quorate_core::codec`. The slices contain the rows of each table in
+//! the order of their keys. Derived data is rebuilt by the restore.
+//!
+//! **Format rule**: new records and enum variants are added only at the end. To change the fields of a row, add a new record, and
+//! keep the old one readable.
 
 use super::dedupe::WindowKey;
 use super::dependency::Resolution;
@@ -70,7 +72,7 @@ impl QueueStateMachine {
         let _is_complete = rows!(queues, Queue)
             && rows!(sessions, Session)
             && rows!(workers, Worker)
-            // The lanes of jobs depend on buckets and turns.
+            // Restoring a job adds it to the index in `lanes`, which needs the token buckets and the fairness turns.
             && rows!(buckets, Bucket)
             && rows!(turns, Turn)
             && rows!(jobs, Job)
@@ -108,7 +110,7 @@ impl QueueStateMachine {
         Ok(())
     }
 
-    /// Rejects a snapshot that is not complete.
+    /// Completes a restore. Fails if the snapshot is not complete.
     pub(super) fn finish(&mut self) -> Result<(), CodecError> {
         let header = self.snapshot.take();
         let (header, digest) = header.ok_or_else(|| malformed("the snapshot has no header"))?;

@@ -1,6 +1,8 @@
-//! Speculative copies. An idempotent job that runs for unusually long is a *straggler*, and an idle worker runs it too.
+//! Speculative copies. An idempotent job that runs for unusually long is a *straggler*. An idle worker runs a second attempt of
+//! it, the *copy*.
 //!
-//! The first completion is the outcome. The other lease is revoked, and occupies its slot until it has ended.
+//! The first completion is the outcome of the job. The other lease is revoked, but counts toward the concurrency limits until it
+//! has ended. A budget limits the number of copies: each ordinary attempt earns *credit*, and each copy spends it.
 
 use super::advance::Alarm;
 use super::limit::round_up;
@@ -12,23 +14,23 @@ use quorate_core::types::LogTime;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// The number of durations that are stored, and the number from which they are used.
+/// The maximum number of durations that are stored, and the minimum number that is needed to compute a threshold.
 const DURATIONS_MAX: usize = 100;
 const DURATIONS_MIN: usize = 5;
 
-/// The credit that a copy costs. A queue begins with the credit for one copy, and saves it for at most ten.
+/// The credit that a copy costs. A queue begins with the credit for one copy, and can save up for at most ten.
 const COPY: u64 = 1_000_000;
 const CREDIT_MAX: u64 = 10 * COPY;
 
-/// The number of stragglers among which a request looks for one that its worker can run.
+/// Maximum number of stragglers that a request examines to find one that its worker can run.
 const SEARCH_MAX: usize = 100;
 
-/// The durations and the budget by which a queue copies stragglers.
+/// The state from which a queue decides which attempts are stragglers, and whether it can afford a copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Stragglers {
     /// The durations of the last completed attempts of idempotent jobs.
     durations_ms: VecDeque<u64>,
-    /// Their quantile.
+    /// The configured quantile of these durations. An attempt that runs longer is a straggler.
     threshold_ms: Option<u64>,
     /// The attempts that began before this time are stragglers.
     before: LogTime,
@@ -73,7 +75,7 @@ impl QueueStateMachine {
             .find(may_copy)
     }
 
-    /// Charges a copy to the budget, or credits another attempt.
+    /// Subtracts the cost of a copy from the credit, or adds the credit that an ordinary attempt earns.
     pub(super) fn count_attempt(&mut self, queue: QueueId, is_copy: bool) {
         if let Some(speculation) = self.queue(queue).settings.speculation {
             let credit = &mut self.queue_mut(queue).stragglers.credit;
@@ -114,7 +116,7 @@ impl QueueStateMachine {
         self.update_straggler_alarm(queue);
     }
 
-    /// Starts again after a change of the settings.
+    /// Resets the durations and the credit after a change of the speculation settings.
     pub(super) fn reset_stragglers(&mut self, queue: QueueId) {
         let row = self.queue_mut(queue);
         let has_budget = row.settings.speculation.is_some_and(|it| it.budget > 0.0);
@@ -139,7 +141,7 @@ impl QueueStateMachine {
         self.move_alarm(old, due, || Alarm::Stragglers(queue));
     }
 
-    /// Handles the alarm.
+    /// Handles the alarm: marks the attempts that have exceeded the threshold as stragglers, and wakes waiting workers.
     pub(super) fn mark_stragglers(&mut self, ctx: &mut Ctx<'_>, queue: QueueId) {
         let stragglers = &mut self.queue_mut(queue).stragglers;
         stragglers.before = LogTime(

@@ -3,6 +3,9 @@
 //! Commands call [`QueueStateMachine::add`], [`QueueStateMachine::change`] or [`QueueStateMachine::remove`]. These
 //! compare the row before and after the change, and update all derived data: index, counts, timers, and the batch of the
 //! job. Snapshots are restored through the same `link` functions that add new rows.
+//!
+//! The work of a log entry is limited, and is counted in *steps*. A step handles about one row. A final job *retires* once no
+//! batch needs it, and its retention then starts.
 
 use super::advance::Alarm;
 use super::dedupe::Windows;
@@ -45,8 +48,8 @@ pub(super) struct Capacity {
     pub(super) batches: usize,
     pub(super) kept_jobs: u64,
     pub(super) kept_bytes: u64,
-    /// Steps of [`super::QueueStateMachine::advance`] for each log entry. At a few microseconds each, they take a few
-    /// milliseconds.
+    /// Maximum steps of each kind that [`super::QueueStateMachine::advance`] takes in a log entry. At a few microseconds each,
+    /// they take a few milliseconds.
     pub(super) steps: usize,
     /// Total steps for those operations of a log entry that may touch many rows, such as grants and purges.
     pub(super) operation_steps: usize,
@@ -77,7 +80,7 @@ pub(super) struct Header {
     pub(super) next_level: quorate_core::next_level::Row,
 }
 
-/// Work that is spread over many log entries.
+/// Work on all jobs of a queue or batch that is spread over many log entries: a purge, a deletion, or the end of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Sweep {
     Queue(QueueId),
@@ -96,7 +99,7 @@ pub struct QueueStateMachine {
     pub(super) jobs: DenseTable<JobId, Job>,
     pub(super) batches: Table<BatchId, Batch>,
     pub(super) windows: Windows,
-    /// Jobs and batches that have ended, with the last job that depends on them and was updated.
+    /// The jobs and batches that have ended and whose dependents are being updated, each with the last dependent updated so far.
     pub(super) resolutions: Table<DependencyId, (Resolution, JobId)>,
     pub(super) schedules: Table<Name, ScheduleRow>,
     pub(super) buckets: Table<BucketKey, Bucket>,
@@ -113,7 +116,7 @@ pub struct QueueStateMachine {
     /// Sessions without leases, by their last use.
     pub(super) idle: BTreeSet<(LogTime, SessionId)>,
     pub(super) children: BTreeMap<(BatchId, u32), JobId>,
-    /// Runs of children without a gap, from the index of the first child to the index after the last one. They show
+    /// Ranges of child indexes without a gap. Each maps the index of its first child to the index after its last one. They show
     /// which children of a batch are missing, without a scan.
     pub(super) runs: BTreeMap<(BatchId, u32), u32>,
     pub(super) batch_keys: BTreeMap<(QueueId, Arc<str>), BatchId>,
@@ -122,12 +125,12 @@ pub struct QueueStateMachine {
     /// Queues by the time at which their next job is due.
     pub(super) timers: BTreeSet<(LogTime, QueueId)>,
     pub(super) sweeps: BTreeSet<Sweep>,
-    /// Each unmet dependency with its job.
+    /// Pairs of an unmet dependency and a job that waits for it.
     pub(super) dependents: BTreeSet<(DependencyId, JobId)>,
     /// Schedules by the time of their next tick.
     pub(super) schedule_timers: BTreeSet<(LogTime, Name)>,
     pub(super) alarms: BTreeSet<(LogTime, Alarm)>,
-    /// The usage of each worker that has live leases.
+    /// The live leases and occupied resources of each worker that has live leases.
     pub(super) usage: BTreeMap<Arc<str>, Usage>,
     /// Remaining [`Capacity::operation_steps`] of the log entry that is being applied.
     pub(super) steps_left: usize,
@@ -419,7 +422,7 @@ impl QueueStateMachine {
             || self.is_batch_cancelled(job)
     }
 
-    /// Whether the job or its batch was cancelled, even if the sweep has not reached the job yet.
+    /// Whether the job or its batch was cancelled, even if the sweep of the batch has not reached the job yet.
     pub(super) fn is_cancelled(&self, job: &Job) -> bool {
         job.cancel_requested() || self.is_batch_cancelled(job)
     }
@@ -476,7 +479,8 @@ impl QueueStateMachine {
             let index = self.index(queue);
             let over = index.kept_jobs() > self.capacity.kept_jobs
                 || index.kept_bytes > self.capacity.kept_bytes;
-            // The timers can be behind, and a job that they are about to remove must not displace another one.
+            // The timers can lag behind. A job whose retention has already ended is evicted first, so that it displaces no other
+            // job.
             let retention = self.queue(queue).settings.retention_ms;
             let expired = || index.expired(ctx.time, retention);
             match over.then(|| expired().or_else(|| index.evictable(ctx.time, 0))) {
@@ -487,7 +491,7 @@ impl QueueStateMachine {
     }
 }
 
-/// Returns the group of a job, if it has one, and the size with which the job was enqueued.
+/// Returns the `Group` (sharing options) of a job, if it has one, and the size with which the job was enqueued.
 fn grouped(job: &Job) -> Option<(Arc<Group>, u64)> {
     Some((job.group()?.clone(), job.enqueued_bytes()))
 }

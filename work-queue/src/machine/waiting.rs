@@ -17,13 +17,14 @@ use std::time::Duration;
 /// Time within which a worker that waits for work leases a ready job.
 const LEASE_DELAY_MS: u64 = 1_000;
 
-/// The number of workers that are compared with the requirements of a job. With more of them, the answer omits these rules.
+/// Maximum number of workers that are compared with the requirements of a job. If a queue has more, the answer omits the rules
+/// `Resources` and `Quarantine`.
 const WORKERS_MAX: usize = 1_000;
 
-/// The number of different requirements that the reasons of a queue describe.
+/// Maximum number of distinct sets of requirements for which the reasons of a queue examine a sample job.
 const SAMPLES_MAX: usize = 3;
 
-/// Returns the time between two instants, in whole seconds unless it is shorter.
+/// Formats the time between two instants. It is rounded down to whole seconds unless it is less than a second.
 fn between(from: LogTime, to: LogTime) -> String {
     let ms = to.saturating_ms_since(from);
     let whole = if ms < 1_000 { ms } else { ms / 1_000 * 1_000 };
@@ -38,7 +39,7 @@ fn paused(queue: &Queue) -> Option<Waiting> {
     })
 }
 
-/// Returns the reason for a job that is ready since this time, in a queue whose workers hold `leased` jobs.
+/// Returns the reason why no worker has leased a job that became ready at `ready`. The workers of the queue hold `leased` jobs.
 fn no_worker(queue: &Queue, leased: u64, ready: LogTime, now: LogTime) -> Waiting {
     let name = &queue.name;
     let detail = match queue.asked {
@@ -80,7 +81,7 @@ fn delayed(job: &Job, until: LogTime, now: LogTime) -> Waiting {
 }
 
 impl QueueStateMachine {
-    /// Returns each rule that holds a job back. The position is counted up to `ahead_max`.
+    /// Returns each rule that holds a job back. At most `ahead_max` jobs ahead of it are counted.
     pub(super) fn job_waiting(
         &self,
         id: JobId,
@@ -126,7 +127,8 @@ impl QueueStateMachine {
                     .map(|detail| reason(Rule::Fairness, detail)),
             );
             let obstacles = self.obstacles_of(job, now, WORKERS_MAX.min(ahead_max));
-            // The requests of workers that find nothing are not logged.
+            // Requests for work that find nothing are not written to the log. If an obstacle holds the job back, workers may
+            // therefore be waiting although the state does not show it.
             if !queue.paused && obstacles.is_empty() && !planted::is_active(Bug::ReasonMissing) {
                 let leased = self.index(job.queue).counts.leased;
                 reasons.push(no_worker(queue, leased, job.at, now));
@@ -163,7 +165,8 @@ impl QueueStateMachine {
         })
     }
 
-    /// Returns the limits that hold a ready job back, and the reason if none of up to `workers_max` workers can run it.
+    /// Returns the limits that hold a ready job back, and the reason if no worker can run it. The workers are examined only if
+    /// the queue has at most `workers_max`.
     fn obstacles_of(&self, job: &Job, now: LogTime, workers_max: usize) -> Vec<Waiting> {
         let (index, policy) = (self.index(job.queue), self.policy(job.queue));
         let (queue, key) = (
@@ -210,7 +213,7 @@ impl QueueStateMachine {
             .collect()
     }
 
-    /// Returns the reason if resources or quarantines keep all known workers from running a job that is ready since this time.
+    /// Returns the reason if resources or quarantines keep all known workers from running a job that became ready at `ready`.
     fn missing_worker(&self, job: &Job, ready: LogTime) -> Option<Waiting> {
         let (requires, idle) = (&job.sharing().requires, BTreeMap::new());
         let (mut quarantined, mut insufficient, mut busy) = (None, None, 0_u64);

@@ -1,7 +1,12 @@
 //! Workers: their resources, their outcomes, and their quarantine. A worker consists of all sessions with the same name.
 //!
-//! A failure alone does not show whether the job or the worker is at fault. It becomes a *strike* when another worker completes
-//! the job, unless the first one has completed any job since then. Enough strikes quarantine the worker.
+//! A failure alone does not show whether the job or the worker is at fault. It becomes a *strike* against the worker when another
+//! worker completes the job, unless the failing worker has completed any job in the meantime. Enough strikes quarantine the
+//! worker, which then receives no jobs of that queue. When the quarantine expires, the worker is on *probation*: it receives one
+//! job at a time until it completes one.
+//!
+//! A worker with a long series of failures is *suspect* even before it has strikes. It receives no speculative copies, and leaves
+//! a job that it has just failed to other workers.
 
 use super::advance::Alarm;
 use super::planted::{self, Bug};
@@ -26,10 +31,11 @@ const KEPT_MS: u64 = 3_600_000;
 const WORKER_MEMORY: usize = 1024;
 const RECORD_MEMORY: usize = 256;
 
-/// The number of queues that are woken for a worker. Its requests to the others find the free resources when they are repeated.
+/// Maximum number of queues that are woken when resources of a worker become free. Its requests to further queues find the free
+/// resources when the worker repeats them.
 const QUEUES_WOKEN_MAX: usize = 16;
 
-/// The number of leases in the view of a worker.
+/// Maximum number of leases in the view of a worker.
 const JOBS_SHOWN_MAX: usize = 100;
 
 /// A worker.
@@ -53,12 +59,13 @@ pub(super) struct WorkerRecord {
     completed: u64,
     failed: u64,
     lost: u64,
-    /// The number of attempts that have failed or were lost since the last completion or release, and their strikes.
+    /// The number of attempts that failed, stalled or were lost since `cleared`. `strikes` counts those that became strikes.
     streak: u32,
     strikes: u32,
-    /// The time of that completion or release.
+    /// When the worker last completed a job or was released from quarantine.
     cleared: LogTime,
-    /// Set for a time after each failure, while the streak is as long as the queue's quarantine requires.
+    /// The time until which the worker is suspect. Each failure sets it once `streak` has reached the `failures` of the queue's
+    /// quarantine settings.
     suspect_until: Option<LogTime>,
 }
 
@@ -69,7 +76,7 @@ enum Cause {
     Strikes(JobId),
     /// The job that failed during the probation.
     Probation(JobId),
-    /// The text of an operator.
+    /// The reason that an operator gave.
     Operator(Arc<str>),
 }
 
@@ -143,7 +150,9 @@ impl Requester<'_> {
         }
     }
 
-    /// Returns a number that is equal for workers that accept the same jobs. It is a worker's own while that depends on its leases.
+    /// Returns a number that is equal for workers that accept the same jobs, by which waiting requests are grouped. If the choice
+    /// also depends on this worker's health or leases, the number is a hash of its name. `is_copying` is whether the queue allows
+    /// speculative copies.
     pub(super) fn class(&self, is_copying: bool) -> u64 {
         match !self.is_healthy() || !self.used.is_empty() || (is_copying && self.running > 0) {
             true => hash::of_text(self.name.bytes()),
@@ -153,7 +162,8 @@ impl Requester<'_> {
 }
 
 impl Worker {
-    /// Returns the time at which a quarantine ends, or at which a worker without sessions and quarantines is removed.
+    /// Returns the time at which a quarantine or a suspicion ends, or at which a worker without sessions and quarantines is
+    /// removed.
     fn alarm(&self) -> Option<LogTime> {
         let all = || self.queues.values();
         let is_needed = self.sessions > 0 || all().any(|it| it.state == WorkerState::Quarantined);
@@ -256,8 +266,9 @@ impl QueueStateMachine {
         }
     }
 
-    /// Whether a worker must leave a ready job to the others, which are busy. A worker that fails everything at once would
-    /// otherwise use up all attempts before any other one can complete a job, and would never get a strike.
+    /// Whether a suspect worker must leave a ready job that it has just failed to other workers, which currently hold leases. A
+    /// worker that fails every job immediately would otherwise use up all attempts before another worker can complete the job,
+    /// and would never get a strike.
     pub(super) fn must_leave_to_others(&self, job: &Job, requester: &Requester<'_>) -> bool {
         let last = job.run.as_ref().and_then(|run| run.tried.last());
         requester.is_suspect
@@ -279,7 +290,8 @@ impl QueueStateMachine {
             ..Worker::default()
         });
         edit(&mut row);
-        // A client that invents names must not fill the memory for an hour.
+        // A worker without sessions is normally stored for `KEPT_MS`. The limit keeps a client that invents names from filling
+        // the memory.
         let is_kept = row.sessions > 0
             || self.workers.len() < self.capacity.sessions
             || row
@@ -324,7 +336,7 @@ impl QueueStateMachine {
             && row.provides == *provides
             && queue.is_none_or(|queue| row.queues.contains_key(&queue))
         {
-            // The alarm of a worker with a session does not depend on this time.
+            // The worker has a session, so its alarm does not depend on `seen` and needs no update.
             row.seen = now;
             return;
         }
@@ -346,8 +358,8 @@ impl QueueStateMachine {
         });
     }
 
-    /// Records the outcome of an attempt that has just ended for its worker, and the strikes that follow from it. `tried` are the
-    /// workers of the job's earlier faults, with their times.
+    /// Adds the outcome of an attempt that has just ended to the record of its worker. A completion also gives strikes to the
+    /// workers in `tried`, which have failed this job before, each with the time of its last failure.
     pub(super) fn judge(
         &mut self,
         now: LogTime,
@@ -409,7 +421,8 @@ impl QueueStateMachine {
         }
     }
 
-    /// Returns the workers whose attempts of a job have failed, each with the time of its last failure, if its queue has a quarantine.
+    /// Returns the workers that have failed a job, each with the time of its last failure. The result is empty unless the queue
+    /// has quarantine settings.
     pub(super) fn faults(&self, job: &Job) -> BTreeMap<Arc<str>, LogTime> {
         let run = job
             .run
@@ -453,7 +466,7 @@ impl QueueStateMachine {
         });
     }
 
-    /// Quarantines a worker for a reason, or releases it if there is none.
+    /// Quarantines a worker with this reason, or releases it if `reason` is `None`.
     pub(super) fn quarantine(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -513,7 +526,7 @@ impl QueueStateMachine {
             .for_each(|queue| self.emit_ready(ctx, *queue));
     }
 
-    /// Removes a deleted queue from one of its workers. Returns false if it has none.
+    /// Removes the record of a deleted queue from one of its workers. Returns false if no worker has such a record.
     pub(super) fn remove_record(&mut self, now: LogTime, queue: QueueId) -> bool {
         let Some(name) = self.index(queue).workers.first().cloned() else {
             return false;

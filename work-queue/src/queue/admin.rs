@@ -43,14 +43,14 @@ impl Queue {
         self.execute(Command::Purge { queue }).await?.count()
     }
 
-    /// Lets a queue reject new jobs with [`OverQuota`](crate::Code::OverQuota) until no job waits or runs. This returns at once.
+    /// Makes a queue reject new jobs with [`OverQuota`](crate::Code::OverQuota) until no job waits or runs. This returns at once.
     pub async fn drain(&self, queue: &str) -> Result<(), Error> {
         let queue = Name::new(queue)?;
         self.done(Command::Drain { queue }).await
     }
 
-    /// Makes dead jobs of a queue ready again, or moves jobs to another queue. Returns their number. Each request examines
-    /// 10,000 jobs, so that an error or a dropped future may leave the redrive incomplete.
+    /// Makes dead jobs of a queue ready again, or moves jobs to another queue. Returns their number. This sends one request for
+    /// every 10,000 jobs or fewer, so an error or a dropped future may leave the redrive incomplete.
     pub async fn redrive(&self, queue: &str, mut redrive: Redrive) -> Result<u64, Error> {
         let (queue, mut after, mut total) = (Name::new(queue)?, None, 0);
         loop {
@@ -78,7 +78,7 @@ impl Queue {
         }
     }
 
-    /// Deletes a queue without waiting or leased jobs.
+    /// Deletes a queue. Fails if it has waiting or leased jobs.
     pub async fn delete(&self, queue: &str) -> Result<(), Error> {
         let queue = Name::new(queue)?;
         self.done(Command::DeleteQueue { queue }).await

@@ -88,8 +88,8 @@ impl BatchBuilder {
 /// again return the existing state. After a crash, a program can therefore repeat all steps from the beginning.
 ///
 /// # Dropped futures
-/// The [rules of `Queue`](Queue#dropped-futures) apply, but [`Batch::add_many`] and [`Batch::add_jobs`] may have added only the
-/// first of their jobs.
+/// The [rules of `Queue`](Queue#dropped-futures) apply, except that [`Batch::add_many`] and [`Batch::add_jobs`] may have added
+/// only some of their jobs.
 #[derive(Clone, Debug)]
 pub struct Batch {
     pub(super) queue: Queue,
@@ -114,7 +114,7 @@ impl Batch {
         self.id
     }
 
-    /// Whether the batch existed before this handle.
+    /// Whether the batch already existed. This is false only if the call that returned this handle created the batch.
     pub fn is_existing(&self) -> bool {
         self.existing
     }

@@ -49,7 +49,7 @@ impl Queue {
         let ask = move |query: Query| {
             let queue = queue.clone();
             async move {
-                // The first query reports a wrong address, which would otherwise be retried like an outage.
+                // Only the first query has no wait. It is not retried through outages, so that a wrong address is reported.
                 if query.wait().is_zero() {
                     queue.query(query).await
                 } else {
@@ -60,7 +60,7 @@ impl Queue {
         follow::events(subject, after, ask).await
     }
 
-    /// Returns the state of a job when it is final, or after this time, which is at most one minute.
+    /// Returns the state of a job as soon as it is final, or after `wait`. The wait is limited to one minute.
     pub async fn wait_for(&self, job: JobId, wait: Duration) -> Result<JobView, Error> {
         self.query(Query::WaitJob {
             job,
@@ -88,8 +88,8 @@ impl Queue {
 }
 
 impl Batch {
-    /// Returns the state of the batch when it is final or has other counts than `seen`, or after this time, which is at most one
-    /// minute.
+    /// Returns the state of the batch as soon as it is final or its counts differ from those in `seen`, or after `wait`. The wait
+    /// is limited to one minute.
     pub async fn next_change(&self, seen: &BatchView, wait: Duration) -> Result<BatchView, Error> {
         let query = Query::WaitBatch {
             batch: self.id,

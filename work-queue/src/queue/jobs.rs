@@ -131,12 +131,12 @@ impl JobBuilder {
         self.with(|job| job.max_attempts = Some(attempts))
     }
 
-    /// Sets the key to which the queue's limits `per_key` on concurrency and rate apply.
+    /// Sets the concurrency key. Jobs with the same key share the queue's `per_key` limits on concurrency and rate.
     pub fn concurrency_key(self, key: &str) -> Self {
         self.with(|job| job.sharing_mut().concurrency_key = Some(key.into()))
     }
 
-    /// Sets the owner of the job, for weighted fairness and for the queue's quotas per key.
+    /// Sets the owner of the job, such as a customer, for weighted fairness and for the queue's quotas per key.
     pub fn fairness_key(self, key: &str) -> Self {
         self.with(|job| job.sharing_mut().fairness_key = Some(key.into()))
     }

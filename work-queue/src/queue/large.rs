@@ -1,5 +1,6 @@
-//! Payloads and results that exceed their limit. Such a value is a file in the blob store. The job contains an empty value
-//! instead, and the reference among its inputs or outputs. A command of the worker agent returns large results in the same way.
+//! Payloads and results that exceed their size limit. Such a value is stored as a file in the blob store. The job then contains
+//! an empty value, and a reference to the file among its inputs or outputs. A command that the worker agent runs returns large
+//! results in the same way.
 
 use super::Queue;
 use crate::blobs::BlobError;
@@ -25,7 +26,7 @@ impl Queue {
     /// Reverses [`Queue::store_payload`]. A failure does not count as an attempt, because the blob store of this worker may be
     /// the wrong one. Only an invalid reference makes the job dead.
     pub(crate) async fn load_payload(&self, lease: &mut Lease) -> Result<(), Failure> {
-        // An ordinary input may have the same file name.
+        // The directory `values/` distinguishes a stored payload from an ordinary input with the same file name.
         let is_value = |file: &Blob| file.uri.starts_with("values/");
         if lease.payload.is_empty() && lease.inputs.iter().any(is_value) {
             let loaded = self.load("payload", &mut lease.payload, &mut lease.inputs);
@@ -100,7 +101,7 @@ impl Queue {
     }
 }
 
-/// A failure of the blob store never changes the queue, so that a retry is safe.
+/// Converts an error of the blob store. Such a failure never changes the queue, so a retry is safe.
 fn failed(error: &BlobError) -> Error {
     let detail = error.to_string();
     match error {

@@ -53,7 +53,7 @@ pub struct Queue {
     blobs: Option<Arc<Blobs>>,
     /// Cancelled by [`Queue::shutdown`].
     pub(crate) stopped: Arc<CancellationToken>,
-    /// The engines of the workers that use this handle.
+    /// Tracks the background tasks of the workers that use this handle.
     pub(crate) workers: TaskTracker,
     #[cfg(feature = "node")]
     node: Option<QueueNode>,
@@ -112,7 +112,7 @@ impl Queue {
     pub async fn shutdown(&self) {
         self.stopped.cancel();
         self.workers.close();
-        // After the timeout, their leases expire.
+        // If the workers do not end within the timeout, their leases expire instead.
         let _ = tokio::time::timeout(EXIT_DELAY_MAX, self.workers.wait()).await;
         #[cfg(feature = "node")]
         if let Some(node) = &self.node {

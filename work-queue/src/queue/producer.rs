@@ -72,8 +72,8 @@ impl Producer {
         }
     }
 
-    /// Sends a job with this payload as JSON. Returns when the window has room for the job. The receipt resolves when
-    /// the job is durable. If this future is dropped, the job is not sent.
+    /// Sends a job with this payload as JSON. Waits while too many earlier jobs are unacknowledged. The receipt resolves when the
+    /// job is durable. If this future is dropped, the job is not sent.
     pub async fn send<T: Serialize + ?Sized>(&self, payload: &T) -> Result<Receipt, Error> {
         self.send_job(jobs::encode(payload)?).await
     }

@@ -6,7 +6,8 @@ use quorate_core::error::Error;
 use quorate_core::types::Name;
 
 impl Queue {
-    /// Creates a schedule or replaces it. A program can do this at each start, because it neither drops nor repeats a tick.
+    /// Creates a schedule or replaces it. A program can call this at each start, because storing the same schedule again neither
+    /// drops nor repeats a tick.
     pub async fn put_schedule(&self, name: &str, mut schedule: Schedule) -> Result<(), Error> {
         let name = Name::new(name)?;
         self.store_payload(&mut schedule.job).await?;

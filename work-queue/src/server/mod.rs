@@ -1,7 +1,7 @@
 //! The container: the API of a [`QueueService`], served by the runtime of `quorate_core`.
 //!
-//! All roles share [`compose`] and differ in their service: `replica` runs a voting node in this process, `sidecar`
-//! is the ambassador of a remote cluster.
+//! All roles share [`compose`] and differ in their service: `replica` runs a voting node in this process, and `sidecar` forwards
+//! requests to a remote cluster.
 
 mod replica;
 mod sidecar;

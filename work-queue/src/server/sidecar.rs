@@ -8,7 +8,7 @@ use quorate_core::client::Cluster;
 use quorate_core::runtime::{Failure, StartContext, StartedService, remote};
 use std::sync::Arc;
 
-/// Starts an ambassador of the servers in the settings.
+/// Starts a sidecar that forwards requests to the servers in the settings.
 ///
 /// # Errors
 /// Fails if there is no valid server address, or if the token file cannot be read.

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// The time for which a slot stays busy before it returns a job that this worker cannot run now.
+/// The time for which a worker keeps a job that it cannot run now, before it returns the job to the queue.
 const RETURN_PAUSE: Duration = Duration::from_secs(1);
 
 /// Reason for which a job was asked to stop.
@@ -82,7 +82,7 @@ impl Shared {
     }
 
     pub(crate) fn stop(&self, reason: StopReason) {
-        // The first reason counts, because later ones are its consequences.
+        // The first reason is kept, because later ones are its consequences.
         let _ = self.reason.set(reason);
         self.stop.cancel();
     }
@@ -126,7 +126,8 @@ impl Context {
         self.shared.stop.cancelled().await;
     }
 
-    /// Keeps the slot busy. Otherwise, a worker that cannot run any job would delay all jobs before other workers receive them.
+    /// Keeps the slot busy for `RETURN_PAUSE`. Otherwise, a worker that cannot run any job would quickly lease and return all
+    /// ready jobs, and each of them would be delayed before another worker receives it.
     pub(crate) async fn pause_before_return(&self) {
         let _ = tokio::time::timeout(RETURN_PAUSE, self.cancelled()).await;
     }
@@ -155,7 +156,7 @@ impl Context {
         clock::boottime().0 < self.shared.trusted_until.load(Ordering::Acquire)
     }
 
-    /// Returns the latest time at which the handler is dropped. No other worker leases the job before.
+    /// Returns the latest time at which the handler is dropped. No other worker leases the job before then.
     #[cfg(feature = "agent")]
     pub(crate) fn run_until(&self) -> MonoInstant {
         MonoInstant(self.shared.run_until.load(Ordering::Acquire))
@@ -168,7 +169,7 @@ impl Context {
         self.shared.lease.token()
     }
 
-    /// Returns the slot of the worker that runs the job, from 0 to `slots - 1`.
+    /// Returns the number of the slot in which the worker runs this job, from 0 to `slots - 1`.
     pub fn slot(&self) -> usize {
         self.shared.slot
     }

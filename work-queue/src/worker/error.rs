@@ -107,7 +107,7 @@ impl JobError {
 
 impl<E: Into<Box<dyn Error + Send + Sync>> + 'static> From<E> for JobError {
     fn from(error: E) -> Self {
-        // The box of an `anyhow::Error` hides the type of the error in it.
+        // Converting an `anyhow::Error` to a box would hide the type of the error that it wraps.
         match (&error as &dyn Any).downcast_ref::<anyhow::Error>() {
             Some(error) => Self::from_sources(error.as_ref()),
             None => Self::from_sources(&*error.into()),

@@ -13,8 +13,8 @@ use tokio_util::task::AbortOnDropHandle;
 /// The state of the job of a lease.
 #[derive(Debug)]
 pub(crate) enum Phase {
-    /// The lease is not valid until a heartbeat that lists it is acknowledged. The grant is old, or heartbeats that did not
-    /// list the lease may have returned it to the queue.
+    /// The handler has not started. It starts only while the lease is valid. If the grant arrived late, or the queue may have
+    /// ended the lease because heartbeats did not list it, this requires an acknowledged heartbeat that lists the lease.
     Unconfirmed(Box<Lease>),
     /// The work of the job may be running. It started at this time.
     Running(MonoInstant),
@@ -28,8 +28,8 @@ pub(crate) struct HeldLease {
     pub(crate) shared: Arc<Shared>,
     pub(crate) phase: Phase,
     holder: ClientLease,
-    /// The end of the validity after the last acknowledgement. The handler may run until then even if the lease is revoked,
-    /// because no other worker leases the job before.
+    /// The time until which the last acknowledgement made the lease valid. The handler may run until then even if the lease is
+    /// revoked, because no other worker leases the job before then.
     pub(crate) run_until: MonoInstant,
     stopped: Option<MonoInstant>,
     lease: Duration,
@@ -38,8 +38,8 @@ pub(crate) struct HeldLease {
 }
 
 impl HeldLease {
-    /// Returns a lease that was granted after `sent`. `is_confirmed` is false if heartbeats that did not list it may have
-    /// returned it to the queue.
+    /// Returns a lease that was granted after `sent`. `is_confirmed` is false if the queue may already have ended the lease,
+    /// because heartbeats did not list it.
     pub(crate) fn granted(
         lease: Lease,
         shared: Arc<Shared>,
@@ -49,7 +49,7 @@ impl HeldLease {
     ) -> Self {
         let terms = LeaseParams::new(lease.lease_ms);
         let mut holder = ClientLease::granted(terms, sent);
-        // A handler starts with at least half of the validity.
+        // A handler starts only if at least half of the validity is left. Otherwise, the lease must be renewed first.
         if !is_confirmed || !holder.is_valid(now + terms.holder_validity() / 2) {
             holder = ClientLease::replayed(terms);
         }
@@ -75,7 +75,7 @@ impl HeldLease {
         self.publish();
     }
 
-    /// Ends the validity, because the lease has ended or was revoked, or before its release is sent.
+    /// Stops trusting the lease, because it has ended or was revoked, or because its release is about to be sent.
     pub(crate) fn invalidate(&mut self) {
         self.holder.release();
         self.publish();

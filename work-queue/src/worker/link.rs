@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Maximum number of messages that wait for the queue. The engine limits what is in flight, so that they are few.
+/// Maximum number of messages that wait to be sent. There are normally few, because the engine limits what is in flight.
 const WAITING_MAX: usize = 256;
 /// Time within which a server must open a session. After that, the worker tries another server.
 const OPEN_MAX: Duration = Duration::from_secs(5);
@@ -71,7 +71,8 @@ impl QueueLink {
         )
     }
 
-    /// Sends a message. A stream that does not accept it is broken, which the missing responses to heartbeats show.
+    /// Sends a message, or drops it if the stream is full or closed. Such a stream is broken, which the engine notices when its
+    /// heartbeats get no responses.
     pub(crate) fn send(&self, request: pb::WorkRequest) {
         let up = match self {
             #[cfg(feature = "client")]

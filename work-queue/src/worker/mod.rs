@@ -1,4 +1,5 @@
-//! Workers, which run jobs. [`Worker`] and the worker agent share one engine.
+//! Workers, which run jobs. [`Worker`] and the worker agent share one *engine*, a background task that requests and renews leases
+//! and records outcomes. A worker has a number of *slots*, each of which runs one job at a time.
 
 pub(crate) mod context;
 mod engine;
@@ -133,7 +134,8 @@ impl Worker {
         self
     }
 
-    /// Sets the name of the worker. Workers with the same name share their resources and their quarantine. Defaults to the host name and process ID.
+    /// Sets the name of the worker. Workers with the same name share their resources and their quarantine. Defaults to the host
+    /// name and process ID.
     #[must_use]
     pub fn name(mut self, worker: impl Into<String>) -> Self {
         self.worker = worker.into();
@@ -162,8 +164,8 @@ impl Worker {
         self
     }
 
-    /// Sets how long leases are renewed while the runtime runs no task, or while the work of a job continues after its grace
-    /// period. Default 5 minutes.
+    /// Sets how long leases are still renewed while the application's runtime is blocked, or while the work of a job continues
+    /// after its grace period. Default 5 minutes.
     #[must_use]
     pub fn blocked_max(mut self, blocked_max: Duration) -> Self {
         self.blocked_max = blocked_max;
@@ -208,8 +210,8 @@ impl Worker {
         self.spawn(work)?.join().await
     }
 
-    /// Like [`Worker::run`], also if it is dropped, but shuts down gracefully when `signal` completes, for example
-    /// `tokio::signal::ctrl_c()`. Running jobs may finish within the [drain time](Worker::drain).
+    /// Like [`Worker::run`], but shuts down gracefully when `signal` completes, for example `tokio::signal::ctrl_c()`. Running
+    /// jobs may finish within the [drain time](Worker::drain). Dropping the future has the same effect as for `run`.
     pub async fn run_until<T, R, E, F, W>(
         self,
         signal: impl Future,
@@ -333,7 +335,7 @@ where
 {
     async fn handle(&self, mut lease: Lease, context: Context) -> Settlement {
         let traceparent = lease.traceparent.clone();
-        // With this level, a log that contains only warnings still names the job.
+        // The span has the level `warn`, so that a log that contains only warnings still names the job.
         let span = tracing::warn_span!(
             "job",
             queue = %lease.queue,

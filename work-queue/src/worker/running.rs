@@ -1,8 +1,8 @@
 //! The connection between the application's runtime, which runs the handlers, and the engine in the background.
 //!
-//! A job may return to the queue only when its work has ended. Aborting its task does not prove this, because the task may
-//! block its thread or may have started other work. Ownership does: the task and each `Context` share a [`RunningJob`], and
-//! the last owner releases the lease.
+//! A job may return to the queue only when its work has ended. Aborting its task does not prove this, because the task may block
+//! its thread or may have started other work. The engine relies on ownership instead: the task and each `Context` share a
+//! [`RunningJob`], and the lease is released when the last of them drops it.
 
 use crate::machine::{LeaseId, Settlement};
 use crate::service::QueueService;
@@ -12,15 +12,15 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::UnboundedSender;
 
-/// The longest time by which a worker delays the end of the application's runtime, or the shutdown of its queue. At its
-/// end, a worker with unrecorded outcomes tries to reconnect for this time.
+/// The longest time by which a worker delays the end of the application's runtime, or the shutdown of its queue. A worker that
+/// shuts down with unrecorded outcomes also tries to reconnect for this time.
 pub(crate) const EXIT_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// A job whose work may still run.
 pub(crate) struct RunningJob {
     pub(super) lease: LeaseId,
     pub(super) service: Arc<dyn QueueService>,
-    /// It contains at most one message for each running job.
+    /// Sends the outcome to the engine. The channel contains at most one message for each running job.
     pub(super) ended: UnboundedSender<(LeaseId, Settlement)>,
     pub(super) has_ended: AtomicBool,
     pub(super) _exit: Option<Arc<ExitDelay>>,
@@ -44,8 +44,9 @@ impl Drop for RunningJob {
 
 /// A guard that keeps the process alive until the engine has returned its jobs, if `main` returns while a worker runs.
 ///
-/// The running jobs share it with a task that waits for the engine. So it blocks only if the application's runtime drops
-/// this task at its end, and only after all work has ended, in whichever order the runtime drops its tasks.
+/// The running jobs share the guard with a task that waits for the engine, and the last owner blocks in `drop` until the engine
+/// has ended. Normally, that task outlives the engine, so nothing blocks. If the application's runtime ends first, it drops the
+/// task. The wait then begins only after all work has ended, in whichever order the runtime drops its tasks.
 pub(crate) struct ExitDelay {
     engine_ended: Mutex<mpsc::Receiver<()>>,
     engine_runtime: Handle,
@@ -65,7 +66,7 @@ impl ExitDelay {
 
 impl Drop for ExitDelay {
     fn drop(&mut self) {
-        // The engine's own runtime cannot wait for it.
+        // Blocking on the engine's runtime could keep the engine from ending.
         if Handle::try_current().is_ok_and(|current| current.id() == self.engine_runtime.id()) {
             return;
         }
@@ -73,7 +74,7 @@ impl Drop for ExitDelay {
             .engine_ended
             .get_mut()
             .unwrap_or_else(PoisonError::into_inner);
-        // After the timeout, the leases expire.
+        // If the engine does not end within the timeout, the leases expire instead.
         let _ = ended.recv_timeout(EXIT_DELAY_MAX);
     }
 }

@@ -8,8 +8,8 @@
 //! - The remaining credits go into one request that waits for jobs, for at most half the interval of the worker's heartbeats.
 //!   A longer wait could return a lease after two heartbeats that did not list it, and the worker drops such a lease.
 //!
-//! The reader of the responses drives the operations, so that a worker that does not read causes no work. The end of the
-//! stream releases nothing, because a broken connection does not prove that the worker is gone.
+//! The operations advance only while the responses are polled, so a worker that does not read causes no work. The end of the
+//! stream releases no lease, because a broken connection does not prove that the worker is gone.
 
 use crate::check::within;
 use crate::machine::{
@@ -32,15 +32,15 @@ const IN_FLIGHT_MAX: usize = 64;
 const CREDITS_MAX: u32 = 100_000;
 /// The longest time for which a request for work waits.
 pub(crate) const WORK_WAIT_MAX: Duration = Duration::from_secs(2);
-/// The shortest such time, so that frequent heartbeats do not cause polling.
+/// The shortest time for which a request for work waits, so that frequent heartbeats do not cause busy polling.
 const WORK_WAIT_MIN: Duration = Duration::from_millis(50);
-/// The time between heartbeats of a worker that states neither it nor a lease length.
+/// The assumed time between heartbeats if the worker states neither this time nor a lease duration.
 const HEARTBEAT_MS: u64 = 5_000;
 /// The shortest pause before the next request for work after a temporary failure.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// The messages of a worker, each with a value that counts its memory until it is dropped. An error ends the stream after the
-/// last response.
+/// The messages of a worker. Each comes with a guard `C`, which charges its memory to a budget until it is dropped. An error ends
+/// the stream after the last response.
 pub(crate) type Requests<C> = BoxStream<'static, Result<(pb::WorkRequest, C), Error>>;
 /// The responses to a worker.
 pub(crate) type Responses = BoxStream<'static, Result<pb::WorkResponse, Error>>;
@@ -64,14 +64,15 @@ pub(crate) fn serve<C: Clone + Default + Send + 'static>(
 /// The result of an operation.
 struct Finished {
     response: pb::WorkResponse,
-    /// Credits that it did not use.
+    /// Credits that the operation did not use.
     credits: u32,
-    /// Whether it was the request for work that waits.
+    /// Whether the operation was the request that waits for work.
     was_waiting: bool,
 }
 
 impl Finished {
-    /// Returns the result of a request for `asked` leases that had this number of a heartbeat.
+    /// Returns the result of a request for `asked` leases. `heartbeat` is the number of the last heartbeat that had arrived when
+    /// they were requested.
     fn leased(asked: u32, heartbeat: u64, leases: Vec<Lease>) -> Self {
         let granted = u32::try_from(leases.len()).unwrap_or(u32::MAX);
         let leased = (granted > 0).then(|| pb::WorkLeased {
@@ -101,7 +102,7 @@ struct WorkSession<C> {
     wait: Duration,
     requests: Fuse<Requests<C>>,
     in_flight: FuturesUnordered<BoxFuture<'static, Result<Finished, Error>>>,
-    /// Leases that the worker accepts and that are not requested yet.
+    /// Credits of the worker that no request for work uses yet.
     credits: u32,
     /// Whether a request for work waits.
     is_waiting: bool,
@@ -126,7 +127,7 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
         let queue = read::<Name, _>("hello.queue", hello.queue)?;
         let worker: Arc<str> = hello.worker.into();
         let provides: Resources = read("hello.provides", hello.provides)?;
-        // The stream stores them for its whole life.
+        // The resources are checked now, because the stream stores them for its whole life.
         crate::check::resources("hello.provides", &provides)?;
         let session = match hello.session {
             Some(session) if session != 0 => SessionId(session),

@@ -1,4 +1,4 @@
-//! `quorate election revoke|transfer`: operations for operators.
+//! `quorate election revoke|transfer`: the commands with which an operator changes the leader.
 
 use crate::context::Context;
 use crate::errors::{Exit, Failure, Outcome};

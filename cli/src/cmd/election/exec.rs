@@ -67,7 +67,7 @@ pub(super) struct Exec {
 enum ExecOutcome {
     /// It exited with this code, or with 128 plus the number of the signal that killed it.
     Exited(i32),
-    /// This process must stop.
+    /// This process has received a signal to shut down.
     Shutdown,
     /// Another candidate takes over.
     Transferred,
@@ -82,7 +82,7 @@ impl Exec {
                 "--kill-grace must be less than a third of --ttl, so that the command ends before the lease",
             ));
         }
-        // A campaign logs why it waits.
+        // Logging is set up so that the user sees why a campaign waits.
         let settings = Settings::load(Pattern::LeaderElection, &client.values)?;
         telemetry::init(&settings, Destination::Stderr)?;
         supervisor::adopt_orphans().map_err(|error| cannot_start(&error))?;
@@ -168,7 +168,7 @@ impl Exec {
             Err(error) => {
                 let program = self.command[0].to_string_lossy();
                 Destination::Stderr.line(format_args!("quorate: {program}: {error}"));
-                // The codes of shells.
+                // As in a shell, 127 means that the command was not found, and 126 that it could not be executed.
                 let missing = error.kind() == io::ErrorKind::NotFound;
                 return Ok(ExecOutcome::Exited(if missing { 127 } else { 126 }));
             }
@@ -181,7 +181,7 @@ impl Exec {
             }
             tokio::select! {
                 exit = command.wait(deadline) => return exited(exit),
-                // The lease may have been renewed.
+                // The next iteration checks whether the lease has been renewed in the meantime.
                 () = tokio::time::sleep(left) => {}
                 () = shutdown.wait() => break ExecOutcome::Shutdown,
                 () = guard.lost() => break ExecOutcome::Lost,

@@ -20,7 +20,7 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Removes an unnecessary segment, or the unnecessary snapshots after the last segment.
+    /// Removes one unnecessary segment. If there is none left, removes the unnecessary snapshots.
     pub(super) fn free(&mut self) -> Result<(), LogError> {
         if !self.remove_segment()? {
             let covered = self.group.covered();
@@ -53,7 +53,7 @@ impl<D: Disk> Log<D> {
         self.mark.sync()
     }
 
-    /// Removes the oldest segment if it is unnecessary, and returns whether it was. The removal is durable before the
+    /// Removes the oldest segment if it is unnecessary, and returns whether it was removed. The removal is durable before the
     /// next one starts, because a crash must not leave gaps between segments.
     pub(super) fn remove_segment(&mut self) -> Result<bool, LogError> {
         self.sync_names()?;

@@ -1,4 +1,5 @@
-//! Opens a log and determines whether anything can be missing.
+//! Opens a log, and determines whether synced entries may be missing at its end. If so, the tail of the log is *suspect*, which
+//! the file `doubt` records.
 
 use super::Log;
 use crate::log::error::LogError;
@@ -23,8 +24,8 @@ pub enum LogTail {
         /// The number of removed bytes.
         bytes: u64,
     },
-    /// A complete frame with a wrong checksum was removed. It may have been damaged after it was synced, so that the
-    /// tail of the log is suspect.
+    /// A complete frame with a wrong checksum was removed. It may have been damaged after it was synced, so the tail of the log
+    /// is suspect.
     Corrupt {
         /// The number of removed bytes.
         bytes: u64,
@@ -86,7 +87,8 @@ impl<D: Disk> Log<D> {
         let failed = |error| LogError::io(format!("cannot open {name}"), error);
         let mut file = disk.open(&name).map_err(failed)?;
         if current.damaged && !suspect_tail {
-            // The damaged frame is the only evidence of the damage, so that it is removed afterwards.
+            // The suspect tail is recorded before the damaged frame is removed, because that frame is the only evidence of the
+            // damage.
             let groups = vec![GROUP];
             files::store(&disk, names::DOUBT, &SuspectTail { groups })?;
             suspect_tail = true;
@@ -175,9 +177,9 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// Writes everything after `from` again and syncs it. The data may exist only in the page cache, and a vote can be
-/// based on it. A sync alone is not sufficient: after a failed sync of an earlier process, the system regards the
-/// cached data as written.
+/// Writes everything after `from` again and syncs it. The data may exist only in the page cache, and this replica may base a
+/// vote on it. A sync alone is not sufficient: after a failed sync of an earlier process, the system regards the cached data as
+/// written.
 fn rewrite<F: DiskFile>(file: &mut F, from: u64) -> io::Result<()> {
     let len = usize::try_from(file.size().saturating_sub(from)).map_err(io::Error::other)?;
     let mut bytes = vec![0; len];

@@ -11,16 +11,16 @@ use std::path::{Path, PathBuf};
 use tokio::fs::{self, File, OpenOptions};
 use tokio::io::AsyncWriteExt as _;
 
-/// The start of the names of incomplete backups.
+/// The prefix of the file names of incomplete backups.
 pub(super) const INCOMPLETE: &str = ".quorate-incomplete-";
 
-/// The end of the names of backups in a directory.
+/// The suffix of the file names that are generated for backups in a directory.
 pub(super) const SUFFIX: &str = ".backup";
 
 /// The number of bytes between syncs. A single sync of a large file would block a log on the same disk.
 const SYNC_AFTER_BYTES: usize = 4 << 20;
 
-/// Returns the start of the names of a cluster's backups. Their time in milliseconds follows.
+/// Returns the prefix of the file names of a cluster's backups. The time of the backup in milliseconds follows the prefix.
 pub(super) fn prefix(pattern: &str, cluster: ClusterId) -> String {
     let pattern = pattern.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
     format!("{pattern}-{cluster}-")
@@ -39,8 +39,9 @@ pub(super) fn unwritable(path: &Path, error: &io::Error) -> Error {
     }
 }
 
-/// Writes a backup to the file `target`, or to a new file in it if it is a directory. Only the owner can read the file. It
-/// receives its name when it is synced and its checksums are verified. Returns the file and its header.
+/// Writes a backup to the file `target`, or to a new file in it if it is a directory. Only the owner can read the file. It is
+/// written under a temporary name, and renamed after it is synced and its checksums are verified. Returns its path and its
+/// header.
 ///
 /// # Errors
 /// The backup is incomplete, or the file cannot be written. An existing file is then unchanged.
@@ -68,7 +69,7 @@ pub async fn save(
         .open(&temporary)
         .await
         .map_err(failed)?;
-    // This fails after the file was renamed.
+    // Removes the temporary file after an error. After a successful rename, the removal fails harmlessly.
     let _remove = scopeguard::guard(temporary.clone(), |path| drop(std::fs::remove_file(path)));
     let mut unsynced = 0;
     while let Some(chunk) = backup.try_next().await? {
@@ -112,7 +113,7 @@ pub async fn save(
     Ok((path, header))
 }
 
-/// Syncs a file. Only `flush` reports the failure of the last write.
+/// Syncs a file. It is flushed first, because only `flush` reports the failure of the last write.
 async fn sync(file: &mut File) -> io::Result<()> {
     file.flush().await?;
     file.sync_data().await

@@ -1,8 +1,8 @@
 //! Writes the data directory from which a new cluster starts.
 //!
-//! The directory has a snapshot whose only member is its own node, and its identity has no cluster yet. At its first start, the
-//! node waits for all initial peers, and adds them as members that vote when they have caught up (`bootstrap.rs`). No node can
-//! therefore be elected without the restored state.
+//! The directory contains a snapshot in which its own node is the only member, and an identity file that names no cluster yet. At
+//! its first start, the node waits for all initial peers and adds them as members, which vote only after they have caught up
+//! (`bootstrap.rs`). Therefore, no node can be elected without the restored state.
 
 use super::BackupHeader;
 use crate::clock;
@@ -32,7 +32,7 @@ impl From<LogError> for RestoreError {
     }
 }
 
-/// A cluster that begins when its node is started.
+/// A new cluster whose data directory is prepared. The cluster starts when the node of that directory is started.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct NewCluster {
@@ -94,7 +94,7 @@ fn load<M: StateMachine>(file: &Path) -> Result<(BackupHeader, RestoredState<M>)
     Ok((header, state))
 }
 
-/// Checks that this version can restore a backup: its checksums are right, and it leads to the state that was saved.
+/// Checks that this version can restore a backup: its checksums match, and loading it reproduces the state that was saved.
 ///
 /// # Errors
 /// The backup is truncated or damaged, belongs to another state machine, or needs a newer version.
@@ -175,7 +175,7 @@ fn write<M: StateMachine>(
 }
 
 /// The data directory of a stopped node whose cluster has lost its majority, with the state after all entries of its log. This
-/// includes those that are not known to be committed, because the lost nodes may have committed them.
+/// includes the entries that are not known to be committed, because the lost nodes may have committed them.
 #[derive(Debug)]
 pub struct Survivor<M: StateMachine> {
     /// The cluster to which it belongs.
@@ -234,8 +234,8 @@ impl<M: StateMachine> Survivor<M> {
         })
     }
 
-    /// Makes the directory that of a new cluster, as [`restore`] does. Every write that it does not contain is lost. Also returns
-    /// the directory inside it to which the old files were moved.
+    /// Turns the directory into the data directory of a new cluster, as [`restore`] does. Every write that this node has not
+    /// stored is lost. Returns the new cluster, and the subdirectory to which the old files were moved.
     ///
     /// # Errors
     /// The clock of this host is behind the state, or the disk is full or fails.
@@ -245,7 +245,7 @@ impl<M: StateMachine> Survivor<M> {
             self.dir.join(STAGED),
             self.dir.join(format!("old-{}", self.cluster)),
         );
-        // An interrupted recovery leaves it. If it cannot be removed, it cannot be formatted either.
+        // An interrupted recovery leaves the staging directory behind. If the removal fails, `write` fails too and reports it.
         let _ = std::fs::remove_dir_all(&staged);
         let new = write(self.state, self.time, &staged, self.node)?;
         self.disk.replace_files(&staged, &old)?;

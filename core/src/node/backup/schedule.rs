@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::fs;
 
-/// The limit on the pause after a failure, and on the time between two readings of the directory.
+/// The longest pause before the directory is read again, which also limits the pause after a failure.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// The time without a write after which an incomplete file is regarded as the remainder of a crash.
+/// The time without a write after which an incomplete file is regarded as left over from a crash.
 const ABANDONED_AFTER: Duration = Duration::from_secs(60 * 60);
 
 /// Regular backups, which the leader takes.
@@ -61,7 +61,7 @@ impl Schedule {
             .await
             .map_err(failed)?;
         let now_ms = clock::wall_ms();
-        // A file from a clock that was far ahead must not suspend the backups.
+        // The age is an absolute difference, so that a file with a time far in the future does not suspend the backups.
         let age = |time_ms: u64| Duration::from_millis(now_ms.abs_diff(time_ms));
         if let Some(last_ms) = earlier
             .iter()
@@ -79,7 +79,7 @@ impl Schedule {
         for (_, old) in earlier
             .iter()
             .rev()
-            // Files from a clock that was ahead must not displace the others.
+            // Files with a time in the future do not count toward `keep`, so that they do not displace the others.
             .filter(|(time_ms, _)| *time_ms <= now_ms)
             .skip(self.keep.saturating_sub(1))
             .filter(|(_, old)| old.file_name() != path.file_name())
@@ -104,7 +104,7 @@ async fn scan(dir: &Path, prefix: &str) -> io::Result<Vec<(u64, PathBuf)>> {
         } else if name.starts_with(INCOMPLETE) {
             let modified = entry.metadata().await.and_then(|file| file.modified());
             if modified.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > ABANDONED_AFTER)) {
-                // It may belong to another user.
+                // A failure is ignored, because the file may belong to another user.
                 let _ = fs::remove_file(entry.path()).await;
             }
         }

@@ -1,5 +1,5 @@
-//! Takes a backup while the cluster continues. The leader confirms an index, and this node sends its own snapshot of that index
-//! or a later one. A follower can therefore do all the work.
+//! Takes a backup while the cluster keeps running. The leader confirms a log index that includes all acknowledged writes, and
+//! this node sends its own snapshot at that index or a later one. Everything else can therefore happen on a follower.
 
 use super::BackupHeader;
 use crate::clock;
@@ -21,27 +21,27 @@ use tokio::time::Instant;
 /// The limit on the backups that clients receive at the same time. Each keeps a snapshot on the disk.
 const CLIENTS_MAX: usize = 2;
 
-/// The limit on the time in which the leader confirms the index. A client can then still try another node.
+/// The timeout for the leader to confirm the index. It leaves a client enough time to try another node.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The limit on the time in which this node catches up and stores a snapshot. It is enough for tens of GiB.
+/// The timeout within which this node must catch up and store a snapshot. It is enough for tens of GiB.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// The limit on the time in which a client reads nothing.
+/// A backup is aborted if its client reads nothing for this long.
 const STALL_MAX: Duration = Duration::from_secs(60);
 
-/// The limit on a chunk, which is far below that of a gRPC message.
+/// The maximum size of a chunk, which is far below the limit of a gRPC message.
 const CHUNK_BYTES: usize = 256 << 10;
 
 type Slices = Box<dyn Iterator<Item = Result<Vec<u8>, LogError>> + Send>;
 type OpenSnapshot = Arc<dyn Fn(&SnapshotMeta) -> Result<Slices, LogError> + Send + Sync>;
 
-/// The chunks of a backup. An empty one follows the last.
+/// The chunks of a backup. An empty chunk marks the end.
 type Chunks = mpsc::Sender<Result<Bytes, Error>>;
 
 /// The state that the backups of a node share.
 pub(in crate::node) struct Backups {
-    /// `None` after the node has stopped, because it keeps the data directory locked.
+    /// Opens a snapshot. It is set to `None` when the node stops, because the function keeps the data directory locked.
     open: Mutex<Option<OpenSnapshot>>,
     /// Locked while a backup waits for its snapshot, because the replica serves one such request at a time.
     waiting: tokio::sync::Mutex<()>,
@@ -149,7 +149,7 @@ impl<M: StateMachine> Node<M> {
         };
         let mut frames: Slices = Box::new(header.frames(slices));
         loop {
-            // No thread waits for the client.
+            // Each frame is read in a separate blocking task, so that no thread waits for the client.
             let reading = self
                 .shared
                 .tasks
@@ -193,7 +193,7 @@ impl<M: StateMachine> Node<M> {
                 .spawn_blocking(move || (open(&meta), meta));
             match opening.await.map_err(|_| interrupted())? {
                 (Ok(slices), meta) => return Ok((meta, slices)),
-                // A newer snapshot has just replaced it.
+                // A newer snapshot has just replaced this one, so the request is repeated.
                 (Err(LogError::NoSnapshot { index }), _) if missing != Some(index) => {
                     missing = Some(index);
                 }

@@ -1,8 +1,8 @@
 //! Finds the members of the cluster: for a new node, and for one that has missed changes.
 //!
-//! A node rejects a leader that it does not know, and a removed node receives no more entries. Without a leader, a node
-//! therefore asks others for their members. It asks only known members and configured addresses, so that the sender of a
-//! connection cannot admit itself.
+//! A node rejects a leader that it does not know, and a removed node receives no more entries. In both cases, the node has no
+//! leader, so a node without a leader asks others for their member lists. It asks only known members and configured addresses, so
+//! that an unknown node cannot get itself admitted by connecting.
 
 use super::hello::hello;
 use super::{Answers, Peers, members_of};
@@ -17,10 +17,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pause between two searches of a member without a leader, and the limit on the response time of one node.
+/// The pause between two searches while this node has no leader. It is also the timeout for the response of each node.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// Passes the members that other nodes know to the replica while it has no leader.
+/// While the replica has no leader, passes it the newest member list that other nodes know.
 pub(super) async fn run<M: StateMachine>(shared: Arc<Shared<M>>) {
     while !shared.status.borrow().has_ended() {
         tokio::time::sleep(INTERVAL).await;

@@ -1,4 +1,5 @@
-//! Requests the facts of the other members, and reads their clocks twice.
+//! Requests the *facts* of the other members, which `quorate doctor` evaluates. Reads the clocks of each member twice, so that
+//! their rates can be compared.
 
 use super::Peers;
 use super::hello::Dialer;
@@ -9,7 +10,8 @@ use quorate_proto::cluster::{Clocks, Facts};
 use quorate_proto::peer::Purpose;
 use std::time::Duration;
 
-/// The time between the two readings. A rate that is wrong by 1% adds 20 ms, which is more than a handshake in a local network.
+/// The time between the two readings. In this time, a clock whose rate is wrong by 1% drifts by 20 ms, which is longer than a
+/// handshake takes in a local network.
 pub(in crate::node) const CLOCK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Reads the clocks of this node.

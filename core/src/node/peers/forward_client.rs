@@ -41,7 +41,8 @@ pub(super) struct ForwardClient {
     peer: NodeId,
     last_number: AtomicU64,
     pending: mpsc::Sender<PendingForward>,
-    /// The numbers of requests whose callers are gone. Their number is limited by the requests in flight on this node.
+    /// The numbers of requests whose callers are gone. The channel is unbounded, but the requests in flight on this node limit
+    /// its length.
     cancelled: mpsc::UnboundedSender<u64>,
 }
 
@@ -148,7 +149,7 @@ impl ForwardClient {
     }
 }
 
-/// Returns the duration in milliseconds, rounded up. A short wait must not become none.
+/// Returns the duration in milliseconds, rounded up. A short wait must not be rounded down to zero.
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX)
 }
@@ -194,7 +195,8 @@ impl ForwardTask {
         }
     }
 
-    /// Returns the next message. Cancellations come first, so that their requests take no job from a new one.
+    /// Returns the next message. Cancellations come first, so that a cancelled request does not lease a job that a new request
+    /// could get.
     fn poll_next(
         &mut self,
         context: &mut Context<'_>,

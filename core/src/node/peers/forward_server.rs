@@ -24,7 +24,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(120);
 /// The limit on the requests of one peer in flight. Further ones wait in the connection.
 const IN_FLIGHT_MAX: usize = 65_536;
 
-/// The limit on the time in which a node that stops sends its last responses.
+/// The time that a stopping node has to send its last responses.
 const STOP_MAX: Duration = Duration::from_secs(1);
 
 /// Responds to requests until the connection ends or the node stops.
@@ -113,8 +113,8 @@ async fn respond<M: StateMachine>(node: &Node<M>, forwarded: ForwardRequest) -> 
     }
 }
 
-/// Returns the error for a request that cannot be decoded. If only a newer version knows its format, its machine level
-/// cannot be active, because this node is a member.
+/// Returns the error for a request that cannot be decoded. If only a newer version knows its format, the request needs a newer
+/// machine level. That level cannot be active, because this node is a member and does not support it.
 fn undecodable<M: StateMachine>(node: &Node<M>, error: &CodecError) -> Error {
     let code = match error {
         CodecError::Newer(_) | CodecError::UnknownFormat(_) => Code::LevelNotActive,

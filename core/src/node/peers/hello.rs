@@ -1,4 +1,5 @@
-//! Opens connections to other nodes. Each one begins with the identities and versions of both sides.
+//! Opens connections to other nodes. Each connection begins with a handshake, the *hello*, in which both sides send their
+//! identities and versions.
 
 use super::link::Link;
 use super::{ClusterMembership, Peers, number_of};
@@ -25,7 +26,7 @@ pub(in crate::node) type Answers = BTreeMap<NodeId, Result<HelloResponse, String
 #[derive(Clone, Debug)]
 pub(super) struct Dialer {
     pub(super) peer: NodeId,
-    /// The number that its certificate must contain, if it is known.
+    /// The node number that the certificate of the peer must contain, if it is known.
     pub(super) number: Option<NodeId>,
     pub(super) tcp: TcpConnector,
     pub(super) tls: Option<Arc<PeerTls>>,
@@ -33,7 +34,7 @@ pub(super) struct Dialer {
 }
 
 impl Dialer {
-    /// Opens a connection. An error continues a sentence that begins with the name of the peer.
+    /// Opens a connection. An error is a phrase such as "does not respond", before which the caller puts the name of the peer.
     pub(super) async fn connect(&self, purpose: Purpose) -> Result<(Link, HelloResponse), String> {
         let handshake = timeout(HANDSHAKE_MAX, self.handshake(purpose)).await;
         match handshake.map_err(|_| "does not respond")? {
@@ -93,7 +94,8 @@ impl Peers {
         hello(dialers, limit).await
     }
 
-    /// Requests the state of the node at an address. An error continues a sentence that begins with the name of the node.
+    /// Requests the state of the node at an address. An error is a phrase such as "does not respond", before which the caller
+    /// puts the name of the node.
     pub(in crate::node) async fn hello_at(&self, address: &str) -> Result<HelloResponse, String> {
         let dialer = self
             .dialer(NodeId(0), None, address)
@@ -101,7 +103,8 @@ impl Peers {
         Ok(dialer.connect(Purpose::State).await?.1)
     }
 
-    /// Like [`Peers::hello`], but callers share the responses, so that clients cannot occupy the peer ports.
+    /// Like [`Peers::hello`], but callers share the responses, so that many clients cannot use up the connections of the peer
+    /// ports.
     pub(in crate::node) async fn recent_hello(&self, limit: Duration) -> Answers {
         let asked = Instant::now();
         match &mut *self.recent.lock().await {

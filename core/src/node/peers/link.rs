@@ -12,21 +12,21 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// The limit on the first message in each direction, which anybody can send.
+/// The size limit of the first message in each direction. It is small, because the sender is not authorized yet.
 const HELLO_BYTES_MAX: usize = 16 << 10;
 /// The limit on later messages, which is larger than any entry and any slice of a snapshot.
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
 /// Messages that are ready share one write up to this size.
 const WRITE_BYTES: usize = 256 << 10;
-/// The minimum room for a read.
+/// The free space that is reserved for a read, in addition to the missing bytes of the current message.
 const READ_BYTES: usize = 16 << 10;
 
-/// Sent in place of a length if there is no message for this time.
+/// Sent in place of a length if there has been no message to send for `KEEPALIVE_INTERVAL`.
 const KEEPALIVE: u32 = u32::MAX;
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// A connection is broken if nothing arrives for this time.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
-/// The limit on the time in which the peer reads the last messages.
+/// The time that the peer has to read the last messages when a link is closed.
 const CLOSE_MAX: Duration = Duration::from_millis(500);
 
 /// Both directions of a connection. Errors are texts for the log, and end the connection.
@@ -44,7 +44,7 @@ pub(super) struct Reader {
 
 pub(super) struct Writer {
     io: Box<dyn AsyncWrite + Send + Unpin>,
-    /// The limit on the time in which the peer does not read.
+    /// A write fails if the peer does not read it within this time.
     pub(super) stall_max: Duration,
     /// Whether the next message is the first one, which belongs to the handshake.
     is_first: bool,
@@ -90,8 +90,8 @@ impl Link {
         }
     }
 
-    /// Closes the connection after the peer has. With unread data, the kernel would reset it, and the peer could lose the last
-    /// messages.
+    /// Closes the sending side, and discards incoming data until the peer closes its side. If a socket is closed with unread
+    /// data, the kernel resets the connection, and the peer can lose the last messages.
     pub(super) async fn close(mut self) {
         let closing = async {
             self.writer.io.shutdown().await?;
@@ -157,7 +157,7 @@ impl Writer {
         self.send_all(stream::iter([message])).await
     }
 
-    /// Sends messages until their stream ends. The connection cannot be used if the future is dropped before.
+    /// Sends messages until their stream ends. The connection cannot be used if the future is dropped before it completes.
     pub(super) async fn send_all(
         &mut self,
         messages: impl Stream<Item = impl Message>,

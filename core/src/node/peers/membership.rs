@@ -13,8 +13,8 @@ use std::time::Duration;
 /// The reason for a rejection before the bootstrap. It occurs in each new cluster, because the nodes join one after the other.
 pub(super) const NO_CLUSTER: &str = "this node is not part of a cluster yet";
 
-/// The identity of this node and the known members of the cluster. There is no cluster ID and no member until this node
-/// is one.
+/// The identity of this node and the known members of the cluster. There is no cluster ID and no member until this node has
+/// become a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::node) struct ClusterMembership {
     pub(in crate::node) cluster: Option<ClusterId>,
@@ -55,7 +55,7 @@ pub(in crate::node) fn number_of(node: &peer::Identity) -> NodeId {
 }
 
 impl ClusterMembership {
-    /// Records the cluster of this node, whose ID is that of the member with its disk.
+    /// Records that this node has entered a cluster. The node takes the ID of the member that has its number and its disk.
     pub(in crate::node) fn enter(&mut self, cluster: ClusterId, members: Members) {
         if let Some(me) = members.with_disk(self.me.number, self.me.disk) {
             self.me = me.clone();
@@ -64,7 +64,7 @@ impl ClusterMembership {
         self.restored = None;
     }
 
-    /// Whether this sender is a member with its own disk and certificate.
+    /// Whether the sender is a member, and has the disk ID and the number that are recorded for that member.
     pub(in crate::node) fn admits(&self, sender: &peer::Identity) -> bool {
         let member = self.members.get(NodeId(sender.node_id));
         member.is_some_and(|it| {
@@ -72,8 +72,8 @@ impl ClusterMembership {
         })
     }
 
-    /// Whether to believe the members that this node of a configured address reports. It may be a member that is unknown here,
-    /// but its certificate must not be that of a removed member.
+    /// Whether to trust the member list that `node` reports. The node was reached at a known address, and may be a member that is
+    /// unknown here. It must belong to this cluster, and must not have the number of a removed member.
     pub(super) fn believes(&self, node: &peer::Identity) -> bool {
         let number = number_of(node);
         let is_removed = self.members.removed.contains(&number)
@@ -188,7 +188,7 @@ impl ClusterMembership {
         self.check_versions(from)?;
         let purpose = Purpose::try_from(request.purpose)
             .map_err(|_| "this version does not know the purpose of the connection")?;
-        // A node that replaces this one can have its number, and exchanges states with it until it is admitted.
+        // A node that replaces this one can have the same number. Until it is admitted, it may request the state of this node.
         let is_bootstrap = self.cluster.is_none() && from.cluster_id.is_empty();
         if sender == self.me.node && (purpose != Purpose::State || is_bootstrap) {
             return Err(format!(

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 /// The minimum time between two frames that contain the wall clock.
 const WALL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The pauses between attempts to connect.
+/// The shortest and the longest pause between attempts to connect.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
@@ -45,7 +45,7 @@ pub(super) async fn send<M: StateMachine>(
         let _ = shared
             .mailbox
             .offer(DriverEvent::Input(Input::Unreachable(peer)));
-        // The retries for a peer that is down would hide other messages.
+        // A repeated reason is logged only once, because the retries for a peer that is down would flood the log.
         if reason != logged {
             tracing::warn!(%peer, reason, "the peer is unreachable; retrying");
             logged = reason;
@@ -57,7 +57,8 @@ pub(super) async fn send<M: StateMachine>(
     }
 }
 
-/// Adds the wall clock, the memory and the state of the disk to some of the messages.
+/// Wraps each message in a frame. At most once per `WALL_INTERVAL`, the frame also carries the wall clock of this node, its
+/// memory, and the state of its disk.
 fn frames(
     dialer: &Dialer,
     messages: impl Stream<Item = RaftMessage>,

@@ -1,8 +1,8 @@
 //! The network between replicas. [`hello`] opens connections, [`server`] accepts them, [`membership`] authorizes their senders,
-//! and [`link`] has their frames. [`discovery`] finds the members.
+//! and [`link`] reads and writes their frames. [`discovery`] finds the members.
 //!
 //! Raft [`messages`], [`snapshots`] and requests for the leader ([`forward_client`], [`forward_server`]) use separate
-//! connections, so that a heartbeat never waits behind a slice.
+//! connections, so that a heartbeat never waits behind a slice of a snapshot.
 
 mod discovery;
 mod facts;
@@ -88,7 +88,7 @@ impl Peers {
         tls: Option<Arc<PeerTls>>,
         membership: ClusterMembership,
     ) -> Result<Self, String> {
-        // Only in a new cluster is the ID of a node known to be the number in its certificate.
+        // The ID of a node is known to equal the number in its certificate only in a new cluster.
         let is_new = membership.cluster.is_none() && config.join.is_none();
         let mut addresses = config.peers.clone();
         addresses.retain(|node, address| {
@@ -129,7 +129,8 @@ impl Peers {
         Some(Dialer {
             peer,
             number,
-            // An old address does no harm, because the handshake names the node and the cluster.
+            // The result of a DNS lookup never expires. An old address does no harm, because the handshake names the node and the
+            // cluster.
             tcp: TcpConnector::new(uri, Duration::MAX),
             tls: self.tls.clone(),
             membership: self.membership.subscribe(),
@@ -166,7 +167,8 @@ impl Peers {
         }
     }
 
-    /// Starts to send a snapshot. Returns false if that is impossible, and otherwise reports the result to the driver.
+    /// Starts to send a snapshot, or returns false if that is impossible. The result of the transfer is reported to the driver
+    /// later.
     pub(super) fn send_snapshot(
         &self,
         to: NodeId,

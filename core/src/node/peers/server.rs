@@ -75,7 +75,7 @@ impl<M: StateMachine, D: Disk> Server<M, D> {
         else {
             return;
         };
-        // The connection of a peer is never closed in favor of another one.
+        // The connection of a peer counts as in use, so that it is never closed in favor of another one.
         connection.authorize();
         let _in_use = connection.begin_request();
         let mut membership = shared.peers.membership().subscribe();
@@ -109,7 +109,7 @@ impl<M: StateMachine, D: Disk> Server<M, D> {
                     .run_until_cancelled(Box::pin(self.node.own_facts()))
                     .await
                 {
-                    // The caller reports a failure.
+                    // If this fails, the node that has requested the facts reports it.
                     let _ = link.writer.send(facts).await;
                 }
             }

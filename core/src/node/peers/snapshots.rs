@@ -1,4 +1,5 @@
-//! Sends and receives snapshots. Each one has its own connection: the raft message, the slices, their number, and the result.
+//! Sends and receives snapshots. Each transfer has a separate connection. The sender writes the raft message, the *slices*
+//! (parts) of the snapshot, and the number of slices. The receiver responds with the result.
 
 use super::hello::Dialer;
 use super::link::Link;
@@ -45,8 +46,9 @@ pub(super) async fn send<M: StateMachine, D: Disk>(
         let sending = send_one(&dialer, order, disk.clone(), &shared.tasks);
         tokio::select! {
             biased;
-            // Raft requests another snapshot only after it has discarded the first one, for example in a new term. It would
-            // mistake the result of the first one for that of the second.
+            // A newer order cancels the current transfer without a report. Raft requests another snapshot only after it has
+            // discarded the first one, for example in a new term, and would mistake the result of the first for that of the
+            // second.
             newer = orders.recv() => next = newer,
             result = sending => {
                 match &result {
@@ -112,7 +114,8 @@ async fn send_one<D: Disk>(
     Ok(slices)
 }
 
-/// Receives a snapshot from a member, and passes it to the driver with the permit of `receiving`.
+/// Receives a snapshot from a member, and passes it to the driver together with a permit from `receiving`, which allows one
+/// snapshot at a time.
 pub(super) async fn receive<M: StateMachine, D: Disk>(
     shared: &Shared<M>,
     from: NodeId,

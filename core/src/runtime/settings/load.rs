@@ -1,4 +1,4 @@
-//! Loads settings: collects the values of all sources as text, the strongest last, and parses them.
+//! Loads the settings. Collects the values of all sources as text, in the order of increasing precedence, and then parses them.
 
 use super::table::{DEFINITIONS, Definition};
 use super::values::Value;
@@ -79,7 +79,8 @@ impl Settings {
         let mut stronger = Given::new();
         for (name, value) in variables {
             match DEFINITIONS.iter().find(|row| row.env == *name) {
-                // Compose files pass on variables that the user left out as empty strings.
+                // An empty variable counts as unset, because Compose passes an empty string for a variable that the user has left
+                // out.
                 Some(_) if value.is_empty() => {}
                 Some(row) => {
                     let origin = Origin::Environment(row.env);
@@ -128,7 +129,7 @@ impl Settings {
     }
 }
 
-/// Parses the value of one setting. Returns `None` after a problem.
+/// Parses the value of one setting. If it is missing or invalid, adds a message to `problems` and returns `None`.
 pub(super) fn parse<T: Value>(name: &str, given: &Given, problems: &mut Vec<String>) -> Option<T> {
     let (problem, origin) = match given.get(name) {
         None => match T::absent() {

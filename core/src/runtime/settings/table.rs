@@ -1,7 +1,8 @@
 //! The table of settings.
 //!
-//! A row gives a field of [`Settings`] with its kind, the variable, the default and the roles whose command lines have a
-//! flag for it. The key in the configuration file is the name of the field. The flag is the same with dashes.
+//! A row declares a field of [`Settings`] with its type, the environment variable, the default and the roles whose command lines
+//! have a flag for it. The key in the configuration file is the name of the field. The flag has the same name, with dashes
+//! instead of underscores.
 
 use super::Pattern;
 use super::load::{self, Given};

@@ -1,4 +1,5 @@
-//! Sessions and the candidates that depend on them.
+//! The REST routes for sessions and candidates. Every candidate belongs to a session, and leaves its election when that session
+//! ends.
 
 use crate::api::answer::expired;
 use crate::api::json::Election;

@@ -1,4 +1,4 @@
-//! Elections: their state, settings and tokens, and the commands of operators.
+//! The REST routes that read and configure elections and check fencing tokens, and the routes for the commands of operators.
 
 use crate::api::Api;
 use crate::api::json::{Election, Elections};
@@ -74,7 +74,7 @@ struct GetQuery {
     wait_ms: Option<u64>,
 }
 
-/// The default time for which a long-poll waits, in milliseconds.
+/// The default time for which a long poll waits, in milliseconds.
 const WAIT_MS_DEFAULT: u64 = 30_000;
 
 /// Returns the state of an election.

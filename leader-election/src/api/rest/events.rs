@@ -1,8 +1,8 @@
 //! The changes of an election as server-sent events, without gaps.
 //!
 //! The ID of each event is an opaque position. A client that reconnects with `Last-Event-ID`, as browsers and libraries do,
-//! continues after it. If the history does not reach back that far, it receives the full state. Events have no validity:
-//! a leader renews its session.
+//! continues after it. If the history does not reach back that far, it receives the full state. An event does not permit a
+//! candidate to act as leader. Only the response to a renewal does.
 
 use crate::api::Api;
 use crate::api::json::{Change, Election};
@@ -21,7 +21,7 @@ use std::time::Duration;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-/// Time between two comments on an idle stream, by which a client detects a dead connection.
+/// The interval between keep-alive comments on an idle stream. They let a client detect a dead connection.
 const COMMENT_EVERY: Duration = Duration::from_secs(10);
 /// The delay after which a client reconnects when the stream has ended.
 const RECONNECT_AFTER: Duration = Duration::from_millis(500);
@@ -103,7 +103,7 @@ fn event(election: &Name, observed: Observed) -> Result<Event, Error> {
     };
     let data = data.map_err(|error| Error::new(Code::Internal, error.to_string()))?;
     let event = Event::default().event(kind).data(data);
-    // Without an ID, a client that reconnects continues after the last change that it received.
+    // The event `unknown` has no ID, so a client that reconnects continues after the last change that it received.
     Ok(match revision {
         Some(revision) => event.id(revision.to_string()),
         None => event,

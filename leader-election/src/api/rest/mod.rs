@@ -1,7 +1,8 @@
 //! The routes of the REST API.
 //!
-//! JSON is snake_case, sessions are strings, fencing tokens are numbers, durations end in `_ms`, and instants are RFC 3339.
-//! Unknown fields are rejected by name. The OpenAPI document is generated from the handlers.
+//! In JSON, field names are in snake case, session IDs are strings, fencing tokens are numbers, the names of durations end in
+//! `_ms`, and times are in RFC 3339. An unknown field is rejected with an error that names it. The OpenAPI document is
+//! generated from the handlers.
 
 mod candidates;
 mod elections;

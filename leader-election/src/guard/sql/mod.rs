@@ -1,8 +1,9 @@
 //! Rows of an SQL database that reject writes of an old leader.
 //!
 //! One table contains the highest token of each resource. Every transaction of a leader begins with [`Fence::seal`], which
-//! raises the token, or finds a newer one. The row stays locked until the transaction ends. So the seal of a newer leader waits
-//! for it, and nothing can happen between the check and the write. A new leader also seals once before it reads.
+//! raises that token, or fails if it finds a newer one. The row stays locked until the transaction ends. So the seal of a newer
+//! leader waits for the transaction, and nothing can happen between the check and the write. A new leader also seals once
+//! before it reads.
 //!
 //! This module depends on no driver. Implement [`Statements`] for a blocking driver or [`AsyncStatements`] for an async one, with
 //! the SQL in [`sqlite`] or [`postgres`]. The feature `guard-rusqlite` contains such an implementation:
@@ -166,8 +167,8 @@ fn stale<E>(token: FencingToken, highest: Option<i64>) -> SqlError<E> {
     SqlError::Stale(Stale { token, highest })
 }
 
-/// Returns a token as the database stores it. Tokens are below 2^53. A larger number is not from here, and is stored as the
-/// largest number, which no later token exceeds.
+/// Returns a token as the database stores it. Tokens are below 2^53. A number that does not fit into an `i64` was not issued by
+/// Quorate, and is stored as `i64::MAX`.
 fn stored(token: FencingToken) -> i64 {
     i64::try_from(token.0).unwrap_or(i64::MAX)
 }

@@ -1,7 +1,7 @@
 //! The statements for PostgreSQL.
 //!
-//! Every isolation level works, because [`RAISE`] locks the row and compares with its newest committed version. From
-//! `REPEATABLE READ` on, a transaction that had to wait gets a serialization failure, and must be retried.
+//! Every isolation level works, because [`RAISE`] locks the row and compares with its newest committed version. With
+//! `REPEATABLE READ` or `SERIALIZABLE`, a transaction that had to wait gets a serialization failure, and must be retried.
 //!
 //! A leader that is paused within a transaction keeps the lock, and its successor waits. Set
 //! `idle_in_transaction_session_timeout` to limit this time.

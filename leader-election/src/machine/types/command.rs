@@ -1,4 +1,8 @@
 //! The commands of leader election, and the responses to them.
+//!
+//! The *holder* is the process that owns a session and its leaderships. A leader *drains* when it finishes its work before a
+//! transfer. A *stored response* is the response to an earlier request, which the cluster returns to a retry. A *lock delay* is
+//! a configurable time without a leader after a leadership has expired or was revoked.
 
 use super::SessionId;
 use quorate_core::lease::LeaseParams;
@@ -31,30 +35,30 @@ pub struct Campaign {
 /// session expires, or by `ForceRelease`. In all other cases, it is revoked first. A holder must stop relying on its
 /// leadership **before it sends** a command that ends it, whatever the response is.
 ///
-/// A copy of any command may arrive at any later time. The commands of a holder name what they end, so a copy has no
-/// effect. The others are numbered in a client stream or have an idempotency key.
+/// A duplicate of any command may arrive at any later time. The commands of a holder name what they end, so their duplicates
+/// have no effect. The other commands have a sequence number or an idempotency key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Opens a session, on which any number of candidacies can depend. Response: [`super::Reply::Session`]. The session
-    /// is valid for its terms from before the request was sent, unless this is a stored response.
+    /// Opens a session, on which any number of candidacies can depend. Response: [`super::Reply::Session`]. The session's
+    /// validity counts from before the request was sent. A stored response gives it no validity.
     OpenSession {
         /// The length of the session in milliseconds, within `limits::TTL_MS`. It never changes.
         ttl_ms: u64,
-        /// The election for which it is opened. The session gets the slot of this election. Candidacies in other
-        /// elections may depend on it too.
+        /// The election for which it is opened. The ID of the session contains the `Slot` of this election. Candidacies in
+        /// other elections may depend on it too.
         election: Option<Name>,
     },
-    /// Ends a session. Its candidacies end, and other candidates take over its leaderships at once, without a
-    /// lock-delay. If the session is unknown or has ended: `session_expired`.
+    /// Ends a session. Its candidacies end, and other candidates take over its leaderships at once, without a lock delay. Fails
+    /// with `session_expired` if the session is unknown or has ended.
     CloseSession {
         /// The session.
         session: SessionId,
     },
-    /// Adds a candidate. If the candidate exists in the same session, this changes its priority and metadata, and
-    /// cancels the effect of an earlier resignation. The response [`super::Reply::Campaigned`] is returned at once. To
-    /// wait for leadership, observe the election after the revision of the response
-    /// ([`crate::service::ElectionService::observe`]). If the ID belongs to another open session: `candidate_taken`. If
-    /// the session has left this election for good: `not_a_candidate`.
+    /// Adds a candidate. If the candidate exists in the same session, this changes its priority and metadata, and cancels the
+    /// effect of an earlier resignation. The response [`super::Reply::Campaigned`] is returned at once. To wait for leadership,
+    /// observe the election after the revision of the response ([`crate::service::ElectionService::observe`]). Fails with
+    /// `candidate_taken` if the ID belongs to another open session, and with `not_a_candidate` if the session has left this
+    /// election for good.
     Campaign(Campaign),
     /// Gives the leadership up. The candidate stays, but it is passed over until another one has led or until it
     /// campaigns again. During a transfer, the designated successor follows. A token that is not current is a no-op.
@@ -65,12 +69,12 @@ pub enum Command {
         session: SessionId,
         /// The token of the leadership to end.
         token: FencingToken,
-        /// The candidate that leads with this token. If another candidate leads with it: `not_a_candidate`. `None` is
-        /// not checked.
+        /// The candidate that leads with this token. The command fails with `not_a_candidate` if another candidate does. `None`
+        /// skips this check.
         candidate: Option<Name>,
     },
-    /// Ends a candidacy, and its leadership at once. The election is removed with its last candidate unless it was
-    /// configured. If the candidate belongs to another session: `candidate_taken`.
+    /// Ends a candidacy, and its leadership at once. The election is removed with its last candidate unless it was configured.
+    /// Fails with `candidate_taken` if the candidate belongs to another session.
     Leave {
         /// The election.
         election: Name,
@@ -78,17 +82,17 @@ pub enum Command {
         candidate: Name,
         /// The session of the candidate.
         session: SessionId,
-        /// The candidacy to end, as [`super::Campaigned::candidacy`] numbers it. No other candidacy is affected, so a
-        /// late copy of the command cannot end a later one. Without a number, the session leaves for good: it can never
-        /// campaign here with this candidate ID again, and an unknown candidate is `not_found`.
+        /// The number of the candidacy to end, from [`super::Campaigned::candidacy`]. No other candidacy is affected, so a late
+        /// copy of the command cannot end a later one. Without a number, the session leaves for good: it can never campaign
+        /// here with this candidate ID again, and an unknown candidate is `not_found`.
         candidacy: Option<u64>,
     },
-    /// Transfers leadership. The leader is asked to drain ([`super::Phase::Draining`]), and its lease is still renewed.
-    /// When it confirms with `Drained`, `to` is elected in the same step. If it does not confirm within `drain_ms` of
-    /// log time, its lease is revoked, and `to` is elected when the lease has ended. A second transfer replaces the
-    /// successor of the first one, and never extends the time to drain. A transfer to the leader itself cancels a
-    /// transfer that is still draining. If `to` leaves while the leader drains, the transfer is cancelled. If `to`
-    /// leaves later, the best candidate is elected instead. If `to` is not a candidate: `not_a_candidate`.
+    /// Transfers leadership. The leader is asked to drain ([`super::Phase::Draining`]), and its lease is still renewed. When it
+    /// confirms with `Drained`, `to` is elected in the same step. If it does not confirm within `drain_ms` of log time, its
+    /// lease is revoked, and `to` is elected when the lease has ended. A second transfer replaces the successor of the first
+    /// one, and never extends the time to drain. A transfer to the leader itself cancels a transfer that is still draining. If
+    /// `to` leaves while the leader drains, the transfer is cancelled. If `to` leaves later, the best candidate is elected
+    /// instead. Fails with `not_a_candidate` if `to` is not a candidate.
     Transfer {
         /// The election.
         election: Name,
@@ -97,7 +101,7 @@ pub enum Command {
         /// The time for which the leader may drain, in milliseconds, at most `limits::DELAY_MS_MAX`. 0 revokes its
         /// lease at once.
         drain_ms: u64,
-        /// The token that must be current. If another one is current: `stale_fencing_token`. `None` is not checked.
+        /// The token that must be current, or the command fails with `stale_fencing_token`. `None` skips this check.
         token: Option<FencingToken>,
     },
     /// Confirms that the holder has drained, or that it has stopped after a revocation. Its leadership ends, and the
@@ -111,22 +115,22 @@ pub enum Command {
         /// The token.
         token: FencingToken,
     },
-    /// Revokes a lease, for example because the application hangs. The lease can no longer be renewed. It ends when its
-    /// holder confirms, or after d(1+ρ). The candidate stays and is passed over, as after a resignation.
+    /// Revokes a lease, for example because the application hangs. The lease can no longer be renewed. It ends when its holder
+    /// confirms, or when it expires. The candidate stays and is passed over, as after a resignation.
     Revoke {
         /// The election.
         election: Name,
-        /// The token that must be current. If another one is current: `stale_fencing_token`. `None` is not checked.
+        /// The token that must be current, or the command fails with `stale_fencing_token`. `None` skips this check.
         token: Option<FencingToken>,
         /// The reason, for audit.
         reason: Arc<str>,
     },
-    /// Ends a leadership now, although its holder may still rely on it. **Two processes may lead for a time**, but
-    /// never with the same token. No lock-delay follows.
+    /// Ends a leadership now, although its holder may still rely on it. **Two processes may lead for a time**, but never with
+    /// the same token. No lock delay follows.
     ForceRelease {
         /// The election.
         election: Name,
-        /// The token that must be current. If another one is current: `stale_fencing_token`. `None` is not checked.
+        /// The token that must be current, or the command fails with `stale_fencing_token`. `None` skips this check.
         token: Option<FencingToken>,
         /// The reason, for audit.
         reason: Arc<str>,
@@ -140,13 +144,13 @@ pub enum Command {
         /// The new settings, which replace all previous ones.
         settings: Option<Settings>,
     },
-    /// Ends sessions and revoked leaderships whose expiry timers have fired. Only the Raft leader logs it, and it has
-    /// no effect in any other term.
+    /// Ends sessions and revoked leaderships whose expiry timers have fired. Only the Raft leader proposes this command, and it
+    /// takes effect only if its log entry belongs to that leader's term.
     End {
         /// Session IDs and fencing tokens, which are never equal. Those that have already ended are skipped.
         numbers: Vec<u64>,
     },
-    /// Stores a number and returns the previous one as the revision.
+    /// Stores a number, and returns the previous one in the field `revision`. It exists only for tests of mixed versions.
     #[cfg(feature = "next-level")]
     Mark {
         /// The number.
@@ -272,8 +276,8 @@ pub struct Done {
 pub struct OpenedSession {
     /// The session.
     pub session: SessionId,
-    /// Its length and the limit of clock drift. It is valid for [`LeaseParams::holder_validity`] from before the request
-    /// was sent, and not at all if this is a stored response.
+    /// The length of the session and the limit of clock drift. The session is valid for [`LeaseParams::holder_validity`] from
+    /// before the request was sent, and not at all if this is a stored response.
     pub terms: LeaseParams,
 }
 
@@ -282,7 +286,7 @@ pub struct OpenedSession {
 pub struct Campaigned {
     /// The session that it depends on, which the client must renew.
     pub session: SessionId,
-    /// The terms of the session.
+    /// The length of the session and the limit of clock drift.
     pub terms: LeaseParams,
     /// Whether the command opened the session. If so, the response renews it: the session is valid for
     /// [`LeaseParams::holder_validity`] from before the request was sent, unless this is a stored response. A campaign
@@ -319,7 +323,7 @@ pub struct TransferStarted {
 /// The response to a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// The response to all other commands.
+    /// The response to every command that has no variant below.
     Done(Done),
     /// The response to `OpenSession`.
     Session(OpenedSession),

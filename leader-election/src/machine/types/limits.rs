@@ -1,4 +1,4 @@
-//! The limits of leader election, each with its reason. A cluster consists of one group of replicas.
+//! The limits of leader election, each with its reason. A *group of replicas* is a Raft group, and a cluster has one.
 
 /// Elections in one group of replicas. 100,000 with a leader take about 50 MB.
 pub const ELECTIONS_MAX: usize = 200_000;
@@ -6,7 +6,8 @@ pub const ELECTIONS_MAX: usize = 200_000;
 pub const SESSIONS_MAX: usize = 50_000;
 /// Candidacies in one group of replicas.
 pub const CANDIDACIES_MAX: usize = 1_000_000;
-/// Candidates of an election. The election answer lists them all and must fit into the 4 MiB of a gRPC message.
+/// Candidates of an election. The response with the state of an election lists them all and must fit into the 4 MiB of a gRPC
+/// message.
 pub const CANDIDATES_PER_ELECTION_MAX: usize = 1_000;
 /// Candidacies of a session. One log entry ends them all, and must be applied within the election timeout of Raft. A process that
 /// needs more opens another session.
@@ -20,10 +21,10 @@ pub const TEXT_BYTES_MAX: usize = 256;
 pub const TTL_MS: std::ops::RangeInclusive<u64> = 500..=3_600_000;
 /// The priority of a candidate.
 pub const PRIORITY_MAX: u32 = 1_000;
-/// A lock-delay, a drain time, and the time for which a better candidate must be there: one hour.
+/// The maximum of a lock delay, of a drain time, and of `stable_ms`. It is one hour.
 pub const DELAY_MS_MAX: u64 = 3_600_000;
-/// Changes that are stored for observers that were disconnected. After more changes, they receive the full state. A change
-/// needs up to 1.5 kB, mostly for the metadata of the leader.
+/// Changes that are stored for observers that were disconnected. An observer that has missed more receives the full state
+/// instead. A change needs up to 1.5 kB, mostly for the metadata of the leader.
 pub const HISTORY_MAX: usize = 16_384;
 /// Changes in one response.
 pub const HISTORY_PAGE_MAX: u32 = 4_096;
@@ -37,5 +38,5 @@ pub const SESSIONS_PER_RENEWAL_MAX: usize = 1_000;
 pub const ELECTIONS_PER_RENEWAL_MAX: usize = 16;
 /// Elections that are observed over one stream: as many as a session has candidacies.
 pub const WATCHES_PER_STREAM_MAX: usize = CANDIDACIES_PER_SESSION_MAX;
-/// The wait of a long-poll.
+/// The wait of a long poll, in milliseconds.
 pub const WAIT_MS_MAX: u64 = 60_000;

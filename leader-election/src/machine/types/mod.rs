@@ -37,7 +37,7 @@ pub enum Event {
     SessionOpened {
         /// The session.
         session: SessionId,
-        /// The terms of the session.
+        /// The length of the session and the limit of clock drift.
         terms: LeaseParams,
     },
     /// A session ended.

@@ -30,7 +30,7 @@ pub enum Query {
         /// The token.
         token: FencingToken,
     },
-    /// A session and a page of its candidacies. If the session is unknown or has ended: `session_expired`. A holder
+    /// A session and a page of its candidacies. Fails with `session_expired` if the session is unknown or has ended. A holder
     /// uses it to find out which of its leaderships were lost (see [`super::RenewedSession::last_loss_revision`]).
     Session {
         /// The session.
@@ -40,7 +40,7 @@ pub enum Query {
         /// The length of the page, at most `limits::PAGE_MAX`. 0 means the default.
         page_size: u32,
     },
-    /// The changes of an election after a revision, for the nodes of a cluster. Other observers use
+    /// The changes of an election after a revision, which only the nodes of a cluster query. Clients use
     /// [`crate::service::ElectionService::observe`].
     History {
         /// The election.
@@ -108,7 +108,7 @@ pub struct Renewal {
 pub struct Renewed {
     /// Sessions that are renewed.
     pub live: Vec<RenewedSession>,
-    /// Sessions that have ended, or whose end is proposed. Nothing of them is valid.
+    /// Sessions that have ended, or whose end is proposed. None of their leaderships is valid.
     pub ended: Vec<SessionId>,
     /// The requested elections, except those that do not exist.
     pub elections: Vec<ElectionView>,
@@ -116,20 +116,26 @@ pub struct Renewed {
 
 /// A session that is renewed.
 ///
-/// **What the acknowledgement covers.** It covers the session, from before the renewal was sent. A leadership of the session
-/// is covered only if the holder knows that it was not lost. Either [`Renewed::elections`] contains it with an own
-/// candidate, its token and a phase other than `Revoking`. Or the holder has confirmed it at a revision c ≥
-/// [`RenewedSession::last_loss_revision`], where c is the revision of its `Elected` or the `revision` of a [`SessionView`]
-/// (or [`ElectionView`]) that contained it in another phase than `Revoking`. If c is lower, this acknowledgement does not
-/// cover the leadership. Then send `Query::Session` to find out which leaderships are left, and renew again.
+/// The acknowledgement extends the session, counted from before the renewal was sent. It extends a leadership of the session
+/// only if the holder knows that the leadership was not lost. There are two ways to know this.
+///
+/// First, [`Renewed::elections`] may show the leadership with its token, with a candidate that is marked as `own`, and in a
+/// phase other than `Revoking`.
+///
+/// Second, the holder may have confirmed the leadership at a revision of at least [`RenewedSession::last_loss_revision`]. A
+/// leadership is confirmed at the revision of its `Elected` change, and at the `revision` of each [`SessionView`] or
+/// [`ElectionView`] that shows it in a phase other than `Revoking`.
+///
+/// If neither applies, the acknowledgement does not extend the leadership. Send `Query::Session` to find out which leaderships
+/// are left, and renew again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RenewedSession {
     /// The session.
     pub session: SessionId,
-    /// The terms of the session.
+    /// The length of the session and the limit of clock drift.
     pub terms: LeaseParams,
-    /// The revision at which a leadership of this session last began to be revoked, or ended without its holder. 0 if
-    /// this never happened.
+    /// The revision at which a leadership of this session last began to be revoked, or ended without a request of its holder. 0
+    /// if this never happened.
     pub last_loss_revision: u64,
     /// The revision of this acknowledgement. It does not cover a leadership that began later.
     pub revision: u64,

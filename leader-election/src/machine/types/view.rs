@@ -26,7 +26,8 @@ pub struct Change {
     pub election: Name,
     /// The kind of the change.
     pub what: ChangeKind,
-    /// The candidate that it concerns, unless that is the leader after the change.
+    /// The candidate that the change concerns. `None` for `Elected`, `Draining` and `Revoking`, which concern `leader`, and for
+    /// changes of the election as a whole.
     pub candidate: Option<Name>,
     /// The reason for which a candidate left or a leadership ended.
     pub cause: Option<Cause>,
@@ -34,7 +35,7 @@ pub struct Change {
     pub order: Option<OperatorAction>,
     /// The token of the leadership that ended.
     pub ended: Option<FencingToken>,
-    /// The end of the lock-delay: after this change, no leader is elected before this log time.
+    /// The end of the lock delay. After this change, no leader is elected before this log time.
     pub locked_until: Option<LogTime>,
     /// The leadership after the change.
     pub leader: Option<Arc<Leadership>>,
@@ -62,7 +63,7 @@ pub struct Leadership {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Phase {
-    /// It continues.
+    /// The leadership continues.
     Leading,
     /// The leader is asked to finish and to confirm with `Drained`. The lease is still renewed.
     Draining {
@@ -120,7 +121,7 @@ named! {
         Left "left",
         /// A leader was elected.
         Elected "elected",
-        /// The leadership ended. The next leader is elected at once, unless there is a lock-delay or no eligible candidate.
+        /// The leadership ended. The next leader is elected at once, unless there is a lock delay or no eligible candidate.
         Ended "ended",
         /// The leader is asked to drain: [`Phase::Draining`].
         Draining "draining",
@@ -156,7 +157,7 @@ named! {
 }
 
 impl Cause {
-    /// Whether the holder ended the leadership. Then nothing depends on it, and no lock-delay follows.
+    /// Whether the holder ended the leadership. Its work has then stopped, so no lock delay follows.
     pub fn is_voluntary(self) -> bool {
         matches!(
             self,
@@ -196,8 +197,8 @@ pub struct ElectionView {
     pub changed: u64,
     /// The revision of this state. Observe the election after it to miss nothing.
     pub revision: u64,
-    /// The log time at which this was read. In the acknowledgement of a renewal, that of the cluster's last change. 0 for an
-    /// election that does not exist.
+    /// The log time at which this state was read. In the acknowledgement of a renewal, it is the time of the last change of any
+    /// election.
     pub as_of: LogTime,
     /// The leadership. `None` if it is vacant.
     pub leader: Option<Arc<Leadership>>,

@@ -1,4 +1,7 @@
-//! Monitors the application of the sidecar, and asks it to drain.
+//! Monitors the application of the sidecar, and asks it to *drain*, which means to finish its work as leader.
+//!
+//! The sidecar renews the application's sessions only while it has *proof* that the application is alive. There are three kinds
+//! of proof:
 //!
 //! | Proof | While it holds | When it is lost |
 //! | --- | --- | --- |
@@ -47,9 +50,9 @@ pub(super) enum AppLiveness {
     Unproven,
     /// Its health check failed: it may hang.
     Failing,
-    /// The sidecar stops, and only the exit of the application still matters.
+    /// The sidecar is shutting down. The only state that can follow is `Gone`.
     Stopping,
-    /// Its process has exited.
+    /// The application's process has exited.
     Gone,
 }
 
@@ -66,7 +69,7 @@ pub(super) struct AppMonitor {
     liveness: watch::Sender<AppLiveness>,
     /// Whether the application is alive, so that its sessions are renewed.
     is_proven: watch::Sender<bool>,
-    /// The open streams of the application, if they are the proof.
+    /// The number of event streams that the application has open. `None` if its process or its health URL is the proof instead.
     streams: Option<Mutex<usize>>,
     drain: Option<DrainMethod>,
     http: Client<HttpConnector, Full<VecDeque<u8>>>,
@@ -229,7 +232,8 @@ impl AppMonitor {
     /// Waits until this time has passed or the application has exited.
     pub(super) async fn gone_or(&self, until: MonoInstant) {
         let left = || until.saturating_duration_since(clock::boottime());
-        // Timers do not advance while the host is suspended.
+        // The loop compares with CLOCK_BOOTTIME, the clock of leases. Timers use another clock, which stops while the host is
+        // suspended.
         while !left().is_zero() && timeout(left(), self.gone()).await.is_err() {}
     }
 }

@@ -1,8 +1,8 @@
-//! Campaigns for an application that only queries the leader (`--election`).
+//! Campaigns on behalf of an application that does not campaign itself and only asks who leads (`--election`).
 //!
-//! The sidecar campaigns while there is proof that the application is alive. The sidecar's responses show the
-//! application that it leads. So the sidecar gives the leadership up only when the application has stopped, has exited,
-//! or can no longer rely on any of these responses.
+//! The sidecar campaigns while it has proof that the application is alive. Its responses permit the application to act as
+//! leader for a limited time. So the sidecar gives up the leadership only when the application has confirmed that it has
+//! stopped, has exited, or has no such time left.
 
 use super::app_monitor::AppMonitor;
 use crate::election::Election;
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// The application gets at least this time to respond when it is asked to drain.
 const DRAIN_MIN: Duration = Duration::from_millis(100);
 
-/// Campaigns repeatedly. This must not be dropped before the sessions of the handle have ended.
+/// Campaigns repeatedly. The future must not be dropped before the sessions of the handle have ended.
 pub(super) async fn run(handle: Election, election: Name, app: Arc<AppMonitor>) {
     let mut backoff = Backoff::default();
     // The application stays a candidate between two leaderships.

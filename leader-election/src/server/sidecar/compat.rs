@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The port of the old sidecar.
 const PORT: u16 = 4040;
-/// Connections of applications that poll it.
+/// The maximum number of connections to this port.
 const CONNECTIONS_MAX: usize = 64;
 
 /// Returns the route `/` for one election.
@@ -27,7 +27,7 @@ async fn named(State((api, election)): State<(Api, Name)>) -> Json<crate::api::j
     Json(api.named(election).await)
 }
 
-/// Serves the same on 127.0.0.1:4040.
+/// Serves the route `/` on 127.0.0.1:4040.
 pub(super) async fn listen(
     settings: &Settings,
     api: &Api,

@@ -1,9 +1,9 @@
-//! The role `sidecar`: the API of a remote cluster beside one application.
+//! The role `sidecar`, which runs next to one application and serves it the API of a remote cluster.
 //!
 //! The application sees one server on localhost. The sidecar connects to an available server of the cluster and retries
-//! requests. It also renews the sessions that are opened through it while it has proof that the [application](app_monitor) is
-//! alive, ends them at once when the application's process exits, and revokes its leaderships when its health check
-//! fails. With `--election` it [campaigns](auto_campaign) for the application.
+//! requests. While it has proof that the [application](app_monitor) is alive, it also renews the sessions that were opened
+//! through it. It ends them at once when the application's process exits, and revokes their leaderships when the application's
+//! health check fails. With `--election` it [campaigns](auto_campaign) for the application.
 
 mod app_monitor;
 mod auto_campaign;

@@ -1,8 +1,8 @@
 //! The service that a sidecar offers to its application.
 //!
 //! The sidecar renews the sessions that the application opens through it, as long as there is proof that the application is
-//! alive. The responses contain the time for which the application leads, and it may rely on them. So the sidecar ends no
-//! session before that time, unless the application has exited or has confirmed that it has stopped.
+//! alive. Its responses state how long the application may act as leader, and the application may rely on that. So the sidecar
+//! ends no session before that time has passed, unless the application has exited or has confirmed that it has stopped.
 
 use super::app_monitor::{AppLiveness, AppMonitor};
 use crate::election::SessionManager;
@@ -40,14 +40,14 @@ impl SidecarService {
                 AppLiveness::Failing => self.revoke_all().await,
                 AppLiveness::Proven | AppLiveness::Unproven | AppLiveness::Stopping => true,
             };
-            // Requests that are in flight may open other sessions.
+            // The check is repeated even after a success, because requests in flight may open more sessions.
             let pause = if is_done { CHECK_EVERY } else { RETRY_AFTER };
-            // The sender lives as long as `self`.
+            // `changed` cannot fail, because the sender lives as long as `self`.
             let _ = tokio::time::timeout(pause, liveness.changed()).await;
         }
     }
 
-    /// Returns whether all sessions have ended.
+    /// Closes all sessions, and returns whether this has succeeded.
     async fn close_all(&self) -> bool {
         let mut is_done = true;
         for session in self.sessions.all() {
@@ -56,7 +56,7 @@ impl SidecarService {
         is_done
     }
 
-    /// Returns whether all leaderships are revoked. They end when their leases expire.
+    /// Revokes all leaderships, and returns whether this has succeeded. They end when their leases expire.
     async fn revoke_all(&self) -> bool {
         let mut is_done = true;
         let sessions = self.sessions.all();
@@ -119,8 +119,8 @@ impl SidecarService {
         }
     }
 
-    /// Ends the leases of everything that a command of the application ends, before the command is sent. The
-    /// application has already stopped.
+    /// If a command of the application ends a session, a candidacy or a leadership, ends the affected leases locally. This must
+    /// happen before the command is sent. The application has stopped acting on these leases before it sent the command.
     fn end_affected_leases(&self, command: &Command) {
         let session = match command {
             Command::CloseSession { session }
@@ -167,7 +167,7 @@ impl ElectionService for SidecarService {
         };
         let session = self.sessions.adopt(id, terms, None);
         if opened && !executed.replayed {
-            // The response renews the session.
+            // The response that opens a session also counts as its first renewal.
             session.rely_on(sent + terms.holder_validity());
         }
         if let (Reply::Campaigned(campaigned), Command::Campaign(campaign)) =

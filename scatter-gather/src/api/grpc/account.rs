@@ -1,4 +1,4 @@
-//! The report of an answer as messages.
+//! Converts the report of an answer to the protobuf message `Account`.
 
 use crate::gather::{Counts, Covered};
 use crate::root::{Answer, AttemptEntry, ShardEntry};

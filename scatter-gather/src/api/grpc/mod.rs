@@ -1,4 +1,4 @@
-//! gRPC over a root: `quorate.scatter.v1.Scatter`.
+//! The gRPC API of a root: `quorate.scatter.v1.Scatter`.
 
 mod account;
 mod service;

@@ -36,7 +36,7 @@ impl Scatter {
     }
 }
 
-/// Returns the metadata as HTTP headers, without those that belong to the call.
+/// Returns the metadata as HTTP headers, without those that are specific to gRPC.
 fn headers(metadata: MetadataMap, content_type: &str) -> Result<HeaderMap, Error> {
     let mut headers = metadata.into_headers();
     headers.remove(TE);

@@ -81,7 +81,7 @@ impl Gather {
         t.required_lost == 0 && self.suffices(t.shards - t.lost, t.weight - t.lost_weight)
     }
 
-    /// Returns whether to stop waiting for missing shards. All minimums are met.
+    /// Returns whether to stop waiting for missing shards. The caller has checked that all minimums of the policy are met.
     fn may_stop(&mut self, now: MonoInstant) -> bool {
         let policy = self.plan.policy;
         let met = *self.met.get_or_insert(now);
@@ -95,6 +95,8 @@ impl Gather {
             return policy.quorum.is_some() && policy.first.is_none();
         };
         let t = &self.tally;
+        // The request waits for a part of the time that was left when the minimum was met. This part is the weight that may
+        // still arrive, divided by the weight that the policy allows to be missing.
         let missing = t.weight - t.merged_weight - t.lost_weight;
         let missable = t.weight - coverage.part_up(t.weight);
         let left = u128::from(self.cutoff.0.saturating_sub(met.0));

@@ -1,4 +1,5 @@
-//! Handles timers: late calls, expired calls, and the detection of a common cause.
+//! Handles the timers of calls. A call is *late* when it has run long enough to be hedged, and *expired* when it has exceeded
+//! its timeout. If many shards are late together, they probably have a common cause, and the request sends no more hedges.
 
 use super::records::{EngineTimer, TimerKind};
 use super::{Gather, Step};
@@ -48,9 +49,9 @@ impl Gather {
     /// Returns whether the number of late shards indicates a common cause. Once true, this does not change during the
     /// request.
     ///
-    /// Shards count if they were late, or will be within a quarter of the time that the request has taken. The
-    /// thresholds of the replicas differ slightly. Without this margin, the first of many late shards would be hedged
-    /// only because it is the first.
+    /// Shards count if they were late, or will be within a quarter of the time that the request has taken. This margin is
+    /// needed because each replica becomes late after a slightly different time. Without it, the first of many late shards
+    /// would be hedged only because it is the first.
     fn late_together(&mut self, now: MonoInstant, hedge: HedgePolicy) -> bool {
         if self.calls.late_together {
             return true;

@@ -1,5 +1,8 @@
-//! The engine. `send` makes calls, `reply` handles their results, `late` handles timers, and `end` decides when the
-//! request ends.
+//! The engine. `send` makes calls, `reply` handles their results, `late` handles timers, and `end` decides when the request
+//! ends.
+//!
+//! A shard is *idle* until its first call, and then *open* until it has an outcome. A call is *late* when it has run long
+//! enough to be hedged.
 
 mod end;
 mod late;
@@ -35,7 +38,7 @@ pub struct Gather {
     tally: Tally,
     calls: CallStats,
     in_flight: u32,
-    /// The number of first calls to shards that are not yet credited to the budgets from which hedges and retries are paid.
+    /// The number of primary calls whose tokens have not yet been added to the budgets for hedges and retries.
     undeposited: u32,
     coverage: LeafCoverage,
     nested: BTreeMap<u32, Box<Nested>>,
@@ -43,7 +46,7 @@ pub struct Gather {
     first_idle: u32,
     /// When the minimums of the policy were met.
     met: Option<MonoInstant>,
-    /// Once the policy is met: the time, at most `cutoff`, until which the root still waits for more shards.
+    /// The time until which the request waits for more shards after it has met the policy `coverage`. It is at most `cutoff`.
     wait_until: Option<MonoInstant>,
     finished: bool,
 }
@@ -63,7 +66,7 @@ struct Tally {
     required_lost: u32,
     idle: u32,
     open: u32,
-    /// Shards with a *late* call, which has run long enough to be hedged.
+    /// Shards that have had a late call.
     late: u32,
 }
 

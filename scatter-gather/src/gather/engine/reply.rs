@@ -54,8 +54,8 @@ impl Gather {
         self.settle(step.now, shard, ShardOutcome::Merged, None);
     }
 
-    /// Handles the failure of a call. Other calls of the shard continue. If there are none, the shard is retried if
-    /// this is useful.
+    /// Handles the failure of a call. Other calls of the shard continue. If there are none, the shard is retried if another
+    /// replica may succeed and the limits allow it.
     pub(super) fn failed(&mut self, step: &mut Step<'_>, attempt: AttemptId, reason: Reason) {
         if !self.is_in_flight(attempt) {
             return;

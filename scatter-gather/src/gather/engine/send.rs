@@ -1,4 +1,4 @@
-//! Makes first calls, retries and hedges.
+//! Makes primary calls (the first call for each shard), retries and hedges.
 
 use super::records::{AttemptRecord, EngineTimer, Stage, TimerKind};
 use super::{Gather, Step};
@@ -102,7 +102,8 @@ impl Gather {
         budget.withdraw(step.now) || planted::is_active(Bug::BudgetIgnored)
     }
 
-    /// Adds the primary calls to the budgets. It adds many at once, because all threads share the budgets.
+    /// Adds the tokens that the primary calls have earned to the budgets. It adds them in batches, because all threads contend
+    /// for the budgets.
     pub(super) fn deposit(&mut self, budgets: Budgets<'_>) {
         if self.undeposited > 0 {
             budgets.hedges.deposit(self.undeposited);
@@ -127,7 +128,8 @@ impl Gather {
         }
     }
 
-    /// Records the failure of a shard without calls in flight, with the reason of its last call.
+    /// Records that a shard has failed, with the reason of its last failed call. Does nothing while the shard has calls in
+    /// flight.
     pub(super) fn fail_shard(&mut self, now: MonoInstant, shard: u32) {
         let record = &self.shards[shard as usize];
         if record.in_flight > 0 || record.stage != Stage::Open {

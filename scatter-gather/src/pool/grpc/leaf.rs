@@ -9,7 +9,7 @@ use http::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
 use http::{HeaderMap, StatusCode};
 use quorate_proto::scatter as pb;
 
-/// Returns a call over gRPC.
+/// Wraps an HTTP call in a gRPC call.
 pub(in crate::pool) fn call(call: &Call, shard: &Addressed) -> Call {
     let mut headers = HeaderMap::with_capacity(call.headers.len() + 3);
     for (name, value) in &*call.headers {

@@ -18,9 +18,9 @@ use std::time::Duration;
 
 /// The largest part of a body in one message in bytes, far below the default limit of gRPC servers (4 MiB).
 const PART_BYTES: usize = 1 << 20;
-/// The size of the head of a frame: whether it is compressed, and its length.
+/// The size of a frame's header, which contains the compression flag and the length.
 const HEAD_BYTES: usize = 5;
-/// The additional size of frames and fields in bytes.
+/// The bytes that a response may use for frame headers and protobuf fields, in addition to the limit on its body.
 const EXTRA_BYTES: u64 = 64 << 10;
 
 /// The limit on the messages of a response. A frame of five bytes needs much more memory when it is decoded.
@@ -33,7 +33,7 @@ fn put(message: &impl Message, out: &mut BytesMut) {
     out.put_u8(0);
     // All bodies are limited far below 4 GiB.
     out.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
-    // It fails only without memory, which was reserved.
+    // Encoding fails only if the buffer is too small, and the space was reserved above.
     let _ = message.encode(out);
 }
 
@@ -96,7 +96,7 @@ fn messages<M: Message + Default>(reply: &Reply) -> Result<Vec<M>, CallError> {
     Ok(all)
 }
 
-/// Reads a response as that of a leaf and as that of a merge container, for the fuzzer.
+/// Parses a response twice for the fuzzer: as the answer of a leaf, and as the result of a merge container.
 #[doc(hidden)]
 pub fn read_grpc_response(headers: &HeaderMap, body: &Bytes) -> [Result<Bytes, CallError>; 2] {
     let reply = || Reply {
@@ -123,7 +123,7 @@ pub(crate) fn parts(body: Bytes) -> impl Iterator<Item = Bytes> {
     })
 }
 
-/// Joins the parts of a body, without a copy if there is one.
+/// Joins the parts of a body, without copying if there is only one part.
 fn joined(pieces: impl ExactSizeIterator<Item = Bytes>) -> Bytes {
     let mut pieces = pieces;
     if pieces.len() == 1 {

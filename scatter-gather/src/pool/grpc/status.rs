@@ -6,7 +6,7 @@ use http::HeaderMap;
 use http::header::CONTENT_TYPE;
 use percent_encoding::percent_decode_str;
 
-/// The longest message in characters.
+/// The number of characters of `grpc-message` that an error includes.
 const TEXT_MAX: usize = 200;
 
 /// Rejects a response that is not gRPC, was truncated, or is not OK.
@@ -24,7 +24,7 @@ pub(super) fn check(reply: &Reply) -> Result<(), CallError> {
         return Err(CallError::new(reason, detail));
     }
     let none = HeaderMap::new();
-    // A response without messages has the trailers in its head.
+    // A response without messages has its trailers in the headers ("Trailers-Only").
     let trailers = if reply.headers.contains_key("grpc-status") {
         &reply.headers
     } else {

@@ -16,7 +16,7 @@ pub(crate) struct Tail {
     name: &'static str,
     /// The end of the last complete line that was read.
     offset: u64,
-    /// This line. If the file contains something else in its place, it was overwritten.
+    /// The last complete line that was read. If the file now contains something else in its place, it was overwritten.
     last_line: Vec<u8>,
     parser: Parser,
 }

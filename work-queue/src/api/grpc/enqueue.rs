@@ -1,7 +1,7 @@
 //! `EnqueueStream`: receives numbered requests and sends acknowledgements in the order of completion.
 //!
-//! Several requests are in flight at once, with a limit on their number and bytes. Beyond it the messages of the client wait
-//! in its connection. Acknowledgements that are ready together are sent in one message.
+//! Several requests are in flight at once, with a limit on their number and bytes. At the limit, further messages wait in the
+//! connection. Acknowledgements that are ready together are sent in one message.
 
 use super::Answers;
 use crate::api::{Api, trace};
@@ -22,7 +22,7 @@ const IN_FLIGHT_MAX: usize = 64;
 /// Maximum number of acknowledgements in one message, each with up to a thousand IDs.
 const ACKS_MAX: usize = 64;
 
-/// Returns the responses to a stream of requests. An error in it ends the responses after the last acknowledgement.
+/// Returns the responses to a stream of requests. An error in the request stream is returned after the last acknowledgement.
 pub(super) fn stream(
     api: Api,
     caller: RequestContext,

@@ -1,7 +1,7 @@
 //! gRPC: `quorate.queue.v1.Queues` over the same service as REST.
 //!
-//! A unary call is one operation. The two streams from clients have several operations in flight. Their connection drives them, so that a
-//! client that does not read causes no work.
+//! A unary call is one operation. The two bidirectional streams, `EnqueueStream` and `Work`, have several operations in flight.
+//! These operations advance only while the connection polls for responses, so a client that does not read causes no work.
 
 mod enqueue;
 mod unary;
@@ -20,7 +20,7 @@ use tonic::{Request, Status, Streaming};
 /// Full name of the service, for `grpc.health.v1`.
 pub const SERVICE: &str = "quorate.queue.v1.Queues";
 
-/// Largest message from a client: the payloads of one log entry and their frame.
+/// Maximum size of a message from a client. It has room for the payloads of one log entry and their encoding overhead.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
 
 /// The response stream of a streaming call.
@@ -35,8 +35,8 @@ pub(super) fn router(api: &Api) -> Result<axum::Router, Error> {
     )
 }
 
-/// Returns the messages of a client, each of which counts toward its memory. When the container stops or has no memory,
-/// an error ends them.
+/// Returns the messages of a client's stream. Each message counts toward the memory budget until its `CountedMessage` is dropped.
+/// The stream ends with an error when the container stops or has no memory left.
 fn requests<T: prost::Message + Items + 'static>(
     api: &Api,
     request: Request<Streaming<T>>,

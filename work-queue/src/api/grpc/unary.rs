@@ -142,7 +142,7 @@ macro_rules! server {
             type WatchEventsStream = Answers<pb::Event>;
 
             async fn watch_events(&self, request: Request<pb::WatchEventsRequest>) -> Answered<Self::WatchEventsStream> {
-                // The timeout of the call is that of the whole stream.
+                // The gRPC timeout applies to the whole stream, so each query uses the default timeout instead.
                 let caller = RequestContext { timeout: RequestContext::default().timeout, ..grpc_caller(&request)? };
                 let pb::WatchEventsRequest { subject, after } = request.into_inner();
                 let events = self.0.events(caller, read("subject", subject)?, read("after", after)?).await?;

@@ -1,8 +1,8 @@
 //! Blobs: files for REST clients that cannot access the store directly.
 //!
-//! Uploads and downloads are streams. A blob appears under its name only when it is complete and synced. The response
-//! to an upload is a valid item of a job's `inputs`. Jobs and batch results show their outputs as `file:` URLs, which scripts
-//! can open. The state contains only names, so that the store can move.
+//! Uploads and downloads are streams. A blob appears under its name only when it is complete and synced. The response to an
+//! upload is a valid item of a job's `inputs`. Jobs and batch results show their outputs as `file:` URLs, which scripts can open.
+//! The replicated state contains only names relative to the store, so that the store can move.
 
 use crate::api::Api;
 use crate::blobs::{BlobError, Blobs, Content};
@@ -23,13 +23,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Maximum size of a blob, so that one request cannot fill any disk.
+/// Maximum size of a blob, so that one request cannot write an unlimited amount of data.
 const BLOB_BYTES_MAX: u64 = 64 << 30;
 /// Maximum number of concurrent uploads, because each holds parts in memory. Further uploads wait.
 const UPLOADS_MAX: usize = 16;
-/// An upload that sends nothing for this long is canceled.
+/// An upload that sends nothing for this long is cancelled.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// Maximum number of segments in a name, which slashes separate.
+/// Maximum number of slash-separated segments in a name.
 const SEGMENTS_MAX: usize = 8;
 
 /// The blob store of a container.
@@ -221,7 +221,7 @@ pub(super) async fn get(
     Path(name): Path<String>,
     uri: Uri,
 ) -> Result<Response, Error> {
-    // The store decodes a URL itself.
+    // A `file:` URL is passed as it was received, because the store does its own percent-decoding.
     let url = uri.path().strip_prefix("/v1/blobs/");
     let name = url
         .filter(|url| url.starts_with("file://"))

@@ -42,7 +42,7 @@ pub(super) fn given(
     }
 }
 
-/// Reads a field that is present. Null is then a value, and does not stand for an absent field.
+/// Deserializes a field that is present as `Some`, so that JSON `null` is a value and does not mean that the field is absent.
 fn present<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {
@@ -241,7 +241,7 @@ jobs! {
     }
 }
 
-/// Queries show a job with the same fields.
+/// Responses show a job with the same fields with which it is enqueued.
 impl From<NewJob> for JobIn {
     fn from(job: NewJob) -> Self {
         let (payload, payload_base64) = shown(Some(job.payload), job.payload_is_json);
@@ -280,7 +280,8 @@ impl Enqueue {
         let Some(jobs) = self.jobs.take() else {
             return Ok(vec![self.into_job()?]);
         };
-        // The payload is the only field that a job must have.
+        // No other field may be set next to `jobs`. With an empty payload as a placeholder, the request must equal the default
+        // job.
         let has_payload = self.payload.is_some() || self.payload_base64.is_some();
         self.payload_base64 = Some(Base64(Bytes::new()));
         ensure!(
@@ -634,7 +635,7 @@ queries! {
     }
 }
 
-/// Returns the start of a page.
+/// Parses a page token. An empty token selects the first page.
 pub(super) fn start<T>(page_token: String) -> Result<Option<T>, Error>
 where
     Option<T>: Wire<String>,

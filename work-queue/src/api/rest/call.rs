@@ -20,7 +20,7 @@ pub(super) struct Call {
     traceparent: Option<Arc<str>>,
 }
 
-/// A request, and its body as `B` extracts it.
+/// The context of a request, and its body as the extractor `B` returns it.
 pub(super) struct Received<B>(pub(super) Call, pub(super) B);
 
 impl<B: FromRequest<Api, Rejection = Error>> FromRequest<Api> for Received<B> {

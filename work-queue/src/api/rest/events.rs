@@ -21,7 +21,7 @@ use std::future::ready;
 use std::pin::Pin;
 use std::time::Duration;
 
-/// Time between two comments on an idle stream, by which a client detects a dead connection.
+/// Time between two keep-alive comments on an idle stream. They let a client detect a dead connection.
 const COMMENT_EVERY: Duration = Duration::from_secs(10);
 /// The delay after which a client reconnects when the stream has ended.
 const RECONNECT_AFTER: Duration = Duration::from_millis(500);
@@ -101,7 +101,7 @@ async fn send(
         .map_err(|error| within("Last-Event-ID", error))?
         .or(after);
     let mut events = api.events(caller.clone(), subject, after).await?.peekable();
-    // A browser reconnects after the end of each stream, unless it receives this status.
+    // A browser reconnects after the end of each stream, unless it receives the status 204.
     let has_ended = matches!(Pin::new(&mut events).peek().now_or_never(), Some(None));
     if has_ended && !caller.client_closed.is_cancelled() {
         return Ok(StatusCode::NO_CONTENT.into_response());

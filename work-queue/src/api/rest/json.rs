@@ -44,9 +44,8 @@ impl<'de> Deserialize<'de> for Base64 {
 /// Bytes as a pair of fields, at most one of which is set: the JSON text itself, or base64.
 pub(super) type Shown = (Option<Box<RawValue>>, Option<Base64>);
 
-/// Returns bytes as a pair of fields. `json` states whether the
-/// bytes should be JSON text. Bytes that are not, or that a document would change (because of white space around the
-/// value), are returned in base64.
+/// Returns bytes as a pair of fields. `json` states whether the bytes are supposed to be JSON text. They are returned in base64
+/// if they are not valid JSON, or if they have white space around the value, which would be lost in a JSON document.
 pub(super) fn shown(bytes: Option<Bytes>, json: bool) -> Shown {
     let Some(bytes) = bytes else {
         return (None, None);

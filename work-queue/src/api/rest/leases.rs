@@ -177,7 +177,7 @@ impl Call {
         if is_cancelled || renewed.live.contains(&lease) {
             return kept(is_cancelled, None);
         }
-        // An extension returns the reason. It does not change a lease that has ended.
+        // The renewal failed. `Extend` returns an error with the reason, and does not change a lease that has ended.
         let extend = Command::Extend {
             lease,
             session: body.session,

@@ -62,7 +62,7 @@ fn openapi() -> OpenApi {
             parameter.schema(Some(schema)).build().into()
         };
         item.parameters = Some(names.map(parameter).collect());
-        // The macro cannot describe that a JSON body may be absent.
+        // The utoipa macro cannot describe that a JSON body may be absent.
         if (path.ends_with("/release") || path.ends_with("/quarantine"))
             && let Some(post) = &mut item.post
             && let Some(RefOr::T(body)) = &mut post.request_body
@@ -80,11 +80,12 @@ fn openapi() -> OpenApi {
     openapi
 }
 
-/// Replaces each reference in an `allOf` to a schema that allows no other properties, because no value would match both.
+/// Inlines each schema that an `allOf` refers to, without its `additionalProperties`. A part that forbids additional properties
+/// would reject the properties of the other parts, so that no value could match the `allOf`.
 fn open_parts(components: &mut Components) {
     let schemas = components.schemas.clone();
     for (name, schema) in &mut components.schemas {
-        // The macro copies the schema of the items into that of each page.
+        // Utoipa copies the schema of the items into the schema of each page. This replaces the copy with a reference.
         if let Some(item) = name.strip_prefix("Page_")
             && let RefOr::T(Schema::Object(page)) = schema
             && let Some(RefOr::T(Schema::Array(items))) = page.properties.get_mut("items")

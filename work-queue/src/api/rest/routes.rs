@@ -1,4 +1,4 @@
-//! The table of routes. The handlers, the router and the OpenAPI document follow from it.
+//! The table of routes. The handlers, the router and the OpenAPI document are generated from it.
 
 use super::bodies::*;
 use super::call::{Received, Shown};

@@ -1,4 +1,7 @@
 //! The commands of the queue, which are executed through the log.
+//!
+//! To *settle* a lease is to end it by completing, failing or releasing its job. A job is *final* when it is completed, dead or
+//! cancelled. A *child* is a job of a batch.
 
 use super::ids::{BatchId, JobId, LeaseId, SessionId};
 use super::job::{Blob, NewJob, OnDead, Settings, blobs_bytes};
@@ -68,7 +71,7 @@ pub struct Failure {
     pub log_tail: Arc<str>,
     /// Whether the attempt counts as a release and not as a failed attempt, because it was not the fault of the job.
     pub uncounted: bool,
-    /// More of the output, in the blob store.
+    /// The output of the process in the blob store. It can be longer than `log_tail`.
     pub log: Option<Box<Blob>>,
 }
 
@@ -104,7 +107,7 @@ impl Failure {
         }
     }
 
-    /// Whether the attempt counts as a release. A dead job has failed in any case.
+    /// Whether the attempt counts as a release. A failure that makes the job dead never does.
     pub fn is_release(&self) -> bool {
         self.uncounted && self.retry
     }
@@ -176,8 +179,8 @@ pub enum Command {
         settle: Vec<Settle>,
         then: Option<LeaseRequest>,
     },
-    /// Sets a new duration for a lease, counted from now. The reply renews the lease, which is then valid for the new
-    /// duration from before the request was sent.
+    /// Restarts a lease. Its duration becomes `lease_ms`, unless it is already longer. The holder may trust the lease for
+    /// `lease_ms`, counted from before the request was sent.
     Extend {
         lease: LeaseId,
         session: Option<SessionId>,
@@ -191,7 +194,7 @@ pub enum Command {
         number: u64,
         data: Bytes,
     },
-    /// Opens a session for a worker, in the slot of the queue.
+    /// Opens a session for a worker. The session ID contains the `Slot` of the queue, which is a hash of its name.
     OpenSession {
         worker: Arc<str>,
         queue: Option<Name>,
@@ -201,7 +204,7 @@ pub enum Command {
     CloseSession { session: SessionId },
     /// Cancels a job. If it is leased, its lease is revoked and the next heartbeat notifies the worker.
     CancelJob { job: JobId },
-    /// Makes a dead or delayed job ready now and resets its counts.
+    /// Makes a dead or delayed job ready now, and resets its counts of failures, lost leases and releases.
     RetryJob { job: JobId },
     /// Creates a batch. Its join job, if any, runs once all children are final.
     CreateBatch {
@@ -214,7 +217,7 @@ pub enum Command {
     SealBatch { batch: BatchId, expected: u32 },
     /// Cancels a batch and its jobs.
     CancelBatch { batch: BatchId },
-    /// Counts a dead child as final.
+    /// Lets a batch continue without a dead child, which then no longer holds back the join job.
     SkipChild { job: JobId },
     /// Sent by the leader: these leases have expired. Each is listed with the number of its extensions at that time, so
     /// that a lease that was extended since then does not end.
@@ -238,8 +241,8 @@ pub enum Command {
     PutSchedule { name: Name, schedule: Box<Schedule> },
     /// Deletes a schedule. Its jobs are not affected.
     DeleteSchedule { name: Name },
-    /// Sent by the leader: the tick of a schedule that is due, if any, and the time of the next one. It has no effect unless
-    /// the schedule still has this version.
+    /// Sent by the leader: reports the tick of a schedule that is due, if any, and the time of the next one. The command has no
+    /// effect unless the schedule still has this version.
     Tick {
         name: Name,
         version: u64,
@@ -312,7 +315,7 @@ impl Command {
         }
     }
 
-    /// Returns what the command of a client names.
+    /// Returns the queue, ID or schedule that the command names. The commands that only the leader sends have no target.
     fn target(&self) -> Option<Target<'_>> {
         Some(match self {
             Self::Configure { queue, .. }
@@ -349,7 +352,7 @@ impl Command {
         })
     }
 
-    /// Returns the queue that the command of a client names. The other commands of clients name an ID or a schedule.
+    /// Returns the queue that the command names. Returns `None` if it names no queue, or if only the leader sends it.
     pub fn queue(&self) -> Option<&Name> {
         match self.target()? {
             Target::Queue(queue) => Some(queue),
@@ -357,8 +360,8 @@ impl Command {
         }
     }
 
-    /// Returns what an idempotency key of this command is valid for: the queue that the command names, or the text of its
-    /// job, batch, lease, session or schedule.
+    /// Returns the scope within which an idempotency key of this command is valid. This is the queue that the command names, or
+    /// else the ID or name of its job, batch, lease, session or schedule.
     pub fn scope(&self) -> Option<Name> {
         match self.target()? {
             Target::Queue(queue) => Some(queue.clone()),
@@ -367,7 +370,7 @@ impl Command {
     }
 }
 
-/// The object of a command.
+/// The object on which a command operates.
 enum Target<'a> {
     Queue(&'a Name),
     Other(&'a dyn Display),
@@ -390,6 +393,6 @@ pub enum ExpireCause {
 pub enum RevokeCause {
     /// No progress for `stall_ms`.
     Stalled,
-    /// The job was cancelled, or its other attempt has completed it.
+    /// The job was cancelled, or a concurrent attempt has completed it (see `Speculation`).
     Cancelled,
 }

@@ -3,7 +3,7 @@
 use super::ids::{LeaseId, SessionId};
 use quorate_core::types::Name;
 
-/// An effect of an applied entry, for requests that wait and for the leader.
+/// An effect of an applied log entry. It wakes waiting requests or updates the volatile state of the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// A worker of the queue may now find a job.

@@ -15,7 +15,7 @@ pub enum Subject {
 }
 
 impl Subject {
-    /// Returns the maximum number of events in an answer. A server reserves their memory for each stream.
+    /// Returns the maximum number of events in one response. A server reserves memory for that number for each stream.
     pub(crate) fn page_max(&self) -> usize {
         match self {
             Self::Queue(_) => 1_000,
@@ -39,7 +39,7 @@ pub struct QueueEvent {
 pub enum EventKind {
     /// The first event of a queue if no position was given.
     Start,
-    /// Events are missing, because the history does not reach back to the position. Read the present state.
+    /// Events are missing, because the history does not reach back to the position. The client must query the current state.
     Reset,
     /// A job has entered a state.
     Job(JobChange),

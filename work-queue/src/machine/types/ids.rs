@@ -12,7 +12,7 @@ text_id! {
     BatchId "batch ID" "b" "^b1[0-9a-f]{16}$"
 }
 text_id! {
-    /// ID of a session, which is one incarnation of a worker.
+    /// ID of a session, which is one run of a worker.
     SessionId "session ID" "s" "^s1[0-9a-f]{16}$"
 }
 text_id! {
@@ -20,18 +20,19 @@ text_id! {
     LeaseId "lease ID" "l" "^l1[0-9a-f]{16}$"
 }
 text_id! {
-    /// A place in the events of a queue or a job. Its text is opaque.
+    /// A position in the event stream of a queue or a job. Its text is opaque.
     Position "position of an event" "e" "^e1[0-9a-f]{16}$"
 }
 
 impl SessionId {
-    /// No session. A response contains it if the request for work named no session and found no work. In a request, it
-    /// is the same as an absent session.
+    /// The ID that means "no session". A response contains it if the request for work named no session and found no work. In a
+    /// request, it is the same as an absent session.
     pub const NONE: Self = Self(0);
 }
 
 impl LeaseId {
-    /// Returns the fencing token of this lease: its number without the slot. Tokens are comparable only within one job.
+    /// Returns the fencing token of this lease, which is its ID without the upper bits (the hash of the queue's name). Tokens are
+    /// comparable only within one job.
     pub fn token(self) -> FencingToken {
         FencingToken(number_of(self.0))
     }

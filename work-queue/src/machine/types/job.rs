@@ -9,7 +9,7 @@ use quorate_core::types::{LogTime, Name, integer};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The size that counts for a dependency, which is above that of its encoding.
+/// The number of bytes that a dependency adds to the size of its job. It exceeds the size of an encoded dependency.
 const DEPENDENCY_BYTES: usize = 16;
 
 /// A reference to a file in the blob store, for data that exceeds the 64 KiB limit of a payload.
@@ -76,7 +76,7 @@ impl NewJob {
         self.sharing.as_deref().unwrap_or(Sharing::NONE)
     }
 
-    /// Returns the options for sharing, in order to change them.
+    /// Returns the sharing options for modification.
     pub fn sharing_mut(&mut self) -> &mut Sharing {
         Arc::make_mut(self.sharing.get_or_insert_default())
     }

@@ -1,4 +1,5 @@
-//! Limits of the queue, and the reasons for them. A cluster consists of one group of replicas.
+//! Limits of the queue, and the reasons for them. A cluster is one Raft group today, so a limit for a group of replicas applies
+//! to the whole cluster.
 
 /// Maximum size of a payload. Larger data belongs in a blob.
 pub const PAYLOAD_BYTES_MAX: usize = 64 * 1024;
@@ -6,8 +7,8 @@ pub const PAYLOAD_BYTES_MAX: usize = 64 * 1024;
 pub const JOBS_PER_ENQUEUE_MAX: usize = 1_000;
 /// Maximum number of leases in a response and of settlements in a request.
 pub const LEASES_PER_REQUEST_MAX: usize = 1_000;
-/// Size of payloads, results and texts, in bytes, at which clients start another request. Even with the overhead of the
-/// maximum number of jobs or settlements, a request stays below the limit of a log entry, which is just under 1 MiB.
+/// Size of payloads, results and texts, in bytes, at which clients start another request. Even with the overhead of the maximum
+/// number of jobs or settlements, a request stays below the limit of a log entry, which is just under 1 MiB.
 pub const REQUEST_BYTES: usize = 512 << 10;
 /// Maximum size of the payloads in a response to a lease request, and of the views in a page, in bytes. Only the last
 /// item may exceed it, which keeps the response below the 4 MiB limit of a gRPC message.
@@ -49,8 +50,8 @@ pub const LEASES_PER_RENEWAL_MAX: usize = 10_000;
 pub const RELEASES_MAX: u32 = 1_000;
 /// Maximum delay of a retry.
 pub const DELAY_MS_MAX: u64 = 366 * 86_400_000;
-/// Minimum and maximum time for which a final job is stored. After the minimum, the response to its cancellation has shown
-/// it, and a worker whose response was lost has repeated its settlement.
+/// Minimum and maximum time for which a final job is stored. The minimum leaves time to return a cancelled job in the response to
+/// its cancellation. It also lets a worker whose response was lost repeat its settlement.
 pub const RETENTION_MS: std::ops::RangeInclusive<u64> = 10_000..=DELAY_MS_MAX;
 /// Maximum value of `max_attempts` of a queue or job.
 pub const ATTEMPTS_MAX: u32 = 1_000;
@@ -63,24 +64,25 @@ pub const KEPT_JOBS_MAX: u64 = 100_000;
 pub const KEPT_BYTES_MAX: u64 = 256 << 20;
 /// Maximum number of jobs that one request of a redrive examines.
 pub const REDRIVE_MAX: u32 = 10_000;
-/// Maximum number of dependencies of a job. A batch can stand for any number of jobs.
+/// Maximum number of dependencies of a job. To wait for more jobs, depend on a batch, which counts as one dependency.
 pub const DEPENDENCIES_MAX: usize = 64;
 /// Maximum number of schedules in one group of replicas.
 pub const SCHEDULES_MAX: usize = 10_000;
-/// The delay after which the tick of a schedule counts as missed. A change of leader or a restart takes less.
+/// The delay after which the tick of a schedule counts as missed. A change of leader or a restart takes less time.
 pub const TICK_LATE_MS: u64 = 60_000;
 /// Number of events that a replica stores for all queues together, in 1.25 MiB.
 pub const EVENTS_KEPT_MAX: usize = 32_768;
-/// Maximum number of resources of a job or worker, of labels of a resource, and length of their names.
+/// Maximum number of resources of a job or worker. The next two constants limit the number of labels of a resource, and the
+/// length of a name or label.
 pub const RESOURCES_MAX: usize = 16;
 pub const RESOURCE_LABELS_MAX: usize = 32;
 pub const RESOURCE_NAME_BYTES_MAX: usize = 128;
-/// Maximum number of resources and labels in all different requirements of the jobs of a queue that wait, run or are dead. Each
-/// lease compares them with its worker.
+/// Maximum number of resources and labels in all distinct sets of requirements in a queue. Jobs that wait, run or are dead count.
+/// The limit exists because the choice of each job compares all of these sets with the resources of the worker.
 pub const REQUIREMENTS_MAX: usize = 4_000;
-/// Maximum weight of a fairness key. The other keys wait for its whole turn.
+/// Maximum weight of a fairness key. The weight is the number of jobs in the key's turn, during which the other keys wait.
 pub const WEIGHT_MAX: u32 = 1_000;
 /// Maximum value of a limit on concurrency, a rate, or a burst.
 pub const LIMIT_MAX: u32 = 1_000_000;
-/// The lowest rate for each second, which is less than one job a day.
+/// Minimum rate limit in jobs per second. It is less than one job a day.
 pub const RATE_MIN: f64 = 0.000_01;

@@ -36,15 +36,16 @@ pub enum Query {
         from: Option<u32>,
         limit: u32,
     },
-    /// One job, when it is final.
+    /// One job. The query waits up to `wait_ms` until the job is final.
     WaitJob { job: JobId, wait_ms: u64 },
-    /// One batch, when it is final or has other counts than `counts`.
+    /// One batch. The query waits up to `wait_ms` until the batch is final or its counts differ from `counts`.
     WaitBatch {
         batch: BatchId,
         counts: Option<Counts>,
         wait_ms: u64,
     },
-    /// The events after a position, when there are any. Without a position, they begin now.
+    /// The events after a position. The query waits up to `wait_ms` until there are any. Without a position, the events begin at
+    /// the current state.
     Events {
         subject: Subject,
         after: Option<Position>,
@@ -116,7 +117,7 @@ pub enum Answer {
     /// A page of children by index, and the `from` value of the next page. A page may contain fewer than `limit`
     /// children, because its size in bytes is limited.
     BatchResults(Vec<ChildView>, Option<u32>),
-    /// Events, and the `after` value of the next query. There is none after the last event of a job.
+    /// Events, and the `after` value of the next query. That value is `None` after the last event of a job.
     Events(Vec<QueueEvent>, Option<Position>),
     /// One schedule.
     Schedule(Box<ScheduleView>),

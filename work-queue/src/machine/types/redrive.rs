@@ -1,4 +1,4 @@
-//! The options of a redrive.
+//! The options of a redrive, which makes dead jobs ready again or moves jobs to another queue.
 
 use super::view::State;
 use quorate_core::types::Name;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Redrive {
-    /// Dead, which is the default, ready or delayed. The last two need `to`.
+    /// The state of the selected jobs: dead (the default), ready or delayed. Ready and delayed jobs require `to`.
     pub state: Option<State>,
     /// Only jobs with this label: key and value.
     pub label: Option<(Arc<str>, Arc<str>)>,
@@ -19,10 +19,10 @@ pub struct Redrive {
     pub older_than_ms: u64,
     /// Maximum number of jobs.
     pub max: Option<u32>,
-    /// Jobs that become ready in each second. Until then, they are delayed.
+    /// Number of jobs that become ready per second. The others are delayed until their turn.
     pub rate: Option<u32>,
-    /// Another queue, in which the jobs get new IDs.
+    /// The queue to which the jobs move. They get new IDs there.
     pub to: Option<Name>,
-    /// Only counts the jobs.
+    /// Whether the jobs are only counted, and not changed.
     pub dry_run: bool,
 }

@@ -1,4 +1,4 @@
-//! Heartbeats. They renew leases and are never logged.
+//! Heartbeats. They renew leases and are never written to the log.
 
 use super::ids::{LeaseId, SessionId};
 use super::view::Progress;
@@ -11,9 +11,9 @@ pub struct Renewal {
     pub session: SessionId,
     /// Number of this heartbeat within the session, increasing from 1. 0 if the sender does not number its heartbeats.
     pub number: u64,
-    /// All leases of the session, including those with a settlement in flight. A lease that is missing from two
-    /// consecutive numbered heartbeats is released without counting an attempt. The holder therefore drops a grant that
-    /// arrives after it sent two heartbeats since its request.
+    /// All leases of the session, including those with a settlement in flight. A lease that is missing from two consecutive
+    /// numbered heartbeats is released without counting an attempt. A worker that has sent two heartbeats between its request for
+    /// work and the response therefore cannot trust the leases in that response.
     pub leases: Vec<LeaseId>,
     /// Progress of some of these leases.
     pub progress: Vec<(LeaseId, Progress)>,

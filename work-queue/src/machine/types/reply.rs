@@ -48,15 +48,15 @@ pub enum Reply {
     Done,
     /// Job IDs in the order of the request. The flag is true for a duplicate.
     Enqueued(Vec<(JobId, bool)>),
-    /// One result for each settlement, and the granted leases if the request asked for work. They are empty if there was
-    /// none.
+    /// One result for each settlement, and the granted leases if the command requested work. The list of leases is empty if there
+    /// was no work.
     Settled {
         outcomes: Vec<Settled>,
         leased: Option<Leased>,
     },
     /// The new session.
     Session(SessionId),
-    /// Batch ID. The flag is true if the key named an existing batch.
+    /// Batch ID. The flag is true if a batch with the same key already existed.
     Batch(BatchId, bool),
     /// Number of jobs, leases or sessions that the command affected.
     Count(u64),
@@ -66,11 +66,11 @@ pub enum Reply {
         cancel_requested: bool,
         lease_ms: u64,
     },
-    /// The number of jobs of a redrive, and the `after` value of the next request if not all jobs were examined.
+    /// The number of jobs that a redrive affected, and the `after` value of the next request if not all jobs were examined.
     Redriven(u64, Option<JobId>),
 }
 
-/// The error for a response that does not belong to its request.
+/// Returns the error for a response whose type does not match its request.
 pub fn unexpected_reply() -> Error {
     Error::new(
         Code::Internal,

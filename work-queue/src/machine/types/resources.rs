@@ -8,7 +8,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// The size that counts for a resource in addition to its texts, which is above that of its encoding.
+/// The number of bytes that a resource counts toward size limits in addition to its texts. It exceeds the overhead of the
+/// encoding.
 const RESOURCE_BYTES: usize = 16;
 
 /// The resources that a job requires or a worker provides, by name.
@@ -32,7 +33,7 @@ pub enum Resource {
 }
 
 impl Resources {
-    /// Returns no resources.
+    /// Returns an empty set of resources.
     pub const fn new() -> Self {
         Self(Vec::new())
     }
@@ -66,7 +67,7 @@ impl Resources {
         self.0.is_empty()
     }
 
-    /// Returns the amounts.
+    /// Returns the name and amount of each resource that is a quantity.
     pub(crate) fn quantities(&self) -> impl Iterator<Item = (&Arc<str>, u64)> {
         self.iter().filter_map(|(name, resource)| match resource {
             Resource::Quantity(amount) => Some((name, *amount)),
@@ -74,7 +75,7 @@ impl Resources {
         })
     }
 
-    /// Whether these provided resources satisfy a job while other jobs use some of their amounts.
+    /// Whether these provided resources satisfy `required`, while other jobs occupy the amounts in `used`.
     pub(crate) fn cover(&self, required: &Self, used: &BTreeMap<Arc<str>, u64>) -> bool {
         required.iter().all(|(name, required)| {
             let provided = self.iter().find(|(provided, _)| *provided == name);
@@ -91,7 +92,7 @@ impl Resources {
         })
     }
 
-    /// Returns a hash, which is 0 for no resources.
+    /// Returns a hash of the resources, which is 0 if there are none. Waiting requests for work are grouped by it.
     pub(crate) fn class(&self) -> u64 {
         let names = self.iter().map(|(name, _)| name).chain(self.all_labels());
         let texts = names.map(|text| text.as_bytes()).fold(0, hash::fold_bytes);
@@ -122,7 +123,7 @@ impl Resources {
 }
 
 impl FromIterator<(Arc<str>, Resource)> for Resources {
-    /// Sorts names and labels, so that equal requirements have equal values. The last value of a name counts.
+    /// Sorts names and labels, so that equal requirements have equal values. If a name occurs twice, its last value wins.
     fn from_iter<I: IntoIterator<Item = (Arc<str>, Resource)>>(resources: I) -> Self {
         let mut all = Vec::from_iter(resources);
         all.reverse();

@@ -125,7 +125,8 @@ impl<'de> Deserialize<'de> for Retention {
     }
 }
 
-/// Reads both forms of JSON. An untagged enum would hide the reason for an error.
+/// Deserializes both JSON forms: one number, or an object with a number for each state. An untagged enum would hide the reason
+/// for an error.
 struct NumberOrStates;
 
 impl<'de> Visitor<'de> for NumberOrStates {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// The options that few jobs have. They are boxed, so that other jobs do not pay for them.
+/// The options that few jobs have. They are boxed, so that they take little memory in the jobs without them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct JobRules {

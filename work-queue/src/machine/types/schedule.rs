@@ -1,4 +1,4 @@
-//! Schedules, which enqueue a job at each tick of a cron expression.
+//! Schedules. A schedule enqueues a job at each *tick*, which is a time that matches its cron expression.
 
 use super::ids::JobId;
 use super::job::NewJob;
@@ -7,13 +7,13 @@ use quorate_core::types::{LogTime, Name};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The definition of a schedule. [`Queue::schedule`](crate::Queue::schedule) creates one.
+/// The definition of a schedule. `Queue::put_schedule` stores one, and [`Queue::schedule`](crate::Queue::schedule) returns it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Schedule {
     /// Five fields, or six with the seconds first, or a name such as `@daily`.
     pub cron: Arc<str>,
-    /// A name of the IANA database, such as `Europe/Berlin`.
+    /// A time zone name from the IANA database, such as `Europe/Berlin`.
     pub timezone: Arc<str>,
     pub queue: Name,
     /// Each tick enqueues this job with the labels `schedule` and `tick`.
@@ -25,7 +25,8 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// The keys of the labels that contain the name of the schedule, and the time of the tick in RFC 3339.
+    /// The keys of the two labels that each tick adds to its job. Their values are the name of the schedule and the time of the
+    /// tick in RFC 3339.
     pub const LABELS: [&str; 2] = ["schedule", "tick"];
 
     /// Returns a schedule in UTC with the default policies.
@@ -87,7 +88,7 @@ pub struct Tick {
 pub struct ScheduleView {
     pub name: Name,
     pub schedule: Schedule,
-    /// The next ticks. They begin in the past if a tick waits.
+    /// The times of the next ticks. The first one is in the past if a due tick has not been handled yet.
     pub next: Vec<LogTime>,
     /// The last ticks, oldest first.
     pub last: Vec<Tick>,

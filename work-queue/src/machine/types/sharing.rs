@@ -9,9 +9,9 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Sharing {
-    /// The limits `per_key` of the queue apply to the jobs with the same key together.
+    /// Jobs with the same key share the queue's `per_key` limits on concurrency and rate.
     pub concurrency_key: Option<Arc<str>>,
-    /// The owner of the job. With weighted fairness, owners take turns.
+    /// The owner of the job, such as a customer. With weighted fairness, owners take turns.
     pub fairness_key: Option<Arc<str>>,
     /// The number of jobs that the owner starts in a turn that begins with this job. Default 1.
     pub weight: Option<u32>,
@@ -35,7 +35,7 @@ impl Sharing {
         (self != *Self::NONE).then(|| Arc::new(self))
     }
 
-    /// Whether the job has a key or a requirement, so that other jobs can overtake it.
+    /// Whether the job has a concurrency key, a fairness key or required resources. Other jobs can overtake such a job.
     pub(crate) fn is_keyed(&self) -> bool {
         self.concurrency_key.is_some() || self.fairness_key.is_some() || !self.requires.is_empty()
     }
@@ -58,7 +58,7 @@ macro_rules! settings {
             $($(#[$about])* pub $field: $type,)*
         }
 
-        // The checks of requests reject NaN.
+        // Request validation rejects NaN, so equality is reflexive although some fields are floats.
         impl Eq for $name {}
 
         impl Default for $name {

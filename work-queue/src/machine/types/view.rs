@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
 
-/// Displays an enum as in JSON.
+/// Implements `Display` for enums with the names that their variants have in JSON.
 macro_rules! display {
     ($($enum:ident)*) => {$(
         impl fmt::Display for $enum {
@@ -104,7 +104,7 @@ pub enum Rule {
     Quarantine,
 }
 
-/// A job before it moved to another queue.
+/// The ID, queue and last error that a job had before it moved to another queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Origin {
@@ -138,7 +138,7 @@ pub struct Attempt {
     pub log_tail: Arc<str>,
     /// The output of the process, in the blob store.
     pub log: Option<Blob>,
-    /// Whether the attempt is a copy, which began while the previous one was still running.
+    /// Whether the attempt is a speculative copy, which began while the previous attempt was still running.
     pub speculative: bool,
 }
 
@@ -243,7 +243,7 @@ pub struct JobView {
     pub waiting: Vec<Waiting>,
     /// Human-readable reason why the job is dead.
     pub dead_reason: Arc<str>,
-    /// Whether the job was cancelled while its lease has not ended.
+    /// Whether the job was cancelled but its lease has not ended yet.
     pub cancel_requested: bool,
     /// Set if the job came from another queue.
     pub origin: Option<Origin>,

@@ -6,12 +6,12 @@ use quorate_core::types::{LogTime, Name};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// All sessions with the same name.
+/// A worker, which consists of all sessions with the same worker name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct WorkerView {
     pub name: Arc<str>,
-    /// The resources in its last request.
+    /// The resources that the worker stated in its last request.
     pub provides: Resources,
     /// The amounts that its jobs use.
     pub used: Resources,

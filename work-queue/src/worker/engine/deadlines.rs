@@ -1,4 +1,4 @@
-//! Deadlines of handlers, of outcomes and of the drain.
+//! Deadlines of handlers, of unrecorded outcomes, and of the *drain*, during which running jobs may finish at a shutdown.
 
 use super::super::context::StopReason;
 use super::super::held_lease::Phase;
@@ -34,7 +34,8 @@ impl Engine {
                         continue;
                     }
                     held.handler = None;
-                    // Work that does not end keeps its lease for a limited time, and then until the lease expires.
+                    // If the work continues although its task was aborted, the lease is renewed for `blocked_max`. It is removed
+                    // here only after that, once its validity has ended.
                     if now >= drop_at + self.worker.blocked_max {
                         held.invalidate();
                         if now >= held.run_until {

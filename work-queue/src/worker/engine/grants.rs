@@ -22,7 +22,7 @@ impl Engine {
         self.drain_until.is_none() && !self.abort.is_cancelled() && !self.is_hung()
     }
 
-    /// Returns the number of leases to request now, and counts them as requested.
+    /// Returns the number of leases to request now, which the stream protocol calls *credits*, and counts them as requested.
     pub(super) fn take_credits(&mut self) -> u32 {
         if self.link.as_ref().is_none_or(QueueLink::is_at_follower) || !self.accepts_jobs() {
             return 0;
@@ -42,7 +42,7 @@ impl Engine {
         }
     }
 
-    /// Accepts leases. The queue had received this heartbeat, and no later one, when it requested them.
+    /// Accepts leases. `heartbeat` is the number of the last heartbeat that the server had received when it requested them.
     pub(super) fn granted(&mut self, leases: Vec<Lease>, heartbeat: u64, now: MonoInstant) {
         self.requested = self.requested.saturating_sub(leases.len());
         let sent = self.heartbeats.sent_at(heartbeat);
@@ -76,7 +76,7 @@ impl Engine {
         self.heartbeats
             .within(now + held.length() / super::heartbeats::PER_LEASE);
         if slot.is_none() {
-            // The attempt is not counted.
+            // The worker cannot run the job now, so it releases the lease. This does not count as a failed attempt.
             held.invalidate();
             self.held.insert(id, held);
             self.outcome(id, Settlement::Release);
@@ -115,7 +115,7 @@ impl Engine {
         let handler = Arc::clone(&self.handler);
         self.meters.running.increment(1);
         let task = self.runtime.spawn(async move {
-            // The task may have waited for a blocked runtime.
+            // The job may have been stopped while this task waited for a blocked runtime.
             if context.is_cancelled() {
                 return;
             }

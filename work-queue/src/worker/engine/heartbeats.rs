@@ -1,4 +1,7 @@
 //! Heartbeats, which renew the leases that are held, and the responses to them.
+//!
+//! A *complete* heartbeat lists all leases of the session. The other kind only reports progress, and lists only the leases that
+//! have new progress. The queue ends a lease that two consecutive complete heartbeats omit.
 
 use super::super::context::StopReason;
 use super::super::held_lease::{HeldLease, Phase};
@@ -13,24 +16,24 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Heartbeats within the duration of the shortest lease. Three can be lost before it expires.
+/// Number of heartbeats within the duration of the shortest lease, so that a lost heartbeat does not let the lease expire.
 pub(crate) const PER_LEASE: u32 = 4;
-/// The time between heartbeats that only keep the session, because no lease is held.
+/// The time between heartbeats while no lease is held. They only keep the session alive.
 const IDLE: Duration = Duration::from_secs(30);
 /// The shortest time between two reports of progress.
 const PROGRESS_EVERY: Duration = Duration::from_millis(300);
 /// The longest wait for the response to a heartbeat before the next one is sent.
 const RESPONSE_MAX: Duration = Duration::from_secs(5);
-/// The shortest such wait.
+/// The shortest wait for the response to a heartbeat.
 const RESPONSE_MIN: Duration = Duration::from_millis(100);
 /// Maximum number of heartbeats without a response.
 const IN_FLIGHT_MAX: usize = 4;
 /// After this many consecutive heartbeats without a response in time, the worker switches to another server. The leases are
 /// still valid then.
 const MISSED_MAX: usize = 2;
-/// The time between the two heartbeats that show which leases did not arrive.
+/// The time between the two heartbeats of `Heartbeats::sweep`.
 const SWEEP_PAUSE: Duration = Duration::from_millis(100);
-/// Heartbeats whose time is stored.
+/// Maximum number of heartbeats whose send time is stored.
 const HISTORY_MAX: usize = 32;
 
 #[derive(Debug)]
@@ -44,7 +47,7 @@ struct SentHeartbeat {
 #[derive(Debug, Default)]
 pub(crate) struct Heartbeats {
     number: u64,
-    /// The last ones that were sent: number, time, and whether their list was complete.
+    /// The last heartbeats that were sent, each with its number, its time, and whether it was complete.
     history: VecDeque<(u64, MonoInstant, bool)>,
     in_flight: BTreeMap<u64, SentHeartbeat>,
     next: MonoInstant,
@@ -62,7 +65,7 @@ impl Heartbeats {
         found.map(|(_, at, _)| *at)
     }
 
-    /// Returns the number of stored heartbeats with a complete list that were sent after this one.
+    /// Returns the number of stored complete heartbeats that were sent after the one with this number.
     pub(super) fn since(&self, number: u64) -> usize {
         let is_after =
             |(sent, _, is_complete): &&(u64, MonoInstant, bool)| *is_complete && *sent > number;
@@ -71,41 +74,42 @@ impl Heartbeats {
 
     fn record_sent(&mut self, number: u64, now: MonoInstant, is_complete: bool) {
         if self.history.len() == HISTORY_MAX {
-            // Those with a complete list stay longer, because `since` counts them.
+            // Progress reports are removed first, because `since` counts only complete heartbeats.
             let spare = self.history.iter().position(|(.., complete)| !complete);
             self.history.remove(spare.unwrap_or(0));
         }
         self.history.push_back((number, now, is_complete));
     }
 
-    /// Returns the number of the last heartbeat, with a complete list or not.
+    /// Returns the number of the last heartbeat of either kind.
     pub(super) fn number(&self) -> u64 {
         self.number
     }
 
-    /// Sends the next one immediately.
+    /// Makes the next heartbeat due immediately.
     pub(super) fn hurry(&mut self) {
         self.next = MonoInstant::default();
     }
 
-    /// Sends two in quick succession, so that leases that did not arrive return to the queue without delay.
+    /// Schedules two heartbeats in quick succession, so that the jobs of leases that never arrived return to the queue without
+    /// delay.
     pub(super) fn sweep(&mut self) {
         self.hurry();
         self.is_sweeping = true;
     }
 
-    /// Sends the next one by `at`.
+    /// Makes the next heartbeat due no later than `at`.
     pub(super) fn within(&mut self, at: MonoInstant) {
         self.next = self.next.min(at);
     }
 
-    /// Forgets those in flight, because their stream has ended.
+    /// Forgets the heartbeats in flight, because their stream has ended.
     pub(super) fn clear(&mut self) {
         self.in_flight.clear();
         self.missed = 0;
     }
 
-    /// Returns the time of the next heartbeat, or of a missing response.
+    /// Returns the time at which the next heartbeat is due or a response becomes overdue.
     fn next_at(&self) -> MonoInstant {
         let responses = self.in_flight.values().map(|sent| sent.answer_by);
         responses.fold(self.next, MonoInstant::min)
@@ -210,7 +214,7 @@ impl Engine {
             return;
         };
         self.heartbeats.missed = 0;
-        // An earlier heartbeat renews nothing that this one did not renew for longer.
+        // Responses to earlier heartbeats are ignored from now on.
         self.heartbeats.in_flight.retain(|other, _| *other > number);
         let renewed = match result {
             Ok(renewed) => renewed,
@@ -265,7 +269,7 @@ impl Engine {
                 held.stop(reason, now);
                 self.watch_at = MonoInstant::default();
             }
-            // The response to the settlement shows its outcome.
+            // The response to the settlement will show whether the outcome was recorded.
             Phase::Settling(_) => {}
         }
     }

@@ -1,13 +1,17 @@
-//! The engine of [`super::Worker`] and of the worker agent. It keeps slots filled, leases alive and outcomes recorded.
+//! The engine of [`super::Worker`] and of the worker agent. It leases a job for each free slot, renews the leases, and records
+//! the outcomes.
 //!
-//! One task on the background runtime owns all state. It handles responses, ended handlers and deadlines, and sends
-//! messages to the queue. Handlers run in tasks of the application's runtime. `grants` requests leases and starts handlers,
-//! `heartbeats` renews leases, `settles` records outcomes, and `deadlines` stops handlers that must end.
+//! One task on the background runtime owns all state. It handles responses, finished handlers and deadlines, and sends messages
+//! to the queue. Handlers run in tasks of the application's runtime. `grants` requests leases and starts handlers, `heartbeats`
+//! renews leases, `settles` records outcomes, and `deadlines` stops handlers that must end.
 //!
-//! Guarantees: a handler is asked to stop before its lease expires by the clock of this host, and is dropped at the
-//! expiry. A lease that may have returned to the queue is started only after a heartbeat that lists it was
-//! acknowledged. An outcome is sent until it is recorded or rejected, or until the lease has expired. A valid lease
-//! is not released while the work of its job may still run.
+//! The engine guarantees the following:
+//!
+//! - A handler is asked to stop before its lease expires by the clock of this host, and is dropped at the expiry.
+//! - If the queue may already have ended a new lease, its handler starts only after a heartbeat that lists the lease was
+//!   acknowledged.
+//! - An outcome is sent until it is recorded or rejected, or until the lease has expired.
+//! - A valid lease is not released while the work of its job may still run.
 
 mod deadlines;
 mod grants;
@@ -76,7 +80,7 @@ pub(crate) struct Engine {
     ended: UnboundedReceiver<(LeaseId, Settlement)>,
     /// The time at which the last handler ended.
     ended_at: MonoInstant,
-    /// Leases that were requested on this stream and are not granted yet.
+    /// Number of leases that were requested on this stream and are not granted yet.
     requested: usize,
 
     heartbeats: Heartbeats,
@@ -102,9 +106,9 @@ impl Engine {
         handler: Arc<dyn Handler>,
         hello: pb::WorkHello,
     ) -> WorkerHandle {
-        // The handle must not stop other users of the token.
+        // With a child token, stopping this worker does not cancel the application's token, which others may use.
         worker.shutdown = worker.shutdown.child_token();
-        // With this level, a log that contains only warnings still names the queue.
+        // The span has the level `warn`, so that a log that contains only warnings still names the queue.
         let span = tracing::warn_span!(parent: None, "worker", queue = %hello.queue);
         let (exit, alive) = ExitDelay::new(background::handle());
         let alive = (alive, worker.queue.workers.token());
@@ -120,8 +124,8 @@ impl Engine {
             let _alive = alive;
             engine.run().instrument(span).await
         });
-        // The application's runtime drops these in this order, at the latest when it ends. The handler is among them because
-        // its destructor may block.
+        // The application's runtime drops these values in this order, at the latest when it ends. The handler is among them
+        // because its destructor may block, which must not happen on the background runtime.
         let owned = (abort.clone().drop_guard(), handler, exit);
         let task = tokio::spawn(async move {
             let _owned = owned;
@@ -219,7 +223,8 @@ impl Engine {
         self.worker.queue.check_running().map(|()| self.report)
     }
 
-    /// Whether the application must lose its leases. A runtime that has ended may still wait for blocking work, which keeps them.
+    /// Whether the application's runtime has been blocked for too long, so that the engine stops renewing leases. This is false
+    /// after an abort, because a runtime that has ended may still wait for blocking work, which must keep its leases.
     fn is_hung(&self) -> bool {
         self.monitor.is_hung() && !self.abort.is_cancelled()
     }
@@ -261,7 +266,7 @@ impl Engine {
     }
 
     fn open(&mut self, now: MonoInstant) {
-        // A stream with requested leases stays, because their grants would be lost with it.
+        // A stream to a follower is replaced only if no leases are requested on it, because their grants would be lost.
         let can_move = self.requested == 0 && self.drain_until.is_none();
         if can_move && self.link.as_ref().is_some_and(QueueLink::is_at_follower) {
             self.close_stream();
@@ -294,7 +299,7 @@ impl Engine {
         }
     }
 
-    /// Closes the stream. Another one continues the session.
+    /// Closes the stream. The session continues on the next stream.
     fn close_stream(&mut self) {
         self.link = None;
         self.requested = 0;
@@ -302,7 +307,7 @@ impl Engine {
         self.settles_lost();
     }
 
-    /// Leaves a stream that failed.
+    /// Closes a stream that failed, and schedules the next connection attempt.
     fn disconnected(&mut self, error: &Error, now: MonoInstant) {
         if let Some(link) = &self.link {
             link.failed(error);
@@ -323,7 +328,7 @@ impl Engine {
         self.session == Some(shared.session)
     }
 
-    /// Closes the session, which releases its leases. Otherwise it expires.
+    /// Closes the session, which releases its leases. If this fails, the session expires instead.
     async fn close(&mut self) {
         let (Some(_), Some(session)) = (self.link.take(), self.session) else {
             return;

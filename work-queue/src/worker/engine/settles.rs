@@ -1,4 +1,4 @@
-//! Outcomes, which are sent until they are recorded or rejected, or until the lease has expired.
+//! Sends the outcomes of jobs to the queue. Each is sent until it is recorded or rejected, or until its lease has expired.
 
 use super::super::held_lease::Phase;
 use super::Engine;
@@ -12,7 +12,7 @@ use quorate_core::error::{Code, Error, Kind};
 use quorate_core::types::MonoInstant;
 use quorate_proto::queue as pb;
 
-/// Requests with outcomes in flight. Later outcomes go together into the next one.
+/// Maximum number of requests with outcomes in flight. At the limit, further outcomes are collected for the next request.
 pub(super) const IN_FLIGHT_MAX: usize = 4;
 
 impl Engine {
@@ -33,7 +33,7 @@ impl Engine {
         }
     }
 
-    /// Notes an outcome that is to be recorded. The job of a result that exceeds a limit is dead.
+    /// Queues an outcome to be sent. If it exceeds a limit, it is replaced by a failure that makes the job dead.
     pub(super) fn outcome(&mut self, lease: LeaseId, mut settlement: Settlement) {
         if let Some(held) = self.held.get_mut(&lease) {
             if let Err(error) = check::settlement(&mut settlement) {

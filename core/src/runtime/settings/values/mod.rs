@@ -1,7 +1,7 @@
 //! The types of the values of settings: how each is parsed from text and displayed.
 //!
-//! All sources provide text, so that each type has one parser. Its errors describe a valid value, and the caller adds the
-//! name of the setting.
+//! All sources provide text, so each type has one parser. Its errors describe a valid value, and the caller adds the name of the
+//! setting.
 
 mod network;
 mod node;
