@@ -29,7 +29,7 @@ const FORWARDED: &[Forwarded] = &[
 /// If this is process 1 and its command starts programs, runs the command in a child and returns the child's exit code.
 /// Otherwise, returns `None`. Call it at the start of `main`.
 pub(crate) fn intercept() -> Option<ExitCode> {
-    let starts = std::env::args().any(|argument| STARTERS.contains(&argument.as_str()));
+    let starts = std::env::args_os().any(|argument| STARTERS.iter().any(|it| argument == **it));
     if std::process::id() != 1 || !starts {
         return None;
     }

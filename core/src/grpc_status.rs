@@ -59,8 +59,6 @@ fn foreign(code: tonic::Code) -> Code {
         tonic::Code::PermissionDenied => Code::Forbidden,
         tonic::Code::NotFound => Code::NotFound,
         tonic::Code::Unimplemented => Code::Unimplemented,
-        // tonic returns this status if a decompressed message exceeds the limit of its decoder.
-        tonic::Code::ResourceExhausted => Code::TooLarge,
         _ => Code::OutcomeUnknown,
     }
 }
@@ -80,6 +78,13 @@ mod tests {
             let bare = Error::new(*code, "").outcome(Kind::Unknown);
             assert_eq!(Error::from_status(&Status::from(bare.clone())), bare);
         }
+    }
+
+    /// tonic creates this status when a proxy resets a stream with `ENHANCE_YOUR_CALM`, even after forwarding its request.
+    #[test]
+    fn a_reset_by_an_overloaded_proxy_leaves_the_outcome_unknown() {
+        let error = Error::from_status(&Status::resource_exhausted("h2 protocol error"));
+        assert_eq!(error.outcome, Kind::Unknown);
     }
 
     #[test]

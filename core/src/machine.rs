@@ -97,7 +97,7 @@ impl<E> ApplyContext<'_, E> {
 pub(crate) fn next_number(last: &mut FencingToken) -> FencingToken {
     assert!(
         last.0 < (1 << NUMBER_BITS) - 1,
-        "2^20 numbers a second last until the year 2105"
+        "at 2^20 numbers per second, the counter lasts until the year 2105"
     );
     last.0 += 1;
     *last
@@ -190,7 +190,7 @@ pub trait StateMachine: Sized + Send + 'static {
 
     /// Changes a command that both completes work and starts new work, so that it only completes work. An example is a command
     /// that completes a job and leases the next one. When memory runs low, the leader calls this before it logs the command.
-    fn start_no_work(_: &mut Self::Command) {}
+    fn strip_new_work(_: &mut Self::Command) {}
 
     /// Changes a command that the leader itself has created, so that its work is retried later. The leader calls this with the
     /// current log time if there is not enough memory for the command.

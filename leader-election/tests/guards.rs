@@ -240,6 +240,8 @@ mod http {
     async fn stale_missing_and_invalid_tokens_are_rejected_and_the_highest_is_stored() {
         let dir = tempfile::tempdir().unwrap();
         let kept = dir.path().join("fence");
+        // The layer uses only the files beside this path.
+        std::fs::create_dir(&kept).unwrap();
         let echo = service_fn(|_: Request<String>| async {
             Ok::<_, Infallible>(Response::new("done".to_owned()))
         });

@@ -385,6 +385,33 @@ async fn progress_and_checkpoints_arrive() {
     finish((stop, task)).await;
 }
 
+/// Proves that the progress of one job cannot cost another one its lease: neither an invalid number, nor a report that overtakes
+/// a heartbeat.
+#[tokio::test(start_paused = true)]
+async fn progress_does_not_disturb_the_renewal_of_other_leases() {
+    for (done, slow_ms) in [(f64::NAN, 0), (1.0, 900)] {
+        let fake = FakeQueue::new(4_000);
+        fake.lock().slow_renewal = Duration::from_millis(slow_ms);
+        let jobs = [fake.push("0"), fake.push("1")];
+        let stop = CancellationToken::new();
+        let work = move |job: Job<u32>, context: Context| async move {
+            for _ in 0..200 {
+                if job.payload == 1 {
+                    context.progress(done, 0.0, "", "");
+                }
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+            anyhow::Ok(())
+        };
+        let task = tokio::spawn(worker(&fake, &stop).slots(2).run(work));
+        for job in jobs {
+            assert!(matches!(fake.outcome(job).await, Settlement::Complete(_)));
+        }
+        assert_eq!(fake.lock().taken_back, 0);
+        finish((stop, task)).await;
+    }
+}
+
 /// Proves that a worker rejects invalid settings before it leases any job.
 #[tokio::test(start_paused = true)]
 async fn invalid_settings_are_rejected_at_the_start() {

@@ -1,6 +1,6 @@
 //! `quorate batch`: jobs that belong together, and the job that follows them.
 
-use super::queue::created_queue;
+use super::queue::note_if_queue_is_new;
 use crate::connect;
 use crate::context::Context;
 use crate::errors::{Failure, Outcome};
@@ -87,7 +87,7 @@ pub(super) struct Options {
     /// Action if a job is dead
     #[arg(long, value_enum, default_value_t = OnDeadArg::Hold)]
     on_dead: OnDeadArg,
-    /// A second batch with the same key is the first one
+    /// If a batch with this key exists, use it instead of creating another
     #[arg(long, value_name = "KEY")]
     pub(super) key: Option<String>,
 }
@@ -156,9 +156,9 @@ impl Command {
                 return output.print(&client.open_batch(batch).view().await?);
             }
             Self::Create { queue, options } => {
-                let created_queue = created_queue(client, &queue).await;
+                let note_if_queue_is_new = note_if_queue_is_new(client, &queue).await;
                 let batch = options.create(client, &queue).await?;
-                if let Some(note) = created_queue {
+                if let Some(note) = note_if_queue_is_new {
                     Destination::Stderr.line(note);
                 }
                 if batch.is_existing() {

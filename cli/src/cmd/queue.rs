@@ -312,7 +312,7 @@ impl Set {
 
 /// Returns the note "created queue …" if the queue does not exist yet. Commands that create a queue implicitly print it, so
 /// that the user notices a mistyped name.
-pub(super) async fn created_queue(client: &Client, queue: &str) -> Option<String> {
+pub(super) async fn note_if_queue_is_new(client: &Client, queue: &str) -> Option<String> {
     let quick = client.clone().timeout(QUEUE_CHECK_MAX);
     let is_missing =
         matches!(quick.inspect(queue).await, Err(error) if error.code == Code::NotFound);

@@ -1,7 +1,7 @@
 //! `quorate submit`: enqueues jobs from arguments, files or stdin.
 
 use super::batch::Options;
-use super::queue::created_queue;
+use super::queue::note_if_queue_is_new;
 use crate::connect;
 use crate::context::Context;
 use crate::errors::{Failure, Outcome};
@@ -89,7 +89,7 @@ pub(crate) struct Submit {
     /// Failed attempts before a job is dead; by default the setting of the queue
     #[arg(long, value_name = "N")]
     max_attempts: Option<u32>,
-    /// A second job with the same key is the first one; with placeholders
+    /// If a job with this key exists, use it instead of creating another; with placeholders
     #[arg(long, value_name = "TEMPLATE")]
     dedupe: Option<String>,
     /// Free the key when the job has begun or is final; by default it applies while the job is stored
@@ -216,7 +216,7 @@ impl Submit {
         jobs: &Jobs,
         context: Context,
     ) -> Outcome {
-        let created_queue = created_queue(client, self.queue()?).await;
+        let note_if_queue_is_new = note_if_queue_is_new(client, self.queue()?).await;
         let mut batch = None;
         let mut is_sealed = false;
         if self.batch {
@@ -248,7 +248,7 @@ impl Submit {
         }
         let count = submitted.jobs.len();
         let duplicates = submitted.jobs.iter().filter(|row| row.duplicate).count();
-        if let Some(note) = created_queue.filter(|_| count > 0) {
+        if let Some(note) = note_if_queue_is_new.filter(|_| count > 0) {
             Destination::Stderr.line(note);
         }
         context.output.note(format!(

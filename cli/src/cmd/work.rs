@@ -1,6 +1,6 @@
 //! `quorate work`: runs the worker agent.
 
-use super::queue::created_queue;
+use super::queue::note_if_queue_is_new;
 use crate::connect;
 use crate::context::Context;
 use crate::errors::{Exit, Failure, Outcome};
@@ -174,7 +174,7 @@ impl Work {
         ops::serve_worker(spec, settings, config.status.subscribe(), shutdown.token());
         // The note is printed only on a terminal. Elsewhere, stderr contains nothing but the log.
         if context.output.interactive()
-            && let Some(note) = created_queue(&queue, &config.queue).await
+            && let Some(note) = note_if_queue_is_new(&queue, &config.queue).await
         {
             context.output.status(note);
         }

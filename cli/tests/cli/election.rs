@@ -265,3 +265,20 @@ fn a_watch_prints_unknown_when_the_cluster_does_not_respond() {
     watch.kill().unwrap();
     watch.wait().unwrap();
 }
+
+/// With these times, a healthy leader would stop its command before each renewal. The argument is not UTF-8.
+#[test]
+fn exec_rejects_a_grace_period_that_leaves_no_time_for_a_renewal() {
+    use std::os::unix::ffi::OsStrExt as _;
+    let line = "election exec e --ttl 500ms --kill-grace 150ms -- echo";
+    let mut exec = crate::support::command(&Vec::from_iter(line.split(' ')));
+    let output = exec
+        .arg(std::ffi::OsStr::from_bytes(b"\xff"))
+        .output()
+        .unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.code() == Some(2) && error.contains("60% of --ttl"),
+        "{error}"
+    );
+}

@@ -26,7 +26,7 @@ const PING_ANSWER_MAX: Duration = Duration::from_secs(3);
 /// The timeout for asking a server whether it is the leader.
 const PROBE_MAX: Duration = Duration::from_secs(1);
 /// The delay between a failure and the search for the leader, which is about the duration of an election.
-const SETTLE: Duration = Duration::from_millis(300);
+const LEADER_SEARCH_DELAY: Duration = Duration::from_millis(300);
 /// The interval at which a client checks that its server still leads.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The limit on the number of servers.
@@ -138,7 +138,7 @@ impl<A: StubFactory + 'static> Servers<A> {
             if changed.is_ok() {
                 self.leader.store(SERVERS_MAX, Ordering::Relaxed);
                 tracing::debug!(from = self.name(index), to = self.name(next), %code, "switching to another server");
-                self.search(SETTLE);
+                self.search(LEADER_SEARCH_DELAY);
             }
         }
     }
@@ -234,7 +234,12 @@ impl<A: StubFactory + 'static> Servers<A> {
         };
         for (name, text) in headers {
             let text = text.parse();
-            let text = text.map_err(|_| Error::new(Code::Internal, "a key consists of digits"))?;
+            let text = text.map_err(|_| {
+                Error::new(
+                    Code::Internal,
+                    "cannot encode the key of the request; report this bug",
+                )
+            })?;
             request.metadata_mut().insert(name, text);
         }
         Ok(request)
@@ -377,10 +382,10 @@ mod tests {
         crate::clock::use_tokio_time();
         let servers = Arc::new(Servers::<Numbered>::new(&Config::servers("a:1,b:2")).unwrap());
         servers.follow_leader();
-        tokio::time::sleep(SETTLE).await;
+        tokio::time::sleep(LEADER_SEARCH_DELAY).await;
         LEADER.store(usize::MAX, Ordering::Relaxed);
         servers.mark_failed(0, Code::NoQuorum);
-        tokio::time::sleep(2 * SETTLE).await;
+        tokio::time::sleep(2 * LEADER_SEARCH_DELAY).await;
         assert!(servers.current().0 == 1 && !servers.has_other_leader(0));
         // The server to which the failure has led wins the election after the search.
         LEADER.store(1, Ordering::Relaxed);

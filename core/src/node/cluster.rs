@@ -208,7 +208,7 @@ impl<M: StateMachine> Node<M> {
             }
             (None, _) => {
                 return Err(invalid(format!(
-                    "does not wait to be admitted to this cluster; {remedy}"
+                    "is not waiting to be admitted to this cluster; {remedy}"
                 )));
             }
         }

@@ -290,11 +290,11 @@ fn open<D: Disk>(
         log::LogTail::Whole => {}
         log::LogTail::Torn { bytes } => tracing::warn!(
             bytes,
-            "removed an incomplete write from the end of the log, which an interruption leaves"
+            "removed an incomplete write from the end of the log, as is normal after a crash or a power failure"
         ),
         log::LogTail::Corrupt { bytes } => tracing::error!(
             bytes,
-            "removed a corrupt write from the end of the log, which no interruption explains; check this disk"
+            "removed a corrupt write from the end of the log; a crash cannot cause this, so check this disk"
         ),
     }
     if recovered.boot.suspect_tail {

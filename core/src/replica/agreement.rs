@@ -43,7 +43,7 @@ impl<M: StateMachine> Replica<M> {
                 Some((at, ours)) if at == theirs.0 && ours != theirs.1 => {
                     self.divergence_reports += 1;
                     if self.divergence_reports >= REPORTS_MIN {
-                        self.stop_if_alone(theirs);
+                        self.halt_if_diverged(theirs);
                     }
                 }
                 _ if message.term < self.term() => {}
@@ -52,7 +52,7 @@ impl<M: StateMachine> Replica<M> {
         } else if let Some(leader_term) = &mut self.leader_term {
             leader_term.hashes.insert(from, theirs);
             if let Some(agreed) = self.majority_hash() {
-                self.stop_if_alone(agreed);
+                self.halt_if_diverged(agreed);
                 if let Some(leader_term) = &mut self.leader_term {
                     leader_term.agreed = Some(agreed);
                 }
@@ -75,7 +75,7 @@ impl<M: StateMachine> Replica<M> {
             .find(|hash| self.members.is_quorum(|node| hash_of(node) == Some(*hash)))
     }
 
-    fn stop_if_alone(&mut self, (index, theirs): Hash) {
+    fn halt_if_diverged(&mut self, (index, theirs): Hash) {
         let Some((_, ours)) = self
             .state
             .checked

@@ -49,7 +49,7 @@ impl<M: StateMachine> Replica<M> {
         if !self.propose_members(next) {
             return Err(busy("the leader cannot log the change now; retry it"));
         }
-        self.changer = Some(id);
+        self.change_request = Some(id);
         Ok(())
     }
 
@@ -150,7 +150,7 @@ impl<M: StateMachine> Replica<M> {
                 })?;
             }
         }
-        if let Some(id) = self.changer.take() {
+        if let Some(id) = self.change_request.take() {
             self.respond(id, Ok(Response::Changed(members.clone())));
         }
         self.members = members.clone();
@@ -182,7 +182,7 @@ impl<M: StateMachine> Replica<M> {
 
     /// Fails the request for a change whose entry this leader has not applied in its term.
     pub(super) fn abandon_change(&mut self) {
-        if let Some(id) = self.changer.take() {
+        if let Some(id) = self.change_request.take() {
             let detail = "the leader changed before the change was confirmed; `quorate cluster status` shows whether it has begun";
             self.respond(id, Err(Error::new(Code::OutcomeUnknown, detail)));
         }

@@ -56,7 +56,7 @@ impl<M: StateMachine> Replica<M> {
             Growth::Continues => REJECT_WORK,
             Growth::Completes => {
                 if self.state_bytes() >= self.state_bytes_max() / 8 * REJECT_WORK {
-                    M::start_no_work(command);
+                    M::strip_new_work(command);
                 }
                 REJECT_RESULTS
             }

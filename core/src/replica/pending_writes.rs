@@ -55,7 +55,7 @@ impl PendingWrites {
     }
 
     /// Delays actions that need no write but must not overtake earlier writes. Returns them if no write is in progress.
-    pub(super) fn follow(&mut self, held: AfterPersist) -> Option<AfterPersist> {
+    pub(super) fn defer_behind_writes(&mut self, held: AfterPersist) -> Option<AfterPersist> {
         if self.outstanding.is_empty() {
             return Some(held);
         }
@@ -149,11 +149,11 @@ mod tests {
     fn a_turn_without_a_write_waits_for_earlier_writes_only() {
         let mut pending_writes = PendingWrites::default();
         assert!(
-            pending_writes.follow(held(1)).is_some(),
+            pending_writes.defer_behind_writes(held(1)).is_some(),
             "nothing to wait for"
         );
         assert_eq!(pending_writes.write(MonoInstant(10), held(2)), 1);
-        assert!(pending_writes.follow(held(3)).is_none());
+        assert!(pending_writes.defer_behind_writes(held(3)).is_none());
         assert_eq!(pending_writes.write(MonoInstant(20), held(4)), 2);
         assert_eq!(
             pending_writes.age(MonoInstant(30)),

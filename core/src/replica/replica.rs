@@ -51,12 +51,12 @@ pub struct Replica<M: StateMachine> {
     /// The newest configuration that is known to be committed. It determines which nodes may send messages.
     pub(super) newest: Members,
     /// The request for a membership change that this leader has proposed and not yet applied.
-    pub(super) changer: Option<RequestId>,
+    pub(super) change_request: Option<RequestId>,
     pub(super) pending_writes: PendingWrites,
     /// The hard state of the last write.
     pub(super) written: HardState,
     /// The ticket of the write that contains the current term and vote.
-    pub(super) vital: u64,
+    pub(super) term_vote_ticket: u64,
     /// The vote restriction, if synced entries may be missing at the end of the log.
     pub(super) vote_restriction: Option<VoteRestriction>,
     /// Whether the log tail is no longer suspect, but this is not recorded on disk yet.
@@ -171,10 +171,10 @@ impl<M: StateMachine> Replica<M> {
             state,
             members,
             newest,
-            changer: None,
+            change_request: None,
             pending_writes: PendingWrites::default(),
             written: hard_state,
-            vital: 0,
+            term_vote_ticket: 0,
             vote_restriction: suspect_tail.then(|| VoteRestriction::new(hard_state.term)),
             clears_suspect_tail: false,
             pending: ProposalQueue::default(),
@@ -338,7 +338,7 @@ impl<M: StateMachine> Replica<M> {
         let error = Error::new(
             Code::TooLarge,
             format!(
-                "the request is larger than {} bytes; split it into several requests, or store large content outside",
+                "the request is larger than {} bytes; split it into several requests, or store large content in a blob store",
                 self.config.op_bytes_max
             ),
         );

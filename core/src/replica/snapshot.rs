@@ -276,7 +276,8 @@ impl<M: StateMachine> Replica<M> {
     ) {
         let announced = message.snapshot.as_ref().and_then(wire::meta_of);
         if announced.as_ref() != Some(&restored.meta) || !self.check_message(from, &message) {
-            return;
+            let discard = SnapshotJob::Discard(Box::new(restored));
+            return self.out.push(Output::Snapshot(discard));
         }
         let level = restored.state.level;
         if level > self.level_known() {
@@ -410,7 +411,7 @@ impl<M: StateMachine> SnapshotRestore<M> {
             (HEAD, None) => {
                 let head: Head = codec::decode(rest)?;
                 if (head.index, head.term) != (self.meta.index, self.meta.term) {
-                    return Err(self.malformed("its head is of another snapshot"));
+                    return Err(self.malformed("its head belongs to another snapshot"));
                 }
                 self.head = Some(head);
             }

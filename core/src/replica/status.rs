@@ -15,7 +15,7 @@ impl<M: StateMachine> Replica<M> {
             commit: LogIndex(raft.raft_log.committed),
             applied: self.state.index,
             level: self.state.level,
-            ready: !self.disk_stuck && self.is_useful(),
+            ready: !self.disk_stuck && self.can_serve(),
             disk_stuck: self.disk_stuck,
             disk_nearly_full: self.disk_nearly_full,
             restricts_votes: self.vote_restriction.is_some(),
@@ -26,7 +26,7 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    fn is_useful(&self) -> bool {
+    fn can_serve(&self) -> bool {
         if self.is_leader() {
             return self.leader_term.is_some() && self.level_next() > 0;
         }

@@ -105,7 +105,7 @@ impl<M: StateMachine> Replica<M> {
     fn split(&self, messages: Vec<Message>) -> (Vec<Message>, Vec<Message>) {
         let current = self.hard_state();
         let durable = (current.term, current.vote) == (self.written.term, self.written.vote)
-            && self.pending_writes.is_done(self.vital);
+            && self.pending_writes.is_done(self.term_vote_ticket);
         messages.into_iter().partition(|message| {
             durable && message.get_msg_type() == MessageType::MsgHeartbeatResponse
         })
@@ -120,10 +120,11 @@ impl<M: StateMachine> Replica<M> {
         held: AfterPersist,
     ) -> Option<AfterPersist> {
         let current = self.hard_state();
-        let vital = (current.term, current.vote) != (self.written.term, self.written.vote);
+        let term_vote_ticket =
+            (current.term, current.vote) != (self.written.term, self.written.vote);
         write.clears_suspect_tail = std::mem::take(&mut self.clears_suspect_tail);
         write.must_sync |= write.clears_suspect_tail;
-        if !vital
+        if !term_vote_ticket
             && !write.clears_suspect_tail
             && write.entries.is_empty()
             && write.snapshot.is_none()
@@ -132,13 +133,13 @@ impl<M: StateMachine> Replica<M> {
                 !ready.must_sync(),
                 "raft asks for a sync of terms, votes, entries and snapshots only"
             );
-            return self.pending_writes.follow(held);
+            return self.pending_writes.defer_behind_writes(held);
         }
         write.hard_state = Some(current);
         self.written = current;
         let ticket = self.pending_writes.write(self.clock.reading(), held);
-        if vital {
-            self.vital = ticket;
+        if term_vote_ticket {
+            self.term_vote_ticket = ticket;
         }
         self.out.push(Output::Persist { ticket, write });
         None

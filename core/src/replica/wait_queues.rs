@@ -189,13 +189,13 @@ impl<C> WaitQueues<C> {
                     },
                 );
             }
-            self.tidy(&key);
+            self.remove_if_empty(&key);
         }
     }
 
     /// Records that a proposed operation has found something.
     pub(super) fn found(&mut self, id: RequestId, place: Option<&QueuePosition>) {
-        self.settle(id);
+        self.take_in_flight(id);
         let Some(place) = place else { return };
         if let Some(queue) = self.queues.get_mut(&place.key) {
             queue.woken = queue.woken.saturating_sub(1);
@@ -204,13 +204,13 @@ impl<C> WaitQueues<C> {
                 self.active.insert(place.key.clone());
             }
         }
-        self.tidy(&place.key);
+        self.remove_if_empty(&place.key);
     }
 
     /// Records that a proposed operation has found nothing. Its queue becomes inactive unless other classes wait, and the
     /// next time only one operation is proposed. Returns whether the caller still waits.
     pub(super) fn found_nothing(&mut self, id: RequestId, place: Option<&QueuePosition>) -> bool {
-        let gone = self.settle(id);
+        let gone = self.take_in_flight(id);
         if let Some(place) = place {
             if let Some(queue) = self.queues.get_mut(&place.key) {
                 queue.woken = queue.woken.saturating_sub(1);
@@ -220,7 +220,7 @@ impl<C> WaitQueues<C> {
                     false => self.active.remove(&place.key),
                 };
             }
-            self.tidy(&place.key);
+            self.remove_if_empty(&place.key);
         }
         !gone
     }
@@ -230,7 +230,7 @@ impl<C> WaitQueues<C> {
         self.in_flight.insert(id, false);
     }
 
-    fn settle(&mut self, id: RequestId) -> bool {
+    fn take_in_flight(&mut self, id: RequestId) -> bool {
         self.in_flight.remove(&id).unwrap_or(false)
     }
 
@@ -246,7 +246,7 @@ impl<C> WaitQueues<C> {
         let place = self.places.remove(&id)?;
         let waiting_op = self.queues.get_mut(&place.key)?.remove(place.number)?;
         self.deadlines.remove(&(waiting_op.until, id));
-        self.tidy(&place.key);
+        self.remove_if_empty(&place.key);
         Some(waiting_op)
     }
 
@@ -279,7 +279,7 @@ impl<C> WaitQueues<C> {
         ids
     }
 
-    fn tidy(&mut self, key: &Name) {
+    fn remove_if_empty(&mut self, key: &Name) {
         if self
             .queues
             .get(key)

@@ -235,7 +235,7 @@ async fn elections() -> Result<(SocketAddr, Shutdown)> {
         spec,
         settings,
         shutdown.clone(),
-        server::replica_in_memory,
+        server::dev_replica,
     ));
     Ok((address, shutdown))
 }

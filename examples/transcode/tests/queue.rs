@@ -140,7 +140,7 @@ async fn the_client_uses_tls_and_a_token() {
         ops: Some(ops),
         ..ContainerSpec::new(Pattern::WorkQueue, "dev", "0")
     };
-    let start = quorate_work_queue::server::replica_in_memory;
+    let start = quorate_work_queue::server::dev_replica;
     tokio::spawn(runtime::run(
         spec,
         settings.unwrap(),

@@ -71,7 +71,7 @@ impl Candidacy {
                 .await
                 .is_err()
             {
-                tracing::warn!(election = %key.0, "this campaign waits for an earlier one of the same handle; drop its guard, also if it no longer leads");
+                tracing::warn!(election = %key.0, "this campaign waits for an earlier one of the same handle; drop its guard, even if it no longer leads");
                 given_up.cancelled().await;
             }
         }

@@ -146,7 +146,7 @@ impl LeadershipLease {
     }
 
     /// Updates the status from the phase that the cluster reports for the leadership. `time` is the log time of that report.
-    pub(super) fn turn(&self, leader: &Leadership, time: LogTime) {
+    pub(super) fn apply_phase(&self, leader: &Leadership, time: LogTime) {
         match &leader.phase {
             Phase::Leading => self.drain(None),
             Phase::Draining { until, .. } => {

@@ -339,7 +339,7 @@ impl Session {
             Some(leader) => {
                 let lease = self.update_lease(key, candidacy, leader.token, revision);
                 if lease.token == leader.token {
-                    lease.turn(leader, time);
+                    lease.apply_phase(leader, time);
                 }
             }
             None => {

@@ -108,6 +108,13 @@ impl SharedFile {
             })
     }
 
+    /// Raises the highest token without reading the file.
+    #[cfg(feature = "guard-http")]
+    pub(super) fn raise_only(&self, token: FencingToken) -> Result<(), FileError> {
+        let _locked = self.lock()?;
+        self.raise(token)
+    }
+
     fn raise(&self, token: FencingToken) -> Result<(), FileError> {
         let highest = self.highest()?;
         if admit(highest, token)? > highest {

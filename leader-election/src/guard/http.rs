@@ -180,9 +180,9 @@ impl Fence {
         let Some(file) = self.kept.clone() else {
             return Ok(());
         };
-        let kept = tokio::task::spawn_blocking(move || file.seal(token)).await;
+        let kept = tokio::task::spawn_blocking(move || file.raise_only(token)).await;
         match kept {
-            Ok(Ok(_)) => Ok(()),
+            Ok(Ok(())) => Ok(()),
             Ok(Err(FileError::Stale(stale))) => Err(stale.into()),
             Ok(Err(error)) => Err(Error::new(Code::Internal, error.to_string())),
             Err(error) => Err(Error::new(Code::Internal, error.to_string())),

@@ -192,7 +192,7 @@ impl Election {
     }
 
     /// Changes the phase of the leadership.
-    pub(super) fn turn(&mut self, step: &mut Step<'_, '_>, phase: Phase) {
+    pub(super) fn set_phase(&mut self, step: &mut Step<'_, '_>, phase: Phase) {
         let Some(leader) = self.leader.as_mut().filter(|leader| leader.phase != phase) else {
             return;
         };
@@ -220,7 +220,7 @@ impl Election {
         } else {
             Phase::Draining { to, until }
         };
-        self.turn(step, phase);
+        self.set_phase(step, phase);
     }
 
     /// Transfers leadership to `to`. A second transfer replaces the successor of the first one, and never extends the
@@ -231,13 +231,15 @@ impl Election {
         };
         let until = step.now().saturating_add_ms(drain_ms);
         match &leader.phase {
-            Phase::Draining { .. } if leader.candidate == *to => self.turn(step, Phase::Leading),
+            Phase::Draining { .. } if leader.candidate == *to => {
+                self.set_phase(step, Phase::Leading)
+            }
             _ if leader.candidate == *to => {}
             Phase::Leading => self.hand_over(step, to.clone(), until),
             Phase::Draining { until: old, .. } => self.hand_over(step, to.clone(), until.min(*old)),
             Phase::Revoking { order, .. } => {
                 let phase = revoking(order.clone(), Some(to.clone()));
-                self.turn(step, phase);
+                self.set_phase(step, phase);
             }
         }
     }
@@ -250,7 +252,7 @@ impl Election {
             Some(Phase::Draining { to, .. }) => Some(to.clone()),
             Some(Phase::Revoking { .. }) | None => return,
         };
-        self.turn(step, revoking(Some(order), to));
+        self.set_phase(step, revoking(Some(order), to));
     }
 
     /// Replaces the settings. They may shorten the current lock delay, but not extend it.
@@ -273,9 +275,9 @@ impl Election {
         let phase = self.leader.as_ref().map(|leader| leader.phase.clone());
         if let Some(Phase::Draining { to, until }) = phase {
             if self.find(&to).is_none() {
-                self.turn(step, Phase::Leading);
+                self.set_phase(step, Phase::Leading);
             } else if until <= now {
-                self.turn(step, revoking(None, Some(to)));
+                self.set_phase(step, revoking(None, Some(to)));
             }
         }
         if self.leader.is_none() && self.locked_until.is_none_or(|until| until <= now) {

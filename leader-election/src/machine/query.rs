@@ -43,7 +43,7 @@ impl ElectionStateMachine {
                 max,
             } => {
                 let max = page(max, limits::HISTORY_PAGE_MAX);
-                Answer::History(self.past(&election, after, state, max, now))
+                Answer::History(self.history_page(&election, after, state, max, now))
             }
         })
     }
@@ -143,7 +143,7 @@ impl ElectionStateMachine {
         })
     }
 
-    fn past(
+    fn history_page(
         &self,
         election: &Name,
         after: Option<u64>,

@@ -27,7 +27,7 @@ pub async fn replica(starting: StartContext) -> Result<StartedService, Failure> 
 ///
 /// # Errors
 /// Those of [`replica`].
-pub async fn replica_in_memory(starting: StartContext) -> Result<StartedService, Failure> {
+pub async fn dev_replica(starting: StartContext) -> Result<StartedService, Failure> {
     let data_dir = starting.settings.data_dir.clone();
     start(starting, "dev", data_dir).await
 }

@@ -30,7 +30,7 @@ pub struct Container {
 impl Container {
     /// Starts a server that stores everything in memory.
     pub async fn start() -> Self {
-        Self::run("dev", &[], server::replica_in_memory).await
+        Self::run("dev", &[], server::dev_replica).await
     }
 
     /// Starts a sidecar of this container.

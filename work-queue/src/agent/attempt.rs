@@ -219,6 +219,7 @@ impl Attempt<'_> {
                 .context
                 .checkpoint(data)
                 .await
+                .map(|()| checkpoints.confirm())
                 .map_err(|e| e.to_string()),
             Err(failure) => Err(failure.error.to_string()),
         };

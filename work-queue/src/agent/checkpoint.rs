@@ -85,8 +85,12 @@ impl Checkpoints {
         self.number += 1;
         let prefix = format!("{}/{}", self.prefix, self.number);
         let packed = self.pack(&now, blobs, &prefix).await?;
-        self.saved = now;
         Ok(Some(packed))
+    }
+
+    /// Records that the queue has stored the last result of `changed`. Until then, `changed` returns it again.
+    pub(crate) fn confirm(&mut self) {
+        self.saved.clone_from(&self.seen);
     }
 
     async fn pack(
@@ -201,6 +205,9 @@ mod tests {
             .unwrap()
             .unwrap();
         assert!(data.len() <= limits::RESULT_BYTES_MAX);
+        let again = checkpoints.changed(Some(&blobs), true).await.unwrap();
+        assert!(again.is_some(), "the queue may not have stored it");
+        checkpoints.confirm();
         assert_eq!(checkpoints.changed(Some(&blobs), true).await.unwrap(), None);
 
         restore(&data, &second, Some(&blobs)).await.unwrap();

@@ -261,7 +261,7 @@ pub(crate) async fn store_outputs(
             continue;
         }
         if outcome.outputs.len() == OUTPUTS_MAX {
-            return Err(too_many());
+            return Err(too_many(OUTPUT, OUTPUTS_MAX, "files"));
         }
         let blobs = blobs.ok_or(BlobError::NoStore)?;
         let blob = blobs.store_file(file, &format!("{prefix}/{name}")).await?;
@@ -327,9 +327,10 @@ fn minified(json: &[u8]) -> Bytes {
     Bytes::from(out)
 }
 
-fn too_many() -> Failure {
+fn too_many(folder: &str, max: usize, items: &str) -> Failure {
+    let folder = folder.to_uppercase();
     Failure::dead(format!(
-        "WORK_OUTPUT_DIR has more than {OUTPUTS_MAX} files; pack them into one, or enqueue smaller jobs"
+        "WORK_{folder}_DIR has more than {max} {items}; pack them into one file, or enqueue smaller jobs"
     ))
 }
 
@@ -367,7 +368,7 @@ fn list_blocking(dir: &Dir, folder: &str, max: usize) -> Result<Vec<LocalFile>, 
     while let Some(prefix) = dirs.pop() {
         looked += 1;
         if looked > DIRECTORIES_MAX {
-            return Err(too_many());
+            return Err(too_many(folder, DIRECTORIES_MAX, "directories"));
         }
         let here = format!("{folder}/{prefix}");
         let entries = dir.dir(&here);
@@ -392,7 +393,7 @@ fn list_blocking(dir: &Dir, folder: &str, max: usize) -> Result<Vec<LocalFile>, 
                 return Err(strange(&path));
             }
             if files.len() > max {
-                return Err(too_many());
+                return Err(too_many(folder, max, "files"));
             }
         }
     }
@@ -489,7 +490,10 @@ mod tests {
             std::fs::write(out.join(i.to_string()), "").unwrap();
         }
         let many = list(&dir, OUTPUT, 3).await.unwrap_err();
-        assert!(many.error.contains("more than") && !many.retry, "{many:?}");
+        assert!(
+            many.error.contains("WORK_OUTPUT_DIR has more than 3 files") && !many.retry,
+            "{many:?}"
+        );
         assert_eq!(list(&dir, OUTPUT, 4).await.unwrap().len(), 4);
     }
 }

@@ -30,7 +30,7 @@ impl QueueStateMachine {
         on_dead: OnDead,
         key: Option<Arc<str>>,
     ) -> Result<Reply, Error> {
-        if let Some(found) = self.attach(name, key.as_ref()) {
+        if let Some(found) = self.batch_by_key(name, key.as_ref()) {
             return Ok(Reply::Batch(found, true));
         }
         let batches = self.batches.len();
@@ -112,7 +112,7 @@ impl QueueStateMachine {
     }
 
     /// Returns the batch with this key, unless it was cancelled. The key of a cancelled batch can be used for a new one.
-    fn attach(&self, name: &Name, key: Option<&Arc<str>>) -> Option<BatchId> {
+    fn batch_by_key(&self, name: &Name, key: Option<&Arc<str>>) -> Option<BatchId> {
         let queue = *self.names.get(name)?;
         let id = *self.batch_keys.get(&(queue, key?.clone()))?;
         let batch = self.batches.get(&id)?;
@@ -332,7 +332,7 @@ impl QueueStateMachine {
         let hurried =
             planted::is_active(Bug::SealIgnoresGaps) && batch.finals() == batch.children();
         if batch.finals() == u64::from(expected) || hurried {
-            self.fire(ctx, id);
+            self.enqueue_join(ctx, id);
         } else if dead > 0 && batch.on_dead == OnDead::Hold {
             self.batch_mut(id).state = BatchState::Held;
         } else {
@@ -341,7 +341,7 @@ impl QueueStateMachine {
     }
 
     /// Enqueues the join job, or completes a batch that has none.
-    fn fire(&mut self, ctx: &mut Ctx<'_>, id: BatchId) {
+    fn enqueue_join(&mut self, ctx: &mut Ctx<'_>, id: BatchId) {
         let batch = self.batch_mut(id);
         assert!(batch.fired.is_none(), "a join is fired once: {id}");
         let Some(join) = batch.join.take() else {

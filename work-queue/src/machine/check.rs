@@ -83,7 +83,7 @@ pub(super) fn ended(job: &Job, lease: LeaseId, outcome: AttemptOutcome) -> Error
     };
     if is_last {
         let detail = format!(
-            "lease {lease} has ended ({reason}); stop its work, because the job will run again"
+            "lease {lease} has ended ({reason}); stop its work, because its result would be rejected"
         );
         return Error::new(Code::LeaseExpired, detail);
     }

@@ -90,7 +90,7 @@ impl StateMachine for QueueStateMachine {
         self.memory + self.windows.memory + rows as u64
     }
 
-    fn start_no_work(command: &mut Command) {
+    fn strip_new_work(command: &mut Command) {
         if let Command::Settle {
             then: Some(request),
             ..
@@ -156,7 +156,7 @@ impl StateMachine for QueueStateMachine {
                 worker,
                 queue,
                 provides,
-            } => self.introduce(ctx, &worker, queue.as_ref(), &provides),
+            } => self.open_requested_session(ctx, &worker, queue.as_ref(), &provides),
             Command::CloseSession { session } => self.close_session(ctx, session),
             Command::CancelJob { job } => self.cancel_job(ctx, job),
             Command::RetryJob { job } => self.retry_job(ctx, job),

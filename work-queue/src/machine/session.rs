@@ -44,7 +44,7 @@ impl QueueStateMachine {
     }
 
     /// Opens a session before the first request for work.
-    pub(super) fn introduce(
+    pub(super) fn open_requested_session(
         &mut self,
         ctx: &mut Ctx<'_>,
         worker: &Arc<str>,

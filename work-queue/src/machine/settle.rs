@@ -127,7 +127,7 @@ impl QueueStateMachine {
         let max_attempts = max_attempts.unwrap_or(settings.max_attempts);
         let tried = job.tried(lease).expect("the attempt is stored");
         let (worker, duration_ms) = (tried.worker.clone(), now.saturating_ms_since(tried.started));
-        self.judge(now, (queue, id), (&worker, outcome), self.faults(job));
+        self.record_outcome(now, (queue, id), (&worker, outcome), self.faults(job));
         if sharing.idempotent && done.is_some() {
             self.record_duration(queue, duration_ms);
         }

@@ -358,7 +358,7 @@ impl QueueStateMachine {
 
     /// Adds the outcome of an attempt that has just ended to the record of its worker. A completion also gives strikes to the
     /// workers in `tried`, which have failed this job before, each with the time of its last failure.
-    pub(super) fn judge(
+    pub(super) fn record_outcome(
         &mut self,
         now: LogTime,
         (queue, id): (QueueId, JobId),

@@ -6,7 +6,7 @@
 mod replica;
 mod sidecar;
 
-pub use replica::{replica, replica_in_memory};
+pub use replica::{dev_replica, replica};
 pub use sidecar::sidecar;
 
 use crate::api::rest::BlobStore;
@@ -39,7 +39,7 @@ pub const PROGRAM: Program = Program {
         about: "The API beside an application, connected to the cluster in QUORATE_SERVERS",
         start: |starting| Box::pin(sidecar(starting)),
     },
-    dev: |starting| Box::pin(replica_in_memory(starting)),
+    dev: |starting| Box::pin(dev_replica(starting)),
 };
 
 /// Builds the routes of a service. `role` is `serve`, `sidecar` or `dev`. `status` reports whether the service is

@@ -174,13 +174,20 @@ impl Context {
         self.shared.slot
     }
 
-    /// Reports progress: `done` of `total` units. A `total` of 0 means unknown. Calls are cheap, because only the last
+    /// Reports progress: `done` of `total` units. A `total` of 0 means unknown, and a negative, infinite or undefined
+    /// number counts as 0. Calls are cheap, because only the last
     /// report is sent, a few times per second at most. New progress also restarts the queue's stall timer.
     pub fn progress(&self, done: f64, total: f64, unit: &str, message: &str) {
         self.report(Progress::new(done, total, unit, message));
     }
 
-    pub(crate) fn report(&self, progress: Progress) {
+    pub(crate) fn report(&self, mut progress: Progress) {
+        // The queue would reject the whole heartbeat, which also renews the worker's other leases.
+        for number in [&mut progress.done, &mut progress.total] {
+            if !(0.0..f64::INFINITY).contains(number) {
+                *number = 0.0;
+            }
+        }
         let slot = self.shared.progress.lock();
         *slot.unwrap_or_else(PoisonError::into_inner) = Some(progress);
         self.shared.dirty.store(true, Ordering::Release);

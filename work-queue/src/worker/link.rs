@@ -80,7 +80,7 @@ impl QueueLink {
             Self::Local(up, _) => up,
         };
         if let Err(error) = up.try_send(request) {
-            tracing::debug!(%error, "the queue accepts no message");
+            tracing::debug!(%error, "cannot send to the queue");
         }
     }
 

@@ -266,7 +266,7 @@ impl Worker {
         ensure!(
             (1..=SLOTS_MAX).contains(&self.slots),
             InvalidArgument,
-            "{} slots: a worker has 1 to {SLOTS_MAX}",
+            "slots: {} is out of range; use 1 to {SLOTS_MAX}",
             self.slots
         );
         let lease_ms = |lease: Duration| u64::try_from(lease.as_millis()).unwrap_or(u64::MAX);

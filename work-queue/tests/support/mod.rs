@@ -59,6 +59,8 @@ pub struct State {
     pub lease_ms: u64,
     /// Whether heartbeats get no response.
     pub mute: bool,
+    /// The time that a heartbeat takes unless it only reports progress.
+    pub slow_renewal: Duration,
     /// Leases that heartbeats report as cancelled.
     pub cancel: BTreeSet<LeaseId>,
     /// Number of next settlements that are recorded but return an unknown outcome.
@@ -432,6 +434,11 @@ impl QueueService for FakeQueue {
             tokio::time::sleep(caller.timeout).await;
             return Err(Error::new(Code::NoQuorum, "nobody answers"));
         }
+        let slow = self.lock().slow_renewal;
+        if !renewal.progress_only && !slow.is_zero() {
+            tokio::time::sleep(slow).await;
+        }
+        quorate_work_queue::check::renewal(&mut renewal.clone())?;
         let mut state = self.lock();
         state.check(Some(renewal.session))?;
         state.renewals += 1;

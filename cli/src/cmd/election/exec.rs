@@ -43,7 +43,7 @@ pub(super) struct Exec {
     /// The command and its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
-    /// Name of this process as a candidate; by default the host name and the process ID
+    /// Name of this process as a candidate; by default the host name, the process ID and a random number
     #[arg(long, value_name = "ID", value_parser = parse::name)]
     candidate: Option<Name>,
     /// Candidates with a higher priority are elected first
@@ -80,6 +80,12 @@ impl Exec {
         if self.kill_grace * 3 >= self.ttl {
             return Err(Failure::usage(
                 "--kill-grace must be less than a third of --ttl, so that the command ends before the lease",
+            ));
+        }
+        // A renewal is due when two thirds of the lease remain. The command must not be stopped before it has a response.
+        if (self.kill_grace + SLACK * 2) * 5 > self.ttl * 3 {
+            return Err(Failure::usage(
+                "--kill-grace plus 200ms must be at most 60% of --ttl, or the command would be stopped before each renewal",
             ));
         }
         // Logging is set up so that the user sees why a campaign waits.

@@ -34,7 +34,7 @@ pub(super) async fn run<M: StateMachine>(shared: Arc<Shared<M>>) {
         let responses = responses.filter(|it| {
             it.identity
                 .as_ref()
-                .is_some_and(|it| membership.believes(it))
+                .is_some_and(|it| membership.trusts_member_list_of(it))
         });
         if let Some(members) = responses
             .filter_map(members_of)

@@ -74,7 +74,7 @@ impl ClusterMembership {
 
     /// Whether to trust the member list that `node` reports. The node was reached at a known address, and may be a member that is
     /// unknown here. It must belong to this cluster, and must not have the number of a removed member.
-    pub(super) fn believes(&self, node: &peer::Identity) -> bool {
+    pub(super) fn trusts_member_list_of(&self, node: &peer::Identity) -> bool {
         let number = number_of(node);
         let is_removed = self.members.removed.contains(&number)
             && self.members.all.iter().all(|it| it.number != number);
@@ -354,8 +354,8 @@ mod tests {
         let mut me = formed(1);
         me.members.all.pop();
         me.members.removed.push(NodeId(3));
-        let believed =
-            [formed(2), formed(4), formed(3), unformed(2)].map(|it| me.believes(&it.identity()));
+        let believed = [formed(2), formed(4), formed(3), unformed(2)]
+            .map(|it| me.trusts_member_list_of(&it.identity()));
         assert_eq!(believed, [true, true, false, false]);
     }
 

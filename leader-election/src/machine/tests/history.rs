@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn past(rig: &Rig, election: &str, after: Option<u64>, state: bool, max: u32) -> History {
+fn history_page(rig: &Rig, election: &str, after: Option<u64>, state: bool, max: u32) -> History {
     let query = Query::History {
         election: name(election),
         after,

@@ -102,7 +102,11 @@ impl AppMonitor {
                     Ok(()) => app.set(AppLiveness::Gone),
                     Err(error) => tracing::error!(%error, "the application is no longer watched"),
                 })
-                .map_err(|error| Failure::unavailable(format!("no thread: {error}")))?;
+                .map_err(|error| {
+                    Failure::unavailable(format!(
+                        "cannot start the thread that watches the application: {error}"
+                    ))
+                })?;
         }
         if let Some(health) = health {
             tokio::spawn(Arc::clone(&app).check(health));

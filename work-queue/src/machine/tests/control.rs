@@ -312,7 +312,7 @@ fn when_memory_runs_low_a_settlement_starts_no_new_job() {
         }],
         then: Some(request(None, 1)),
     };
-    QueueStateMachine::start_no_work(&mut command);
+    QueueStateMachine::strip_new_work(&mut command);
     let Ok(Reply::Settled { outcomes, leased }) = rig.run(command) else {
         panic!("the settlement is accepted");
     };

@@ -12,7 +12,7 @@ use std::time::Duration;
 impl Engine {
     /// Stops and drops handlers at their deadlines, and drops outcomes whose lease has expired.
     pub(super) fn check_deadlines(&mut self, now: MonoInstant) {
-        if now < self.watch_at {
+        if now < self.next_deadline_check {
             return;
         }
         let grace = self.worker.grace;
@@ -56,7 +56,7 @@ impl Engine {
         if let Some(until) = self.drain_until.filter(|until| *until > now) {
             next = next.min(until);
         }
-        self.watch_at = next;
+        self.next_deadline_check = next;
     }
 
     /// Removes a lease whose outcome cannot be recorded.
@@ -86,7 +86,7 @@ impl Engine {
     pub(super) fn drain(&mut self) {
         let now = clock::boottime();
         self.drain_until = Some(now + self.worker.drain);
-        self.watch_at = now;
+        self.next_deadline_check = now;
         self.draining.cancel();
         let unconfirmed: Vec<LeaseId> = self
             .held
@@ -124,7 +124,7 @@ impl Engine {
     pub(super) fn next_wake(&self, now: MonoInstant) -> Duration {
         let mut at = now + CLOCK_CHECK_MAX;
         if !self.held.is_empty() || self.drain_until.is_some() {
-            at = at.min(self.watch_at);
+            at = at.min(self.next_deadline_check);
         }
         if self.link.is_some() {
             if !self.is_hung() {

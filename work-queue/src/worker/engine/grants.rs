@@ -83,7 +83,9 @@ impl Engine {
             return;
         }
         let valid = held.is_valid(now);
-        self.watch_at = self.watch_at.min(held.next_due(self.worker.grace));
+        self.next_deadline_check = self
+            .next_deadline_check
+            .min(held.next_due(self.worker.grace));
         self.held.insert(id, held);
         if valid {
             self.start(id, now);

@@ -40,6 +40,7 @@ const HISTORY_MAX: usize = 32;
 struct SentHeartbeat {
     at: MonoInstant,
     leases: Vec<LeaseId>,
+    is_complete: bool,
     answer_by: MonoInstant,
 }
 
@@ -163,7 +164,7 @@ impl Engine {
         let mut progress: Vec<(LeaseId, Progress)> = Vec::new();
         let mut interval = IDLE;
         for (id, held) in &self.held {
-            if !self.session_of(&held.shared) {
+            if !self.is_current_session(&held.shared) {
                 continue;
             }
             interval = interval.min(held.length() / PER_LEASE);
@@ -188,6 +189,7 @@ impl Engine {
         let sent = SentHeartbeat {
             at: now,
             leases: leases.clone(),
+            is_complete,
             answer_by: now + interval.clamp(RESPONSE_MIN, RESPONSE_MAX),
         };
         heartbeats.in_flight.insert(number, sent);
@@ -214,8 +216,10 @@ impl Engine {
             return;
         };
         self.heartbeats.missed = 0;
-        // Responses to earlier heartbeats are ignored from now on.
-        self.heartbeats.in_flight.retain(|other, _| *other > number);
+        if sent.is_complete && result.is_ok() {
+            // The responses to earlier heartbeats can add nothing.
+            self.heartbeats.in_flight.retain(|other, _| *other > number);
+        }
         let renewed = match result {
             Ok(renewed) => renewed,
             Err(error) => {
@@ -267,7 +271,7 @@ impl Engine {
                 };
                 held.invalidate();
                 held.stop(reason, now);
-                self.watch_at = MonoInstant::default();
+                self.next_deadline_check = MonoInstant::default();
             }
             // The response to the settlement will show whether the outcome was recorded.
             Phase::Settling(_) => {}

@@ -92,7 +92,7 @@ pub(crate) struct Engine {
     settle_at: MonoInstant,
     settle_backoff: Backoff,
 
-    watch_at: MonoInstant,
+    next_deadline_check: MonoInstant,
     draining: CancellationToken,
     drain_until: Option<MonoInstant>,
     /// Cancelled to shut down without drain time and grace period.
@@ -175,7 +175,7 @@ impl Engine {
             settles_last: 0,
             settle_at: MonoInstant::default(),
             settle_backoff: Backoff::default(),
-            watch_at: MonoInstant::default(),
+            next_deadline_check: MonoInstant::default(),
             draining: CancellationToken::new(),
             drain_until: None,
         }
@@ -324,7 +324,7 @@ impl Engine {
         }
     }
 
-    fn session_of(&self, shared: &Shared) -> bool {
+    fn is_current_session(&self, shared: &Shared) -> bool {
         self.session == Some(shared.session)
     }
 

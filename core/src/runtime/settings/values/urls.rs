@@ -9,6 +9,13 @@ pub struct Endpoints(pub Vec<String>);
 
 impl Value for Endpoints {
     fn parse(text: &str) -> Result<Self, String> {
+        // A password can contain a comma, so the text is checked before it is split.
+        if text.contains('@') {
+            return Err(format!(
+                "{:?} contains a credential; set QUORATE_SERVERS_TOKEN_FILE to a file with the token",
+                redact(text)
+            ));
+        }
         let mut all = Vec::new();
         for item in text.split(',').map(str::trim).filter(|i| !i.is_empty()) {
             all.push(endpoint(item, "http")?);
@@ -21,7 +28,7 @@ impl Value for Endpoints {
         Ok(Self(all))
     }
     fn show(text: &str) -> String {
-        text.split(',').map(redact).collect::<Vec<_>>().join(",")
+        redact(text)
     }
 }
 
@@ -49,22 +56,13 @@ impl Value for JoinAddresses {
 }
 
 fn endpoint(item: &str, default_scheme: &str) -> Result<String, String> {
-    let invalid = |why: &str| {
-        format!(
-            "{:?} {why}; write http://host:port or https://host:port",
-            redact(item)
-        )
-    };
+    let invalid =
+        |why: &str| format!("{item:?} {why}; write http://host:port or https://host:port");
     let (scheme, rest) = match item.split_once("://") {
         Some((scheme @ ("http" | "https"), rest)) => (scheme, rest),
         Some(_) => return Err(invalid("has a scheme other than http and https")),
         None => (default_scheme, item),
     };
-    if rest.contains('@') {
-        return Err(invalid(
-            "contains a credential; set QUORATE_SERVERS_TOKEN_FILE to a file with the token",
-        ));
-    }
     let address = Address::parse(rest.trim_end_matches('/')).map_err(|e| invalid(&e))?;
     if address.port() == 0 {
         return Err(invalid("has port 0"));
@@ -162,9 +160,9 @@ mod tests {
             Endpoints::parse("http://a:1/,b:2").unwrap().0,
             ["http://a:1", "http://b:2"]
         );
-        let error = Endpoints::parse("http://user:hunter2@a:1").unwrap_err();
+        let error = Endpoints::parse("http://user:hunter2,x@a:1").unwrap_err();
         assert!(!error.contains("hunter2"), "{error}");
-        assert!(!Endpoints::show("http://user:hunter2@a:1").contains("hunter2"));
+        assert!(!Endpoints::show("http://user:hunter2,x@a:1").contains("hunter2"));
         assert_eq!(Endpoints::parse("https://a:1/").unwrap().0, ["https://a:1"]);
         assert!(Endpoints::parse(",").is_err());
     }
