@@ -58,6 +58,9 @@ impl Budget {
         answer: impl Future<Output = Result<T, Error>> + Send + 'static,
         bytes: fn(&T) -> usize,
     ) -> Result<(T, Counted), Error> {
+        if self.0.is_none() {
+            return Ok((answer.await?, Counted::default()));
+        }
         let budget = self.clone();
         let task = background::spawn(async move {
             let answer = answer.await?;

@@ -61,6 +61,10 @@ pub(crate) struct Connections {
     ended: Notify,
     bytes: AtomicUsize,
     bytes_max: usize,
+    /// The memory of all [`Buffer`]s. It has its own limit, because it would otherwise make the listener reject large requests
+    /// for as long as idle streams are open.
+    buffers: AtomicUsize,
+    buffers_max: usize,
 }
 
 /// A connection to a client.
@@ -78,6 +82,7 @@ pub(crate) struct Connection {
     requests: AtomicUsize,
     last_request: Mutex<Instant>,
     bytes: AtomicUsize,
+    buffers: AtomicUsize,
     /// Cancelled when the connection has ended, or when the listener closes it in favor of others.
     pub(crate) closed: CancellationToken,
     /// Cancelled when the client has closed its side. It can still receive a response.
@@ -95,6 +100,8 @@ impl Connections {
             ended: Notify::new(),
             bytes: AtomicUsize::new(0),
             bytes_max: BYTES_MAX.min(share),
+            buffers: AtomicUsize::new(0),
+            buffers_max: share,
         })
     }
 
@@ -153,6 +160,7 @@ impl Connections {
             requests: AtomicUsize::new(0),
             last_request: Mutex::new(now),
             bytes: AtomicUsize::new(0),
+            buffers: AtomicUsize::new(0),
             closed: CancellationToken::new(),
             client_closed: CancellationToken::new(),
         });
@@ -173,6 +181,22 @@ impl Connections {
         let bytes = |connection: &Arc<Connection>| connection.bytes.load(Ordering::Relaxed);
         if open.iter().map(bytes).sum::<usize>() > self.bytes_max
             && let Some(at) = (0..open.len()).max_by_key(|at| bytes(&open[*at]))
+        {
+            self.close(&mut open, at, "memory");
+        }
+    }
+
+    /// Closes the connections with the largest buffers until the rest fit. The one that has just grown is spared unless it uses
+    /// half of the limit, so that idle streams cannot keep an active one out.
+    fn limit_buffers(&self, grown: &Arc<Connection>) {
+        let mut open = self.lock();
+        let bytes = |connection: &Arc<Connection>| connection.buffers.load(Ordering::Relaxed);
+        let rank = |connection: &Arc<Connection>| match bytes(connection) {
+            bytes if Arc::ptr_eq(connection, grown) && bytes <= self.buffers_max / 2 => 0,
+            bytes => bytes,
+        };
+        while open.iter().map(bytes).sum::<usize>() > self.buffers_max
+            && let Some(at) = (0..open.len()).max_by_key(|at| rank(&open[*at]))
         {
             self.close(&mut open, at, "memory");
         }
@@ -439,6 +463,49 @@ impl Clone for Memory {
 impl Drop for Memory {
     fn drop(&mut self) {
         self.set(0);
+    }
+}
+
+/// Counts the buffer that tonic keeps for one direction of a gRPC stream. It grows to the size of the largest message, and never
+/// shrinks.
+#[derive(Debug)]
+pub(crate) struct Buffer {
+    connection: Arc<Connection>,
+    bytes: usize,
+}
+
+impl Buffer {
+    /// The initial size of a buffer, plus half of the other memory of a stream.
+    const BYTES_MIN: usize = 10 << 10;
+
+    pub(crate) fn new(connection: &Arc<Connection>) -> Self {
+        Self {
+            connection: Arc::clone(connection),
+            bytes: 0,
+        }
+    }
+
+    /// Records that the buffer has held a message of this size.
+    pub(crate) fn grow(&mut self, bytes: usize) {
+        let added = bytes.max(Self::BYTES_MIN).saturating_sub(self.bytes);
+        if added > 0 {
+            let listener = &self.connection.listener;
+            self.bytes += added;
+            self.connection.buffers.fetch_add(added, Ordering::Relaxed);
+            if listener.buffers.fetch_add(added, Ordering::Relaxed) + added > listener.buffers_max {
+                listener.limit_buffers(&self.connection);
+            }
+        }
+    }
+}
+
+impl Drop for Buffer {
+    fn drop(&mut self) {
+        if self.bytes > 0 {
+            for total in [&self.connection.buffers, &self.connection.listener.buffers] {
+                total.fetch_sub(self.bytes, Ordering::Relaxed);
+            }
+        }
     }
 }
 

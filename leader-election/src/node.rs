@@ -31,11 +31,10 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// The number of changes that the channel of one election buffers for its observers.
 const BEHIND_MAX: usize = 16;
+/// The same limit in bytes. A change can contain the metadata of a leader.
+const BEHIND_BYTES_MAX: usize = 6 << 10;
 /// The number of missed changes that an observer fetches at once.
 const PAGE_MAX: u32 = 256;
-/// The maximum number of election states and pages that a server fetches at the same time. Each can contain a thousand
-/// candidates.
-const FETCHED_MAX: usize = 128;
 /// Time between two checks whether the node is isolated.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// A node that is not ready for longer than this ends its observations, because it may be disconnected from the cluster.
@@ -46,14 +45,58 @@ const ISOLATED_AFTER: Duration = Duration::from_secs(5);
 pub struct ElectionNode {
     node: Node<ElectionStateMachine>,
     hub: Arc<Mutex<Hub>>,
-    /// The limits on responses that are fetched at the same time. Renewals have a separate limit, so that they do not wait for
-    /// queries.
-    queries: Arc<FetchLimit>,
-    renewals: Arc<FetchLimit>,
+    limits: Arc<Limits>,
     /// The sequence numbers for commands. `None` in a server, whose clients number their commands themselves.
     numbers: Option<Arc<SequenceNumbers>>,
     /// The task that runs `feed`. It stops when the last clone is dropped.
     _feeder: Arc<AbortOnDropHandle<()>>,
+}
+
+/// The limits on the states of elections and on the pages that a server fetches at the same time. Each of them can contain a
+/// thousand candidates. The limits are separate, so that a session never waits for thousands of observers that reconnect.
+#[derive(Debug)]
+struct Limits {
+    queries: FetchLimit,
+    sessions: FetchLimit,
+    observers: FetchLimit,
+}
+
+impl Limits {
+    fn new(answers: [usize; 3]) -> Arc<Self> {
+        let [queries, sessions, observers] = answers.map(FetchLimit::new);
+        Arc::new(Self {
+            queries,
+            sessions,
+            observers,
+        })
+    }
+
+    /// Executes a query within its limit.
+    async fn query(
+        &self,
+        node: &Node<ElectionStateMachine>,
+        query: Query,
+        timeout: Duration,
+    ) -> Result<Answer, Error> {
+        let (limit, answers) = match query {
+            // These answers are small. The second query is the probe of an observer.
+            Query::Check { .. } | Query::Elections { page_size: 1, .. } => (&self.queries, 0),
+            Query::Election { .. } | Query::Elections { .. } => (&self.queries, 1),
+            Query::Session { .. } => (&self.sessions, 1),
+            Query::History { .. } => (&self.observers, 1),
+        };
+        let permit = limit.acquire(answers, timeout).await;
+        let (_permit, timeout) = permit.map_err(|error| explain(node, error))?;
+        node.query(query, timeout).await
+    }
+}
+
+/// Returns the error for a request that has waited in vain for a permit. Without a leader, the client must try another server.
+fn explain(node: &Node<ElectionStateMachine>, error: Error) -> Error {
+    match ClusterInfo::from(node.status().borrow().clone()) {
+        status if status.ready => error,
+        status => Error::new(Code::NoQuorum, status.reason).retry_after_ms(500),
+    }
 }
 
 impl ElectionNode {
@@ -64,8 +107,7 @@ impl ElectionNode {
         Self {
             node,
             hub,
-            queries: Arc::new(FetchLimit::new(FETCHED_MAX)),
-            renewals: Arc::new(FetchLimit::new(FETCHED_MAX)),
+            limits: Limits::new([128, 128, 512]),
             numbers: None,
             _feeder: Arc::new(AbortOnDropHandle::new(feeder)),
         }
@@ -77,8 +119,7 @@ impl ElectionNode {
         Self {
             // There is no limit here. An application that blocks its runtime would otherwise hold permits that the renewals of
             // its sessions need.
-            queries: Arc::new(FetchLimit::new(usize::MAX)),
-            renewals: Arc::new(FetchLimit::new(usize::MAX)),
+            limits: Limits::new([usize::MAX; 3]),
             numbers: Some(Arc::default()),
             ..Self::new(node)
         }
@@ -116,14 +157,18 @@ impl ElectionService for ElectionNode {
 
     async fn query(&self, caller: &RequestContext, query: Query) -> Result<Answer, Error> {
         check::query(&query)?;
-        let (_permit, timeout) = self.queries.acquire(1, caller.timeout).await?;
-        self.node.query(query, timeout).await
+        self.limits.query(&self.node, query, caller.timeout).await
     }
 
     async fn renew(&self, caller: &RequestContext, renewal: Renewal) -> Result<Renewed, Error> {
         check::renewal(&renewal)?;
         let elections = u32::try_from(renewal.elections.len()).unwrap_or(u32::MAX);
-        let (_permit, timeout) = self.renewals.acquire(elections, caller.timeout).await?;
+        let permit = self
+            .limits
+            .sessions
+            .acquire(elections, caller.timeout)
+            .await;
+        let (_permit, timeout) = permit.map_err(|error| explain(&self.node, error))?;
         self.node.renew(renewal, timeout).await
     }
 
@@ -137,7 +182,7 @@ impl ElectionService for ElectionNode {
         let mut observer = Observer {
             hub: Arc::clone(&self.hub),
             node: self.node.clone(),
-            queries: Arc::clone(&self.queries),
+            limits: Arc::clone(&self.limits),
             budget: caller.budget.clone(),
             election,
             revision: after,
@@ -186,6 +231,16 @@ impl Hub {
         Ok(channel.subscribe())
     }
 
+    /// Sends a change to the observers of its election. If one of them is far behind, their channel is closed instead.
+    fn send(&mut self, change: &Arc<Change>) {
+        if let Some(channel) = self.channels.get(&change.election)
+            && (channel.len() * change.bytes() > BEHIND_BYTES_MAX
+                || channel.send(Arc::clone(change)).is_err())
+        {
+            self.channels.remove(&change.election);
+        }
+    }
+
     fn reset(&mut self, is_isolated: bool) {
         *self = Self {
             is_isolated,
@@ -208,11 +263,8 @@ async fn feed(hub: Arc<Mutex<Hub>>, node: Node<ElectionStateMachine>) {
                         hub.reset(false);
                     }
                     for event in &applied.events {
-                        if let Event::Change(change) = event
-                            && let Some(channel) = hub.channels.get(&change.election)
-                        {
-                            // Sending fails if the last observer has just been dropped.
-                            let _ = channel.send(Arc::clone(change));
+                        if let Event::Change(change) = event {
+                            hub.send(change);
                         }
                     }
                 }
@@ -234,7 +286,7 @@ async fn feed(hub: Arc<Mutex<Hub>>, node: Node<ElectionStateMachine>) {
 struct Observer {
     hub: Arc<Mutex<Hub>>,
     node: Node<ElectionStateMachine>,
-    queries: Arc<FetchLimit>,
+    limits: Arc<Limits>,
     budget: Budget,
     election: Name,
     /// The revision up to which all events were returned or are in `missed`.
@@ -289,11 +341,8 @@ impl Observer {
             state: self.needs_state,
             max: PAGE_MAX,
         };
-        let (node, queries, timeout) = (self.node.clone(), Arc::clone(&self.queries), self.timeout);
-        let page = async move {
-            let (_permit, timeout) = queries.acquire(1, timeout).await?;
-            History::try_from(node.query(query, timeout).await?)
-        };
+        let (node, limits, timeout) = (self.node.clone(), Arc::clone(&self.limits), self.timeout);
+        let page = async move { History::try_from(limits.query(&node, query, timeout).await?) };
         let bytes = |page: &History| {
             let changes = page.changes.iter().map(|change| change.bytes());
             changes

@@ -8,9 +8,9 @@ use std::sync::Arc;
 /// The name by which the reader recognizes a cached struct. It then passes two elements: the bytes of the frame, and the frame.
 pub(super) const CACHED: &str = "quorate::cached";
 
-/// The number of entries, and the size of the largest encoding in one.
+/// The number of entries, and the size of the largest encoding in one. Together, they limit the cache to a few megabytes.
 const ENTRIES: usize = 1 << 11;
-const BYTES_MAX: usize = 200;
+const BYTES_MAX: usize = 128;
 
 /// An encoding and its value.
 type Entry<T> = (Box<[u8]>, Arc<T>);

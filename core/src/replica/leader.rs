@@ -328,9 +328,11 @@ impl<M: StateMachine> Replica<M> {
         let is_leader = matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat);
         if is_leader
             && message.term >= self.term()
-            && self.contact.is_none_or(|(term, _)| term < message.term)
+            && self
+                .catch_up_target
+                .is_none_or(|(term, _)| term < message.term)
         {
-            self.contact = Some((message.term, message.commit));
+            self.catch_up_target = Some((message.term, message.commit));
         }
     }
 }

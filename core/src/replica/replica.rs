@@ -74,10 +74,11 @@ pub struct Replica<M: StateMachine> {
     pub(super) activating: u16,
     pub(super) campaigns: u64,
     pub(super) ticks: u64,
-    /// The term of the last known leader, and the commit index in its first message.
-    pub(super) contact: Option<(u64, u64)>,
-    /// The number of consecutive heartbeats that refer to entries which this replica has acknowledged but no longer has, and
-    /// the vote restriction that applies from the first such heartbeat on.
+    /// The term of the last known leader, and the commit index in its first message. A follower reports that it can serve only
+    /// after it has applied the log up to that index.
+    pub(super) catch_up_target: Option<(u64, u64)>,
+    /// Set while the leader's heartbeats show that this replica has lost entries that it acknowledged. The number counts such
+    /// heartbeats in a row, and the replica halts at `REPORTS_MIN`. Until then, the restriction limits its votes.
     pub(super) loss_reports: Option<(u32, VoteRestriction)>,
     /// The number of consecutive heartbeats whose state hash differs from that of this replica.
     pub(super) divergence_reports: u32,
@@ -187,7 +188,7 @@ impl<M: StateMachine> Replica<M> {
             activating: 0,
             campaigns: 0,
             ticks: 0,
-            contact: None,
+            catch_up_target: None,
             loss_reports: None,
             divergence_reports: 0,
             disk_nearly_full: false,
@@ -343,6 +344,7 @@ impl<M: StateMachine> Replica<M> {
             ),
         );
         if let ReplyTarget::Waiting { id, place, .. } = waiter {
+            // The operation will not wait again, so its wait queue continues as if the operation had found something.
             self.wait_queues.found(*id, place.as_ref());
         }
         self.fail(waiter, &error);

@@ -120,11 +120,11 @@ impl<M: StateMachine> Replica<M> {
         held: AfterPersist,
     ) -> Option<AfterPersist> {
         let current = self.hard_state();
-        let term_vote_ticket =
+        let is_new_term_or_vote =
             (current.term, current.vote) != (self.written.term, self.written.vote);
         write.clears_suspect_tail = std::mem::take(&mut self.clears_suspect_tail);
         write.must_sync |= write.clears_suspect_tail;
-        if !term_vote_ticket
+        if !is_new_term_or_vote
             && !write.clears_suspect_tail
             && write.entries.is_empty()
             && write.snapshot.is_none()
@@ -138,7 +138,7 @@ impl<M: StateMachine> Replica<M> {
         write.hard_state = Some(current);
         self.written = current;
         let ticket = self.pending_writes.write(self.clock.reading(), held);
-        if term_vote_ticket {
+        if is_new_term_or_vote {
             self.term_vote_ticket = ticket;
         }
         self.out.push(Output::Persist { ticket, write });

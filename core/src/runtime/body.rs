@@ -6,7 +6,7 @@
 
 use super::budget;
 use super::protobuf_limit::ItemCounter;
-use crate::connections::{Connection, MESSAGE_BYTES, Memory, RequestInProgress};
+use crate::connections::{Buffer, Connection, MESSAGE_BYTES, Memory, RequestInProgress};
 use crate::error::Error;
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
@@ -45,6 +45,7 @@ pub(super) fn count_messages(
             body,
             uri,
             memory: Memory::new(connection),
+            buffer: Buffer::new(connection),
             sizes: MessageSizes::default(),
         })
     })
@@ -55,6 +56,7 @@ struct Messages {
     body: Body,
     uri: Uri,
     memory: Memory,
+    buffer: Buffer,
     sizes: MessageSizes,
 }
 
@@ -64,11 +66,14 @@ impl HttpBody for Messages {
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> NextFrame {
         let this = self.get_mut();
+        let mut buffer = (!budget::is_before_response()).then_some(&mut this.buffer);
+        buffer.iter_mut().for_each(|buffer| buffer.grow(0));
         let frame = ready!(Pin::new(&mut this.body).poll_frame(cx)?);
         if let Some(data) = frame.as_ref().and_then(Frame::data_ref) {
             let counted = this.sizes.receive(this.uri.path(), data);
             let counted = counted.and_then(|(complete, incomplete)| {
                 this.memory.set(incomplete);
+                buffer.iter_mut().for_each(|buffer| buffer.grow(complete));
                 budget::keep(complete)
             });
             // tonic returns a status that it finds among the causes of an error.
@@ -133,14 +138,17 @@ pub(super) struct ResponseBody {
     /// Marks the connection as in use while the body waits for data from the service. It is `None` while the body waits for the
     /// client to read.
     waiting: Option<RequestInProgress>,
+    /// For gRPC: the buffer of the encoder, and the size of the last frame of data.
+    buffer: Option<(Buffer, usize)>,
 }
 
 impl ResponseBody {
-    pub(super) fn new(connection: Arc<Connection>, mut body: Body) -> Self {
+    pub(super) fn new(connection: Arc<Connection>, mut body: Body, is_grpc: bool) -> Self {
         let size = body.size_hint();
         // A waker that does nothing is enough, because hyper polls the body again with its own waker.
         let first = Pin::new(&mut body).poll_frame(&mut Context::from_waker(Waker::noop()));
         let mut counted = Self {
+            buffer: is_grpc.then(|| (Buffer::new(&connection), 0)),
             connection,
             body,
             size,
@@ -153,6 +161,19 @@ impl ResponseBody {
 
     fn count(&mut self, frame: NextFrame) -> NextFrame {
         self.waiting = frame.is_pending().then(|| self.connection.begin_request());
+        if let Some((buffer, last)) = &mut self.buffer {
+            // The buffer of a unary response ends with its only message, which counts below.
+            match &frame {
+                Poll::Pending => buffer.grow(*last),
+                Poll::Ready(Some(Ok(frame))) if frame.is_data() => {
+                    if *last > 0 {
+                        buffer.grow(*last);
+                    }
+                    *last = frame.data_ref().map_or(0, Bytes::len);
+                }
+                Poll::Ready(_) => {}
+            }
+        }
         let hold = |data| Memory::new(&self.connection).hold(data);
         frame.map_ok(|frame| frame.map_data(hold))
     }
@@ -203,7 +224,7 @@ mod tests {
         let slot = listener.admit([127, 0, 0, 1].into()).unwrap();
         let bytes = || slot.0.bytes();
         let counted = 8 + MESSAGE_BYTES;
-        let mut response = ResponseBody::new(Arc::clone(&slot.0), Body::from("response"));
+        let mut response = ResponseBody::new(Arc::clone(&slot.0), Body::from("response"), false);
         assert_eq!((bytes(), response.size_hint().exact()), (counted, Some(8)));
         let frame = response.frame().await.unwrap().unwrap();
         let data = frame.into_data().unwrap();
@@ -259,6 +280,33 @@ mod tests {
             assert_eq!(start().await.unwrap_err().code, Code::OverQuota);
             drop(waiting);
             assert_eq!((slot.0.bytes(), slot.0.closed.is_cancelled()), (0, false));
+        }
+    }
+
+    /// Each stream has transferred one large message and is idle. A new one displaces an old one.
+    #[tokio::test]
+    async fn the_buffers_of_idle_streams_are_limited() {
+        use futures::stream::{self, StreamExt as _};
+        const BYTES: usize = 100_000;
+        for is_request in [true, false] {
+            let listener = Connections::new("test", 99, 10 * BYTES as u64);
+            let mut streams = Vec::new();
+            for _ in 0..12 {
+                let slot = listener.admit([127, 0, 0, 1].into()).unwrap();
+                let mut message = vec![0; BYTES];
+                message[1..5].copy_from_slice(&(BYTES as u32 - 5).to_be_bytes());
+                let body = stream::iter([Ok::<_, Error>(message)]).chain(stream::pending());
+                let body = Body::from_stream(body);
+                let mut body = match is_request {
+                    true => count_messages(&slot.0, Request::new(body)).into_body(),
+                    false => Body::new(ResponseBody::new(Arc::clone(&slot.0), body, true)),
+                };
+                while body.frame().now_or_never().is_some() {}
+                assert!(!slot.0.closed.is_cancelled());
+                streams.push((slot, body));
+            }
+            let closed = streams.iter().filter(|it| it.0.0.closed.is_cancelled());
+            assert_eq!(closed.count(), 2);
         }
     }
 

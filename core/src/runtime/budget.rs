@@ -51,6 +51,11 @@ pub fn keep(bytes: usize) -> Result<(), Error> {
     kept.unwrap_or(Ok(()))
 }
 
+/// Whether the caller runs before the response to its request exists. The messages of a stream arrive after that.
+pub(super) fn is_before_response() -> bool {
+    REQUEST.try_with(|_| ()).is_ok()
+}
+
 fn check_room(memory: &Memory) -> Result<(), Error> {
     if memory.others_exceed_quarters(3) {
         return Err(no_memory());

@@ -255,7 +255,8 @@ async fn serve_connection(
                 }
                 Err(error) => problem::refuse(grpc, error),
             };
-            Ok::<_, Infallible>(response.map(|body| ResponseBody::new(connection, body)))
+            let is_grpc = problem::is_grpc(response.headers());
+            Ok::<_, Infallible>(response.map(|body| ResponseBody::new(connection, body, is_grpc)))
         })
     });
     let stream = TokioIo::new(stream);

@@ -19,14 +19,15 @@ use std::sync::Arc;
 pub(super) struct Election {
     /// `None`: it was never configured, and the defaults apply.
     pub(super) settings: Option<Settings>,
-    /// The revision of its last change.
+    /// The revision of its last change, or 0 if the row is new and no change has been recorded yet.
     pub(super) changed: u64,
     /// The current leadership. It is in an `Arc`, because the stored changes of the election share it.
     pub(super) leader: Option<Arc<Leadership>>,
     /// The end of the *lock delay*, a configurable pause after a leadership has expired or was revoked. No leader is elected
     /// before this time.
     pub(super) locked_until: Option<LogTime>,
-    /// The candidate that a transfer named. It is elected next, even if a lock delay comes first.
+    /// The candidate that a transfer named. If there is a lock delay, this candidate is elected when the delay ends, provided
+    /// that it is still a candidate.
     successor: Option<Name>,
     /// The candidates, in the order in which they joined.
     pub(super) candidates: Vec<Member>,
@@ -68,9 +69,10 @@ impl Election {
         self.settings.clone().unwrap_or_default()
     }
 
-    /// Returns the sort key of a candidate, lowest first: the preferred candidate, then the higher priorities. Candidates that are
-    /// *passed over* come last: they have resigned, or an operator has ended their leadership. In a tie, the one that has joined
-    /// first wins, because it comes first in `candidates`.
+    /// Returns the sort key of a candidate, lowest first: the preferred candidate, then the higher priorities. In a tie, the
+    /// one that has joined first wins, because it comes first in `candidates`. A candidate is *passed over* after it has
+    /// resigned its leadership or an operator has ended it. It stays a candidate and sorts last, but `first` does not choose it
+    /// until it campaigns again or another one has been elected.
     pub(super) fn rank(&self, candidate: &Candidate) -> (bool, bool, Reverse<u32>) {
         let preferred = self.prefers(&candidate.candidate) && !candidate.passed_over;
         (
@@ -232,7 +234,7 @@ impl Election {
         let until = step.now().saturating_add_ms(drain_ms);
         match &leader.phase {
             Phase::Draining { .. } if leader.candidate == *to => {
-                self.set_phase(step, Phase::Leading)
+                self.set_phase(step, Phase::Leading);
             }
             _ if leader.candidate == *to => {}
             Phase::Leading => self.hand_over(step, to.clone(), until),
@@ -257,7 +259,8 @@ impl Election {
 
     /// Replaces the settings. They may shorten the current lock delay, but not extend it.
     pub(super) fn configure(&mut self, step: &mut Step<'_, '_>, settings: Option<Settings>) {
-        if self.settings == settings && self.changed != 0 {
+        let is_new = self.changed == 0;
+        if self.settings == settings && !is_new {
             return;
         }
         self.settings = settings;

@@ -53,6 +53,8 @@ pub(crate) struct Checkpoints {
     prefix: String,
     saved: Vec<LocalFile>,
     seen: Vec<LocalFile>,
+    /// The files and the content of a checkpoint that the queue has not confirmed. A retry does not copy these files again.
+    unconfirmed: Option<(Vec<LocalFile>, Bytes)>,
     number: u32,
 }
 
@@ -65,6 +67,7 @@ impl Checkpoints {
             prefix: format!("{prefix}/checkpoint"),
             seen: saved.clone(),
             saved,
+            unconfirmed: None,
             number: 0,
         }
     }
@@ -82,15 +85,21 @@ impl Checkpoints {
         if now == self.saved || !(still || last) {
             return Ok(None);
         }
+        if let Some((_, packed)) = self.unconfirmed.as_ref().filter(|(files, _)| *files == now) {
+            return Ok(Some(packed.clone()));
+        }
         self.number += 1;
         let prefix = format!("{}/{}", self.prefix, self.number);
         let packed = self.pack(&now, blobs, &prefix).await?;
+        self.unconfirmed = Some((now, packed.clone()));
         Ok(Some(packed))
     }
 
     /// Records that the queue has stored the last result of `changed`. Until then, `changed` returns it again.
     pub(crate) fn confirm(&mut self) {
-        self.saved.clone_from(&self.seen);
+        if let Some((files, _)) = self.unconfirmed.take() {
+            self.saved = files;
+        }
     }
 
     async fn pack(
@@ -206,7 +215,11 @@ mod tests {
             .unwrap();
         assert!(data.len() <= limits::RESULT_BYTES_MAX);
         let again = checkpoints.changed(Some(&blobs), true).await.unwrap();
-        assert!(again.is_some(), "the queue may not have stored it");
+        assert_eq!(
+            again.as_ref(),
+            Some(&data),
+            "the queue may not have stored it"
+        );
         checkpoints.confirm();
         assert_eq!(checkpoints.changed(Some(&blobs), true).await.unwrap(), None);
 

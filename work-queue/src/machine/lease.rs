@@ -12,9 +12,9 @@ use bytes::Bytes;
 use quorate_core::error::Error;
 use std::collections::BTreeSet;
 
-/// Each log entry has a budget of steps, which bounds the time to apply it. The choice of a job compares the worker with each
-/// distinct set of requirements in the queue. It costs one step, plus one for every `ITEMS_PER_STEP` items in those sets. An item
-/// is a resource or one of its labels, such as `av1` in `codec=av1`.
+/// The number of required resources and labels, such as `av1` in `codec=av1`, that can be compared with a worker in one *step*.
+/// Steps measure work: each log entry has a budget of them, which bounds the time to apply it. Choosing a job costs one step,
+/// plus the steps to compare the worker with each distinct set of requirements in the queue.
 const ITEMS_PER_STEP: usize = 50;
 
 impl QueueStateMachine {
@@ -59,14 +59,9 @@ impl QueueStateMachine {
             let steps = 1 + self.index(queue).lanes.size() / ITEMS_PER_STEP;
             self.steps_left = self.steps_left.saturating_sub(steps);
             let Some(id) = self.next_job(queue, &self.requester(queue, request)) else {
-                let leased = || {
-                    self.index(queue)
-                        .page(Some(State::Leased), JobId(0), 1)
-                        .pop()
-                };
                 if planted::is_active(Bug::LeasedToTwo)
                     && leases.is_empty()
-                    && let Some(id) = leased()
+                    && let [id] = self.index(queue).page(Some(State::Leased), JobId(0), 1)[..]
                 {
                     leases.push(self.view(id, LeaseId(ctx.next_id(hash_slot)), lease_ms));
                 }
@@ -152,9 +147,9 @@ impl QueueStateMachine {
             self.take_turn(queue, priority, keys);
         }
         self.count_attempt(queue, is_copy);
-        // This grant can unblock other workers. A worker with many failures does not get the next job if it has just failed that
-        // job (`must_leave_to_others`). With that job leased, it can take the following one. Also, each attempt adds to the
-        // budget for speculative copies (`count_attempt`).
+        // Wake the waiting workers, because this grant can give them work in two ways. Another worker may have been barred from
+        // this job because it has just failed it (`must_leave_to_others`), and can now take the job behind it. Also, an
+        // ordinary attempt adds to the budget for speculative copies (`count_attempt`).
         let settings = &self.queue(queue).settings;
         if settings.quarantine.is_some() || settings.speculation.is_some() {
             self.emit_ready(ctx, queue);

@@ -8,12 +8,13 @@
 //! - The remaining credits go into one request that waits for jobs, for at most half the interval of the worker's heartbeats.
 //!   A longer wait could return a lease after two heartbeats that did not list it, and the worker drops such a lease.
 //!
-//! The operations advance only while the responses are polled, so a worker that does not read causes no work. The end of the
+//! Operations start only while the responses are polled, so a worker that does not read causes no new work. The end of the
 //! stream releases no lease, because a broken connection does not prove that the worker is gone.
 
 use crate::check::within;
 use crate::machine::{
-    Command, Lease, LeaseRequest, Renewal, Reply, Resources, SessionId, Settle, limits,
+    Command, Lease, LeaseRequest, Renewal, Reply, Resources, SessionId, Settle, blobs_bytes,
+    labels_bytes, limits,
 };
 use crate::service::{QueueService, RequestContext};
 use crate::wire::{Wire as _, read};
@@ -59,6 +60,32 @@ pub(crate) fn serve<C: Clone + Default + Send + 'static>(
         Ok::<_, Error>(stream::iter([Ok(first)]).chain(stream::try_unfold(work, next)))
     };
     responses.try_flatten_stream().boxed()
+}
+
+/// Executes a command that may return leases. They count toward the memory of the connection even if the worker does not read.
+async fn execute(
+    service: Arc<dyn QueueService>,
+    caller: RequestContext,
+    command: Command,
+) -> Result<Reply, Error> {
+    let bytes = |reply: &Reply| match reply {
+        Reply::Settled {
+            leased: Some((_, leases)),
+            ..
+        } => leases.iter().map(Lease::bytes).sum(),
+        _ => 0,
+    };
+    let budget = caller.budget.clone();
+    let reply = async move { service.execute(&caller, command).await };
+    Ok(budget.fetch(reply, bytes).await?.0)
+}
+
+impl Lease {
+    fn bytes(&self) -> usize {
+        let checkpoint = self.checkpoint.as_ref().map_or(0, bytes::Bytes::len);
+        let texts = blobs_bytes(&self.inputs) + labels_bytes(&self.labels);
+        size_of::<Self>() + self.payload.len() + checkpoint + texts
+    }
 }
 
 /// The result of an operation.
@@ -262,7 +289,7 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
             let settled = async {
                 let settle = settle?;
                 let command = Command::Settle { settle, then };
-                service.execute(&caller, command).await?.settled()
+                execute(service, caller, command).await?.settled()
             };
             let (outcomes, leased, error) = match settled.await {
                 Ok((outcomes, leased)) => (outcomes.into_pb(), leased, None),
@@ -293,7 +320,7 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
         };
         self.start(async move {
             let (asked, heartbeat) = (request.max, request.heartbeat);
-            let reply = service.execute(&caller, Command::lease(request)).await;
+            let reply = execute(service, caller, Command::lease(request)).await;
             let leases = match reply.and_then(Reply::leased) {
                 Ok((_, leases)) => leases,
                 Err(error) if error.outcome == Kind::Rejected => return Err(error),

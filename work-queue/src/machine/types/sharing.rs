@@ -4,8 +4,7 @@ use super::resources::Resources;
 use quorate_core::codec::DecodeCache;
 use quorate_core::types::integer;
 use serde::{Deserialize, Deserializer, Serialize};
-use std::cell::RefCell;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 /// How a job shares its queue and the workers with other jobs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,11 +49,12 @@ impl Sharing {
 
 /// Decodes the options of a job. Most jobs repeat those of an earlier one, and share its value.
 pub(super) fn decode<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Arc<Sharing>>, D::Error> {
-    thread_local!(static RECENT: RefCell<DecodeCache<Sharing>> = RefCell::default());
+    static RECENT: LazyLock<Mutex<DecodeCache<Sharing>>> = LazyLock::new(Mutex::default);
     struct Recent(Arc<Sharing>);
     impl<'de> Deserialize<'de> for Recent {
         fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-            RECENT.with_borrow_mut(|recent| recent.decode(from).map(Self))
+            let mut recent = RECENT.lock().unwrap_or_else(PoisonError::into_inner);
+            recent.decode(from).map(Self)
         }
     }
     Ok(Option::<Recent>::deserialize(from)?.map(|recent| recent.0))

@@ -292,7 +292,8 @@ impl Pair {
         session: SessionId,
         leases: &[Lease],
     ) {
-        self.model.queue(queue);
+        let records = &mut self.model.queue(queue).shares.workers;
+        records.entry(worker).or_default();
         if !self.model.sessions.contains(&session) {
             self.model.sessions.push(session);
             self.model.workers.insert(session, worker);
