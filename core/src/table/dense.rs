@@ -6,7 +6,7 @@
 //! nodes half empty.
 
 use super::Snapshot;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::marker::PhantomData;
 
 /// The number of entries of a page.
@@ -34,8 +34,8 @@ pub struct DenseTable<K, V> {
 struct Page<T> {
     /// One bit for each number that has an entry.
     present: u64,
-    /// The entries in the order of their numbers.
-    entries: Vec<T>,
+    /// The entries in the order of their numbers. The first one is usually removed first.
+    entries: VecDeque<T>,
 }
 
 fn bit(number: u64) -> u64 {
@@ -59,7 +59,7 @@ impl<T> Default for Page<T> {
     fn default() -> Self {
         Self {
             present: 0,
-            entries: Vec::new(),
+            entries: VecDeque::new(),
         }
     }
 }
@@ -102,7 +102,7 @@ impl<T> Page<T> {
     }
 
     fn remove(&mut self, number: u64) -> Option<T> {
-        let entry = self.entries.remove(self.search(number).ok()?);
+        let entry = self.entries.remove(self.search(number).ok()?)?;
         self.present &= !bit(number);
         if self.entries.len() <= self.entries.capacity() / 2 {
             // An entry that outlives its neighbors must not keep their memory.
@@ -117,7 +117,7 @@ impl<T> Page<T> {
         let first = first.max(own * PAGE_LEN);
         let (Ok(position) | Err(position)) = self.search(first);
         let mut left = self.present & !(bit(first) - 1);
-        self.entries[position..].iter().map(move |entry| {
+        self.entries.range(position..).map(move |entry| {
             let number = own * PAGE_LEN + u64::from(left.trailing_zeros());
             left &= left - 1;
             (number, entry)

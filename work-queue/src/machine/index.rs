@@ -148,15 +148,14 @@ impl IndexedFields {
             | u64::from(self.retired)
             | u64::from(self.skipped) << 1
             | u64::from(self.has_moved) << 2;
-        [
-            self.id.0,
-            state,
-            self.at.0,
-            self.bytes,
-            flags ^ self.unmet.rotate_left(3),
-        ]
-        .into_iter()
-        .fold(0, hash::fold)
+        // This runs twice for each change of a job, so the small numbers share their words with others.
+        let words = [
+            self.at.0 ^ state.rotate_right(8),
+            self.bytes.rotate_left(24) ^ flags ^ self.unmet.rotate_left(3),
+        ];
+        words
+            .into_iter()
+            .fold(hash::mix(self.id.0), |hash, word| hash::mix(hash ^ word))
     }
 }
 

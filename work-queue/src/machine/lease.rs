@@ -8,9 +8,11 @@ use super::types::{
     AttemptOutcome, Event, ExpireCause, JobId, Lease, LeaseId, LeaseRequest, Reply, RevokeCause,
     SessionId, Sharing, State, limits,
 };
+use super::worker::Requester;
 use bytes::Bytes;
 use quorate_core::error::Error;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// The number of required resources and labels, such as `av1` in `codec=av1`, that can be compared with a worker in one *step*.
 /// Steps measure work: each log entry has a budget of them, which bounds the time to apply it. Choosing a job costs one step,
@@ -53,12 +55,19 @@ impl QueueStateMachine {
         let room = limits::LEASES_PER_RENEWAL_MAX.saturating_sub(held);
         let max = usize::try_from(request.max).unwrap_or(usize::MAX).min(room);
 
+        // The leases of a healthy worker without resources do not affect its next one, so it is looked up only once.
+        let name = Arc::clone(self.worker_of(session));
+        let is_simple = request.provides.is_empty() && self.requester(queue, request).is_healthy();
         let mut leases = Vec::new();
         let mut bytes = 0;
         while leases.len() < max && bytes < limits::ANSWER_BYTES_MAX && self.steps_left > 0 {
             let steps = 1 + self.index(queue).lanes.size() / ITEMS_PER_STEP;
             self.steps_left = self.steps_left.saturating_sub(steps);
-            let Some(id) = self.next_job(queue, &self.requester(queue, request)) else {
+            let requester = match is_simple {
+                true => Requester::idle(&name, &request.provides),
+                false => self.requester(queue, request),
+            };
+            let Some(id) = self.next_job(queue, &requester) else {
                 if planted::is_active(Bug::LeasedToTwo)
                     && leases.is_empty()
                     && let [id] = self.index(queue).page(Some(State::Leased), JobId(0), 1)[..]
@@ -119,10 +128,6 @@ impl QueueStateMachine {
             }
             if run.tried.len() >= limits::ATTEMPTS_KEPT_MAX {
                 forgotten = Some(run.tried.remove(0).lease);
-            }
-            if run.tried.is_empty() {
-                // A queue stores many completed jobs, and most of them need only one attempt, so this reserves no spare capacity.
-                run.tried.reserve_exact(1);
             }
             run.tried.push(AttemptRow {
                 number: run.deliveries,

@@ -18,6 +18,7 @@ use super::types::{
 use bytes::Bytes;
 use quorate_core::types::{LogTime, Name};
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// The approximate memory of a row with everything that is derived from it, in addition to its texts. Measured, and rounded
@@ -161,7 +162,7 @@ pub(super) struct ExecutionState {
     /// The live lease. A completed job still has one while the slower of two concurrent attempts is being revoked.
     pub(super) grant: Option<LiveLease>,
     /// The most recent attempts, oldest first.
-    pub(super) tried: Vec<AttemptRow>,
+    pub(super) tried: SmallVec<[AttemptRow; 1]>,
     /// Number of leases granted so far.
     pub(super) deliveries: u32,
     pub(super) failures: u32,
@@ -255,10 +256,13 @@ impl Job {
     }
 
     /// Returns the size of the job as it was enqueued.
+    #[inline]
     pub(super) fn enqueued_bytes(&self) -> u64 {
-        let options = self.option(|options| Some(options.bytes_without_sharing()));
-        let keys = self.keys().map_or(0, |keys| keys.bytes);
-        (self.payload.len() + options.unwrap_or(0) + keys) as u64
+        let options = self.extra.as_ref().map_or(0, |extra| {
+            let keys = extra.keys.as_ref().map_or(0, |keys| keys.bytes);
+            extra.options.bytes_without_sharing() + keys
+        });
+        (self.payload.len() + options) as u64
     }
 
     pub(super) fn links(&self) -> Option<&JobLinks> {
@@ -399,6 +403,7 @@ impl Job {
 
     /// Returns the size of the payload and texts, which counts towards the limits of the queue. All of them come from
     /// enqueuers and workers. Texts that the queue generates must not count, because they may differ between versions.
+    #[inline]
     pub(super) fn bytes(&self) -> u64 {
         let origin = self.links().and_then(|links| links.origin.as_ref());
         let run = self.run.as_ref().map_or(0, |run| run.bytes());

@@ -122,7 +122,10 @@ impl QueueStateMachine {
         let (queue, keys, is_cancelled) = (job.queue, job.keys().cloned(), self.is_cancelled(job));
         let sharing = keys.as_ref().map_or(Sharing::NONE, |keys| &keys.sharing);
         let has_twin = job.grants().count() > 1;
-        let settings = self.queue(queue).settings.clone();
+        let settings = &self.queue(queue).settings;
+        let backoff = settings.backoff;
+        let may_unblock =
+            keys.is_some() || settings.concurrency.max.is_some() || settings.quarantine.is_some();
         let max_attempts = job.option(|options| options.max_attempts);
         let max_attempts = max_attempts.unwrap_or(settings.max_attempts);
         let tried = job.tried(lease).expect("the attempt is stored");
@@ -133,7 +136,7 @@ impl QueueStateMachine {
         }
         self.unhold(&grant, queue, &sharing.requires);
         ctx.events.push(Event::Lease(lease));
-        if keys.is_some() || settings.concurrency.max.is_some() || settings.quarantine.is_some() {
+        if may_unblock {
             let freed = (!sharing.requires.is_empty()).then_some(worker);
             self.wake_after_lease(ctx, queue, freed);
         }
@@ -177,7 +180,7 @@ impl QueueStateMachine {
             };
             let is_dead = *charged >= max || failure.as_ref().is_some_and(|failure| !failure.retry);
             let delay_ms = failure.as_ref().and_then(|failure| failure.delay_ms);
-            let delay_ms = delay_ms.unwrap_or_else(|| backoff::delay_ms(&settings, id, nth));
+            let delay_ms = delay_ms.unwrap_or_else(|| backoff::delay_ms(backoff, id, nth));
             job.at = now;
             job.state = match outcome {
                 AttemptOutcome::Completed => State::Completed,

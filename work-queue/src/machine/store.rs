@@ -347,7 +347,8 @@ impl QueueStateMachine {
             self.index_mut(queue).dedupe.remove(&key);
         }
         self.reindex(queue, keys, Some(before), Some(after));
-        if before.resolution() != after.resolution() {
+        let has_dependencies = !(self.dependents.is_empty() && self.resolutions.is_empty());
+        if has_dependencies && before.resolution() != after.resolution() {
             self.resolve(id.into(), after.resolution());
         }
         if is_new_state && after.state == State::Ready {

@@ -125,7 +125,19 @@ pub(super) struct Requester<'a> {
     is_suspect: bool,
 }
 
-impl Requester<'_> {
+impl<'a> Requester<'a> {
+    /// Returns a healthy worker without leases.
+    pub(super) fn idle(name: &'a Arc<str>, provides: &'a Resources) -> Self {
+        Self {
+            name,
+            provides,
+            used: &IDLE.quantities,
+            state: WorkerState::Active,
+            running: 0,
+            is_suspect: false,
+        }
+    }
+
     /// Whether it has these resources free.
     pub(super) fn fits(&self, requires: &Resources) -> bool {
         match planted::is_active(Bug::ResourcesNotUsedUp) {
@@ -422,11 +434,11 @@ impl QueueStateMachine {
     /// Returns the workers that have failed a job, each with the time of its last failure. The result is empty unless the queue
     /// has quarantine settings.
     pub(super) fn faults(&self, job: &Job) -> BTreeMap<Arc<str>, LogTime> {
-        let run = job
-            .run
-            .iter()
-            .filter(|_| self.queue(job.queue).settings.quarantine.is_some());
-        let faults = run.flat_map(|run| &run.tried).filter_map(|tried| {
+        let has_quarantine = self.queue(job.queue).settings.quarantine.is_some();
+        let Some(run) = job.run.as_ref().filter(|_| has_quarantine) else {
+            return BTreeMap::new();
+        };
+        let faults = run.tried.iter().filter_map(|tried| {
             let (at, outcome) = tried.ended?;
             is_fault(outcome).then(|| (tried.worker.clone(), at))
         });
