@@ -101,7 +101,7 @@ pub(super) fn essence(content_type: Option<&str>) -> String {
 }
 
 /// Whether a content type is JSON.
-pub(super) fn is_json(content_type: &str) -> bool {
+pub(crate) fn is_json(content_type: &str) -> bool {
     let essence = essence(Some(content_type));
     essence == "application/json" || essence == "text/json" || essence.ends_with("+json")
 }

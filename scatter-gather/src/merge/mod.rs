@@ -38,6 +38,7 @@ pub use concat::ConcatOptions;
 pub use count::CountOptions;
 pub use group_by::GroupByOptions;
 pub use histogram::HistogramOptions;
+pub(crate) use json::is_json;
 pub use json_merge::{JsonOptions, OnArrays, OnConflict};
 pub(crate) use line::line;
 #[cfg(feature = "server")]

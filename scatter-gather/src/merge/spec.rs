@@ -158,6 +158,11 @@ impl MergeSpec {
     /// # Errors
     /// An unknown merger, or an option that is unknown, missing or malformed.
     pub fn from_json(definition: Value) -> Result<Self, Error> {
+        if has_array_as_options(&definition) {
+            return Err(Error::invalid(
+                "merge: the options of a merger are an array; write an object",
+            ));
+        }
         serde_json::from_value(definition)
             .map_err(|error| Error::invalid(format!("merge: {error}")))
     }
@@ -201,6 +206,15 @@ impl MergeSpec {
     pub fn merger(&self) -> Option<Builtin> {
         self.fold().map(|_| Builtin(self.clone()))
     }
+}
+
+/// Whether a merger has an array in the place of its options, which serde would accept as the fields of a struct.
+fn has_array_as_options(definition: &Value) -> bool {
+    let mut members = definition.as_object().into_iter().flatten();
+    members.any(|(name, options)| match options {
+        Value::Array(parts) => name != "each" || parts.iter().any(has_array_as_options),
+        _ => false,
+    })
 }
 
 /// A built-in merger.

@@ -395,6 +395,15 @@ fn bad_definitions_are_rejected_by_name() {
     }
 }
 
+/// Proves that an array is rejected in the place of the options.
+#[test]
+fn options_are_objects() {
+    let sum = json!({"sum": ["/value"]});
+    assert!(MergeSpec::from_json(json!({"each": [sum]})).is_err());
+    assert!(MergeSpec::from_json(sum).is_err());
+    assert!(MergeSpec::from_json(json!({"each": [{"sum": {"pointer": "/value"}}]})).is_ok());
+}
+
 /// Proves that serialization returns the original definition.
 #[test]
 fn mergers_are_written_as_they_were_read() {

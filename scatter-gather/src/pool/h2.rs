@@ -21,6 +21,7 @@ use std::io;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tokio::task::AbortHandle;
 
 /// The largest number of connections to one host.
 const CONNECTIONS_MAX: usize = 4;
@@ -47,7 +48,9 @@ type Connecting = Shared<BoxFuture<'static, Result<(), CallError>>>;
 pub(super) struct H2 {
     options: ConnectOptions,
     open: Arc<OpenConnections>,
-    connecting: Mutex<Option<Connecting>>,
+    /// The task of the last connection attempt, and its result. The result does not show whether the task has ended, because
+    /// it is polled only while a call waits for it.
+    connecting: Mutex<Option<(AbortHandle, Connecting)>>,
 }
 
 #[derive(Debug, Default)]
@@ -152,17 +155,22 @@ impl H2 {
     fn connect(&self) -> Connecting {
         let connecting = self.connecting.lock();
         let mut connecting = connecting.unwrap_or_else(PoisonError::into_inner);
-        if let Some(running) = connecting.as_ref().filter(|c| c.peek().is_none()) {
-            return running.clone();
+        if let Some((task, result)) = &*connecting
+            && !task.is_finished()
+        {
+            return result.clone();
         }
         let (open, options) = (Arc::clone(&self.open), self.options.clone());
         let task = tokio::spawn(async move { open.connect(&options).await });
-        let task = task.map(|connected| {
+        let handle = task.abort_handle();
+        let result = task.map(|connected| {
             connected
                 .unwrap_or_else(|error| Err(io::Error::other(error)))
                 .map_err(|error| CallError::new(Reason::Connect, error.to_string()))
         });
-        connecting.insert(task.boxed().shared()).clone()
+        let result = result.boxed().shared();
+        *connecting = Some((handle, result.clone()));
+        result
     }
 
     async fn connection(&self) -> Result<Arc<Connection>, CallError> {

@@ -148,8 +148,8 @@ impl Target {
         self.host.is_local()
     }
 
-    #[cfg(test)]
-    pub(super) fn host(&self) -> &Host {
+    /// Returns the host, whose connections use one protocol.
+    pub(crate) fn host(&self) -> &Arc<Host> {
         &self.host
     }
 
@@ -171,7 +171,8 @@ impl Target {
         self.stats().state(now)
     }
 
-    /// Calls the replica, and records the time since `sent` and the result, also if the future is dropped.
+    /// Calls the replica, and records the time since `sent` and the result, also if the future is dropped. A successful
+    /// response changes the health only through [`Self::record_merged_answer`] or [`Self::record_useless_answer`].
     pub async fn call(&self, call: &Call, sent: MonoInstant) -> Result<Reply, CallError> {
         self.stats().in_flight += 1;
         let mut timing = Timing {
@@ -188,7 +189,12 @@ impl Target {
         reply
     }
 
-    /// Records that the merger could not read an answer.
+    /// Records that an answer was merged, which ends a row of failures.
+    pub fn record_merged_answer(&self) {
+        self.stats().succeed();
+    }
+
+    /// Records that a successful response could not be read, which is a failure.
     pub fn record_useless_answer(&self) {
         self.stats().fail(monotonic());
     }
@@ -299,7 +305,8 @@ impl Stats {
 
     fn fail(&mut self, now: MonoInstant) {
         self.penalize(now);
-        self.failures_in_a_row += 1;
+        self.failures += 1;
+        self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
     }
 
     fn succeed(&mut self) {
@@ -315,19 +322,16 @@ impl Stats {
                 self.observe(took, now);
                 self.histogram.record(took, now);
                 self.stale = true;
-                self.succeed();
             }
             // These failures are not caused by the replica.
             Err(Reason::Status(..=499)) => self.succeed(),
             Err(Reason::TooLarge | Reason::RequestBytes | Reason::ProcessBytes) => {}
-            Err(reason) => {
+            // An overloaded replica gets fewer calls but is not ejected.
+            Err(Reason::Pushback) => {
                 self.failures += 1;
-                // An overloaded replica gets fewer calls but is not ejected.
-                match reason {
-                    Reason::Pushback => self.penalize(now),
-                    _ => self.fail(now),
-                }
+                self.penalize(now);
             }
+            Err(_) => self.fail(now),
         }
     }
 
@@ -339,7 +343,7 @@ impl Stats {
             self.observe(lasted, now);
             let p50 = self.quantiles[0].unwrap_or_default();
             if lasted >= HUNG_MIN && lasted >= p50 * HUNG_FACTOR {
-                self.failures_in_a_row += 1;
+                self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
             }
         }
     }
@@ -405,7 +409,7 @@ mod tests {
             }
         };
         fail(&mut stats, 4);
-        stats.ended(Duration::ZERO, Ok(()), at(0));
+        stats.succeed();
         fail(&mut stats, 4);
         assert_eq!(stats.health(), TargetHealth::Healthy);
         for (start, end) in [(0, 5), (5, 15), (15, 35)] {
@@ -418,7 +422,7 @@ mod tests {
             stats.upkeep(late, at(end));
             assert_eq!(stats.health(), TargetHealth::Healthy);
         }
-        stats.ended(Duration::ZERO, Ok(()), at(35));
+        stats.succeed();
         stats.eject(at(35));
         stats.upkeep(late, at(40));
         let health = stats.health();

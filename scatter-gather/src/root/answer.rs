@@ -5,7 +5,7 @@ use crate::gather::{
     AttemptId, CallKind, Counts, Covered, Failure, GatherReport, MapId, Reason, Replica,
     ShardIndex, ShardOutcome,
 };
-use crate::merge::Merged;
+use crate::merge::{Merged, is_json};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_core::error::{Code, Error};
@@ -35,6 +35,8 @@ pub struct Answer {
     /// The time for which the request waited for its shards. It excludes the final step of the merger.
     pub elapsed: Duration,
     pub(super) record: RequestRecord,
+    /// Whether a parent in a tree receives the answer.
+    pub(super) nested: bool,
 }
 
 /// The calls of a request, from which the shard reports are made on demand.
@@ -143,7 +145,7 @@ pub struct Envelope {
     /// The result, if it is not JSON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result_base64: Option<String>,
-    /// The content type, if it is not JSON.
+    /// The content type, if the result is not JSON or is sent to a parent in a tree.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub content_type: Option<String>,
     /// Whether every planned shard was merged whole.
@@ -238,14 +240,13 @@ impl Answer {
         let Merged { content_type, body } = &self.merged;
         let text = std::str::from_utf8(body).ok();
         let json = text.and_then(|text| RawValue::from_string(text.to_owned()).ok());
-        let json = json.filter(|_| {
-            let given = content_type.as_deref();
-            given.is_none_or(|given| given.contains("json"))
-        });
+        let json = json.filter(|_| content_type.as_deref().is_none_or(is_json));
+        // A parent needs the exact body. `result` loses the white space around a value, and `null` is read as no result.
+        let json = json.filter(|json| !self.nested || (json.get() == body && json.get() != "null"));
         Envelope {
             content_type: content_type
                 .as_deref()
-                .filter(|_| json.is_none())
+                .filter(|_| self.nested || json.is_none())
                 .map(str::to_owned),
             result_base64: json.is_none().then(|| STANDARD.encode(body)),
             result: json,

@@ -1,13 +1,14 @@
 //! A fan-out at run time: its definition with replicas, budgets and a merger.
 
 use super::metrics::FanoutMetrics;
-use super::{Origin, Root};
+use super::{Origin, Root, next_version};
 use crate::definition::{Discovery, FanoutSpec, Keys, LeafKind, ReplicaSource, Template, Values};
 use crate::forward;
 use crate::gather::{Budget, Budgets, MapId, ShardPlan, Share};
 use crate::merge::{MergeSpec, Merger};
 use crate::pool::{
-    Addressed, Admission, Hosts, LeafUrl, MergeClient, Protocol, Replicas, Target, TargetView,
+    Addressed, Admission, Hosts, LeafUrl, MergeClient, Protocol, Replicas, Resolve, Target,
+    TargetView,
 };
 use http::header::{HeaderName, HeaderValue};
 use quorate_core::error::{Code, Error};
@@ -15,7 +16,7 @@ use quorate_core::token::BearerToken;
 use quorate_core::types::Name;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 use std::time::Duration;
 use tokio::sync::OnceCell;
 
@@ -70,7 +71,16 @@ pub(super) struct ReplicaMap {
 #[derive(Debug)]
 struct Shard {
     addressed: Arc<Addressed>,
-    sources: Vec<ReplicaSource>,
+    sources: Vec<Source>,
+}
+
+/// An entry of `replicas` in the definition of a shard.
+#[derive(Debug)]
+struct Source {
+    spec: ReplicaSource,
+    /// The result of the last successful lookup. Until there is one, a `dns+` name is used as a single replica, and a `srv+`
+    /// name has no replicas.
+    urls: Mutex<Vec<LeafUrl>>,
 }
 
 /// The parsed `request` of a definition.
@@ -124,12 +134,12 @@ impl Fanout {
     pub(super) fn start(
         name: Name,
         spec: FanoutSpec,
-        version: u64,
         origin: Origin,
         root: &Root,
         before: Option<&Self>,
         merger: Option<Arc<dyn Merger>>,
     ) -> Result<Arc<Self>, Error> {
+        let version = next_version(before, &spec)?;
         let hosts = &root.hosts;
         let hop_id = forward::hop_id();
         let merger = match merger {
@@ -148,26 +158,23 @@ impl Fanout {
         let mut shards = Vec::with_capacity(spec.shards.len());
         let mut replicas = Vec::with_capacity(spec.shards.len());
         for shard in &spec.shards {
-            let sources = shard.replicas.iter().map(|text| ReplicaSource::parse(text));
-            let sources: Vec<ReplicaSource> = sources
-                .collect::<Result<_, _>>()
-                .map_err(|error| Error::invalid(error.to_string()))?;
-            // Names are resolved right after the start. Until then, a `dns+` name is used as a single replica, and a `srv+`
-            // name has no replicas.
-            let urls = sources
-                .iter()
-                .filter(|s| s.discovery != Discovery::Services);
-            let known = known.get(&*shard.id).map(|known| &**known);
-            let targets = urls.map(|source| target(hosts, protocol, known, &source.url));
-            replicas.push(Arc::new(Replicas::new(targets.collect())));
-            shards.push(Shard {
+            let (known_shard, known_replicas) = known.get(&*shard.id).cloned().unzip();
+            let sources = shard.replicas.iter();
+            let sources = sources.map(|text| Source::new(text, known_shard));
+            let shard = Shard {
                 addressed: Arc::new(Addressed {
                     id: shard.id.as_str().into(),
                     range: shard.range.clone(),
                     grpc: spec.leaves == LeafKind::Grpc,
                 }),
-                sources,
-            });
+                sources: sources.collect::<Result<_, _>>()?,
+            };
+            let urls = shard.urls();
+            let targets = urls
+                .iter()
+                .map(|url| target(hosts, protocol, known_replicas.as_deref(), url));
+            replicas.push(Arc::new(Replicas::new(targets.collect())));
+            shards.push(shard);
         }
         let (hedges, retries) = budgets(&spec, before);
         let fanout = Arc::new(Self {
@@ -288,16 +295,19 @@ impl Fanout {
         }
     }
 
-    /// Returns the replicas by the ID of their shard, so that a new definition keeps their statistics.
-    fn by_id(&self) -> BTreeMap<Arc<str>, Arc<Replicas>> {
-        let shards = self.shards.iter().map(|s| Arc::clone(&s.addressed.id));
-        shards.zip(self.replicas().shards.iter().cloned()).collect()
+    /// Returns the shards and their replicas by ID, so that a new definition keeps resolved names and statistics.
+    fn by_id(&self) -> BTreeMap<&str, (&Shard, Arc<Replicas>)> {
+        let replicas = self.replicas();
+        let shards = self.shards.iter().zip(replicas.shards.iter().cloned());
+        shards
+            .map(|(shard, replicas)| (&*shard.addressed.id, (shard, replicas)))
+            .collect()
     }
 
     /// Whether some replicas are still unknown, because their SRV records have not been resolved.
     pub(super) fn is_unresolved(&self) -> bool {
-        let services = |s: &Shard| s.sources.iter().any(|r| r.discovery == Discovery::Services);
-        !self.resolved.initialized() && self.shards.iter().any(services)
+        let mut sources = self.shards.iter().flat_map(|shard| &shard.sources);
+        !self.resolved.initialized() && sources.any(|source| source.urls().is_empty())
     }
 
     /// Waits until names have been resolved once.
@@ -305,54 +315,20 @@ impl Fanout {
         self.resolved.get_or_init(|| self.resolve()).await;
     }
 
-    /// Resolves the names of replicas. If this fails, the known replicas stay.
+    /// Resolves the names of replicas. A name whose lookup fails keeps its known replicas.
     async fn resolve(&self) {
         for (i, shard) in self.shards.iter().enumerate() {
-            if shard
-                .sources
-                .iter()
-                .all(|s| s.discovery == Discovery::Plain)
-            {
+            if !shard.has_names() {
                 continue;
             }
-            match self.urls(shard).await {
-                Ok(mut urls) => {
-                    urls.sort();
-                    urls.dedup();
-                    urls.truncate(RESOLVED_MAX);
-                    self.replace(i, &urls);
-                }
-                Err((source, error)) => {
-                    tracing::warn!(fanout = %self.name, shard = %shard.addressed.id, name = source.url.host(), %error,
+            for source in &shard.sources {
+                if let Err(error) = source.resolve(&**self.hosts.names()).await {
+                    tracing::warn!(fanout = %self.name, shard = %shard.addressed.id, name = source.spec.url.host(), %error,
                         "cannot resolve the name of a replica; the known replicas stay");
                 }
             }
+            self.replace(i, &shard.urls());
         }
-    }
-
-    async fn urls<'s>(
-        &self,
-        shard: &'s Shard,
-    ) -> Result<Vec<LeafUrl>, (&'s ReplicaSource, std::io::Error)> {
-        let names = self.hosts.names();
-        let mut urls = Vec::new();
-        for source in &shard.sources {
-            let url = &source.url;
-            match source.discovery {
-                Discovery::Plain => urls.push(url.clone()),
-                Discovery::Addresses => {
-                    let found = names.addresses(url.host(), url.port()).await;
-                    let found = found.map_err(|error| (source, error))?;
-                    urls.extend(found.iter().map(|a| url.at(&a.ip().to_string(), a.port())));
-                }
-                Discovery::Services => {
-                    let found = names.services(url.host()).await;
-                    let found = found.map_err(|error| (source, error))?;
-                    urls.extend(found.iter().map(|(host, port)| url.at(host, *port)));
-                }
-            }
-        }
-        Ok(urls)
     }
 
     /// Replaces the replicas of a shard, if they have changed.
@@ -375,6 +351,70 @@ impl Fanout {
             .replicas
             .write()
             .unwrap_or_else(PoisonError::into_inner) = next;
+    }
+}
+
+impl Shard {
+    /// Whether some of its replicas are found by DNS lookups.
+    fn has_names(&self) -> bool {
+        let mut sources = self.sources.iter();
+        sources.any(|source| source.spec.discovery != Discovery::Plain)
+    }
+
+    /// Returns the URLs of the known replicas.
+    fn urls(&self) -> Vec<LeafUrl> {
+        let mut urls = Vec::new();
+        for source in &self.sources {
+            urls.extend_from_slice(&source.urls());
+        }
+        if self.has_names() {
+            urls.sort();
+            urls.dedup();
+            urls.truncate(RESOLVED_MAX);
+        }
+        urls
+    }
+}
+
+impl Source {
+    /// Parses an entry. If `before` has the same entry, its replicas are kept.
+    fn new(text: &str, before: Option<&Shard>) -> Result<Self, Error> {
+        let spec = ReplicaSource::parse(text).map_err(|error| Error::invalid(error.to_string()))?;
+        let mut known = before.into_iter().flat_map(|shard| &shard.sources);
+        let urls = match known.find(|source| source.spec == spec) {
+            Some(source) => source.urls().clone(),
+            None if spec.discovery == Discovery::Services => Vec::new(),
+            None => vec![spec.url.clone()],
+        };
+        let urls = Mutex::new(urls);
+        Ok(Self { spec, urls })
+    }
+
+    fn urls(&self) -> MutexGuard<'_, Vec<LeafUrl>> {
+        self.urls.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn resolve(&self, resolver: &dyn Resolve) -> std::io::Result<()> {
+        let url = &self.spec.url;
+        let urls = match self.spec.discovery {
+            Discovery::Plain => return Ok(()),
+            Discovery::Addresses => {
+                let found = resolver.addresses(url.host(), url.port()).await?;
+                found
+                    .iter()
+                    .map(|a| url.at(&a.ip().to_string(), a.port()))
+                    .collect()
+            }
+            Discovery::Services => {
+                let found = resolver.services(url.host()).await?;
+                found
+                    .iter()
+                    .map(|(host, port)| url.at(host, *port))
+                    .collect()
+            }
+        };
+        *self.urls() = urls;
+        Ok(())
     }
 }
 
@@ -416,17 +456,18 @@ async fn upkeep(fanout: Weak<Fanout>) {
     }
 }
 
-/// Returns the target of a URL, and reuses the one in `known`, with its statistics, if there is one.
+/// Returns the target of a URL. If `known` has one with the same URL and protocol, it is reused with its statistics.
 fn target(
     hosts: &Hosts,
     protocol: Protocol,
     known: Option<&Replicas>,
     url: &LeafUrl,
 ) -> Arc<Target> {
+    let host = hosts.host(url, protocol);
     let mut known = known.into_iter().flat_map(Replicas::targets);
-    match known.find(|target| target.url() == url) {
+    match known.find(|target| target.url() == url && Arc::ptr_eq(target.host(), &host)) {
         Some(target) => Arc::clone(target),
-        None => Arc::new(Target::new(url.clone(), hosts.host(url, protocol))),
+        None => Arc::new(Target::new(url.clone(), host)),
     }
 }
 

@@ -96,8 +96,8 @@ impl Root {
         all.values().cloned().collect()
     }
 
-    /// Defines a fan-out or replaces its definition. The statistics of replicas that stay are kept, and requests in
-    /// flight use the old definition. Needs a tokio runtime.
+    /// Defines a fan-out or replaces its definition. Replicas that keep their URL and protocol keep their statistics, and
+    /// requests in flight use the old definition. Needs a tokio runtime.
     ///
     /// # Errors
     /// The definition is invalid, its version is not higher than the current one, another fan-out has one of its routes, or the
@@ -114,51 +114,64 @@ impl Root {
         origin: Origin,
         merger: Option<Arc<dyn Merger>>,
     ) -> Result<Arc<Fanout>, Error> {
-        spec.check()?;
-        if !self.hosts.is_secured() && spec.is_secured() {
-            return Err(Error::invalid(
-                "shards.replicas, merge: https:// needs a certificate authority: set QUORATE_SERVERS_CA, or write http://",
-            ));
-        }
+        self.check(&spec)?;
         let mut all = self.fanouts.write().unwrap_or_else(PoisonError::into_inner);
-        let before = all.get(name).cloned();
-        if let Some(before) = &before {
+        let before = all.get(name);
+        if let Some(before) = before {
             if before.origin() == Origin::File && origin == Origin::Api {
                 return Err(from_file(name));
             }
             if *before.spec() == spec && before.origin() == origin {
                 return Ok(Arc::clone(before));
             }
-        } else if all.len() >= crate::definition::FANOUTS_MAX {
-            return Err(Error::new(
-                Code::OverQuota,
-                "there are too many fan-outs: delete some, or use another process",
-            ));
         }
-        for route in &spec.routes {
-            let taken = all.values().find(|other| {
-                other.name() != name && other.spec().routes.iter().any(|r| clash(r, route))
-            });
-            if let Some(other) = taken {
-                return Err(Error::invalid(format!(
-                    "routes: the fan-out {1} has the path {0} already: a path has one fan-out",
-                    route.path,
-                    other.name()
-                )));
-            }
-        }
-        let version = next_version(before.as_deref(), &spec)?;
-        let fanout = Fanout::start(
-            name.clone(),
-            spec,
-            version,
-            origin,
-            self,
-            before.as_deref(),
-            merger,
-        )?;
+        check_fits(&all, name, &spec)?;
+        let before = before.map(Arc::as_ref);
+        let fanout = Fanout::start(name.clone(), spec, origin, self, before, merger)?;
         all.insert(name.clone(), Arc::clone(&fanout));
         Ok(fanout)
+    }
+
+    /// Replaces all fan-outs of the file of definitions in one step.
+    ///
+    /// # Errors
+    /// Nothing has changed. The error names the first definition that cannot be applied, for a reason that `put` lists.
+    #[cfg(feature = "server")]
+    pub(crate) fn put_file(&self, specs: &BTreeMap<Name, FanoutSpec>) -> Result<(), String> {
+        let named = |name: &Name, error: Error| format!("{name}: {}", error.detail);
+        for (name, spec) in specs {
+            self.check(spec).map_err(|error| named(name, error))?;
+        }
+        let mut all = self.fanouts.write().unwrap_or_else(PoisonError::into_inner);
+        let mut next = all.clone();
+        // Changed fan-outs are removed first, so that others can take their routes.
+        next.retain(|name, fanout| match fanout.origin() {
+            Origin::File => specs.get(name) == Some(fanout.spec()),
+            Origin::Api => !specs.contains_key(name),
+        });
+        for (name, spec) in specs {
+            if next.contains_key(name) {
+                continue;
+            }
+            check_fits(&next, name, spec).map_err(|error| named(name, error))?;
+            let before = all.get(name).map(Arc::as_ref);
+            let fanout =
+                Fanout::start(name.clone(), spec.clone(), Origin::File, self, before, None);
+            next.insert(name.clone(), fanout.map_err(|error| named(name, error))?);
+        }
+        *all = next;
+        Ok(())
+    }
+
+    /// Rejects a definition that is invalid, or whose hosts this root cannot call.
+    fn check(&self, spec: &FanoutSpec) -> Result<(), Error> {
+        spec.check()?;
+        if !self.hosts.is_secured() && spec.is_secured() {
+            return Err(Error::invalid(
+                "shards.replicas, merge: https:// needs a certificate authority: set QUORATE_SERVERS_CA, or write http://",
+            ));
+        }
+        Ok(())
     }
 
     /// Deletes a fan-out. Requests in flight finish.
@@ -200,10 +213,39 @@ fn from_file(name: &Name) -> Error {
     )
 }
 
+/// Rejects a definition if there are too many fan-outs in `all`, or if another one has one of its routes.
+fn check_fits(
+    all: &BTreeMap<Name, Arc<Fanout>>,
+    name: &Name,
+    spec: &FanoutSpec,
+) -> Result<(), Error> {
+    if !all.contains_key(name) && all.len() >= crate::definition::FANOUTS_MAX {
+        return Err(Error::new(
+            Code::OverQuota,
+            "there are too many fan-outs: delete some, or use another process",
+        ));
+    }
+    for route in &spec.routes {
+        let taken = all.values().find(|other| {
+            other.name() != name && other.spec().routes.iter().any(|r| clash(r, route))
+        });
+        if let Some(other) = taken {
+            return Err(Error::invalid(format!(
+                "routes: the fan-out {1} has the path {0} already: a path has one fan-out",
+                route.path,
+                other.name()
+            )));
+        }
+    }
+    Ok(())
+}
+
 fn next_version(before: Option<&Fanout>, spec: &FanoutSpec) -> Result<u64, Error> {
     match (before, spec.version) {
         (None, given) => Ok(given.unwrap_or(1)),
-        (Some(before), None) => Ok(before.version() + 1),
+        (Some(before), None) => before.version().checked_add(1).ok_or_else(|| {
+            Error::invalid("version: the current version is the highest possible one: delete the fan-out, and define it again")
+        }),
         (Some(before), Some(given)) if given > before.version() => Ok(given),
         (Some(before), Some(given)) => Err(Error::invalid(format!(
             "version: {given} is not above the current version {}: use a higher one, or leave it out",
@@ -227,4 +269,24 @@ fn clash(a: &RouteSpec, b: &RouteSpec) -> bool {
         || b.methods.is_empty()
         || a.methods.iter().any(|method| b.methods.contains(method));
     a.path == b.path && methods
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    /// The highest version cannot be incremented.
+    #[tokio::test]
+    async fn versions_do_not_overflow() {
+        let root = Root::new(AdmissionCaps::default());
+        let put = |version: Option<u64>| {
+            let shards = json!([{"id": "0", "replicas": ["http://127.0.0.1:1"]}]);
+            let spec = json!({"version": version, "shards": shards, "merge": "first"});
+            let spec = serde_json::from_value(spec).unwrap();
+            root.put(&Name::new("a").unwrap(), spec, Origin::Api)
+        };
+        put(Some(u64::MAX)).unwrap();
+        assert_eq!(put(None).unwrap_err().code, Code::InvalidArgument);
+    }
 }

@@ -83,6 +83,7 @@ impl Root {
             report,
             elapsed: outcome.elapsed,
             record: run.record,
+            nested: request.nested,
         })
     }
 }
@@ -198,13 +199,14 @@ impl GatherHandler for Run<'_> {
         let Some((answer, _reply)) = self.answer.take() else {
             return Err(Reason::Malformed);
         };
+        let target = self.target(shard, self.record.calls[attempt.index()].replica);
         let Err(rejected) = self.merger.push(answer) else {
+            target.record_merged_answer();
             self.record.calls[attempt.index()].outcome = "merged";
             return Ok(());
         };
         if rejected.reason.retryable() {
-            let replica = self.record.calls[attempt.index()].replica;
-            self.target(shard, replica).record_useless_answer();
+            target.record_useless_answer();
         }
         self.record
             .failed(attempt, rejected.reason, rejected.detail);
@@ -219,9 +221,15 @@ impl CallHandler for Run<'_> {
         let call = &mut self.record.calls[attempt.index()];
         call.took = Some(now.saturating_duration_since(call.sent));
         call.outcome = "answered";
-        let shard = self.record.shards[call.shard.index()];
+        let (index, replica) = (call.shard, call.replica);
         let read = reply.and_then(|reply| {
-            let (completeness, answer) = leaf::read(&self.record.fanout, shard, &reply)?;
+            let shard = self.record.shards[index.index()];
+            let read = leaf::read(&self.record.fanout, shard, &reply);
+            // The target has already recorded any other status.
+            if read.is_err() && reply.status.is_success() {
+                self.target(index, replica).record_useless_answer();
+            }
+            let (completeness, answer) = read?;
             self.answer = Some((answer, reply));
             Ok(completeness)
         });

@@ -10,7 +10,9 @@
 //! ```
 
 use crate::definition::{FANOUTS_MAX, FanoutSpec};
+use quorate_core::runtime::extract;
 use quorate_core::types::Name;
+use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -54,7 +56,7 @@ pub fn parse(text: &str, toml: bool) -> Result<BTreeMap<Name, FanoutSpec>, Strin
     let document: BTreeMap<String, FanoutSpec> = if toml {
         toml::from_str(text).map_err(|error| error.to_string())?
     } else {
-        serde_json::from_str(text).map_err(|error| error.to_string())?
+        parse_json(text)?
     };
     if document.len() > FANOUTS_MAX {
         return Err(format!("at most {FANOUTS_MAX} fan-outs"));
@@ -67,6 +69,21 @@ pub fn parse(text: &str, toml: bool) -> Result<BTreeMap<Name, FanoutSpec>, Strin
         fanouts.insert(checked, spec);
     }
     Ok(fanouts)
+}
+
+/// Decodes each definition by the rules for the body of a `PUT`.
+fn parse_json(text: &str) -> Result<BTreeMap<String, FanoutSpec>, String> {
+    let document: BTreeMap<String, &RawValue> =
+        serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let decode = |(name, json): (String, &RawValue)| match extract::json(json.get().as_bytes()) {
+        Ok(spec) => Ok((name, spec)),
+        Err(error) => {
+            // The position in the error is not that in the file.
+            let problem = error.detail.split(" at line ").next().unwrap_or_default();
+            Err(format!("{name}: {problem}"))
+        }
+    };
+    document.into_iter().map(decode).collect()
 }
 
 #[cfg(test)]
@@ -86,5 +103,14 @@ mod tests {
         assert_eq!(parse(&format!("\u{feff}{good}"), false).unwrap().len(), 1);
         let problem = parse(&file(0).to_string(), false).unwrap_err();
         assert!(problem.starts_with("search.timeout_ms"), "{problem}");
+    }
+
+    /// An array of the fields is rejected in the place of an object.
+    #[test]
+    fn an_array_is_not_an_object() {
+        let file = json!({"search": {"shards": [["0", ["http://127.0.0.1:1"]]], "merge": "first"}});
+        let problem = parse(&file.to_string(), false).unwrap_err();
+        assert!(problem.starts_with("search: shards[0]: "), "{problem}");
+        assert!(!problem.contains("line"), "{problem}");
     }
 }

@@ -5,7 +5,7 @@ use crate::api::Api;
 use crate::api::grpc::SERVICE;
 use crate::root::Root;
 use crate::server::upstream;
-use crate::server::watch::{apply, watch};
+use crate::server::watch::watch;
 use quorate_core::runtime::{ClusterInfo, Failure, StartContext, StartedService};
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ pub async fn root(starting: StartContext) -> Result<StartedService, Failure> {
         let loaded = tokio::task::spawn_blocking(move || load(&reading)).await;
         let loaded = loaded.map_err(|error| Failure::unavailable(error.to_string()))?;
         let loaded = loaded.map_err(|error| Failure::config(format!("fanouts_file {error}")))?;
-        apply(&root, &loaded)
+        root.put_file(&loaded.fanouts)
             .map_err(|why| Failure::config(format!("fanouts_file {}: {why}", path.display())))?;
         tracing::info!(path = %path.display(), fanouts = loaded.fanouts.len(), "applied the definitions");
         if let Some(status) = status.take() {

@@ -1,11 +1,11 @@
 //! Reloads the file of definitions when it changes.
 //!
 //! The file is read every second. This works for every way to replace a file: writing, renaming, or switching a symbolic link,
-//! as Kubernetes does. A file that fails its check changes nothing. The failure appears in the log, in a metric, and in the
-//! field `reason` of the container's status.
+//! as Kubernetes does. If one definition is rejected, the file changes nothing. The failure appears in the log, in a metric,
+//! and in the field `reason` of the container's status.
 
-use super::fanouts_file::{Loaded, load};
-use crate::root::{Origin, Root};
+use super::fanouts_file::load;
+use crate::root::Root;
 use quorate_core::runtime::ClusterInfo;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,26 +14,6 @@ use tokio::sync::watch;
 
 /// The interval at which the file is read.
 const READ_EVERY: Duration = Duration::from_secs(1);
-
-/// Applies the definitions of a file. The error lists those that could not be applied.
-pub(super) fn apply(root: &Root, loaded: &Loaded) -> Result<(), String> {
-    for fanout in root.fanouts() {
-        if fanout.origin() == Origin::File && !loaded.fanouts.contains_key(fanout.name()) {
-            // It fails only if the fan-out is gone already.
-            let _ = root.delete(fanout.name(), Origin::File);
-        }
-    }
-    let put = loaded.fanouts.iter().map(|(name, spec)| {
-        let put = root.put(name, spec.clone(), Origin::File);
-        put.map_err(|error| format!("{name}: {}", error.detail))
-    });
-    let problems: Vec<String> = put.filter_map(Result::err).collect();
-    if problems.is_empty() {
-        Ok(())
-    } else {
-        Err(problems.join("; "))
-    }
-}
 
 /// Reloads the file until `status` has no receiver. `text` is the text of the applied file.
 pub(super) async fn watch(
@@ -53,7 +33,7 @@ pub(super) async fn watch(
             Err(_) => continue,
             Ok(Ok(loaded)) if loaded.text == text => continue,
             Ok(Ok(loaded)) => {
-                let applied = apply(&root, &loaded);
+                let applied = root.put_file(&loaded.fanouts);
                 text = loaded.text;
                 applied
             }
@@ -84,6 +64,9 @@ pub(super) async fn watch(
 mod tests {
     use super::*;
     use crate::pool::AdmissionCaps;
+    use crate::root::Fanout;
+    use crate::server::fanouts_file::parse;
+    use serde_json::{Value, json};
 
     /// A definition that cannot be applied is reported until the file changes again.
     #[tokio::test]
@@ -99,7 +82,7 @@ mod tests {
         write(2);
         let root = Root::new(AdmissionCaps::default());
         let loaded = load(&path).unwrap();
-        apply(&root, &loaded).unwrap();
+        root.put_file(&loaded.fanouts).unwrap();
         let (status, mut seen) = watch::channel(ClusterInfo::default());
         tokio::spawn(watch(root, path.clone(), loaded.text, status));
         write(1);
@@ -110,5 +93,33 @@ mod tests {
         write(3);
         seen.changed().await.unwrap();
         assert_eq!(seen.borrow().reason, "");
+    }
+
+    /// A file is applied as a whole or not at all, so a route can move from one fan-out to another.
+    #[tokio::test]
+    async fn a_file_is_applied_atomically() {
+        let root = Root::new(AdmissionCaps::default());
+        let apply = |routes: &[(&str, &str)]| {
+            let definitions = routes.iter().map(|(name, path)| {
+                let shards = json!([{"id": "0", "replicas": ["http://127.0.0.1:1"]}]);
+                let spec = json!({"shards": shards, "merge": "first", "routes": [{"path": path}]});
+                (*name, spec)
+            });
+            let text = definitions.collect::<Value>().to_string();
+            root.put_file(&parse(&text, false).unwrap())
+        };
+        let state = || {
+            let line = |f: &Arc<Fanout>| {
+                format!("{} v{} {}", f.name(), f.version(), f.spec().routes[0].path)
+            };
+            root.fanouts().iter().map(line).collect::<Vec<_>>()
+        };
+        apply(&[("a", "/a"), ("b", "/b"), ("c", "/c"), ("d", "/d")]).unwrap();
+        let before = state();
+        let problem = apply(&[("a", "/new"), ("b", "/c"), ("c", "/c")]).unwrap_err();
+        assert!(problem.starts_with("b: routes"), "{problem}");
+        assert_eq!(state(), before);
+        apply(&[("a", "/b"), ("b", "/a"), ("c", "/c")]).unwrap();
+        assert_eq!(state(), ["a v2 /b", "b v2 /a", "c v1 /c"]);
     }
 }

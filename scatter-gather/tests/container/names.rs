@@ -83,6 +83,29 @@ async fn addresses_become_replicas() {
     assert_eq!(ask(&root, &fanout).await.unwrap(), r#"{"value":7}"#);
 }
 
+/// Proves that a new definition keeps the replicas of a name with their statistics, also if the resolver fails.
+#[tokio::test]
+async fn a_new_definition_keeps_resolved_replicas() {
+    let leaf = Leaf::start(json(&value!({"value": 7}))).await;
+    for source in ["srv+http://_leaf._tcp.example", "dns+http://leaf.example"] {
+        let names = Arc::new(Set(Mutex::new(Some(vec![leaf.address]))));
+        let root = Root::with_names(AdmissionCaps::default(), Arc::clone(&names) as _);
+        let before = define(&root, source);
+        while replicas(&before) != [leaf.url()] {
+            tokio::task::yield_now().await;
+        }
+        ask(&root, &before).await.unwrap();
+        *names.0.lock().unwrap() = None;
+        let mut spec = before.spec().clone();
+        let added = "srv+http://_new._tcp.example".to_owned();
+        spec.shards[0].replicas.push(added);
+        let after = root.put(before.name(), spec, Origin::Api).unwrap();
+        assert_eq!(replicas(&after), [leaf.url()], "{source}");
+        ask(&root, &after).await.unwrap();
+        assert_eq!(after.targets().shards[0].replicas[0].calls, 2, "{source}");
+    }
+}
+
 /// Proves that services are found by the SRV records of the best priority before the first call, and that a name
 /// without services is a shard without replicas.
 #[tokio::test(flavor = "multi_thread")]

@@ -1,5 +1,6 @@
 //! A tree of three levels over sockets. The root reports a failure at any level, and only its leaves are missing.
 
+use crate::container::scatter::over;
 use crate::container::support::{Container, Leaf, Manner, answer, json, ok};
 use quorate_scatter_gather::server;
 use serde_json::{Value, json as value};
@@ -119,5 +120,33 @@ async fn the_root_reports_failures_at_each_level() {
         );
         assert!(timed_out == 0 || late, "{name}: {account}");
         assert!(timed_out == 1 || !late || level > 0, "{name}: {account}");
+    }
+}
+
+/// Proves that `concat` in a tree keeps bodies and their content type, also if the result of one node is a JSON value.
+#[tokio::test(flavor = "multi_thread")]
+async fn inner_nodes_pass_bodies_unchanged() {
+    let root = Container::root().await;
+    let concat = value!("concat");
+    for (content_type, body) in [
+        ("application/x-ndjson", "{}\n"),
+        ("application/json", "{}\n"),
+        ("application/json", "{}"),
+        ("application/json", "null"),
+    ] {
+        let leaf = Leaf::start(ok(content_type, body)).await;
+        root.define("one", &over(&[&leaf], &concat)).await;
+        root.define("two", &over(&[&leaf, &leaf], &concat)).await;
+        let shards = ["one", "two"].map(
+            |node| value!({"id": node, "replicas": [root.url(&format!("/v1/fanouts/{node}/query"))]}),
+        );
+        let top =
+            value!({"shards": shards, "leaves": "nodes", "merge": concat, "timeout_ms": 20_000});
+        root.define("top", &top).await;
+        let response = root.query("top", &[], "").await;
+        assert_eq!(response.text(), body.repeat(3));
+        assert_eq!(response.header("content-type"), content_type);
+        let is_json = root.account("one").await.get("result").is_some();
+        assert_eq!(is_json, content_type == "application/json");
     }
 }
