@@ -64,7 +64,7 @@ pub struct FanoutSpec {
     /// Whether a call may be made twice. Absent: yes for `/query`, and by the method for routes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idempotent: Option<bool>,
-    /// How answers become one.
+    /// The merger, which combines the answers of the shards into one result.
     #[cfg_attr(feature = "server", schema(value_type = crate::api::schema::Merge))]
     pub merge: MergeSpec,
     /// What the leaves receive, if it differs from the request.
@@ -162,7 +162,7 @@ pub struct HedgeSpec {
     pub delay_ms: Option<u64>,
     /// The number of hedges for each call, over all requests.
     pub budget: f64,
-    /// The number of hedges that can be saved.
+    /// The largest number of hedges that the unused budget allows at once.
     pub burst: u32,
     /// The number of hedges for one shard of one request.
     pub hedges_max: u8,
@@ -211,7 +211,7 @@ pub struct RetrySpec {
     pub attempts_max: u8,
     /// The number of retries for each call, over all requests.
     pub budget: f64,
-    /// The number of retries that can be saved.
+    /// The largest number of retries that the unused budget allows at once.
     pub burst: u32,
 }
 

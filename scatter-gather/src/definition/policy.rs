@@ -29,7 +29,8 @@ pub struct PolicyOptions {
     /// The smallest number of shards.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quorum: Option<u32>,
-    /// The smallest share of the weight, from 0 to 1. Then the root waits for the rest, the less the more it has.
+    /// The smallest share of the weight, from 0 to 1. When it is reached, the root waits for a part of the remaining time.
+    /// The more weight is missing, the longer it waits.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub coverage: Option<f64>,
     /// The number of shards after which the root stops waiting.

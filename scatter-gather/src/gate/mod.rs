@@ -46,11 +46,11 @@ pub struct Gate {
 impl Gate {
     /// Returns a gate in front of the leaf at this URL.
     pub fn new(url: LeafUrl) -> Self {
-        Self::over(&Hosts::new(Admission::new(AdmissionCaps::default())), url)
+        Self::with_hosts(&Hosts::new(Admission::new(AdmissionCaps::default())), url)
     }
 
     /// Returns a gate that uses these connections.
-    pub fn over(hosts: &Arc<Hosts>, url: LeafUrl) -> Self {
+    pub fn with_hosts(hosts: &Arc<Hosts>, url: LeafUrl) -> Self {
         Self {
             hop_id: forward::hop_id(),
             host: hosts.host(&url, Protocol::Auto),

@@ -82,13 +82,13 @@ impl Fold for Concat {
         Ok(())
     }
 
-    fn places(&self) -> Vec<&Pointer> {
+    fn result_pointers(&self) -> Vec<&Pointer> {
         self.options.pointer.iter().collect()
     }
 
     fn stage(&self, answer: &ShardAnswer) -> Result<(Self::Staged, usize), RejectedAnswer> {
         let part = if let Some(pointer) = &self.options.pointer {
-            let raw = json::need(answer, pointer)?;
+            let raw = json::require(answer, pointer)?;
             // Only checks the array: the text between the brackets is kept unchanged.
             json::read::<Vec<&RawValue>>(raw, "an array", pointer)?;
             let text = raw.get().trim();

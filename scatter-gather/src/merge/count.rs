@@ -33,17 +33,17 @@ impl Count {
 impl Fold for Count {
     type Staged = u64;
 
-    fn places(&self) -> Vec<&Pointer> {
+    fn result_pointers(&self) -> Vec<&Pointer> {
         vec![&self.options.pointer]
     }
 
     fn stage(&self, answer: &ShardAnswer) -> Result<(u64, usize), RejectedAnswer> {
         let pointer = &self.options.pointer;
         let more = match &self.options.of {
-            _ if answer.nested => json::read(json::need(answer, pointer)?, "a count", pointer)?,
+            _ if answer.nested => json::read(json::require(answer, pointer)?, "a count", pointer)?,
             None => 1,
             Some(of) => {
-                let elements = json::need(answer, of)?;
+                let elements = json::require(answer, of)?;
                 json::read::<Vec<&RawValue>>(elements, "an array", of)?.len() as u64
             }
         };

@@ -24,7 +24,7 @@ impl Each {
         result: impl Fn(&dyn AnyFold) -> Result<Merged, MergeFailure>,
     ) -> Result<Merged, MergeFailure> {
         let parts = self.parts.iter().map(|part| Ok(result(&**part)?.body));
-        json_merge::unite(
+        json_merge::merge_documents(
             &parts.collect::<Result<Vec<_>, _>>()?,
             JsonOptions::default(),
         )
@@ -39,28 +39,31 @@ impl Fold for Each {
         if self.parts.is_empty() || self.parts.len() > PARTS_MAX {
             return refuse(format!("name 1 to {PARTS_MAX} mergers"));
         }
-        let mut places: Vec<&Pointer> = Vec::new();
+        let mut pointers: Vec<&Pointer> = Vec::new();
         for part in &self.parts {
             part.check()?;
-            if part.places().is_empty() {
+            if part.result_pointers().is_empty() {
                 return refuse(
                     "the result of one merger is a whole body: use that merger alone".to_owned(),
                 );
             }
-            for place in part.places() {
-                if let Some(other) = places.iter().find(|other| other.overlaps(place)) {
+            for pointer in part.result_pointers() {
+                if let Some(other) = pointers.iter().find(|other| other.overlaps(pointer)) {
                     return refuse(format!(
-                        "two results would be at {other} and {place}: give each a separate place"
+                        "two results would be at {other} and {pointer}: give each a separate place"
                     ));
                 }
-                places.push(place);
+                pointers.push(pointer);
             }
         }
         Ok(())
     }
 
-    fn places(&self) -> Vec<&Pointer> {
-        self.parts.iter().flat_map(|part| part.places()).collect()
+    fn result_pointers(&self) -> Vec<&Pointer> {
+        self.parts
+            .iter()
+            .flat_map(|part| part.result_pointers())
+            .collect()
     }
 
     fn stage(&self, answer: &ShardAnswer) -> Result<(Self::Staged, usize), RejectedAnswer> {

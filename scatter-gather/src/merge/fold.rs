@@ -20,13 +20,13 @@ pub(super) trait Fold: Send + 'static {
     }
 
     /// Returns the JSON pointers at which the merger writes its result. If there are none, the result is a whole body.
-    fn places(&self) -> Vec<&Pointer> {
+    fn result_pointers(&self) -> Vec<&Pointer> {
         Vec::new()
     }
 
     /// Whether the merger reads only JSON.
     fn reads_json(&self) -> bool {
-        !self.places().is_empty()
+        !self.result_pointers().is_empty()
     }
 
     /// Reads an answer. Returns the input of `commit`, and the size in bytes that the state will have after the commit.
@@ -47,7 +47,7 @@ pub(super) trait Fold: Send + 'static {
 /// A type-erased [`Fold`].
 pub(super) trait AnyFold: Send {
     fn check(&self) -> Result<(), Error>;
-    fn places(&self) -> Vec<&Pointer>;
+    fn result_pointers(&self) -> Vec<&Pointer>;
     fn reads_json(&self) -> bool;
     fn stage(&self, answer: &ShardAnswer) -> Result<(Box<dyn Any + Send>, usize), RejectedAnswer>;
     fn commit(&mut self, staged: Box<dyn Any + Send>);
@@ -60,8 +60,8 @@ impl<F: Fold> AnyFold for F {
         Fold::check(self)
     }
 
-    fn places(&self) -> Vec<&Pointer> {
-        Fold::places(self)
+    fn result_pointers(&self) -> Vec<&Pointer> {
+        Fold::result_pointers(self)
     }
 
     fn reads_json(&self) -> bool {

@@ -124,7 +124,7 @@ impl GroupBy {
             return Ok(Merged::json(groups));
         };
         let other = pointer.wrap(&other.to_string());
-        json_merge::unite(&[groups.into(), other.into()], JsonOptions::default())
+        json_merge::merge_documents(&[groups.into(), other.into()], JsonOptions::default())
     }
 }
 
@@ -148,7 +148,7 @@ impl Fold for GroupBy {
         Ok(())
     }
 
-    fn places(&self) -> Vec<&Pointer> {
+    fn result_pointers(&self) -> Vec<&Pointer> {
         let mut places = vec![&self.options.pointer];
         places.extend(&self.options.other);
         places
@@ -156,7 +156,7 @@ impl Fold for GroupBy {
 
     fn stage(&self, answer: &ShardAnswer) -> Result<(Change, usize), RejectedAnswer> {
         let pointer = &self.options.pointer;
-        let raw = json::need(answer, pointer)?;
+        let raw = json::require(answer, pointer)?;
         let given: BTreeMap<Box<str>, &RawValue> =
             json::read(raw, "an object of numbers", pointer)?;
         let mut change = Change {

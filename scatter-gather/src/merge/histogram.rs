@@ -55,7 +55,7 @@ impl Histogram {
             pointer, values, ..
         } = &self.options;
         if let Some(values) = values.as_ref().filter(|_| !answer.nested) {
-            let numbers = json::need(answer, values)?;
+            let numbers = json::require(answer, values)?;
             let mut counts = vec![0; self.counts.len()];
             for number in json::read::<Vec<&RawValue>>(numbers, "an array", values)? {
                 let number = json::decimal(number, values)?;
@@ -63,8 +63,11 @@ impl Histogram {
             }
             return Ok(counts);
         }
-        let counts: Vec<u64> =
-            json::read(json::need(answer, pointer)?, "an array of counts", pointer)?;
+        let counts: Vec<u64> = json::read(
+            json::require(answer, pointer)?,
+            "an array of counts",
+            pointer,
+        )?;
         if counts.len() != self.counts.len() {
             return Err(RejectedAnswer::malformed(format!(
                 "the answer has {} buckets at {pointer}, and the histogram has {}",
@@ -90,7 +93,7 @@ impl Fold for Histogram {
         Ok(())
     }
 
-    fn places(&self) -> Vec<&Pointer> {
+    fn result_pointers(&self) -> Vec<&Pointer> {
         vec![&self.options.pointer]
     }
 

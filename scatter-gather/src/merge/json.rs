@@ -46,7 +46,7 @@ pub(super) fn at<'a>(
 }
 
 /// Returns the text of the value at `pointer`. Rejects an answer that has none.
-pub(super) fn need<'a>(
+pub(super) fn require<'a>(
     answer: &'a ShardAnswer,
     pointer: &Pointer,
 ) -> Result<&'a RawValue, RejectedAnswer> {

@@ -94,12 +94,15 @@ impl Fold for JsonMerge {
 
     fn finish(&self) -> Result<Merged, MergeFailure> {
         let bodies: Vec<Bytes> = self.bodies.values().cloned().collect();
-        unite(&bodies, self.options)
+        merge_documents(&bodies, self.options)
     }
 }
 
 /// Merges documents.
-pub(super) fn unite(documents: &[Bytes], options: JsonOptions) -> Result<Merged, MergeFailure> {
+pub(super) fn merge_documents(
+    documents: &[Bytes],
+    options: JsonOptions,
+) -> Result<Merged, MergeFailure> {
     let documents = documents.iter().map(|body| serde_json::from_slice(body));
     let documents: Vec<&RawValue> = documents
         .collect::<Result<_, _>>()

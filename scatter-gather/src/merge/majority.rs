@@ -70,7 +70,7 @@ impl Majority {
     fn ballot(&self, votes: u64, answer: ShardAnswer) -> Result<(Bytes, Ballot), RejectedAnswer> {
         let choice = match &self.options.pointer {
             None => answer.body.clone(),
-            Some(pointer) => json::canonical(json::need(&answer, pointer)?).into(),
+            Some(pointer) => json::canonical(json::require(&answer, pointer)?).into(),
         };
         let ballot = Ballot {
             votes,

@@ -33,12 +33,12 @@ impl MinMax {
 impl Fold for MinMax {
     type Staged = Option<BestNumber>;
 
-    fn places(&self) -> Vec<&Pointer> {
+    fn result_pointers(&self) -> Vec<&Pointer> {
         vec![&self.pointer]
     }
 
     fn stage(&self, answer: &ShardAnswer) -> Result<(Self::Staged, usize), RejectedAnswer> {
-        let raw = json::need(answer, &self.pointer)?;
+        let raw = json::require(answer, &self.pointer)?;
         let number = json::decimal(raw, &self.pointer)?;
         let bytes = size_of::<Self>() + number.bytes() + raw.get().len();
         let better = self

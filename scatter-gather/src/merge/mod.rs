@@ -146,7 +146,9 @@ pub enum MergeFailure {
     #[error("{0}")]
     NoResult(String),
     /// A merge container, which is a merger in a separate service, did not respond in time.
-    #[error("the merge container {0} did not respond in time: raise reserve_ms, which is its time")]
+    #[error(
+        "the merge container {0} did not respond in time: raise reserve_ms to give it more time"
+    )]
     Timeout(String),
     /// A merge container failed.
     #[error("{0}")]

@@ -28,12 +28,12 @@ impl SumFold {
 impl Fold for SumFold {
     type Staged = Sum;
 
-    fn places(&self) -> Vec<&Pointer> {
+    fn result_pointers(&self) -> Vec<&Pointer> {
         vec![&self.pointer]
     }
 
     fn stage(&self, answer: &ShardAnswer) -> Result<(Sum, usize), RejectedAnswer> {
-        let mut sum = number(json::need(answer, &self.pointer)?, &self.pointer)?;
+        let mut sum = number(json::require(answer, &self.pointer)?, &self.pointer)?;
         sum.add(&self.sum)?;
         let bytes = size_of::<Sum>() + sum.bytes();
         Ok((sum, bytes))

@@ -113,7 +113,7 @@ impl TopK {
 
     /// Returns the elements of an answer that may be among the best, with their texts.
     fn read<'a>(&self, answer: &'a ShardAnswer) -> Result<Vec<(Rank, &'a str)>, RejectedAnswer> {
-        let raw = json::need(answer, &self.options.pointer)?;
+        let raw = json::require(answer, &self.options.pointer)?;
         let elements: Vec<&RawValue> = json::read(raw, "an array", &self.options.pointer)?;
         let full = self.kept.len() == self.keeps();
         let worst = self.kept.last().filter(|_| full);
@@ -181,7 +181,7 @@ impl Fold for TopK {
         Ok(())
     }
 
-    fn places(&self) -> Vec<&Pointer> {
+    fn result_pointers(&self) -> Vec<&Pointer> {
         vec![&self.options.pointer]
     }
 

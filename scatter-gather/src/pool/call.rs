@@ -25,13 +25,13 @@ pub struct Call {
     /// The maximum size of the response body in bytes.
     pub reply_bytes: u64,
     /// The memory limit for all answers of the request. If it is `None`, only the limit of the process applies.
-    pub room: Option<Arc<Admission>>,
+    pub memory_limit: Option<Arc<Admission>>,
     /// The time that is left, for gRPC and for leaves of this process. Over HTTP it is a header.
     pub remaining: Option<Duration>,
     /// Whether the call is a hedge.
     pub low_priority: bool,
     /// The shard, for gRPC and for leaves of this process.
-    pub shard: Option<Arc<Addressed>>,
+    pub shard: Option<Arc<ShardInfo>>,
 }
 
 impl Call {
@@ -43,7 +43,7 @@ impl Call {
             headers: Arc::default(),
             body: Bytes::new(),
             reply_bytes,
-            room: None,
+            memory_limit: None,
             remaining: None,
             low_priority: false,
             shard: None,
@@ -73,7 +73,7 @@ impl Call {
 
 /// The shard of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Addressed {
+pub struct ShardInfo {
     /// The ID of the shard.
     pub id: Arc<str>,
     /// The key range, if the map has ranges.
@@ -154,11 +154,11 @@ impl CallError {
     }
 }
 
-/// Reads a whole response within the limits of its size and of the memory in `room`.
+/// Reads a whole response within the limits `reply_bytes` and `memory_limit`.
 pub(super) async fn read(
     response: &mut Response<Incoming>,
     reply_bytes: u64,
-    room: &Arc<Admission>,
+    memory_limit: &Arc<Admission>,
 ) -> Result<Reply, CallError> {
     if response.status().is_informational() {
         let detail = "the leaf changed to another protocol, which was not requested";
@@ -191,7 +191,7 @@ pub(super) async fn read(
                 if bytes > reply_bytes {
                     return Err(CallError::too_large(reply_bytes));
                 }
-                room.reserve(&mut reserved, data.len())?;
+                memory_limit.reserve(&mut reserved, data.len())?;
                 // Most answers are one frame, which becomes the body without a copy.
                 if first.is_empty() && whole.bytes.is_empty() {
                     first = data;
@@ -224,7 +224,7 @@ struct Whole {
 }
 
 /// The largest allocation before the bytes arrive, so that an incorrect `Content-Length` takes little memory.
-const ROOM_FIRST: usize = 2 << 20;
+const FIRST_CAPACITY_MAX: usize = 2 << 20;
 
 impl Whole {
     /// Appends a frame. The capacity doubles up to the announced length.
@@ -232,12 +232,12 @@ impl Whole {
         let needed = self.bytes.len() + data.len();
         if needed > self.bytes.capacity() {
             let double = 2 * self.bytes.capacity();
-            let room = match self.announced.filter(|announced| *announced >= needed) {
-                Some(announced) => double.max(ROOM_FIRST).min(announced),
+            let capacity = match self.announced.filter(|announced| *announced >= needed) {
+                Some(announced) => double.max(FIRST_CAPACITY_MAX).min(announced),
                 None => double,
             };
             self.bytes
-                .reserve_exact(room.max(needed) - self.bytes.len());
+                .reserve_exact(capacity.max(needed) - self.bytes.len());
         }
         self.bytes.extend_from_slice(data);
     }
@@ -268,6 +268,6 @@ mod tests {
             assert!(filled(bytes, Some(100)).bytes.capacity() <= 2 * bytes);
         }
         let little = filled(20_000, Some(1 << 30));
-        assert!(little.bytes.capacity() <= ROOM_FIRST);
+        assert!(little.bytes.capacity() <= FIRST_CAPACITY_MAX);
     }
 }

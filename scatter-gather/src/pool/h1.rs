@@ -121,7 +121,7 @@ impl H1 {
         &self,
         mut request: Request<Full<Bytes>>,
         reply_bytes: u64,
-        room: &Arc<Admission>,
+        memory_limit: &Arc<Admission>,
     ) -> Result<Reply, CallError> {
         let permit = Arc::clone(&self.free).acquire_owned().await;
         let permit = permit.map_err(|error| CallError::new(Reason::Connect, error.to_string()))?;
@@ -145,7 +145,7 @@ impl H1 {
                 sent = exchange.send(sender, sent) => sent,
             };
             match sent {
-                Ok(()) => return exchange.read(reply_bytes, room).await,
+                Ok(()) => return exchange.read(reply_bytes, memory_limit).await,
                 // The peer closed the connection before it received the request.
                 Err(mut failed) => match failed.take_message() {
                     Some(message) if used => request = message,
@@ -202,11 +202,15 @@ impl Exchange {
     }
 
     /// Reads the response.
-    async fn read(&mut self, reply_bytes: u64, room: &Arc<Admission>) -> Result<Reply, CallError> {
+    async fn read(
+        &mut self,
+        reply_bytes: u64,
+        memory_limit: &Arc<Admission>,
+    ) -> Result<Reply, CallError> {
         let Some((_, Rest::Body(response))) = &mut self.open else {
             return Err(CallError::new(Reason::Reset, "there is no response"));
         };
-        let reply = read(response, reply_bytes, room).await;
+        let reply = read(response, reply_bytes, memory_limit).await;
         // A response that is too long or broken closes the connection.
         if let Some((sender, _)) = self.open.take()
             && reply.is_ok()

@@ -186,9 +186,9 @@ impl H2 {
         &self,
         request: Request<Full<Bytes>>,
         reply_bytes: u64,
-        room: &Arc<Admission>,
+        memory_limit: &Arc<Admission>,
     ) -> Result<Reply, CallError> {
-        let reply = self.send(request, reply_bytes, room).await;
+        let reply = self.send(request, reply_bytes, memory_limit).await;
         reply.map_err(|error| match self.open.mismatch.get() {
             Some(problem) => CallError::new(error.reason, problem),
             None => error,
@@ -199,7 +199,7 @@ impl H2 {
         &self,
         mut request: Request<Full<Bytes>>,
         reply_bytes: u64,
-        room: &Arc<Admission>,
+        memory_limit: &Arc<Admission>,
     ) -> Result<Reply, CallError> {
         let mut again = true;
         loop {
@@ -207,7 +207,7 @@ impl H2 {
             let mut sender = stream.connection.sender.clone();
             match sender.try_send_request(request).await {
                 Ok(mut response) => {
-                    let reply = read(&mut response, reply_bytes, room).await?;
+                    let reply = read(&mut response, reply_bytes, memory_limit).await?;
                     stream.finished = true;
                     return Ok(reply);
                 }

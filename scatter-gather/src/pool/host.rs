@@ -201,7 +201,7 @@ impl Host {
     /// Makes a call and reads the whole response. Dropping the future cancels the call.
     pub async fn call(&self, call: &Call) -> Result<Reply, CallError> {
         if let Some(leaf) = &self.local {
-            return local::call(leaf, call, self.room(call)).await;
+            return local::call(leaf, call, self.memory_limit(call)).await;
         }
         match &call.shard {
             Some(shard) if shard.grpc => {
@@ -219,11 +219,11 @@ impl Host {
             Protocol::Auto => Box::pin(self.select()).await?,
         };
         let request = self.request(call, http2)?;
-        let room = self.room(call);
+        let memory_limit = self.memory_limit(call);
         if !http2 {
-            return self.h1.call(request, call.reply_bytes, room).await;
+            return self.h1.call(request, call.reply_bytes, memory_limit).await;
         }
-        let reply = self.h2.call(request, call.reply_bytes, room).await;
+        let reply = self.h2.call(request, call.reply_bytes, memory_limit).await;
         if self.protocol == Protocol::Auto
             && reply
                 .as_ref()
@@ -248,8 +248,8 @@ impl Host {
         Ok(http2)
     }
 
-    fn room<'a>(&'a self, call: &'a Call) -> &'a Arc<Admission> {
-        call.room.as_ref().unwrap_or(&self.admission)
+    fn memory_limit<'a>(&'a self, call: &'a Call) -> &'a Arc<Admission> {
+        call.memory_limit.as_ref().unwrap_or(&self.admission)
     }
 
     fn request(&self, call: &Call, http2: bool) -> Result<Request<Full<Bytes>>, CallError> {

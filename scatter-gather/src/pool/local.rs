@@ -12,7 +12,7 @@ use std::sync::Arc;
 pub(super) async fn call(
     leaf: &Arc<dyn Leaf>,
     call: &Call,
-    room: &Arc<Admission>,
+    memory_limit: &Arc<Admission>,
 ) -> Result<Reply, CallError> {
     let request = LeafRequest {
         shard: call.shard.as_ref().map(|shard| Arc::clone(&shard.id)),
@@ -36,7 +36,7 @@ pub(super) async fn call(
         return Err(CallError::too_large(call.reply_bytes));
     }
     let mut reserved = ReservedBytes::default();
-    room.reserve(&mut reserved, answer.body.len())?;
+    memory_limit.reserve(&mut reserved, answer.body.len())?;
     let mut headers = HeaderMap::new();
     let content_type = answer.content_type.as_deref();
     if let Some(value) = content_type.and_then(|text| HeaderValue::from_str(text).ok()) {

@@ -25,7 +25,7 @@ mod tests;
 
 pub use address::{LeafUrl, UrlError};
 pub use admission::{Admission, AdmissionCaps, ReservedBytes};
-pub use call::{Addressed, Call, CallError, Reply};
+pub use call::{Call, CallError, Reply, ShardInfo};
 #[cfg(feature = "server")]
 pub(crate) use grpc::parts;
 #[doc(hidden)]

@@ -276,11 +276,11 @@ impl Stats {
 
     /// Returns the average, which decays without calls, so that a slow replica is tried again.
     fn average_us(&self, now: MonoInstant) -> f64 {
-        self.average_us * self.kept(now)
+        self.average_us * self.decay_factor(now)
     }
 
     /// Returns the factor by which the average has decayed since its last change.
-    fn kept(&self, now: MonoInstant) -> f64 {
+    fn decay_factor(&self, now: MonoInstant) -> f64 {
         (-now.saturating_duration_since(self.changed).as_secs_f64() / DECAY.as_secs_f64()).exp()
     }
 
@@ -291,7 +291,7 @@ impl Stats {
         let keep = if took_us > self.average_us {
             0.5
         } else {
-            self.kept(now).min(0.98)
+            self.decay_factor(now).min(0.98)
         };
         self.average_us = self.average_us * keep + took_us * (1.0 - keep);
         self.changed = now;

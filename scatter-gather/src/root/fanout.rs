@@ -7,7 +7,7 @@ use crate::forward;
 use crate::gather::{Budget, Budgets, MapId, ShardPlan, Share};
 use crate::merge::{MergeSpec, Merger};
 use crate::pool::{
-    Addressed, Admission, Hosts, LeafUrl, MergeClient, Protocol, Replicas, Resolve, Target,
+    Admission, Hosts, LeafUrl, MergeClient, Protocol, Replicas, Resolve, ShardInfo, Target,
     TargetView,
 };
 use http::header::{HeaderName, HeaderValue};
@@ -70,7 +70,7 @@ pub(super) struct ReplicaMap {
 
 #[derive(Debug)]
 struct Shard {
-    addressed: Arc<Addressed>,
+    info: Arc<ShardInfo>,
     sources: Vec<Source>,
 }
 
@@ -162,7 +162,7 @@ impl Fanout {
             let sources = shard.replicas.iter();
             let sources = sources.map(|text| Source::new(text, known_shard));
             let shard = Shard {
-                addressed: Arc::new(Addressed {
+                info: Arc::new(ShardInfo {
                     id: shard.id.as_str().into(),
                     range: shard.range.clone(),
                     grpc: spec.leaves == LeafKind::Grpc,
@@ -255,11 +255,11 @@ impl Fanout {
     }
 
     pub(super) fn shard_id(&self, shard: usize) -> &Arc<str> {
-        &self.shards[shard].addressed.id
+        &self.shards[shard].info.id
     }
 
-    pub(super) fn addressed(&self, shard: usize) -> &Arc<Addressed> {
-        &self.shards[shard].addressed
+    pub(super) fn shard_info(&self, shard: usize) -> &Arc<ShardInfo> {
+        &self.shards[shard].info
     }
 
     /// Returns the current replicas.
@@ -268,7 +268,7 @@ impl Fanout {
     }
 
     /// Returns a new memory limit for the answers of one request.
-    pub(super) fn room(&self) -> Arc<Admission> {
+    pub(super) fn memory_limit(&self) -> Arc<Admission> {
         let admission = self.hosts.admission();
         admission.request(self.spec.limits.request_bytes)
     }
@@ -300,7 +300,7 @@ impl Fanout {
         let replicas = self.replicas();
         let shards = self.shards.iter().zip(replicas.shards.iter().cloned());
         shards
-            .map(|(shard, replicas)| (&*shard.addressed.id, (shard, replicas)))
+            .map(|(shard, replicas)| (&*shard.info.id, (shard, replicas)))
             .collect()
     }
 
@@ -323,7 +323,7 @@ impl Fanout {
             }
             for source in &shard.sources {
                 if let Err(error) = source.resolve(&**self.hosts.names()).await {
-                    tracing::warn!(fanout = %self.name, shard = %shard.addressed.id, name = source.spec.url.host(), %error,
+                    tracing::warn!(fanout = %self.name, shard = %shard.info.id, name = source.spec.url.host(), %error,
                         "cannot resolve the name of a replica; the known replicas stay");
                 }
             }
@@ -339,7 +339,7 @@ impl Fanout {
         if urls.is_empty() || known_urls.eq(urls) {
             return;
         }
-        let id = &self.shards[shard].addressed.id;
+        let id = &self.shards[shard].info.id;
         tracing::info!(fanout = %self.name, shard = %id, replicas = urls.len(), "replicas changed");
         let targets = urls
             .iter()

@@ -41,7 +41,7 @@ pub(super) struct Outgoing<'a> {
     last: Option<(u64, bool, Arc<HeaderMap>)>,
     reply_bytes: u64,
     /// The memory limit for answers that arrive at the same time.
-    room: Arc<Admission>,
+    memory_limit: Arc<Admission>,
 }
 
 impl<'a> Outgoing<'a> {
@@ -71,7 +71,7 @@ impl<'a> Outgoing<'a> {
                 Bytes::new()
             },
             last: None,
-            room: fanout.room(),
+            memory_limit: fanout.memory_limit(),
             // An envelope needs a higher limit, because base64 adds a third to its content, and because it lists leaves.
             reply_bytes: match spec.leaves {
                 LeafKind::Nodes => limit.saturating_mul(2),
@@ -94,17 +94,17 @@ impl<'a> Outgoing<'a> {
         let low_priority = kind == CallKind::Hedge;
         let (spec, request) = (self.fanout.spec(), self.request);
         // Only gRPC leaves and leaves in this process receive the ID and the key range of the shard as fields.
-        let addressed = spec.leaves == LeafKind::Grpc || target.is_local();
+        let needs_info = spec.leaves == LeafKind::Grpc || target.is_local();
         let mut call = Call {
             method: self.method.clone(),
             path: target.path().clone(),
             headers: self.headers(remaining, low_priority),
             body: self.body.clone(),
             reply_bytes: self.reply_bytes,
-            room: Some(Arc::clone(&self.room)),
+            memory_limit: Some(Arc::clone(&self.memory_limit)),
             remaining: Some(remaining),
             low_priority,
-            shard: addressed.then(|| Arc::clone(self.fanout.addressed(shard))),
+            shard: needs_info.then(|| Arc::clone(self.fanout.shard_info(shard))),
         };
         if spec.leaves == LeafKind::Nodes && !request.keys.is_empty() {
             self.add_keys(shard, &mut call);

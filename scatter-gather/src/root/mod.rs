@@ -52,17 +52,17 @@ pub enum Origin {
 impl Root {
     /// Returns a root without fan-outs.
     pub fn new(caps: AdmissionCaps) -> Arc<Self> {
-        Self::over(Hosts::new(Admission::new(caps)), None)
+        Self::with_hosts(Hosts::new(Admission::new(caps)), None)
     }
 
     /// Returns a root with another resolver.
-    pub fn with_names(caps: AdmissionCaps, names: Arc<dyn Resolve>) -> Arc<Self> {
-        Self::over(Hosts::with(Admission::new(caps), names, None), None)
+    pub fn with_resolver(caps: AdmissionCaps, resolver: Arc<dyn Resolve>) -> Arc<Self> {
+        Self::with_hosts(Hosts::with(Admission::new(caps), resolver, None), None)
     }
 
     /// Returns a root with these connections. `token` is sent only to the leaves of fan-outs from the file of definitions.
     /// Otherwise, a client could obtain it by defining a fan-out over the API that calls the client's own server.
-    pub fn over(hosts: Arc<Hosts>, token: Option<BearerToken>) -> Arc<Self> {
+    pub fn with_hosts(hosts: Arc<Hosts>, token: Option<BearerToken>) -> Arc<Self> {
         Arc::new(Self {
             hosts,
             token,

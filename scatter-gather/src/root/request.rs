@@ -181,16 +181,16 @@ impl ScatterRequest {
     }
 
     /// Returns the timeout of the request, which is the shorter of the client's timeout and the definition's.
-    pub(super) fn allowed(&self, fanout: &Fanout) -> Result<Duration, Error> {
+    pub(super) fn effective_timeout(&self, fanout: &Fanout) -> Result<Duration, Error> {
         let most = Duration::from_millis(fanout.spec().timeout_ms);
-        let allowed = self.timeout.map_or(most, |timeout| timeout.min(most));
-        if allowed < Duration::from_millis(1) {
+        let effective = self.timeout.map_or(most, |timeout| timeout.min(most));
+        if effective < Duration::from_millis(1) {
             return Err(Error::new(
                 Code::DeadlineExceeded,
                 "no time was left when the request arrived; no shard was called",
             ));
         }
-        Ok(allowed)
+        Ok(effective)
     }
 }
 

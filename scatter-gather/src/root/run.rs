@@ -42,15 +42,15 @@ impl Root {
             return Err(fanout.body_too_large());
         }
         let shards = request.shards(fanout)?;
-        let allowed = request.allowed(fanout)?;
+        let timeout = request.effective_timeout(fanout)?;
         let calls = usize::try_from(fanout.spec().limits.calls).unwrap_or(usize::MAX);
         let permit = self.admission().enter(shards.len().min(calls))?;
         if fanout.is_unresolved() {
             // The request continues without the replicas that are not known by then.
-            let _ = tokio::time::timeout(allowed / 2, fanout.resolved()).await;
+            let _ = tokio::time::timeout(timeout / 2, fanout.resolved()).await;
         }
         let replicas = fanout.replicas();
-        let plan = plan(fanout, &request, &shards, &replicas, started, allowed);
+        let plan = plan(fanout, &request, &shards, &replicas, started, timeout);
         let (deadline, idempotent) = (plan.deadline, plan.idempotent);
         let mut run = Run::new(fanout, &request, via, shards, &replicas, started);
         let outcome = drive(plan, fanout.budgets(), &mut run, Run::send).await;
@@ -94,7 +94,7 @@ fn plan(
     shards: &[usize],
     replicas: &ReplicaMap,
     now: MonoInstant,
-    allowed: Duration,
+    timeout: Duration,
 ) -> Plan {
     let spec = fanout.spec();
     let plans = if shards.len() == replicas.plans.len() {
@@ -103,18 +103,18 @@ fn plan(
         shards.iter().map(|shard| replicas.plans[*shard]).collect()
     };
     let reserve = spec.reserve_ms.map(Duration::from_millis);
-    let reserve = reserve.unwrap_or_else(|| (allowed / 20).min(RESERVE_MAX));
+    let reserve = reserve.unwrap_or_else(|| (timeout / 20).min(RESERVE_MAX));
     let inner = spec.leaves == LeafKind::Nodes;
     Plan {
         policy: spec.policy.policy(shards.len()),
         // A client with less time gets a shorter reserve.
-        reserve: reserve.min(allowed / 2),
+        reserve: reserve.min(timeout / 2),
         hedge: spec.hedge_policy().filter(|_| request.may_hedge && !inner),
         idempotent: request.idempotent(fanout),
         attempts_max: spec.retry.attempts_max,
         attempt_timeout: spec.attempt_timeout_ms.map(Duration::from_millis),
         calls_max: spec.limits.calls,
-        ..Plan::new(fanout.map().clone(), plans, now + allowed)
+        ..Plan::new(fanout.map().clone(), plans, now + timeout)
     }
 }
 

@@ -203,7 +203,7 @@ impl Builder {
     /// # Panics
     /// Outside a tokio runtime.
     pub fn build(self) -> Result<Scatter, Error> {
-        let root = Root::over(self.hosts()?, None);
+        let root = Root::with_hosts(self.hosts()?, None);
         let mut local = Vec::with_capacity(self.local.len());
         for (url, leaf) in self.local {
             let url = LeafUrl::parse(&url).map_err(|error| Error::invalid(error.to_string()))?;

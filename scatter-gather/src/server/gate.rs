@@ -23,7 +23,7 @@ pub async fn gate(starting: StartContext) -> Result<StartedService, Failure> {
         .map_err(|error| Failure::config(format!("upstream: {error}")))?;
     let hosts = upstream::hosts(settings, Some(("upstream", &url)))?;
     let token = settings.servers_token()?;
-    let gate = Arc::new(Gate::over(&hosts, url));
+    let gate = Arc::new(Gate::with_hosts(&hosts, url));
     let (status, seen) = watch::channel(ClusterInfo {
         ready: true,
         ..ClusterInfo::default()

@@ -18,7 +18,7 @@ pub async fn root(starting: StartContext) -> Result<StartedService, Failure> {
     let settings = &starting.settings;
     let token = settings.servers_token()?;
     let hosts = upstream::hosts(settings, None)?;
-    let root = Root::over(hosts, token);
+    let root = Root::with_hosts(hosts, token);
     let (status, seen) = tokio::sync::watch::channel(ClusterInfo {
         ready: true,
         ..ClusterInfo::default()

@@ -60,7 +60,7 @@ async fn addresses_become_replicas() {
     let leaf = Leaf::start(json(&value!({"value": 7}))).await;
     let names = Arc::new(Set::default());
     let names_of_root = Arc::clone(&names) as Arc<dyn Resolve>;
-    let root = Root::with_names(AdmissionCaps::default(), names_of_root);
+    let root = Root::with_resolver(AdmissionCaps::default(), names_of_root);
     let set = |to: Option<Vec<SocketAddr>>| *names.0.lock().unwrap() = to;
     set(Some(vec![leaf.address, "127.0.0.9:9".parse().unwrap()]));
     let fanout = define(&root, "dns+http://leaf.example:80");
@@ -89,7 +89,7 @@ async fn a_new_definition_keeps_resolved_replicas() {
     let leaf = Leaf::start(json(&value!({"value": 7}))).await;
     for source in ["srv+http://_leaf._tcp.example", "dns+http://leaf.example"] {
         let names = Arc::new(Set(Mutex::new(Some(vec![leaf.address]))));
-        let root = Root::with_names(AdmissionCaps::default(), Arc::clone(&names) as _);
+        let root = Root::with_resolver(AdmissionCaps::default(), Arc::clone(&names) as _);
         let before = define(&root, source);
         while replicas(&before) != [leaf.url()] {
             tokio::task::yield_now().await;
@@ -113,7 +113,7 @@ async fn services_become_replicas() {
     let leaf = Leaf::start(json(&value!({"value": 7}))).await;
     let server = name_server(leaf.address.port()).await;
     let names = Arc::new(SystemResolver::of_server(server));
-    let root = Root::with_names(AdmissionCaps::default(), names);
+    let root = Root::with_resolver(AdmissionCaps::default(), names);
     let fanout = define(&root, "srv+http://_leaf._tcp.search.example");
     assert_eq!(ask(&root, &fanout).await.unwrap(), r#"{"value":7}"#);
     assert_eq!(

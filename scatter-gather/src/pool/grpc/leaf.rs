@@ -3,14 +3,14 @@
 use super::{joined, messages, put};
 use crate::forward;
 use crate::gather::Reason;
-use crate::pool::call::{Addressed, Call, CallError, Reply};
+use crate::pool::call::{Call, CallError, Reply, ShardInfo};
 use bytes::BytesMut;
 use http::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
 use http::{HeaderMap, StatusCode};
 use quorate_proto::scatter as pb;
 
 /// Wraps an HTTP call in a gRPC call.
-pub(in crate::pool) fn call(call: &Call, shard: &Addressed) -> Call {
+pub(in crate::pool) fn call(call: &Call, shard: &ShardInfo) -> Call {
     let mut headers = HeaderMap::with_capacity(call.headers.len() + 3);
     for (name, value) in &*call.headers {
         if !forward::is_reserved(name)
@@ -42,7 +42,7 @@ pub(in crate::pool) fn call(call: &Call, shard: &Addressed) -> Call {
     let method = "/quorate.scatter.v1.Leaf/Answer";
     let messages = framed.freeze();
     Call {
-        room: call.room.clone(),
+        memory_limit: call.memory_limit.clone(),
         ..super::call(method, headers, messages, call.remaining, call.reply_bytes)
     }
 }
