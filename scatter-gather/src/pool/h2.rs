@@ -21,6 +21,7 @@ use std::io;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tokio::task::AbortHandle;
 
 /// The largest number of connections to one host.
 const CONNECTIONS_MAX: usize = 4;
@@ -47,7 +48,9 @@ type Connecting = Shared<BoxFuture<'static, Result<(), CallError>>>;
 pub(super) struct H2 {
     options: ConnectOptions,
     open: Arc<OpenConnections>,
-    connecting: Mutex<Option<Connecting>>,
+    /// The task of the last connection attempt, and its result. The result does not show whether the task has ended, because
+    /// it is polled only while a call waits for it.
+    connecting: Mutex<Option<(AbortHandle, Connecting)>>,
 }
 
 #[derive(Debug, Default)]
@@ -152,17 +155,22 @@ impl H2 {
     fn connect(&self) -> Connecting {
         let connecting = self.connecting.lock();
         let mut connecting = connecting.unwrap_or_else(PoisonError::into_inner);
-        if let Some(running) = connecting.as_ref().filter(|c| c.peek().is_none()) {
-            return running.clone();
+        if let Some((task, result)) = &*connecting
+            && !task.is_finished()
+        {
+            return result.clone();
         }
         let (open, options) = (Arc::clone(&self.open), self.options.clone());
         let task = tokio::spawn(async move { open.connect(&options).await });
-        let task = task.map(|connected| {
+        let handle = task.abort_handle();
+        let result = task.map(|connected| {
             connected
                 .unwrap_or_else(|error| Err(io::Error::other(error)))
                 .map_err(|error| CallError::new(Reason::Connect, error.to_string()))
         });
-        connecting.insert(task.boxed().shared()).clone()
+        let result = result.boxed().shared();
+        *connecting = Some((handle, result.clone()));
+        result
     }
 
     async fn connection(&self) -> Result<Arc<Connection>, CallError> {
@@ -178,9 +186,9 @@ impl H2 {
         &self,
         request: Request<Full<Bytes>>,
         reply_bytes: u64,
-        room: &Arc<Admission>,
+        memory_limit: &Arc<Admission>,
     ) -> Result<Reply, CallError> {
-        let reply = self.send(request, reply_bytes, room).await;
+        let reply = self.send(request, reply_bytes, memory_limit).await;
         reply.map_err(|error| match self.open.mismatch.get() {
             Some(problem) => CallError::new(error.reason, problem),
             None => error,
@@ -191,7 +199,7 @@ impl H2 {
         &self,
         mut request: Request<Full<Bytes>>,
         reply_bytes: u64,
-        room: &Arc<Admission>,
+        memory_limit: &Arc<Admission>,
     ) -> Result<Reply, CallError> {
         let mut again = true;
         loop {
@@ -199,7 +207,7 @@ impl H2 {
             let mut sender = stream.connection.sender.clone();
             match sender.try_send_request(request).await {
                 Ok(mut response) => {
-                    let reply = read(&mut response, reply_bytes, room).await?;
+                    let reply = read(&mut response, reply_bytes, memory_limit).await?;
                     stream.finished = true;
                     return Ok(reply);
                 }
