@@ -1,7 +1,7 @@
 //! The command line of Quorate.
 //!
 //! `cmd` has one file per command. `output` and `errors` define what a command prints and how the process exits.
-//! `submit` contains the parts of that command that are not about its arguments.
+//! `source` and `submit` contain the parts of these commands that are not about their arguments.
 
 mod args;
 mod cmd;
@@ -14,6 +14,7 @@ mod output;
 mod parse;
 mod pid1;
 mod progress;
+mod source;
 mod submit;
 mod table;
 mod view;

@@ -20,6 +20,7 @@ mod run;
 mod scatter;
 mod schedule;
 mod sharing;
+mod source;
 mod submit;
 mod why;
 mod work;
@@ -36,6 +37,7 @@ pub(crate) enum Command {
     Sidecar(container::Sidecar),
     Dev(dev::Dev),
     Work(work::Work),
+    Source(source::Source),
     Run(run::Run),
     Submit(submit::Submit),
     Queue(queue::Queue),
@@ -62,6 +64,7 @@ impl Command {
             Self::Sidecar(sidecar) => sidecar.run(),
             Self::Dev(dev) => dev.run(),
             Self::Work(work) => work.run(context),
+            Self::Source(source) => source.run(),
             Self::Run(run) => run.run(),
             Self::Submit(submit) => submit.run(context),
             Self::Queue(queue) => queue.run(context),

@@ -40,7 +40,7 @@ pub(crate) fn command(args: &[&str]) -> Command {
 
 /// A server in memory. Dropping it stops the server.
 pub(crate) struct Dev {
-    server: Server,
+    pub(crate) server: Server,
     pub(crate) api: String,
     /// Address of the health checks and metrics.
     pub(crate) ops: SocketAddr,

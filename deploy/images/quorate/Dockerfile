@@ -7,8 +7,8 @@ ADD rootfs.tar /
 USER 65532:65532
 WORKDIR /var/lib/quorate
 
-# `quorate` is the binary for every role: `serve PATTERN`, `sidecar PATTERN`, `work QUEUE -- COMMAND`, and the commands for
-# operators. Every setting is a variable (docs/configuration.md). These have a different default in the image:
+# `quorate` is the binary for every role: `serve PATTERN`, `sidecar PATTERN`, `work QUEUE -- COMMAND`, `source`, and the commands
+# for operators. Every setting is a variable (docs/configuration.md). These have a different default in the image:
 #   QUORATE_DATA_DIR     the replicated log of `serve`; mount a separate volume here
 #   QUORATE_LOG_FORMAT   one JSON object per line
 # The port for health and metrics depends on the pattern, so it is on loopback unless QUORATE_OPS_LISTEN is set. The image has

@@ -1,0 +1,87 @@
+//! `quorate source`: enqueues the items that an application lists.
+
+use crate::connect;
+use crate::errors::{Failure, Outcome};
+use crate::parse;
+use crate::source::{Application, BaseUrl, Poller};
+use clap::Args;
+use quorate_core::output::Destination;
+use quorate_core::runtime::settings::WorkFlags;
+use quorate_core::runtime::{
+    self, ClusterInfo, ContainerSpec, Exit, Pattern, Settings, ops, telemetry,
+};
+use quorate_core::types::Name;
+use quorate_work_queue::server::VERSION;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// Poll an application for its items, and enqueue each of them once
+#[derive(Debug, Args)]
+#[command(
+    after_help = r#"Example:
+  quorate source --queue thumbnails --url http://localhost:8080
+
+The application serves two routes below the URL:
+  GET /api/v1/items        {"kind":"ItemList","apiVersion":"v1","items":["item-1","item-2"]}
+  GET /api/v1/items/NAME   {"kind":"Item","apiVersion":"v1","data":{"any":"JSON"}}
+
+`data` becomes the payload of a job, and the name becomes its label `item`. The queue
+remembers each name for --dedupe-window, so a source can restart, and several can run at once."#,
+    // A source has no files, and stops at once.
+    mut_arg("blobs", |arg| arg.hide(true)),
+    mut_arg("shutdown_grace_ms", |arg| arg.hide(true)),
+)]
+pub(crate) struct Source {
+    /// The queue
+    #[arg(long, value_parser = parse::name)]
+    queue: Name,
+    /// The address of the application, without /api/v1/items
+    #[arg(long)]
+    url: BaseUrl,
+    /// Time between two requests for the list
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = positive_time)]
+    interval: Duration,
+    /// Time limit for each response of the application
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = positive_time)]
+    timeout: Duration,
+    /// Time for which the queue remembers an item; each needs about 200 bytes and its name on every replica
+    #[arg(long, value_name = "TIME", default_value = "365days", value_parser = positive_time)]
+    dedupe_window: Duration,
+    #[command(flatten)]
+    flags: WorkFlags,
+}
+
+fn positive_time(text: &str) -> Result<Duration, String> {
+    let time = parse::time(text)?;
+    if time < Duration::from_millis(1) {
+        return Err("the minimum is 1ms".to_owned());
+    }
+    Ok(time)
+}
+
+impl Source {
+    pub(crate) fn run(self) -> Outcome {
+        runtime::block_on(async |shutdown| {
+            let settings = Settings::load(Pattern::WorkQueue, &self.flags.values)?;
+            telemetry::init(&settings, Destination::Stderr)?;
+            let cluster = connect::queue_of(&settings)
+                .map_err(|Failure { message, .. }| runtime::Failure::config(message))?;
+            let (status, statuses) = watch::channel(ClusterInfo::unready("connecting"));
+            let spec = ContainerSpec::new(Pattern::WorkQueue, "source", VERSION);
+            ops::serve_worker(spec, &settings, statuses, shutdown.token());
+            tracing::info!(queue = %self.queue, url = %self.url, "polling for items");
+            let poller = Poller {
+                application: Application::new(self.url, self.timeout),
+                cluster,
+                queue: self.queue,
+                interval: self.interval,
+                dedupe_window: self.dedupe_window,
+                status,
+            };
+            // An interrupted enqueue is safe, because the next source repeats it with the same dedupe key.
+            shutdown.token().run_until_cancelled(poller.run()).await;
+            Ok(Exit::Ok)
+        })?;
+        Ok(())
+    }
+}

@@ -1,0 +1,140 @@
+//! Polls an application for its items, and enqueues each of them once.
+//!
+//! The queue decides whether an item is new. Its job has a dedupe key with a window, which is replicated and outlasts the job. A
+//! key without a window would end with the retention of the job, or earlier if the queue evicts the job. The source itself stores
+//! nothing, and remembers names only to avoid requests.
+
+mod application;
+
+pub(crate) use application::{Application, BaseUrl};
+
+use quorate_core::runtime::ClusterInfo;
+use quorate_work_queue::{Code, Dedupe, Name, Queue};
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+
+/// Maximum length of a name in the log.
+const LOGGED_NAME_CHARS_MAX: usize = 200;
+
+/// A running source.
+pub(crate) struct Poller {
+    pub(crate) application: Application,
+    pub(crate) cluster: Queue,
+    pub(crate) queue: Name,
+    pub(crate) interval: Duration,
+    pub(crate) dedupe_window: Duration,
+    /// Receives whether the queue responds. Readiness does not depend on the application.
+    pub(crate) status: watch::Sender<ClusterInfo>,
+}
+
+/// The outcome of the last attempt to enqueue an item.
+#[derive(Clone, Copy)]
+enum ItemState {
+    Enqueued,
+    FailedAt(Instant),
+}
+
+/// The items of the last list that the source has tried to enqueue.
+type Items = HashMap<String, ItemState>;
+
+impl Poller {
+    /// Polls until the future is dropped. A problem is logged when it begins and when it ends.
+    pub(crate) async fn run(self) {
+        let mut items = Items::new();
+        let mut last = Ok(());
+        loop {
+            let next_poll = Instant::now() + self.interval;
+            let outcome = self.poll(&mut items, next_poll).await;
+            match &outcome {
+                _ if outcome == last => {}
+                Ok(()) => tracing::info!("the source works again"),
+                Err(error) => tracing::warn!(error, "cannot enqueue items; retrying"),
+            }
+            last = outcome;
+            sleep_until(next_poll).await;
+        }
+    }
+
+    /// Enqueues the new items in the order of the list, and then retries those that have failed.
+    async fn poll(&self, items: &mut Items, next_poll: Instant) -> Result<(), String> {
+        self.check_queue().await.map_err(counted("queue"))?;
+        let names = self.application.list().await.map_err(counted("list"))?;
+        let listed: HashSet<&String> = names.iter().collect();
+        items.retain(|name, _| listed.contains(name));
+        let failed = items.iter().filter_map(|(name, state)| match state {
+            ItemState::FailedAt(at) => Some((*at, name.clone())),
+            ItemState::Enqueued => None,
+        });
+        let mut failed: Vec<_> = failed.collect();
+        failed.sort_unstable();
+        for name in &names {
+            if !items.contains_key(name) {
+                self.enqueue(items, name).await?;
+            }
+        }
+        // Items that time out take turns, so that they delay new items by one timeout at most.
+        for (_, name) in failed {
+            self.enqueue(items, &name).await?;
+            if Instant::now() >= next_poll {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_queue(&self) -> Result<(), String> {
+        let problem = self.cluster.inspect(self.queue.as_str()).await.err();
+        let problem = problem.filter(|error| error.code != Code::NotFound);
+        let problem = problem.map(|error| error.to_string());
+        self.status.send_modify(|status| {
+            status.ready = problem.is_none();
+            status.reason = problem.clone().unwrap_or_default();
+        });
+        problem.map_or(Ok(()), Err)
+    }
+
+    /// Fetches and enqueues an item, and records the outcome. Fails only if the queue accepts no other item either.
+    async fn enqueue(&self, items: &mut Items, name: &str) -> Result<(), String> {
+        let item = format!("{name:.LOGGED_NAME_CHARS_MAX$}");
+        let window_ms = u64::try_from(self.dedupe_window.as_millis()).unwrap_or(u64::MAX);
+        let enqueued = match self.application.data(name).await {
+            Ok(data) => {
+                let job = self.cluster.job(self.queue.as_str(), &data);
+                let job = job.label("item", name).dedupe_key(&format!("item:{name}"));
+                match job.dedupe(Dedupe::WindowMs(window_ms)).enqueue().await {
+                    Err(error) if !matches!(error.code, Code::TooLarge | Code::InvalidArgument) => {
+                        return Err(error.to_string()).map_err(counted("queue"));
+                    }
+                    enqueued => enqueued.map_err(|error| error.to_string()),
+                }
+            }
+            Err(error) => Err(error),
+        };
+        let state = match enqueued.map_err(counted("item")) {
+            Ok(job) => {
+                if !job.duplicate {
+                    tracing::info!(item, job = %job.id, "enqueued an item");
+                }
+                ItemState::Enqueued
+            }
+            Err(error) => {
+                if !items.contains_key(name) {
+                    tracing::warn!(item, error, "cannot enqueue this item; retrying");
+                }
+                ItemState::FailedAt(Instant::now())
+            }
+        };
+        items.insert(name.to_owned(), state);
+        Ok(())
+    }
+}
+
+/// Returns a function that counts an error of this kind, and passes it on.
+fn counted(kind: &'static str) -> impl Fn(String) -> String {
+    move |error| {
+        metrics::counter!("quorate_source_errors_total", "kind" => kind).increment(1);
+        error
+    }
+}

@@ -1,0 +1,240 @@
+//! `quorate source` with an application that the test controls.
+
+use crate::support::{Dev, quorate};
+use quorate_bench::{Server, clean_command, free_ports};
+use quorate_core::runtime::healthcheck;
+use serde_json::{Value, json};
+use std::collections::HashMap;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::{SocketAddr, TcpListener};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The start of a response that never ends.
+const ENDLESS: &str = "HTTP/1.1 200 OK\r\ncontent-length: 1000\r\n\r\n{";
+
+/// Serves fixed responses below `/api/v1/items`, and 404 for other paths.
+struct Application {
+    url: String,
+    responses: Arc<Mutex<HashMap<String, String>>>,
+}
+
+impl Application {
+    fn start() -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let application = Self {
+            url: format!("http://{}", listener.local_addr().unwrap()),
+            responses: Arc::default(),
+        };
+        let responses = Arc::clone(&application.responses);
+        std::thread::spawn(move || {
+            let mut unfinished = Vec::new();
+            for mut stream in listener.incoming().flatten() {
+                let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+                let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+                let path = head.first().and_then(|line| line.split(' ').nth(1));
+                let response = path.and_then(|path| responses.lock().unwrap().get(path).cloned());
+                let response = response.unwrap_or_else(|| "HTTP/1.0 404 Not Found\r\n\r\n".into());
+                // The source closes the connection if the response is too large.
+                let _ = stream.write_all(response.as_bytes());
+                if response == ENDLESS {
+                    unfinished.push(stream);
+                }
+            }
+        });
+        application
+    }
+
+    fn respond(&self, path: &str, response: &str) {
+        let mut responses = self.responses.lock().unwrap();
+        responses.insert(format!("/api/v1/items{path}"), response.to_owned());
+    }
+
+    fn body(&self, path: &str, body: &str) {
+        self.respond(path, &format!("HTTP/1.0 200 OK\r\n\r\n{body}"));
+    }
+
+    fn item(&self, escaped_name: &str, data: &Value) {
+        let item = json!({"kind": "Item", "apiVersion": "v1", "data": data});
+        self.body(&format!("/{escaped_name}"), &item.to_string());
+    }
+
+    fn list(&self, names: &[&str]) {
+        let list = json!({"kind": "ItemList", "apiVersion": "v1", "items": names});
+        self.body("", &list.to_string());
+    }
+
+    /// Lists items whose data is their name.
+    fn offer(&self, names: &[&str]) {
+        for name in names {
+            self.item(name, &json!(name));
+        }
+        self.list(names);
+    }
+
+    /// Starts a source for the queue `q`. It logs to the file `name`.
+    fn source(&self, dev: &Dev, name: &str, args: &[&str]) -> Server {
+        let mut command = clean_command(&quorate());
+        command
+            .args(["source", "--queue", "q", "--interval", "50ms"])
+            .args(["--url", &self.url, "--servers", &dev.api])
+            .args(args);
+        Server::start(name, command, dev.path(name)).unwrap()
+    }
+}
+
+#[track_caller]
+fn until(mut condition: impl FnMut() -> bool) {
+    let end = Instant::now() + TIMEOUT;
+    while !condition() {
+        assert!(Instant::now() < end, "the condition did not become true");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Returns the item and the payload of each job, in the order of the queue.
+fn jobs(dev: &Dev) -> Vec<(String, Value)> {
+    let page = dev.get("/v1/queues/q/jobs");
+    let item = |job: &Value| job["labels"]["item"].as_str().unwrap().to_owned();
+    let jobs = page["items"].as_array().unwrap().iter();
+    jobs.map(|job| (item(job), job["payload"].clone()))
+        .collect()
+}
+
+/// Waits for the job of the last of these items, and checks that the queue contains exactly their jobs.
+#[track_caller]
+fn expect_items(dev: &Dev, expected: &[&str]) {
+    let items = || -> Vec<_> { jobs(dev).into_iter().map(|(item, _)| item).collect() };
+    until(|| items().iter().any(|item| Some(&&**item) == expected.last()));
+    assert_eq!(items(), expected);
+}
+
+fn log(dev: &Dev, name: &str) -> String {
+    std::fs::read_to_string(dev.path(name)).unwrap()
+}
+
+#[test]
+fn an_item_has_one_job_with_two_sources_and_after_a_restart_although_its_job_is_removed() {
+    let (dev, application) = (Dev::start(), Application::start());
+    dev.ends(0, &["queue", "set", "q", "--retention", "10s"]);
+    let mut first = application.source(&dev, "first", &[]);
+    let mut second = application.source(&dev, "second", &[]);
+    until(|| log(&dev, "first").contains("404") && log(&dev, "second").contains("404"));
+    application.offer(&["b", "a", "b", "c"]);
+    until(|| {
+        ["first", "second"].map(|name| log(&dev, name).contains("works again")) == [true, true]
+    });
+    expect_items(&dev, &["b", "a", "c"]);
+
+    let _worker = dev.worker("worker", &["q", "--", "true"]);
+    until(|| jobs(&dev).is_empty());
+    first.kill().unwrap();
+    second.kill().unwrap();
+    application.offer(&["b", "a", "c", "d"]);
+    first.restart().unwrap();
+    expect_items(&dev, &["d"]);
+}
+
+#[test]
+fn an_item_has_one_job_if_the_queue_is_killed() {
+    let data = tempfile::tempdir().unwrap();
+    let mut dev = Dev::start_with(&["--data-dir", data.path().to_str().unwrap()]);
+    let application = Application::start();
+    let names: Vec<_> = (0..60).map(|number| number.to_string()).collect();
+    let names: Vec<_> = names.iter().map(String::as_str).collect();
+    application.offer(&names[..59]);
+    let mut source = application.source(&dev, "log", &[]);
+    until(|| log(&dev, "log").contains("enqueued an item"));
+    dev.server.kill().unwrap();
+    until(|| log(&dev, "log").contains("cannot enqueue items"));
+    dev.server.restart().unwrap();
+    until(|| log(&dev, "log").contains("works again"));
+    expect_items(&dev, &names[..59]);
+
+    source.kill().unwrap();
+    application.offer(&names);
+    source.restart().unwrap();
+    expect_items(&dev, &names);
+}
+
+#[test]
+fn a_name_is_new_again_after_its_window() {
+    let (dev, application) = (Dev::start(), Application::start());
+    dev.ends(0, &["queue", "set", "q"]);
+    application.offer(&["a"]);
+    let _source = application.source(&dev, "log", &["--dedupe-window", "1ms"]);
+    expect_items(&dev, &["a"]);
+    application.offer(&["b"]);
+    expect_items(&dev, &["a", "b"]);
+    application.offer(&["b", "a", "c"]);
+    expect_items(&dev, &["a", "b", "a", "c"]);
+}
+
+#[test]
+fn a_bad_item_is_logged_once_and_retried_and_does_not_stop_the_others() {
+    let (dev, application) = (Dev::start(), Application::start());
+    dev.ends(0, &["queue", "set", "q"]);
+    let (odd, long) = ("../a b/ü?#%\n", "n".repeat(1_001));
+    let escaped = "..%2Fa%20b%2F%C3%BC%3F%23%25%0A";
+    application.item(escaped, &json!({"n": [1, null]}));
+    for name in ["", "..", &long, "last"] {
+        application.item(name, &Value::Null);
+    }
+    application.item("large", &json!("x".repeat(65_535)));
+    application.item("huge", &json!("x".repeat(200_000)));
+    application.body("/html", "<html>");
+    application.body("/no-data", r#"{"kind":"Item"}"#);
+    application.respond("/slow", ENDLESS);
+    let bad = [
+        "", "..", &long, "large", "huge", "html", "no-data", "slow", "missing",
+    ];
+    application.list(&[&bad[..], &[odd, "last"]].concat());
+    let _source = application.source(&dev, "log", &["--timeout", "2s"]);
+    expect_items(&dev, &[odd, "last"]);
+    assert_eq!(jobs(&dev)[0].1, json!({"n": [1, null]}));
+
+    application.item("missing", &json!(1));
+    expect_items(&dev, &[odd, "last", "missing"]);
+    let log = log(&dev, "log");
+    assert_eq!(log.matches("this item").count(), bad.len(), "{log}");
+    for reason in ["65537 bytes", "more than 131072", "after 2s", "`data`"] {
+        assert!(log.contains(reason), "{reason}: {log}");
+    }
+}
+
+#[test]
+fn a_source_continues_after_bad_lists_and_a_full_queue() {
+    let (dev, application) = (Dev::start(), Application::start());
+    dev.ends(0, &["queue", "set", "q", "--max-jobs", "2"]);
+    let ops = SocketAddr::from(([127, 0, 0, 1], free_ports(1).unwrap()[0]));
+    let args = ["--timeout", "3s", "--ops-listen", &ops.to_string()];
+    let _source = application.source(&dev, "log", &args);
+    let logs = |text: &str| until(|| log(&dev, "log").contains(text));
+    for (body, reason) in [
+        ("{}", "missing field `items`"),
+        (r#"{"items":[1]}"#, "expected a string"),
+        (&" ".repeat(9 << 20), "more than 8388608 bytes"),
+        (r#"{"items":null}"#, "works again"),
+    ] {
+        application.body("", body);
+        logs(reason);
+    }
+    application.respond("", ENDLESS);
+    logs("after 3s");
+    let page = |path: &str| healthcheck::get(ops, path, TIMEOUT).unwrap();
+    assert_eq!(page("/readyz").0, 200);
+    let errors = r#"quorate_source_errors_total{kind="list"}"#;
+    assert!(page("/metrics").1.contains(errors));
+
+    application.offer(&["a", "b", "c", "d"]);
+    logs("its limit is 2");
+    expect_items(&dev, &["a", "b"]);
+    dev.ends(0, &["queue", "set", "q", "--max-jobs", "4"]);
+    expect_items(&dev, &["a", "b", "c", "d"]);
+    assert_eq!(log(&dev, "log").matches("its limit is 2").count(), 1);
+
+    drop(dev);
+    until(|| page("/readyz").0 == 503);
+}
