@@ -69,6 +69,7 @@ test: ## run every test: units, models, sockets, killed processes, simulated clu
 	$(CARGO) test --workspace --all-features --no-fail-fast
 	if command -v python3 > /dev/null; then tests/crates/check archives; else echo 'not checked: the packages; install Python' >&2; fi
 	tests/openapi/check $(BIN)/quorate $(abspath $(TARGET))/schemathesis
+	clients/python/check $(BIN)/quorate $(abspath $(TARGET))/python
 	$(BIN)/chaos --seed 1 --seconds 45 --kills 8 --pauses 3 --partitions 4
 	$(BIN)/chaos --pattern election --seed 1 --faults 14
 	$(BIN)/fuzz --seconds 0
