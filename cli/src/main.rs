@@ -1,7 +1,7 @@
 //! The command line of Quorate.
 //!
 //! `cmd` has one file per command. `output` and `errors` define what a command prints and how the process exits. `submit` reads
-//! the input of `quorate submit` and turns it into jobs.
+//! the input of `quorate submit` and turns it into jobs, and `source` does the same with the items of an application.
 
 mod args;
 mod cmd;
@@ -14,6 +14,7 @@ mod output;
 mod parse;
 mod pid1;
 mod progress;
+mod source;
 mod submit;
 mod table;
 mod view;
