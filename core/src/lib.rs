@@ -4,6 +4,7 @@
 #[cfg(test)]
 extern crate self as quorate_core;
 
+pub mod access;
 pub mod background;
 #[cfg(feature = "client")]
 pub mod client;

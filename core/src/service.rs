@@ -1,6 +1,7 @@
 //! The types that the services of all patterns share: the context of a request, and the state of an endpoint in its
 //! cluster.
 
+use crate::access::Permissions;
 use crate::error::Error;
 use crate::machine::OpKey;
 use crate::types::{Name, Principal};
@@ -10,6 +11,8 @@ use futures::stream::BoxStream;
 pub use quorate_proto::cluster::{ChangeRequest, NewMember};
 use quorate_proto::cluster::{ExamineResponse, GetResponse};
 use std::borrow::Cow;
+use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -18,6 +21,10 @@ use tokio_util::sync::CancellationToken;
 pub struct RequestContext {
     /// The principal that sent the request.
     pub principal: Principal,
+    /// Its roles. Without them, it may do everything.
+    pub permissions: Option<Arc<Permissions>>,
+    /// The address of the client, for the audit log.
+    pub source: Option<IpAddr>,
     /// The key that makes retries of the operation safe.
     pub key: Option<OpKey>,
     /// The time limit for the response. If it expires, the outcome of a command is unknown.
@@ -46,6 +53,8 @@ impl Default for RequestContext {
     fn default() -> Self {
         Self {
             principal: Principal::anonymous(),
+            permissions: None,
+            source: None,
             key: None,
             timeout: Duration::from_secs(10),
             wait: Duration::ZERO,

@@ -140,7 +140,10 @@ pub fn query(query: &Query) -> Result<(), Error> {
             ("page_size", *page_size, limits::PAGE_MAX)
         }
         Query::History { max, .. } => ("max", *max, limits::HISTORY_PAGE_MAX),
-        Query::Election { .. } | Query::Check { .. } => return Ok(()),
+        Query::Election { .. }
+        | Query::Check { .. }
+        | Query::Owners { .. }
+        | Query::LeaderOwner { .. } => return Ok(()),
     };
     in_range(field, size.into(), 0..=max.into())
 }

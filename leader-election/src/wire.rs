@@ -363,4 +363,7 @@ requests! {
         let detail = "only the nodes of a cluster read its history; observe the election instead";
         Err(Error::new(Code::Unimplemented, detail))
     };
+    + Query::Owners { .. } | Query::LeaderOwner { .. } => {
+        Err(Error::new(Code::Unimplemented, "only the nodes of a cluster look up the owners of sessions"))
+    };
 }

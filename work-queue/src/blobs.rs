@@ -209,12 +209,17 @@ impl Blobs {
     #[cfg(feature = "server")]
     pub(crate) fn make_relative(&self, blobs: &mut [Blob]) {
         for blob in blobs {
-            if url_path(&blob.uri).is_some_and(|path| path.starts_with(&self.root))
-                && let Ok(name) = self.path(&blob.uri)
-            {
+            if let Some(name) = self.name_of(&blob.uri) {
                 blob.uri = name.into();
             }
         }
+    }
+
+    /// Returns the name for a URL that begins with the directory of the store.
+    #[cfg(feature = "server")]
+    pub(crate) fn name_of(&self, url: &str) -> Option<String> {
+        let is_inside = url_path(url)?.starts_with(&self.root);
+        is_inside.then(|| self.path(url).ok())?
     }
 
     /// Returns the path within the store that a reference names.

@@ -140,6 +140,7 @@ pub fn query(query: &Query) -> Result<(), Error> {
         | Query::WaitBatch { wait_ms, .. }
         | Query::Events { wait_ms, .. } => self::wait_ms(*wait_ms),
         Query::Worker { worker } => text("worker", worker),
+        Query::Owners { ids } => at_most("ids", ids.len(), limits::PAGE_MAX as usize),
         Query::Queue { .. } | Query::Job { .. } | Query::Batch { .. } | Query::Schedule { .. } => {
             Ok(())
         }

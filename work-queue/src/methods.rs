@@ -79,6 +79,7 @@ macro_rules! operations {
             pub(crate) fn operation(&self) -> &'static str {
                 match self {
                     $(Self::$kind { .. } => stringify!($query),)*
+                    Self::Owners { .. } => "other",
                 }
             }
         }

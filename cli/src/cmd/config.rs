@@ -1,15 +1,18 @@
-//! `quorate config`: the current settings, and the documentation of all settings.
+//! `quorate config`: the current settings, the documentation of all settings, and the roles of clients.
 
 use crate::context::Context;
-use crate::errors::Outcome;
-use crate::output::{Document, Render};
+use crate::errors::{Failure, Outcome};
+use crate::output::{Document, Render, write_out};
 use crate::table::Table;
 use clap::{Args, Subcommand};
+use quorate_core::access::Role;
+use quorate_core::runtime::roles::{self, token_file_hash};
 use quorate_core::runtime::settings::{DEFINITIONS, Definition, ServeFlags};
 use quorate_core::runtime::{Pattern, Settings};
 use serde::Serialize;
+use std::path::PathBuf;
 
-/// Show the current settings, or document all settings
+/// Show the current settings and roles, or document all settings
 #[derive(Debug, Args)]
 pub(crate) struct Config {
     #[command(subcommand)]
@@ -20,6 +23,8 @@ pub(crate) struct Config {
 enum Command {
     Show(Show),
     Docs(Docs),
+    Roles(Roles),
+    Hash(Hash),
 }
 
 /// Show the settings that a server would use if it started here
@@ -40,6 +45,29 @@ struct Show {
   quorate config docs -o yaml")]
 struct Docs {}
 
+/// Check the roles file, and show what each client or one token may do
+#[derive(Debug, Args)]
+#[command(after_help = "Example:
+  quorate config roles --roles-file roles.toml video-api.token")]
+struct Roles {
+    /// Show only what the token in this file may do
+    #[arg(value_name = "TOKEN_FILE")]
+    token: Option<PathBuf>,
+    /// The roles file; by default that of the settings (QUORATE_ROLES_FILE)
+    #[arg(long, value_name = "FILE")]
+    roles_file: Option<PathBuf>,
+}
+
+/// Print the hash of a token, for the roles file
+#[derive(Debug, Args)]
+#[command(after_help = "Example:
+  quorate config hash video-api.token")]
+struct Hash {
+    /// File with the token
+    #[arg(value_name = "TOKEN_FILE")]
+    token: PathBuf,
+}
+
 impl Config {
     pub(crate) fn run(self, context: Context) -> Outcome {
         match self.command {
@@ -48,7 +76,99 @@ impl Config {
                 context.output.print(&Shown::new(&settings, show.origin))
             }
             Command::Docs(Docs {}) => context.output.print(&Documented::new()),
+            Command::Roles(roles) => context.output.print(&roles.clients()?),
+            Command::Hash(hash) => write_out((token_file_hash(&hash.token)? + "\n").as_bytes()),
         }
+    }
+}
+
+impl Roles {
+    fn clients(self) -> Outcome<Clients> {
+        let settings = Settings::load(Pattern::WorkQueue, &Default::default())?;
+        let Some(path) = self.roles_file.or(settings.roles_file) else {
+            return Err(Failure::config(
+                "there is no roles file, so every token may do everything; name one with --roles-file or QUORATE_ROLES_FILE",
+            ));
+        };
+        let roles = roles::Roles::read(&path)?;
+        let clients = match &self.token {
+            None => roles.clients(),
+            Some(token) => {
+                let hash = token_file_hash(token)?;
+                std::slice::from_ref(roles.client_of(&hash).ok_or_else(|| {
+                    Failure::config(format!(
+                        "{} does not list this token, so a server rejects it unless it is in QUORATE_TOKEN_FILE, whose tokens \
+                         may do everything; to give it roles, add \"{hash}\" to the tokens of a client",
+                        path.display()
+                    ))
+                })?)
+            }
+        };
+        let clients = clients.iter().map(Client::from).collect();
+        Ok(Clients { clients })
+    }
+}
+
+#[derive(Serialize)]
+struct Clients {
+    clients: Vec<Client>,
+}
+
+#[derive(Serialize)]
+struct Client {
+    principal: String,
+    roles: Vec<Grant>,
+}
+
+#[derive(Serialize)]
+struct Grant {
+    role: &'static str,
+    names: String,
+    #[serde(skip)]
+    may: &'static str,
+}
+
+impl From<&roles::Client> for Client {
+    fn from(client: &roles::Client) -> Self {
+        let grants = client.permissions.grants().iter();
+        let grants = grants.map(|(role, names)| Grant {
+            role: role.as_str(),
+            names: names.as_str().to_owned(),
+            may: match role {
+                Role::Reader => "read",
+                Role::Producer => "read, enqueue and cancel jobs, query fan-outs",
+                Role::Worker => "read, lease and settle jobs",
+                Role::Candidate => "read, take part in elections",
+                Role::Operator => "use, configure and control queues and elections",
+                Role::Admin if names.as_str() == "*" => "do everything",
+                Role::Admin => "act as an operator, delete queues",
+            },
+        });
+        Self {
+            principal: client.principal.0.to_string(),
+            roles: grants.collect(),
+        }
+    }
+}
+
+impl Document for Clients {
+    fn document(&self) -> impl Serialize {
+        self
+    }
+}
+
+impl Render for Clients {
+    fn table(&self) -> Table {
+        let mut table = Table::new(&["PRINCIPAL", "ROLE", "NAMES", "MAY"]);
+        for Client { principal, roles } in &self.clients {
+            if roles.is_empty() {
+                table.row([principal, &"-", &"-", &"see the state of the cluster"]);
+            }
+            for grant in roles {
+                table.row([principal, &grant.role, &grant.names, &grant.may]);
+            }
+        }
+        table
     }
 }
 

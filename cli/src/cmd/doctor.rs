@@ -175,6 +175,8 @@ async fn examine_servers(config: &client::Config, report: &mut Report) {
                 report.examined.push(format!("cluster {id}"));
                 report.cluster(&found.cluster.unwrap_or_default(), &found.facts);
             }
+            // A client without the role for this has no problem. The report does not list the cluster as examined.
+            Err(error) if error.code == Code::Forbidden => {}
             Err(error) => unusable(server, &error, report),
         }
     }

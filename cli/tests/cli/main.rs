@@ -12,4 +12,5 @@ mod election;
 mod health;
 mod logs;
 mod nodes;
+mod roles;
 mod support;

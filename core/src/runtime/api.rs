@@ -96,6 +96,8 @@ pub fn caller(extensions: &Extensions) -> RequestContext {
             .get()
             .cloned()
             .unwrap_or_else(Principal::anonymous),
+        permissions: extensions.get().cloned(),
+        source: connection.map(|connection| connection.source()),
         client_closed: connection.map_or_else(CancellationToken::new, |connection| {
             connection.client_closed.clone()
         }),

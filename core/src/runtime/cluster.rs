@@ -1,17 +1,18 @@
 //! The REST and gRPC API for operators of a cluster. It is the same for all replicated patterns.
 
 use super::StartedService;
-use super::api::MutationWithoutBody;
+use super::api::{MutationWithoutBody, QueryCaller, caller};
 use super::extract::{self, OptionalJson, Path, Query};
 use super::info::Leader;
+use crate::access::{Role, Scope};
 use crate::error::Error;
-use crate::service::ClusterService;
-use crate::types::{Principal, integer};
+use crate::service::{BackupStream, ClusterService, RequestContext};
+use crate::types::integer;
 use axum::body::Body;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use axum::routing::{delete, get, post};
-use axum::{Extension, Json, Router};
+use axum::{Json, Router};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 use http::header::CONTENT_TYPE;
@@ -31,11 +32,80 @@ pub const SERVICE: &str = "quorate.cluster.v1.Cluster";
 #[openapi(paths(describe, add, remove, replace, promote, transfer, upgrade, snapshot))]
 pub struct ApiDoc;
 
-type Cluster = Arc<dyn ClusterService>;
+/// The cluster behind both protocols. It checks the roles of callers, and writes their changes to the audit log.
+#[derive(Clone)]
+struct Cluster(Arc<dyn ClusterService>);
+
+impl Cluster {
+    /// Needs no role, because `quorate cluster status` helps every client to find the cause of a failure.
+    async fn describe(&self) -> Result<pb::GetResponse, Error> {
+        self.0.describe().await
+    }
+
+    async fn change(
+        &self,
+        caller: &RequestContext,
+        request: pb::ChangeRequest,
+    ) -> Result<pb::GetResponse, Error> {
+        let operation = if request.dry_run {
+            "check_members"
+        } else {
+            "change_members"
+        };
+        caller.require(operation, Role::Admin, Scope::All)?;
+        let add = request.add.iter().map(|new| match new.replaces {
+            0 => format!("add {}", new.peer),
+            old => format!("replace node {old} by {}", new.peer),
+        });
+        let remove = request
+            .remove
+            .iter()
+            .map(|node| format!("remove node {node}"));
+        let promote = request
+            .promote
+            .iter()
+            .map(|node| format!("promote node {node}"));
+        let object = Vec::from_iter(add.chain(remove).chain(promote)).join(", ");
+        let change = self.0.change(&caller.principal, request);
+        caller.audited(operation, Role::Admin, object, change).await
+    }
+
+    async fn transfer(&self, caller: &RequestContext, to: u64) -> Result<pb::GetResponse, Error> {
+        let transfer = self.0.transfer(&caller.principal, to);
+        caller
+            .authorized("transfer_cluster", Role::Operator, Scope::All, transfer)
+            .await
+    }
+
+    async fn upgrade(&self, caller: &RequestContext, level: u16) -> Result<u16, Error> {
+        let upgrade = self.0.upgrade(&caller.principal, level);
+        caller
+            .authorized("upgrade_cluster", Role::Admin, Scope::All, upgrade)
+            .await
+    }
+
+    async fn backup(&self, caller: &RequestContext) -> Result<BackupStream, Error> {
+        let backup = self.0.backup(&caller.principal);
+        caller
+            .authorized("snapshot_cluster", Role::Admin, Scope::All, backup)
+            .await
+    }
+
+    async fn facts(&self, caller: &RequestContext) -> Result<pb::ExamineResponse, Error> {
+        caller
+            .authorized(
+                "examine_cluster",
+                Role::Operator,
+                Scope::All,
+                self.0.facts(),
+            )
+            .await
+    }
+}
 
 /// Returns the routes of both protocols.
 fn router(cluster: Cluster) -> Router {
-    let grpc = ClusterServer::new(Grpc(Arc::clone(&cluster)));
+    let grpc = ClusterServer::new(Grpc(cluster.clone()));
     Router::new()
         .route("/v1/cluster", get(describe))
         .route("/v1/cluster/members", post(add))
@@ -53,7 +123,7 @@ impl StartedService {
     /// Adds the routes of the cluster behind this service.
     #[must_use]
     pub fn with_cluster(mut self, cluster: impl ClusterService + 'static) -> Self {
-        self.api = self.api.merge(router(Arc::new(cluster)));
+        self.api = self.api.merge(router(Cluster(Arc::new(cluster))));
         self.grpc_services.push(SERVICE.to_owned());
         self
     }
@@ -208,7 +278,7 @@ impl DryRun {
     async fn change(
         self,
         cluster: Cluster,
-        principal: Principal,
+        caller: RequestContext,
         fill: impl FnOnce(&mut pb::ChangeRequest),
     ) -> Result<Json<ClusterView>, Error> {
         let mut request = pb::ChangeRequest {
@@ -216,7 +286,7 @@ impl DryRun {
             ..Default::default()
         };
         fill(&mut request);
-        Ok(Json(cluster.change(&principal, request).await?.into()))
+        Ok(Json(cluster.change(&caller, request).await?.into()))
     }
 }
 
@@ -250,12 +320,12 @@ impl NewMember {
     responses((status = 200, body = ClusterView)))]
 async fn add(
     State(cluster): State<Cluster>,
-    Extension(principal): Extension<Principal>,
+    QueryCaller(caller): QueryCaller,
     Query(query): Query<DryRun>,
     extract::Json(new): extract::Json<NewMember>,
 ) -> Result<Json<ClusterView>, Error> {
     query
-        .change(cluster, principal, |change| {
+        .change(cluster, caller, |change| {
             change.add.push(new.replacing(0));
         })
         .await
@@ -266,12 +336,12 @@ async fn add(
     responses((status = 200, body = ClusterView)))]
 async fn remove(
     State(cluster): State<Cluster>,
-    Extension(principal): Extension<Principal>,
+    QueryCaller(caller): QueryCaller,
     Path(id): Path<u64>,
     Query(query): Query<DryRun>,
 ) -> Result<Json<ClusterView>, Error> {
     query
-        .change(cluster, principal, |change| change.remove.push(id))
+        .change(cluster, caller, |change| change.remove.push(id))
         .await
 }
 
@@ -280,7 +350,7 @@ async fn remove(
     request_body = NewMember, responses((status = 200, body = ClusterView)))]
 async fn replace(
     State(cluster): State<Cluster>,
-    Extension(principal): Extension<Principal>,
+    QueryCaller(caller): QueryCaller,
     Path(id): Path<NonZeroU64>,
     Query(query): Query<DryRun>,
     extract::Json(new): extract::Json<NewMember>,
@@ -291,7 +361,7 @@ async fn replace(
         ));
     }
     query
-        .change(cluster, principal, |change| {
+        .change(cluster, caller, |change| {
             change.add.push(new.replacing(id.get()));
         })
         .await
@@ -302,12 +372,12 @@ async fn replace(
     responses((status = 200, body = ClusterView)))]
 async fn promote(
     State(cluster): State<Cluster>,
-    Extension(principal): Extension<Principal>,
+    QueryCaller(caller): QueryCaller,
     Path(id): Path<u64>,
     Query(query): Query<DryRun>,
 ) -> Result<Json<ClusterView>, Error> {
     query
-        .change(cluster, principal, |change| change.promote.push(id))
+        .change(cluster, caller, |change| change.promote.push(id))
         .await
 }
 
@@ -325,12 +395,12 @@ struct NextLeader {
     responses((status = 200, body = ClusterView)))]
 async fn transfer(
     State(cluster): State<Cluster>,
-    Extension(principal): Extension<Principal>,
+    QueryCaller(caller): QueryCaller,
     OptionalJson(next): OptionalJson<NextLeader>,
 ) -> Result<Json<ClusterView>, Error> {
     Ok(Json(
         cluster
-            .transfer(&principal, next.to.unwrap_or(0))
+            .transfer(&caller, next.to.unwrap_or(0))
             .await?
             .into(),
     ))
@@ -358,11 +428,11 @@ struct Upgraded {
     responses((status = 200, body = Upgraded)))]
 async fn upgrade(
     State(cluster): State<Cluster>,
-    Extension(principal): Extension<Principal>,
+    QueryCaller(caller): QueryCaller,
     extract::Json(request): extract::Json<Upgrade>,
 ) -> Result<Json<Upgraded>, Error> {
     let level = request.level.unwrap_or(0);
-    let level = cluster.upgrade(&principal, level).await?;
+    let level = cluster.upgrade(&caller, level).await?;
     Ok(Json(Upgraded { level }))
 }
 
@@ -373,7 +443,7 @@ async fn snapshot(
     State(cluster): State<Cluster>,
     MutationWithoutBody(caller): MutationWithoutBody,
 ) -> Result<impl IntoResponse, Error> {
-    let mut chunks = cluster.backup(&caller.principal).await?;
+    let mut chunks = cluster.backup(&caller).await?;
     // After the status, an error can only close the connection. Most errors occur before the first chunk.
     let first = chunks.try_next().await?;
     let body = Body::from_stream(stream::iter(first.map(Ok)).chain(chunks));
@@ -381,11 +451,6 @@ async fn snapshot(
 }
 
 struct Grpc(Cluster);
-
-fn principal<T>(request: &Request<T>) -> Principal {
-    let principal = request.extensions().get::<Principal>();
-    principal.cloned().unwrap_or_else(Principal::anonymous)
-}
 
 #[tonic::async_trait]
 impl cluster_server::Cluster for Grpc {
@@ -397,9 +462,9 @@ impl cluster_server::Cluster for Grpc {
         &self,
         request: Request<pb::ChangeRequest>,
     ) -> Result<Response<pb::GetResponse>, Status> {
-        let principal = principal(&request);
+        let caller = caller(request.extensions());
         Ok(Response::new(
-            self.0.change(&principal, request.into_inner()).await?,
+            self.0.change(&caller, request.into_inner()).await?,
         ))
     }
 
@@ -407,9 +472,9 @@ impl cluster_server::Cluster for Grpc {
         &self,
         request: Request<pb::TransferRequest>,
     ) -> Result<Response<pb::GetResponse>, Status> {
-        let principal = principal(&request);
+        let caller = caller(request.extensions());
         Ok(Response::new(
-            self.0.transfer(&principal, request.get_ref().to).await?,
+            self.0.transfer(&caller, request.get_ref().to).await?,
         ))
     }
 
@@ -417,18 +482,19 @@ impl cluster_server::Cluster for Grpc {
         &self,
         request: Request<pb::UpgradeRequest>,
     ) -> Result<Response<pb::UpgradeResponse>, Status> {
-        let principal = principal(&request);
+        let caller = caller(request.extensions());
         let level = u16::try_from(request.into_inner().level)
             .map_err(|_| Error::invalid("level: there is no such machine level"))?;
-        let level = self.0.upgrade(&principal, level).await?.into();
+        let level = self.0.upgrade(&caller, level).await?.into();
         Ok(Response::new(pb::UpgradeResponse { level }))
     }
 
     async fn examine(
         &self,
-        _: Request<pb::ExamineRequest>,
+        request: Request<pb::ExamineRequest>,
     ) -> Result<Response<pb::ExamineResponse>, Status> {
-        Ok(Response::new(self.0.facts().await?))
+        let caller = caller(request.extensions());
+        Ok(Response::new(self.0.facts(&caller).await?))
     }
 
     type SnapshotStream = BoxStream<'static, Result<pb::SnapshotResponse, Status>>;
@@ -437,8 +503,8 @@ impl cluster_server::Cluster for Grpc {
         &self,
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
-        let principal = principal(&request);
-        let chunks = self.0.backup(&principal).await?;
+        let caller = caller(request.extensions());
+        let chunks = self.0.backup(&caller).await?;
         let chunks = chunks.map_ok(|data| pb::SnapshotResponse { data });
         Ok(Response::new(chunks.map_err(Status::from).boxed()))
     }

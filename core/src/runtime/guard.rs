@@ -2,13 +2,16 @@
 //!
 //! On loopback every process of the host may send requests, but web pages may not. A web page reaches 127.0.0.1 with a
 //! foreign host name (DNS rebinding), with an `Origin` header, or, for images and links, with `Sec-Fetch-Site`. All of them
-//! are rejected. There is no CORS. A listener with a token file requires a token for every request. The only exception is the
-//! gRPC health check.
+//! are rejected. There is no CORS. A listener with a token file or a roles file requires credentials for every request. The
+//! only exception is the gRPC health check.
 
 use super::exit::Failure;
+use super::roles::{Roles, token_hash};
 use super::settings::Settings;
 use super::token::Tokens;
+use crate::access::Permissions;
 use crate::error::{Code, Error};
+use crate::files::Reloaded;
 use crate::types::Principal;
 use http::header::{AUTHORIZATION, HOST, ORIGIN};
 use http::{HeaderMap, Uri};
@@ -24,7 +27,18 @@ pub struct Guard {
     hosts: Option<Hosts>,
     refuse_pages: bool,
     tokens: Option<Arc<Tokens>>,
+    roles: Option<Arc<Reloaded<Roles>>>,
     anonymous: Principal,
+}
+
+/// The sender of a request.
+#[derive(Debug)]
+pub(super) struct Identity {
+    pub(super) principal: Principal,
+    /// Its roles. Without them, it may do everything.
+    pub(super) permissions: Option<Arc<Permissions>>,
+    /// Names the credential that the request has used, for [`Guard::validator`].
+    pub(super) credential: Option<Principal>,
 }
 
 #[derive(Clone, Debug)]
@@ -37,17 +51,25 @@ impl Guard {
     /// Returns the rules of an API listener.
     ///
     /// # Errors
-    /// The token file cannot be used.
+    /// The token file or the roles file cannot be used.
     pub(super) fn api(address: SocketAddr, settings: &Settings) -> Result<Self, Failure> {
         let tokens = match &settings.token_file {
             Some(path) => Some(Arc::new(Tokens::open(path)?)),
             None => None,
         };
+        let roles = settings.roles_file.as_deref().map(Roles::open);
+        let roles = roles.transpose()?.map(Arc::new);
         let loopback = address.ip().is_loopback();
+        // A browser presents its certificate for any page, but sends no token by itself.
+        let needs_token = match roles {
+            Some(_) => settings.tls_ca.is_none(),
+            None => tokens.is_some(),
+        };
         Ok(Self {
             hosts: Hosts::of(loopback, settings),
-            refuse_pages: loopback || tokens.is_none(),
+            refuse_pages: loopback || !needs_token,
             tokens,
+            roles,
             anonymous: Principal::anonymous(),
         })
     }
@@ -60,23 +82,33 @@ impl Guard {
             hosts: Hosts::of(loopback, settings).filter(|_| loopback),
             refuse_pages: loopback,
             tokens: None,
+            roles: None,
             anonymous: Principal::anonymous(),
         }
     }
 
-    /// Whether requests need a token.
-    pub(super) fn requires_token(&self) -> bool {
-        self.tokens.is_some()
+    /// Whether requests need a token, or a certificate in the roles file.
+    pub(super) fn requires_credentials(&self) -> bool {
+        self.tokens.is_some() || self.roles.is_some()
     }
 
-    /// Whether the token of a principal is still valid.
-    pub(super) fn is_valid(&self, principal: &Principal) -> bool {
-        let tokens = self.tokens.as_ref();
-        tokens.is_none_or(|tokens| tokens.contains(principal))
+    /// Returns a test of whether a [credential](Identity::credential) is still valid, with the same roles.
+    pub(super) fn validator(&self) -> impl Fn(&Principal) -> bool {
+        let roles = self.roles.as_ref().map(|roles| roles.get());
+        move |credential| {
+            roles.as_ref().is_some_and(|it| it.contains(credential))
+                || (self.tokens.as_ref()).is_some_and(|it| it.contains(credential))
+        }
     }
 
-    /// Returns the principal of a request, or the reason why it is rejected.
-    pub(super) fn check(&self, uri: &Uri, headers: &HeaderMap) -> Result<Principal, Error> {
+    /// Returns the sender of a request, or the reason why it is rejected. `certified` is the principal that the certificate of
+    /// the connection names.
+    pub(super) fn check(
+        &self,
+        uri: &Uri,
+        headers: &HeaderMap,
+        certified: Option<&Principal>,
+    ) -> Result<Identity, Error> {
         if let Some(hosts) = &self.hosts {
             hosts.check(uri, headers)?;
         }
@@ -87,22 +119,55 @@ impl Guard {
                  listener; send the request from a program, or enter the address in the browser",
             ));
         }
-        match &self.tokens {
-            None => Ok(self.anonymous.clone()),
-            Some(_) if uri.path() == OPEN_PATH => Ok(self.anonymous.clone()),
-            Some(tokens) => bearer(headers)
-                .and_then(|presented| tokens.principal(presented))
-                .ok_or_else(|| {
-                    let problem = match bearer(headers) {
-                        Some(_) => "the token was rejected; send one",
-                        None => "send `Authorization: Bearer TOKEN` with a token",
-                    };
-                    Error::new(
-                        Code::Unauthenticated,
-                        format!("{problem} from the token file of this listener (for clients: QUORATE_SERVERS_TOKEN_FILE)"),
-                    )
-                }),
+        if !self.requires_credentials() || uri.path() == OPEN_PATH {
+            return Ok(Identity {
+                principal: certified.unwrap_or(&self.anonymous).clone(),
+                permissions: None,
+                credential: None,
+            });
         }
+        // A token identifies the client better than the certificate of the connection, which may belong to a proxy.
+        let identity = match headers.contains_key(AUTHORIZATION) {
+            true => bearer(headers).and_then(|token| self.owner_of(token)),
+            false => certified.and_then(|certified| self.listed(|| certified.0.to_string())),
+        };
+        identity.ok_or_else(|| {
+            let problem = match bearer(headers) {
+                Some(_) => "the token was rejected; send one",
+                None => "send `Authorization: Bearer TOKEN` with a token",
+            };
+            let source = match self.roles {
+                Some(_) => "or a certificate that the roles file of this listener lists",
+                None => "from the token file of this listener",
+            };
+            Error::new(
+                Code::Unauthenticated,
+                format!("{problem} {source} (for clients: QUORATE_SERVERS_TOKEN_FILE)"),
+            )
+        })
+    }
+
+    /// Returns the owner of a token. One that is in both files has only its roles.
+    fn owner_of(&self, token: &[u8]) -> Option<Identity> {
+        self.listed(|| token_hash(token)).or_else(|| {
+            let principal = self.tokens.as_ref()?.principal(token)?;
+            Some(Identity {
+                credential: Some(principal.clone()),
+                principal,
+                permissions: None,
+            })
+        })
+    }
+
+    /// Returns the client in the roles file that has the credential with this key.
+    fn listed(&self, key: impl FnOnce() -> String) -> Option<Identity> {
+        let roles = self.roles.as_ref()?.get();
+        let credential = roles.credential(&key())?;
+        Some(Identity {
+            principal: credential.client.principal.clone(),
+            permissions: Some(Arc::clone(&credential.client.permissions)),
+            credential: Some(credential.version.clone()),
+        })
     }
 }
 
@@ -213,7 +278,8 @@ mod tests {
             map.append(*name, HeaderValue::from_str(value).unwrap());
         }
         guard
-            .check(&uri.parse().unwrap(), &map)
+            .check(&uri.parse().unwrap(), &map, None)
+            .map(|identity| identity.principal)
             .map_err(|error| error.code)
     }
 
@@ -365,6 +431,51 @@ mod tests {
             ("authorization", good.as_str()),
         ];
         assert_eq!(ask(&guard, "/", &twice), Err(Code::Unauthenticated));
+    }
+
+    #[test]
+    fn a_certificate_counts_only_if_the_roles_file_lists_it_and_there_is_no_token() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let hash = token_hash(b"t");
+        let text = format!("[app]\ncertificates = ['app']\n[user]\ntokens = ['{hash}']");
+        std::fs::write(file.path(), text).unwrap();
+        let path = file.path().to_str().unwrap();
+        let variables =
+            ["ROLES_FILE", "TLS_CERT", "TLS_KEY", "TLS_CA"].map(|it| format!("QUORATE_{it}"));
+        let guard = guard(
+            "0.0.0.0:1",
+            &variables.each_ref().map(|name| (&**name, path)),
+        );
+        let who = |certificate: &str, header: Option<(http::HeaderName, &str)>| {
+            let header = header.map(|(name, value)| (name, value.parse().unwrap()));
+            let (headers, certified) =
+                (HeaderMap::from_iter(header), Principal(certificate.into()));
+            match guard.check(&Uri::default(), &headers, Some(&certified)) {
+                Ok(identity) => identity.principal.0.to_string(),
+                Err(error) => error.code.to_string(),
+            }
+        };
+        assert_eq!(who("cert:app", None), "client:app");
+        assert_eq!(who("cert:other", None), "unauthenticated");
+        assert_eq!(
+            who("cert:app", Some((AUTHORIZATION, "Bearer t"))),
+            "client:user"
+        );
+        for bad in [
+            "Bearer wrong",
+            "Basic t",
+            "Bearer cert:app",
+            &format!("Bearer {hash}"),
+        ] {
+            assert_eq!(
+                who("cert:app", Some((AUTHORIZATION, bad))),
+                "unauthenticated"
+            );
+        }
+        assert_eq!(
+            who("cert:app", Some((ORIGIN, "https://evil.example"))),
+            "forbidden"
+        );
     }
 
     proptest::proptest! {

@@ -3,7 +3,7 @@
 
 use super::guard::Guard;
 use super::info::Condition;
-use super::problem;
+use super::{api, problem};
 use crate::connections::{Connection, Connections};
 use crate::error::{Code, Error};
 use crate::service::ClusterInfo;
@@ -79,34 +79,41 @@ impl Ingress {
     /// # Errors
     /// The request is rejected.
     pub(super) fn admit<B>(&self, mut request: Request<B>) -> Result<Request<B>, Error> {
-        let principal = self.guard.check(request.uri(), request.headers());
-        let principal = principal.inspect_err(|error| {
+        let certified = request.extensions_mut().remove::<Certified>();
+        let certified = certified.map(|Certified(principal)| principal);
+        let (uri, headers) = (request.uri(), request.headers());
+        let identity = self.guard.check(uri, headers, certified.as_ref());
+        let identity = identity.map_err(|error| {
             metrics::counter!("quorate_http_refused_total", "code" => error.code.as_str())
                 .increment(1);
+            if error.code != Code::Unauthenticated {
+                return error;
+            }
+            let mut caller = api::caller(request.extensions());
+            caller.principal = certified.unwrap_or(caller.principal);
+            caller.deny("authenticate", "", error)
         })?;
         if let Some(connection) = request.extensions().get::<Arc<Connection>>() {
-            if !self.guard.requires_token() {
-                connection.authorize();
-            } else if principal != Principal::anonymous() {
+            match &identity.credential {
+                Some(credential) => connection.authorize_token(credential),
                 // Anyone can send a health check, so that it does not authorize the connection.
-                connection.authorize_token(&principal);
+                None if self.guard.requires_credentials() => {}
+                None => connection.authorize(),
             }
         }
-        // A token identifies the client better than the certificate of the connection, which may belong to a proxy.
-        let principal = match request.extensions_mut().remove::<Certified>() {
-            Some(Certified(named)) if !self.guard.requires_token() => named,
-            _ => principal,
-        };
-        request.extensions_mut().insert(principal);
+        request.extensions_mut().insert(identity.principal);
+        if let Some(permissions) = identity.permissions {
+            request.extensions_mut().insert(permissions);
+        }
         Ok(request)
     }
 
-    /// Closes connections within seconds after a token was removed that they have used, because requests can last for hours.
-    /// Ends at once if the listener requires no token.
+    /// Closes connections within seconds after a credential that they have used was removed or got other roles, because requests
+    /// can last for hours. Ends at once if the listener requires no credentials.
     pub(super) async fn enforce_revocations(&self, connections: &Connections) {
-        while self.guard.requires_token() {
+        while self.guard.requires_credentials() {
             tokio::time::sleep(REVOCATION_INTERVAL).await;
-            connections.close_revoked(|principal| self.guard.is_valid(principal));
+            connections.close_revoked(self.guard.validator());
         }
     }
 

@@ -42,7 +42,7 @@ pub(super) fn check_api(
     if api.ip().is_loopback() || settings.tls_ca.is_some() {
         return Ok(());
     }
-    if settings.token_file.is_some() {
+    if settings.requires_credentials() {
         if settings.tls_cert.is_none() {
             tracing::warn!(
                 %api,

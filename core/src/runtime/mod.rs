@@ -54,6 +54,7 @@ pub mod remote;
 #[cfg(feature = "replica")]
 pub mod replica;
 mod request_metrics;
+pub mod roles;
 pub mod serve;
 pub mod settings;
 mod shutdown;

@@ -165,4 +165,14 @@ impl Principal {
     pub fn anonymous() -> Self {
         Self(Arc::from("anonymous"))
     }
+
+    /// Returns the principal of a client in the roles file.
+    pub fn client(name: &super::Name) -> Self {
+        Self(format!("client:{name}").into())
+    }
+
+    /// Returns the name in the roles file, if the principal is a client in that file.
+    pub fn client_name(&self) -> Option<&str> {
+        self.0.strip_prefix("client:")
+    }
 }

@@ -2,17 +2,20 @@
 //!
 //! Both convert a request to a command, a query or a renewal, pass it to the service, and convert the response. The
 //! service is a replica in this process (`serve`) or the client of a cluster (`sidecar`), and this module does not
-//! depend on which. For both protocols, `answer` computes the state of a candidate and how long it is valid.
+//! depend on which. For both protocols, `answer` computes the state of a candidate and how long it is valid. Handlers
+//! reach the service only through `authorized`, which checks the roles.
 
 pub mod grpc;
 pub mod json;
 pub mod rest;
 
 mod answer;
+mod authorized;
 mod watch;
 
 use crate::election::SessionManager;
 use crate::service::ElectionService;
+use authorized::Authorized;
 use quorate_core::error::Error;
 use quorate_core::types::Name;
 use std::sync::Arc;
@@ -47,7 +50,7 @@ impl Api {
         drain: CancellationToken,
     ) -> Self {
         Self {
-            service,
+            service: Arc::new(Authorized::new(service, role == "sidecar")),
             sessions: None,
             candidate,
             role,

@@ -4,7 +4,7 @@ use super::types::{
     SessionId, SessionView, limits,
 };
 use quorate_core::error::Error;
-use quorate_core::types::{LogTime, Name};
+use quorate_core::types::{LogTime, Name, Principal};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -43,7 +43,19 @@ impl ElectionStateMachine {
                 let max = page(max, limits::HISTORY_PAGE_MAX);
                 Answer::History(self.past(&election, after, state, max, now))
             }
+            Query::Owners { sessions } => {
+                Answer::Owners(sessions.iter().map(|id| self.owner(*id)).collect())
+            }
+            Query::LeaderOwner { election, token } => {
+                let row = self.elections.get(&election);
+                let row = row.filter(|row| row.leader.as_ref().is_some_and(|it| it.token == token));
+                Answer::Owners(vec![row.and_then(|row| self.owner(row.holder()?))])
+            }
         })
+    }
+
+    fn owner(&self, session: SessionId) -> Option<Principal> {
+        self.sessions.get(&session)?.owner.clone()
     }
 
     /// Returns the state of an election. An election that does not exist is vacant, whether it existed before or not.

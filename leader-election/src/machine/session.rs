@@ -27,6 +27,7 @@ impl ElectionStateMachine {
             terms,
             last_loss_revision: 0,
             left: BTreeSet::new(),
+            owner: ctx.principal.client_name().map(|_| ctx.principal.clone()),
         };
         self.sessions.insert(session, row);
         ctx.events.push(Event::SessionOpened { session, terms });

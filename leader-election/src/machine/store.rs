@@ -8,7 +8,7 @@ use quorate_core::hash;
 use quorate_core::lease::LeaseParams;
 use quorate_core::machine::ApplyContext;
 use quorate_core::table::Table;
-use quorate_core::types::{FencingToken, LogTime, Name};
+use quorate_core::types::{FencingToken, LogTime, Name, Principal};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -57,6 +57,8 @@ pub(super) struct Session {
     pub(super) last_loss_revision: u64,
     /// The elections that it has left for good, each with the ID of the candidate.
     pub(super) left: BTreeSet<(Name, Name)>,
+    /// The client in the roles file that has opened it. Anyone can guess an ID, so the API lets no other client use the session.
+    pub(super) owner: Option<Principal>,
 }
 
 /// The part of the state that is not in a table.

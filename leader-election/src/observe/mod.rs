@@ -112,10 +112,11 @@ impl ClusterProbe {
         loop {
             sleep(PROBE_EVERY).await;
             let sent = clock::boottime();
-            // Any response to a linearizable query will do.
+            // Any response to a linearizable query will do. Without a prefix, the server would search for an election that
+            // this client may read.
             let query = Query::Elections {
                 page_token: None,
-                prefix: "".into(),
+                prefix: "quorate.probe".into(),
                 page_size: 1,
             };
             if self.service.query(&caller, query).await.is_ok() {

@@ -5,10 +5,14 @@ use crate::definition::FanoutSpec;
 use crate::root::{Fanout, Origin, TargetsView};
 use axum::extract::State;
 use http::StatusCode;
+use quorate_core::access::{Role, Scope};
 use quorate_core::error::{Code, Error};
+use quorate_core::runtime::api::QueryCaller;
 use quorate_core::runtime::extract::{Json, Path};
+use quorate_core::service::RequestContext;
 use quorate_core::types::Name;
 use serde::Serialize;
+use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -48,11 +52,12 @@ struct Page {
     next_page_token: Option<String>,
 }
 
-/// Returns all fan-outs, ordered by name.
+/// Returns the fan-outs that the caller may read, ordered by name.
 #[utoipa::path(get, path = "/v1/fanouts", tag = "fanouts",
     responses((status = 200, description = "one page", body = Page)))]
-async fn list(State(api): State<Api>) -> axum::Json<Page> {
-    let items = api.root.fanouts();
+async fn list(State(api): State<Api>, QueryCaller(caller): QueryCaller) -> axum::Json<Page> {
+    let mut items = api.root.fanouts();
+    items.retain(|fanout| caller.may(Role::Reader, fanout.name().into()));
     axum::Json(Page {
         items: items.iter().map(|fanout| View::from(&**fanout)).collect(),
         next_page_token: None,
@@ -64,8 +69,12 @@ async fn list(State(api): State<Api>) -> axum::Json<Page> {
     responses(
         (status = 200, description = "the fan-out", body = View),
     ))]
-async fn get(State(api): State<Api>, Path(fanout): Path<Name>) -> Result<axum::Json<View>, Error> {
-    let fanout = api.root.fanout(&fanout)?;
+async fn get(
+    State(api): State<Api>,
+    QueryCaller(caller): QueryCaller,
+    Path(fanout): Path<Name>,
+) -> Result<axum::Json<View>, Error> {
+    let fanout = api.read(&caller, &fanout).await?;
     Ok(axum::Json(View::from(&*fanout)))
 }
 
@@ -77,11 +86,12 @@ async fn get(State(api): State<Api>, Path(fanout): Path<Name>) -> Result<axum::J
     ))]
 async fn put(
     State(api): State<Api>,
+    QueryCaller(caller): QueryCaller,
     Path(fanout): Path<Name>,
     Json(spec): Json<FanoutSpec>,
 ) -> Result<axum::Json<View>, Error> {
-    api.check_definable()?;
-    let fanout = api.root.put(&fanout, spec, Origin::Api)?;
+    let put = || api.root.put(&fanout, spec, Origin::Api);
+    let fanout = api.define(&caller, "put_fanout", &fanout, put).await?;
     Ok(axum::Json(View::from(&*fanout)))
 }
 
@@ -90,9 +100,14 @@ async fn put(
     responses(
         (status = 204),
     ))]
-async fn delete(State(api): State<Api>, Path(fanout): Path<Name>) -> Result<StatusCode, Error> {
-    api.check_definable()?;
-    api.root.delete(&fanout, Origin::Api)?;
+async fn delete(
+    State(api): State<Api>,
+    QueryCaller(caller): QueryCaller,
+    Path(fanout): Path<Name>,
+) -> Result<StatusCode, Error> {
+    let delete = || api.root.delete(&fanout, Origin::Api);
+    api.define(&caller, "delete_fanout", &fanout, delete)
+        .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -104,13 +119,35 @@ async fn delete(State(api): State<Api>, Path(fanout): Path<Name>) -> Result<Stat
     ))]
 async fn targets(
     State(api): State<Api>,
+    QueryCaller(caller): QueryCaller,
     Path(fanout): Path<Name>,
 ) -> Result<axum::Json<TargetsView>, Error> {
-    let fanout = api.root.fanout(&fanout)?;
+    let fanout = api.read(&caller, &fanout).await?;
     Ok(axum::Json(fanout.targets()))
 }
 
 impl Api {
+    async fn read(&self, caller: &RequestContext, name: &Name) -> Result<Arc<Fanout>, Error> {
+        let fanout = async { self.root.fanout(name) };
+        caller
+            .authorized("get_fanout", Role::Reader, name.into(), fanout)
+            .await
+    }
+
+    /// Changes a definition. This needs a role for all names, because a definition can name the leaves of another fan-out, and
+    /// take over its requests with a more specific route.
+    async fn define<T>(
+        &self,
+        caller: &RequestContext,
+        operation: &str,
+        name: &Name,
+        change: impl FnOnce() -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        caller.require(operation, Role::Admin, Scope::All)?;
+        let change = async { self.check_definable().and_then(|()| change()) };
+        caller.audited(operation, Role::Admin, name, change).await
+    }
+
     /// A definition decides which hosts this process calls. On other listeners than loopback, only the file defines
     /// them.
     fn check_definable(&self) -> Result<(), Error> {

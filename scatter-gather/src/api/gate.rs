@@ -17,12 +17,14 @@ use http::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderValue, TE};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, Method, StatusCode};
 use http_body_util::{BodyExt as _, Full};
+use quorate_core::access::{Role, Scope};
 use quorate_core::error::{Code, Error, Kind};
 use quorate_core::grpc_timeout;
 use quorate_core::runtime::api::{caller, openapi_json};
 use quorate_core::runtime::extract::Raw;
 use quorate_core::runtime::problem;
 use quorate_core::token::BearerToken;
+use std::pin::pin;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use utoipa::OpenApi as _;
@@ -77,7 +79,11 @@ async fn load(State(shared): State<Shared>) -> axum::Json<GateLoad> {
 
 async fn pass(State(shared): State<Shared>, request: Request) -> Response {
     let grpc = problem::is_grpc(request.headers());
-    let mut response = forward(&shared, request, grpc)
+    let caller = caller(request.extensions());
+    let forward = pin!(forward(&shared, request, grpc));
+    // A gate does not know the fan-out to which its leaf belongs.
+    let mut response = caller
+        .authorized("forward", Role::Producer, Scope::All, forward)
         .await
         .unwrap_or_else(|error| {
             if grpc {

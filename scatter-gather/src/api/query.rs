@@ -7,10 +7,13 @@ use axum::extract::{FromRequest as _, Request, State};
 use axum::response::{IntoResponse as _, Response};
 use http::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
 use http::{HeaderMap, Method, StatusCode};
+use quorate_core::access::Role;
 use quorate_core::error::{Code, Error};
+use quorate_core::runtime::api::caller;
 use quorate_core::runtime::extract::{BodyLimit, Path, Raw};
 use quorate_core::runtime::problem;
 use quorate_core::types::Name;
+use std::pin::pin;
 use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -47,8 +50,14 @@ async fn query(
     Path(fanout): Path<Name>,
     request: Request,
 ) -> Result<Response, Error> {
-    let fanout = api.root.fanout(&fanout)?;
-    ask(&api, &fanout, RequestSource::Query, String::new(), request).await
+    let caller = caller(request.extensions());
+    let ask = async {
+        let fanout = api.root.fanout(&fanout)?;
+        ask(&api, &fanout, RequestSource::Query, String::new(), request).await
+    };
+    caller
+        .authorized("query", Role::Producer, (&fanout).into(), pin!(ask))
+        .await
 }
 
 /// Handles a path that is not one of the container's own.
@@ -61,7 +70,16 @@ pub(super) async fn route(State(api): State<Api>, mut request: Request) -> Resul
     }
     let grpc = problem::is_grpc(request.headers());
     match api.root.route(request.method(), &path).filter(|_| !grpc) {
-        Some(fanout) => ask(&api, &fanout, RequestSource::Route, path, request).await,
+        Some(fanout) => {
+            let caller = caller(request.extensions());
+            if !caller.may(Role::Producer, fanout.name().into()) {
+                return Err(caller.forbid("query", Role::Producer, "the fan-out of this route"));
+            }
+            let ask = pin!(ask(&api, &fanout, RequestSource::Route, path, request));
+            caller
+                .audited("query", Role::Producer, fanout.name(), ask)
+                .await
+        }
         None => {
             let headers = request.headers().clone();
             Ok(problem::no_such_route(method, uri, headers).await)

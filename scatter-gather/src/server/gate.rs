@@ -29,7 +29,7 @@ pub async fn gate(starting: StartContext) -> Result<StartedService, Failure> {
         ..ClusterInfo::default()
     });
     Ok(StartedService {
-        api: gate_router(gate, settings.token_file.is_some(), token)?,
+        api: gate_router(gate, settings.requires_credentials(), token)?,
         grpc_services: Vec::new(),
         status: seen,
         stop: Box::pin(async move { drop(status) }),

@@ -2,16 +2,20 @@
 //!
 //! Both convert a request to a command, a query or a renewal, pass it to the service and convert the response. The service
 //! is a replica in this process (`serve`) or the client of a cluster (`sidecar`); nothing here depends on which. The guard
-//! of the container has authenticated the caller and left its principal in the request's extensions.
+//! of the container has authenticated the caller and left its principal in the request's extensions. Handlers reach the service
+//! only through `authorized`, which checks the roles that `needs` lists.
 
 pub mod grpc;
 pub mod rest;
 
+mod authorized;
 mod items;
+mod needs;
 mod poll;
 
 use crate::machine::{Command, NewJob, Reply};
 use crate::service::{QueueService, RequestContext};
+use authorized::Authorized;
 use items::{ITEM_BYTES, Items as _};
 use quorate_core::error::Error;
 use quorate_core::runtime::budget;
@@ -27,6 +31,8 @@ const PAGES_MAX: usize = 4;
 #[derive(Clone)]
 pub struct Api {
     service: Arc<dyn QueueService>,
+    /// The same service, for the check of blobs.
+    authorized: Arc<Authorized>,
     blobs: Option<rest::BlobStore>,
     version: &'static str,
     role: &'static str,
@@ -52,8 +58,10 @@ impl Api {
         version: &'static str,
         drain: CancellationToken,
     ) -> Self {
+        let authorized = Arc::new(Authorized::new(service));
         Self {
-            service,
+            service: Arc::clone(&authorized) as _,
+            authorized,
             blobs: None,
             version,
             role,

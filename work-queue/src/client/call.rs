@@ -54,6 +54,7 @@ macro_rules! client {
                     let response = grpc.$query(request).await;
                     response.map_err(|status| failure(&status))?.into_inner().try_into()
                 })*
+                Query::Owners { .. } => Err(unexpected_reply()),
             }
         }
     };

@@ -5,8 +5,8 @@ use super::leader_state::QueueLeaderState;
 use super::rows::{Batch, ExecutionState, Job, QueueId};
 use super::store::QueueStateMachine;
 use super::types::{
-    Answer, BatchId, BatchView, ChildView, JobId, JobView, Query, QueueView, ScheduleView, State,
-    WorkerView, limits,
+    Answer, BatchId, BatchView, ChildView, JobId, JobView, ObjectId, Query, QueueView,
+    ScheduleView, State, WorkerView, limits,
 };
 use quorate_core::error::Error;
 use quorate_core::types::{LogTime, Name};
@@ -20,11 +20,12 @@ const SCAN_MAX: usize = 5_000;
 const AHEAD_MAX: usize = 10_000;
 const AHEAD_IN_LIST_MAX: usize = 20;
 
-/// Size of a page if the query sets no limit.
-const PAGE_DEFAULT: u32 = 100;
-
 fn page_len(limit: u32) -> usize {
-    let limit = if limit == 0 { PAGE_DEFAULT } else { limit };
+    let limit = if limit == 0 {
+        limits::PAGE_DEFAULT
+    } else {
+        limit
+    };
     usize::try_from(limit).unwrap_or(usize::MAX)
 }
 
@@ -103,7 +104,19 @@ impl QueueStateMachine {
                 Answer::Worker(Box::new(self.worker_view(&worker, self.worker(&worker)?)))
             }
             Query::Workers { after, limit } => self.workers_page(after, limit),
+            Query::Owners { ids } => Answer::Owners(ids.iter().map(|id| self.owner(*id)).collect()),
         })
+    }
+
+    fn owner(&self, id: ObjectId) -> Option<Arc<str>> {
+        let queue_of = |job| Some(&self.queue(self.existing_job(job).ok()?.queue).name);
+        let queue = match id {
+            ObjectId::Job(job) => queue_of(job)?,
+            ObjectId::Batch(batch) => &self.batches.get(&batch)?.queue_name,
+            ObjectId::Lease(lease) => queue_of(*self.leases.get(&lease)?)?,
+            ObjectId::Session(session) => return Some(self.sessions.get(&session)?.worker.clone()),
+        };
+        Some(queue.as_str().into())
     }
 
     #[allow(

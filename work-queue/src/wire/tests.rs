@@ -571,6 +571,7 @@ fn check_query(query: Query) {
         Query::Schedules { .. } => check_method::<_, pb::ListSchedulesRequest>(query),
         Query::Worker { .. } => check_method::<_, pb::GetWorkerRequest>(query),
         Query::Workers { .. } => check_method::<_, pb::ListWorkersRequest>(query),
+        Query::Owners { .. } => unreachable!("only nodes send it"),
     }
 }
 

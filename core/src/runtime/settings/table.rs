@@ -141,6 +141,8 @@ settings! {
         Fallback::Of(|p| Some(format!("http://127.0.0.1:{}", p.api_port()))), ALL }
     /// file with the bearer tokens that the API accepts, one per line, at most two
     token_file: Option<PathBuf> { "QUORATE_TOKEN_FILE" "FILE" Fallback::None, SERVE }
+    /// file in TOML with the clients of the API, their tokens or certificates, and their roles
+    roles_file: Option<PathBuf> { "QUORATE_ROLES_FILE" "FILE" Fallback::None, SERVE }
     /// PEM file with the certificate of the API listener, followed by the intermediate certificates
     tls_cert: Option<PathBuf> { "QUORATE_TLS_CERT" "FILE" Fallback::None, SERVE }
     /// private key of the API listener

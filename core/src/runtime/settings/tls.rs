@@ -40,6 +40,11 @@ impl Settings {
         broken.map(|(_, problem)| problem.to_owned()).collect()
     }
 
+    /// Whether the API listener checks the header `Authorization`, because it has a token file or a roles file.
+    pub fn requires_credentials(&self) -> bool {
+        self.token_file.is_some() || self.roles_file.is_some()
+    }
+
     /// Returns the certificates for connections between replicas, if they are set.
     pub fn peer_tls(&self) -> Option<CertFiles> {
         Some(CertFiles {

@@ -19,6 +19,7 @@ pub use view::{
 use quorate_core::error::{Code, Error};
 use quorate_core::lease::LeaseParams;
 use quorate_core::text_id;
+use quorate_core::types::Principal;
 use std::sync::Arc;
 
 text_id! {
@@ -86,6 +87,7 @@ responses! {
         Current(bool),
         Session(SessionView),
         History(History),
+        Owners(Vec<Option<Principal>>),
     }
 }
 

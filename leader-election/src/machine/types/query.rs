@@ -2,7 +2,7 @@
 
 use super::{Change, ElectionSummary, ElectionView, SessionId, SessionView};
 use quorate_core::lease::LeaseParams;
-use quorate_core::types::{FencingToken, Name};
+use quorate_core::types::{FencingToken, Name, Principal};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -52,6 +52,18 @@ pub enum Query {
         /// The length of the page, at most `limits::HISTORY_PAGE_MAX`. 0 means the default.
         max: u32,
     },
+    /// The clients that have opened sessions. Only nodes send it, to check roles.
+    Owners {
+        /// The sessions, at most `limits::SESSIONS_PER_RENEWAL_MAX`.
+        sessions: Vec<SessionId>,
+    },
+    /// The same for the session that leads with this token.
+    LeaderOwner {
+        /// The election.
+        election: Name,
+        /// The token.
+        token: FencingToken,
+    },
 }
 
 /// The changes of an election after a revision, and then its present state.
@@ -91,6 +103,8 @@ pub enum Answer {
     Session(SessionView),
     /// The response to `History`.
     History(History),
+    /// The response to `Owners` and `LeaderOwner`. `None` if the session does not exist, or no client in the roles file opened it.
+    Owners(Vec<Option<Principal>>),
 }
 
 /// A renewal of sessions. It is never logged. The holder reads its clock **before** it sends one.

@@ -1,10 +1,14 @@
 //! The API of the old Kubernetes leader-elector sidecar: `GET /` returns `{"name": …}`.
 
 use crate::api::Api;
+use crate::api::json::Named;
 use axum::Json;
 use axum::Router;
 use axum::extract::State;
 use axum::routing::get;
+use quorate_core::access::Role;
+use quorate_core::error::Error;
+use quorate_core::runtime::api::QueryCaller;
 use quorate_core::runtime::guard::Guard;
 use quorate_core::runtime::{Failure, Settings, listen, serve};
 use quorate_core::types::Name;
@@ -23,8 +27,14 @@ pub(super) fn router(api: &Api, election: &Name) -> Router {
         .with_state((api.clone(), election.clone()))
 }
 
-async fn named(State((api, election)): State<(Api, Name)>) -> Json<crate::api::json::Named> {
-    Json(api.named(election).await)
+async fn named(
+    State((api, election)): State<(Api, Name)>,
+    QueryCaller(caller): QueryCaller,
+) -> Result<Json<Named>, Error> {
+    if !caller.may(Role::Reader, (&election).into()) {
+        return Err(caller.forbid("get", Role::Reader, "the election of this sidecar"));
+    }
+    Ok(Json(api.named(election).await))
 }
 
 /// Serves the same on 127.0.0.1:4040.

@@ -6,11 +6,14 @@ use crate::root::{Answer, Root, ScatterRequest};
 use futures::stream::{self, BoxStream, StreamExt as _};
 use http::HeaderMap;
 use http::header::{CONTENT_TYPE, HeaderValue, TE};
+use quorate_core::access::Role;
 use quorate_core::error::Error;
 use quorate_core::grpc_timeout;
+use quorate_core::runtime::api::caller;
 use quorate_core::types::Name;
 use quorate_proto::scatter as pb;
 use quorate_proto::scatter::scatter_server;
+use std::pin::pin;
 use std::sync::Arc;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
@@ -21,8 +24,10 @@ pub(super) struct Scatter(pub(super) Arc<Root>);
 impl Scatter {
     async fn ask(&self, request: Request<pb::QueryRequest>) -> Result<(Answer, bool), Error> {
         let timeout = grpc_timeout::of(request.metadata())?;
-        let (metadata, _, asked) = request.into_parts();
-        let fanout = self.0.fanout(&Name::new(&asked.fanout)?)?;
+        let (metadata, extensions, asked) = request.into_parts();
+        let (caller, name) = (caller(&extensions), Name::new(&asked.fanout)?);
+        caller.require("query", Role::Producer, (&name).into())?;
+        let fanout = self.0.fanout(&name)?;
         let headers = headers(metadata, &asked.content_type)?;
         let mut request = ScatterRequest::query(asked.body).with_headers(headers)?;
         request.timeout = match (timeout, request.timeout) {
@@ -31,7 +36,8 @@ impl Scatter {
         };
         let range = asked.range.map(|range| (range.from, range.to));
         request.only(asked.keys, range)?;
-        let answer = self.0.ask(&fanout, request).await?;
+        let ask = pin!(self.0.ask(&fanout, request));
+        let answer = caller.audited("query", Role::Producer, &name, ask).await?;
         Ok((answer, asked.explain))
     }
 }

@@ -16,7 +16,9 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::{StatusCode, Uri};
+use quorate_core::access::Role;
 use quorate_core::error::{Code, Error};
+use quorate_core::runtime::api::QueryCaller;
 use quorate_core::runtime::extract::Path;
 use quorate_core::types::Name;
 use std::sync::Arc;
@@ -159,11 +161,13 @@ impl From<BlobError> for Error {
     responses((status = 201, body = Blob)))]
 pub(super) async fn put(
     State(api): State<Api>,
+    QueryCaller(caller): QueryCaller,
     Path(name): Path<String>,
     request: Request,
 ) -> Result<(StatusCode, Json<Blob>), Error> {
     let store = store(&api)?;
     check_name(&name)?;
+    api.authorized.check_upload(&caller, &name).await?;
     let announced = request.headers().get(CONTENT_LENGTH);
     let announced = announced.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
     if announced.is_some_and(|size| size > BLOB_BYTES_MAX) {
@@ -177,7 +181,10 @@ pub(super) async fn put(
     };
     let _permit = store.uploads.acquire().await.map_err(stopped)?;
     let body = received(request.into_body().into_data_stream());
-    let blob = store.blobs.write(&name, body).await?;
+    let write = store.blobs.write(&name, body);
+    let blob = caller
+        .audited("put_blob", Role::Producer, &name, write)
+        .await?;
     Ok((StatusCode::CREATED, Json(blob)))
 }
 
@@ -218,6 +225,7 @@ fn received(body: BodyDataStream) -> impl Stream<Item = Result<Bytes, Error>> {
     responses((status = 200, body = serde_json::Value, content_type = "application/octet-stream")))]
 pub(super) async fn get(
     State(api): State<Api>,
+    QueryCaller(caller): QueryCaller,
     Path(name): Path<String>,
     uri: Uri,
 ) -> Result<Response, Error> {
@@ -226,7 +234,13 @@ pub(super) async fn get(
     let name = url
         .filter(|url| url.starts_with("file://"))
         .unwrap_or(&name);
-    let Content { size, stream } = store(&api)?.blobs.read(name).await?;
+    let blobs = &store(&api)?.blobs;
+    let name = blobs.name_of(name).unwrap_or_else(|| name.to_owned());
+    api.authorized.check_download(&caller, &name).await?;
+    let read = async { Ok(blobs.read(&name).await?) };
+    let Content { size, stream } = caller
+        .audited("get_blob", Role::Reader, &name, read)
+        .await?;
     let response = Response::builder()
         .header(CONTENT_TYPE, "application/octet-stream")
         .header(CONTENT_LENGTH, size)

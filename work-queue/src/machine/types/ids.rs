@@ -2,6 +2,7 @@
 
 use quorate_core::text_id;
 use quorate_core::types::{FencingToken, number_of};
+use serde::{Deserialize, Serialize};
 
 text_id! {
     /// ID of a job.
@@ -22,6 +23,15 @@ text_id! {
 text_id! {
     /// A place in the events of a queue or a job. Its text is opaque.
     Position "position of an event" "e" "^e1[0-9a-f]{16}$"
+}
+
+/// An ID of any kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum ObjectId {
+    Job(JobId),
+    Batch(BatchId),
+    Lease(LeaseId),
+    Session(SessionId),
 }
 
 impl SessionId {

@@ -42,6 +42,8 @@ pub const LEASE_MS: std::ops::RangeInclusive<u64> = 500..=86_400_000;
 pub const WAIT_MS_MAX: u64 = 60_000;
 /// Maximum number of items in a page.
 pub const PAGE_MAX: u32 = 1_000;
+/// Size of a page if the query sets no limit.
+pub const PAGE_DEFAULT: u32 = 100;
 /// Maximum number of leases in a heartbeat.
 pub const LEASES_PER_RENEWAL_MAX: usize = 10_000;
 /// Number of times that a job may be released, or granted to a worker that never receives the grant, before it is dead.

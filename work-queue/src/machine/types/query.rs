@@ -1,7 +1,7 @@
 //! Queries and their responses.
 
 use super::history::{QueueEvent, Subject};
-use super::ids::{BatchId, JobId, Position};
+use super::ids::{BatchId, JobId, ObjectId, Position};
 use super::schedule::ScheduleView;
 use super::view::{BatchView, ChildView, Counts, JobView, QueueView, State};
 use super::worker::WorkerView;
@@ -58,6 +58,8 @@ pub enum Query {
     Worker { worker: Arc<str> },
     /// Workers after this name.
     Workers { after: Option<Arc<str>>, limit: u32 },
+    /// The queues of jobs, batches and leases, and the workers of sessions. Only nodes send it, to check roles.
+    Owners { ids: Vec<ObjectId> },
 }
 
 impl Query {
@@ -126,4 +128,6 @@ pub enum Answer {
     Worker(Box<WorkerView>),
     /// A page, and the `after` value of the next page.
     Workers(Vec<WorkerView>, Option<Arc<str>>),
+    /// The owner of each ID, if it exists.
+    Owners(Vec<Option<Arc<str>>>),
 }

@@ -121,5 +121,6 @@ contents! {
         schedules: (Vec<ScheduleView>, Option<Name>) = Self::Schedules(schedules, next) => (schedules, next);
         worker: WorkerView = Self::Worker(worker) => *worker;
         workers: (Vec<WorkerView>, Option<Arc<str>>) = Self::Workers(workers, next) => (workers, next);
+        owners: Vec<Option<Arc<str>>> = Self::Owners(owners) => owners;
     }
 }

@@ -1,0 +1,160 @@
+//! Changes of the roles file, the audit log, and `quorate config`.
+
+use super::*;
+use crate::support::{run, text};
+
+/// Waits until a client gets this status for a query.
+async fn wait_for_status(api: &Api, client: &str, status: u16) {
+    let end = Instant::now() + TIMEOUT;
+    while api.get(client, "/v1/queues/a-1").await.status != status {
+        assert!(Instant::now() < end, "{client} does not get {status}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_changed_file_ends_the_streams_of_changed_clients_and_a_broken_one_changes_nothing() {
+    let api = Api::server("work-queue");
+    api.rest("a-operator", "PUT /v1/queues/a-1", json!({}))
+        .await
+        .json();
+    let write = |text: &str| std::fs::write(api.path("roles.toml"), text).unwrap();
+    let mut streams = Vec::new();
+    for client in ["a-reader", "a-worker", "a-admin"] {
+        let response = api
+            .open(client, "GET /v1/queues/a-1/events", &[], Default::default())
+            .await;
+        assert_eq!(response.status(), 200);
+        streams.push(tokio::spawn(response.into_body().collect()));
+    }
+    let [narrowed, removed, kept] = streams.try_into().unwrap();
+
+    write(&(entry("a-admin", "admin = ['a-*']") + "wroker = ['a-*']"));
+    wait_until("the mistake is logged", || {
+        api.log().contains("roles.toml:4: this role is not known")
+    });
+    api.get("a-worker", "/v1/queues/a-1").await.json();
+
+    write(
+        &[
+            entry("a-admin", "admin = ['a-*']"),
+            entry("a-reader", "reader = ['a-2']"),
+            entry("new", "reader = ['a-1']"),
+        ]
+        .concat(),
+    );
+    for (client, status) in [
+        ("new", 200),
+        ("a-reader", 403),
+        ("a-worker", 401),
+        ("unlisted", 200),
+    ] {
+        wait_for_status(&api, client, status).await;
+    }
+    for stream in [narrowed, removed] {
+        assert!(tokio::time::timeout(TIMEOUT, stream).await.is_ok());
+    }
+    assert!(!kept.is_finished());
+}
+
+#[tokio::test]
+async fn the_audit_log_names_who_did_what_and_contains_no_secret() {
+    let api = Api::server("work-queue");
+    queue_objects(&api, "a").await;
+    for (client, request) in [
+        ("a-operator", "POST /v1/queues/a-1/pause"),
+        ("a-admin", "DELETE /v1/queues/a-1"),
+        ("a-producer", "DELETE /v1/queues/a-1"),
+        ("wrong", "GET /v1/info"),
+        ("all-admin", "DELETE /v1/cluster/members/9"),
+        ("unlisted", "POST /v1/queues/a-1/resume"),
+    ] {
+        api.rest(client, request, Value::Null).await;
+    }
+    wait_until("the last line", || api.log().contains("resume_queue"));
+    let log = api.log();
+    let lines = log
+        .lines()
+        .filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let lines = lines.filter(|line| line["target"] == "audit");
+    let lines = lines.map(|line| {
+        fill(
+            "{message} {principal} {from} {operation} [{object}] {outcome}",
+            &line,
+        )
+    });
+    let unlisted = &token_hash(token("unlisted").as_bytes())[7..15];
+    let expected = [
+        "allowed client:a-operator 127.0.0.1 pause_queue [a-1] ok",
+        "allowed client:a-admin 127.0.0.1 delete_queue [a-1] not_empty",
+        "denied client:a-producer 127.0.0.1 delete_queue [a-1] forbidden",
+        "denied anonymous 127.0.0.1 authenticate [] unauthenticated",
+        "allowed client:all-admin 127.0.0.1 change_members [remove node 9] not_found",
+        &format!("allowed token:{unlisted} 127.0.0.1 resume_queue [a-1] ok"),
+    ];
+    assert_eq!(Vec::from_iter(lines), expected);
+
+    let verbose = Api::start(&["serve", "work-queue", "--log", "info,audit=debug"]);
+    queue_objects(&verbose, "a").await;
+    wait_until("the lease", || {
+        verbose.log().contains(r#""operation":"lease""#)
+    });
+    assert!(verbose.log().contains(r#""operation":"enqueue""#));
+    assert!(!log.contains("secret-") && !verbose.log().contains("secret-"));
+}
+
+#[test]
+fn config_shows_what_a_token_may_do_in_the_documented_example() {
+    let page = include_str!("../../../../docs/security.md");
+    let example = page
+        .split("```toml\n")
+        .nth(1)
+        .unwrap()
+        .split("```")
+        .next()
+        .unwrap();
+    let dir = temp_dir(None, "quorate-roles-").unwrap();
+    let [roles, secret] =
+        ["roles.toml", "token"].map(|name| dir.path().join(name).to_str().unwrap().to_owned());
+    std::fs::write(&roles, example).unwrap();
+    std::fs::set_permissions(&roles, std::fs::Permissions::from_mode(0o644)).unwrap();
+    std::fs::write(&secret, token("new") + "\n").unwrap();
+    let hash = text(&run(&["config", "hash", &secret]).stdout);
+    let show = |args: &[&str]| {
+        let output = run(&[&["config", "roles", "--roles-file", &roles], args].concat());
+        let printed = text(&output.stdout) + &text(&output.stderr);
+        assert!(!printed.contains("secret-"), "{printed}");
+        (output.status.code().unwrap(), printed)
+    };
+    assert!(show(&[]).1.contains("client:video-api"));
+    let (code, unknown) = show(&[&secret]);
+    assert!(code == 78 && unknown.contains(hash.trim()), "{unknown}");
+
+    std::fs::write(
+        &roles,
+        format!(
+            "{example}[new]\ntokens = ['{}']\nworker = ['a-*']",
+            hash.trim()
+        ),
+    )
+    .unwrap();
+    let shown: Value = serde_json::from_str(&show(&[&secret, "-o", "json"]).1).unwrap();
+    let client = json!({"principal": "client:new", "roles": [{"role": "worker", "names": "a-*"}]});
+    assert_eq!(shown, json!({"clients": [client]}));
+
+    std::fs::set_permissions(&roles, std::fs::Permissions::from_mode(0o666)).unwrap();
+    let start = run(&[
+        "serve",
+        "scatter-gather",
+        "--roles-file",
+        &roles,
+        "--listen",
+        "127.0.0.1:0",
+        "--ops-listen",
+        "127.0.0.1:0",
+    ]);
+    assert!(
+        start.status.code() == Some(78) && text(&start.stdout).contains("chmod o-w"),
+        "{start:?}"
+    );
+}

@@ -1,0 +1,450 @@
+//! Team a knows all names and IDs of team b, and tries to read and change its objects.
+
+use super::*;
+use crate::support::text;
+
+/// Returns the values of a field in all pages of a list. Page tokens must be among them.
+async fn list(api: &Api, client: &str, path: &str, field: &str) -> Vec<String> {
+    let (mut all, mut query) = (Vec::new(), String::new());
+    loop {
+        let page = api
+            .get(client, &format!("{path}?page_size=1{query}"))
+            .await
+            .json();
+        let items = page["items"].as_array().unwrap().iter();
+        all.extend(items.map(|item| item[field].as_str().unwrap().to_owned()));
+        let Some(next) = page["next_page_token"].as_str() else {
+            return all;
+        };
+        assert_eq!(Some(next), all.last().map(String::as_str));
+        query = format!("&page_token={next}");
+    }
+}
+
+async fn attack_queue(api: &Api) {
+    let (a, b) = (queue_objects(api, "a").await, queue_objects(api, "b").await);
+    let schedule = |queue| json!({"cron": "@daily", "queue": queue, "job": {"payload": 1}});
+    for name in ["a-1", "a-2", "b-1"] {
+        let (queue, put) = (
+            format!("PUT /v1/queues/{name}"),
+            format!("PUT /v1/schedules/{name}"),
+        );
+        api.rest("all-operator", &queue, json!({})).await.json();
+        api.rest("all-operator", &put, schedule(name)).await.json();
+    }
+    let output = fill("jobs/{job}/1/out", &b);
+    for name in ["b-1/film", &output] {
+        api.rest("b-worker", &format!("PUT /v1/blobs/{name}"), json!("film"))
+            .await
+            .json();
+        api.get("b-reader", &format!("/v1/blobs/{name}"))
+            .await
+            .json();
+    }
+    let blobs = api.path("blobs").canonicalize().unwrap();
+    let url = |name| format!("file://{}/{name}", blobs.display());
+    api.get("b-reader", &format!("/v1/blobs/{}", url(&*output)))
+        .await
+        .json();
+    let state = async || {
+        let job = api
+            .get("b-reader", &fill("/v1/jobs/{job}", &b))
+            .await
+            .json();
+        let worker = api
+            .get("b-reader", &fill("/v1/workers/{worker}", &b))
+            .await
+            .json();
+        (
+            job,
+            worker,
+            api.get("b-reader", "/v1/queues/b-1").await.json(),
+        )
+    };
+    let before = state().await;
+
+    // Each request names an object of team a, and a second one of team b.
+    let enqueue = "POST /v1/queues/a-1/jobs";
+    let input = |uri: &str| json!({"payload": 1, "inputs": [{"uri": uri}]});
+    let complete = fill("POST /v1/leases/{lease}/complete", &a);
+    for (request, body) in [
+        ("PUT /v1/queues/a-1", json!({"dead_letter": "b-1"})),
+        ("POST /v1/queues/a-1/redrive", json!({"to": "b-1"})),
+        ("PUT /v1/schedules/a-1", schedule("b-1")),
+        ("PUT /v1/schedules/b-1", schedule("a-1")),
+        (
+            "POST /v1/batches",
+            json!({"queue": "a-1", "join": {"queue": "b-1", "payload": 1}}),
+        ),
+        (
+            "POST /v1/batches",
+            json!({"queue": "a-1", "join": input("b-1/film")}),
+        ),
+        (enqueue, json!({"payload": 1, "depends_on": [b["job"]]})),
+        (
+            enqueue,
+            json!({"jobs": [{"payload": 1}, {"payload": 1, "depends_on": [b["batch"]]}]}),
+        ),
+        (
+            enqueue,
+            json!({"payload": 1, "batch": b["batch"], "index": 0}),
+        ),
+        (enqueue, input("b-1/film")),
+        (enqueue, input("a-1/../b-1/film")),
+        (enqueue, input(&output)),
+        (enqueue, input(&url("b-1/film"))),
+        (enqueue, input("file:///elsewhere/b-1/film")),
+        (&complete, json!({"outputs": [{"uri": "b-1/film"}]})),
+        (&format!("PUT /v1/blobs/{output}"), json!(1)),
+        ("PUT /v1/blobs/values/0/payload.json", json!(1)),
+        (&format!("GET /v1/blobs/{output}"), Value::Null),
+        (&format!("GET /v1/blobs/{}", url("b-1/film")), Value::Null),
+        ("GET /v1/blobs/a-1/%2e%2e/b-1/film", Value::Null),
+    ] {
+        let response = api.rest("a-admin", request, body.clone()).await;
+        assert!(
+            response.status == 403 && response.is_denied(),
+            "{request} {body}: {response:?}"
+        );
+    }
+    let own = json!({"payload": 1, "depends_on": [a["job"]], "batch": a["batch"], "index": 0, "inputs": [{"uri": url("a-1/film")}]});
+    api.rest("a-producer", enqueue, own).await.json();
+
+    // An ID does not reveal its queue.
+    let denied = api.get("a-admin", &fill("/v1/jobs/{job}", &b)).await;
+    assert!(
+        denied.is_denied() && !denied.text.contains("b-1"),
+        "{denied:?}"
+    );
+
+    // Lists
+    assert_eq!(
+        list(api, "a-reader", "/v1/queues", "name").await,
+        ["a-1", "a-2"]
+    );
+    assert_eq!(list(api, "b-reader", "/v1/queues", "name").await, ["b-1"]);
+    assert_eq!(
+        list(api, "a-reader", "/v1/schedules", "name").await,
+        ["a-1", "a-2"]
+    );
+    assert_eq!(
+        list(api, "a-reader", "/v1/batches", "id").await,
+        [fill("{batch}", &a)]
+    );
+    assert_eq!(
+        list(api, "a-reader", "/v1/workers", "name").await,
+        ["host@a-worker"]
+    );
+
+    // Sessions and workers
+    let (lease, heartbeat) = (
+        "POST /v1/queues/a-1/leases",
+        "POST /v1/workers/host/heartbeat",
+    );
+    let borrowed = json!({"worker": "host", "session": b["session"]});
+    assert_eq!(api.rest("a-worker", lease, borrowed).await.status, 410);
+    assert_eq!(
+        api.rest("a-worker", heartbeat, json!({"session": b["session"]}))
+            .await
+            .status,
+        410
+    );
+    let closed = api
+        .grpc("a-worker", "quorate.queue.v1.Queues/CloseSession", &[], &b)
+        .await;
+    assert!(closed.text.contains("another client"), "{closed:?}");
+    let both = json!({"session": a["session"], "leases": [a["lease"], b["lease"]]});
+    let renewed = api.rest("a-worker", heartbeat, both).await.json();
+    assert_eq!(
+        (&renewed["live"], &renewed["ended"]),
+        (&json!([a["lease"]]), &json!([b["lease"]]))
+    );
+    let impostor = json!({"worker": b["worker"], "provides": {"gpu": 1}});
+    api.rest("a-worker", lease, impostor).await.json();
+    for request in [
+        "GET /v1/workers/{worker}",
+        "POST /v1/queues/a-1/workers/{worker}/quarantine",
+    ] {
+        assert_eq!(
+            api.rest("a-operator", &fill(request, &b), Value::Null)
+                .await
+                .status,
+            404
+        );
+    }
+    assert_eq!(
+        api.get("a-worker", "/v1/workers/host").await.get("/name"),
+        "host@a-worker"
+    );
+    for queue in ["a-2", "b-2"] {
+        let lease = format!("POST /v1/queues/{queue}/leases");
+        api.rest("all-worker", &lease, json!({"worker": "shared"}))
+            .await
+            .json();
+    }
+    let shared = api.get("a-reader", "/v1/workers/shared").await;
+    assert!(
+        shared.text.contains("a-2") && !shared.text.contains("b-2"),
+        "{shared:?}"
+    );
+
+    // Settlements are independent of each other.
+    let leases = [&b["lease"], &json!("l1000000000000002a"), &a["lease"]]
+        .map(|lease| json!({"lease_id": lease}));
+    let settled = api
+        .rest(
+            "a-worker",
+            "POST /v1/leases/settle",
+            json!({"complete": leases}),
+        )
+        .await;
+    assert_eq!(settled.get("/items/0/error/code"), "forbidden");
+    assert_eq!(settled.get("/items/1/error/code"), "not_found");
+    assert_eq!(settled.json()["items"][2]["settled"], true);
+    assert_eq!(state().await, before);
+
+    // Neither an idempotency key nor a client stream leads to the response of another client.
+    let key = [("idempotency-key", "k")];
+    let first = api
+        .rest_with("a-producer", enqueue, &key, json!({"payload": 1}))
+        .await;
+    assert!(
+        api.rest_with("b-producer", enqueue, &key, json!({"payload": 1}))
+            .await
+            .is_denied()
+    );
+    let second = api
+        .rest_with("a-operator", enqueue, &key, json!({"payload": 1}))
+        .await;
+    assert_ne!(first.json(), second.json());
+    let (grpc, empty) = ([("content-type", "application/grpc")], (vec![0; 5], false));
+    let opened = api
+        .open(
+            "b-producer",
+            "POST /quorate.queue.v1.Queues/OpenStream",
+            &grpc,
+            empty,
+        )
+        .await;
+    let opened = opened
+        .into_body()
+        .collect()
+        .await
+        .unwrap()
+        .to_bytes()
+        .slice(5..);
+    let opened: quorate_proto::queue::OpenStreamResponse = prost::Message::decode(opened).unwrap();
+    let key = format!("{}/1/1", opened.stream);
+    for (client, names, is_rejected) in [("b-producer", &b, false), ("a-producer", &a, true)] {
+        let response = api
+            .grpc(
+                client,
+                "quorate.queue.v1.Queues/Enqueue",
+                &[("quorate-stream", &key)],
+                names,
+            )
+            .await;
+        assert_eq!(
+            response.text.contains("open a new one"),
+            is_rejected,
+            "{response:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_team_can_neither_read_nor_change_the_queues_of_another() {
+    attack_queue(&Api::server("work-queue")).await;
+    let server = Api::server("work-queue");
+    attack_queue(&server.sidecar("work-queue", "all-admin", &[])).await;
+}
+
+#[tokio::test]
+async fn a_node_finds_the_owners_of_leases_and_sessions_that_it_has_not_returned() {
+    let mut api = Api::server("work-queue");
+    let a = queue_objects(&api, "a").await;
+    api.restart();
+    let (heartbeat, body) = (
+        "POST /v1/workers/host/heartbeat",
+        json!({"session": a["session"], "leases": [a["lease"]]}),
+    );
+    assert_eq!(
+        api.rest("b-worker", heartbeat, body.clone()).await.status,
+        410
+    );
+    assert_eq!(
+        api.rest("a-worker", heartbeat, body).await.get("/live/0"),
+        a["lease"]
+    );
+}
+
+async fn attack_election(api: &mut Api, restarts: bool) {
+    let ((own, _), (session, token)) = (leader(api, "a").await, leader(api, "b").await);
+    if restarts {
+        api.restart();
+    }
+    let names = json!({"session": session, "election": "b-1"});
+    for (request, body) in [
+        ("DELETE /v1/sessions/{session}", Value::Null),
+        ("POST /v1/sessions/{session}/renew", Value::Null),
+        (
+            "PUT /v1/elections/a-1/candidates/other",
+            json!({"session": session}),
+        ),
+        (
+            "DELETE /v1/elections/a-1/candidates/other?session={session}",
+            Value::Null,
+        ),
+    ] {
+        let response = api.rest("a-admin", &fill(request, &names), body).await;
+        assert_eq!(response.status, 410, "{request}: {response:?}");
+    }
+    let read = api
+        .grpc(
+            "a-admin",
+            "quorate.election.v1.Elections/GetSession",
+            &[],
+            &names,
+        )
+        .await;
+    assert!(read.text.contains("another client"), "{read:?}");
+    let renewal = json!({"sessions": own, "elections": "b-1"});
+    let renewed = api
+        .grpc(
+            "a-candidate",
+            "quorate.election.v1.Elections/KeepAlive",
+            &[],
+            &renewal,
+        )
+        .await;
+    assert!(renewed.is_denied(), "{renewed:?}");
+    assert_eq!(
+        list(api, "a-reader", "/v1/elections", "election").await,
+        ["a-1"]
+    );
+    assert_eq!(
+        list(api, "b-reader", "/v1/elections", "election").await,
+        ["b-1"]
+    );
+    let renewed = api
+        .rest(
+            "b-candidate",
+            "POST /v1/elections/b-1/candidates/host/renew",
+            json!({"session": session}),
+        )
+        .await;
+    assert_eq!(renewed.json()["fencing_token"], token);
+}
+
+#[tokio::test]
+async fn a_team_cannot_use_the_sessions_of_another() {
+    attack_election(&mut Api::server("leader-election"), true).await;
+    let server = Api::server("leader-election");
+    attack_election(
+        &mut server.sidecar("leader-election", "all-admin", &[]),
+        false,
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_candidate_may_revoke_only_its_own_leadership() {
+    let api = Api::server("leader-election");
+    let body = json!({"reason": "r", "fencing_token": leader(&api, "a").await.1});
+    for (client, status) in [
+        ("all-candidate", 403),
+        ("a-worker", 403),
+        ("a-candidate", 200),
+    ] {
+        let response = api
+            .rest(client, "POST /v1/elections/a-1/revoke", body.clone())
+            .await;
+        assert_eq!(response.status, status, "{client}: {response:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_team_sees_only_its_own_fanouts() {
+    let api = Api::server("scatter-gather");
+    api.rest("all-admin", "PUT /v1/fanouts/b-1", fanout())
+        .await
+        .json();
+    assert_eq!(list(&api, "b-reader", "/v1/fanouts", "name").await, ["b-1"]);
+    assert!(!api.get("b-admin", "/route").await.text.contains("a-1"));
+}
+
+#[tokio::test]
+async fn a_sidecar_may_do_only_what_its_own_token_may() {
+    let server = Api::server("work-queue");
+    let sidecar = server.sidecar("work-queue", "a-producer", &[]);
+    for (queue, status) in [("a-1", 201), ("b-1", 403)] {
+        let enqueue = format!("POST /v1/queues/{queue}/jobs");
+        assert_eq!(
+            sidecar
+                .rest("unlisted", &enqueue, json!({"payload": 1}))
+                .await
+                .status,
+            status
+        );
+    }
+}
+
+#[test]
+fn commands_work_with_the_roles_of_their_team() {
+    let (queue, election) = (Api::server("work-queue"), Api::server("leader-election"));
+    let ends = |api: &Api, client, code, args: &[&str]| {
+        let mut command = api.command(client, args);
+        command.env(
+            "QUORATE_BLOBS",
+            format!("file://{}", api.path("blobs").display()),
+        );
+        let output = command.output().unwrap();
+        assert_eq!(
+            output.status.code(),
+            Some(code),
+            "{args:?}: {}",
+            text(&output.stderr)
+        );
+        text(&output.stderr)
+    };
+    let work_dir = queue.path("work");
+    let work = [
+        "work",
+        "a-1",
+        "--work-dir",
+        work_dir.to_str().unwrap(),
+        "--",
+        "sh",
+        "-c",
+        "echo 1 > \"$WORK_OUTPUT_DIR/file\"",
+    ];
+    let mut worker = queue.command("a-worker", &work);
+    worker.env(
+        "QUORATE_BLOBS",
+        format!("file://{}", queue.path("blobs").display()),
+    );
+    let _worker = Server::start("work", worker, queue.path("worker.log")).unwrap();
+    let file = queue.path("fanouts.json");
+    ends(
+        &queue,
+        "a-producer",
+        0,
+        &[
+            "submit",
+            "a-1",
+            "--batch",
+            "--watch",
+            "--glob",
+            file.to_str().unwrap(),
+        ],
+    );
+    let exec = ["election", "exec", "a-1", "--", "true"];
+    ends(&election, "a-candidate", 0, &exec);
+    ends(&queue, "none", 0, &["cluster", "status"]);
+    assert!(!queue.log().contains("denied") && !election.log().contains("denied"));
+
+    for (api, args) in [(&queue, &["submit", "a-1", "x"][..]), (&election, &exec)] {
+        let error = ends(api, "b-admin", 78, args);
+        assert!(error.contains("client:b-admin lacks the role"), "{error}");
+    }
+}

@@ -1,0 +1,154 @@
+//! The audit log: the lines with the target `audit` in the log of the process, which never waits for its reader.
+//!
+//! A line names the principal, its address, the operation, its object and the outcome. It contains no other part of a request.
+
+use super::Role;
+use crate::error::Error;
+use crate::service::RequestContext;
+use crate::text::on_one_line;
+use std::fmt::Display;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+use tracing::{Level, field};
+
+/// The limit on the logged denials of one client in a second, so that they do not displace other lines.
+const DENIALS_PER_SECOND_MAX: u32 = 10;
+
+/// The limit on the length of an object. Clients choose the names of workers and blobs.
+const OBJECT_CHARS_MAX: usize = 400;
+
+/// The denials of callers that have no entry in the roles file.
+static UNLISTED: Denials = Denials::new();
+
+/// Limits the rate of lines about denials.
+#[derive(Debug)]
+pub(super) struct Denials(Mutex<Second>);
+
+#[derive(Debug)]
+struct Second {
+    begin: Option<Instant>,
+    logged: u32,
+    /// The denials since the last line.
+    omitted: u64,
+}
+
+impl Denials {
+    pub(super) const fn new() -> Self {
+        Self(Mutex::new(Second {
+            begin: None,
+            logged: 0,
+            omitted: 0,
+        }))
+    }
+
+    /// Counts a denial. If it may be logged, returns how many were omitted before it.
+    fn count(&self, now: Instant) -> Option<u64> {
+        let mut second = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let has_ended = |begin| now >= begin + Duration::from_secs(1);
+        if second.begin.is_none_or(has_ended) {
+            (second.begin, second.logged) = (Some(now), 0);
+        }
+        if second.logged == DENIALS_PER_SECOND_MAX {
+            second.omitted += 1;
+            return None;
+        }
+        second.logged += 1;
+        Some(std::mem::take(&mut second.omitted))
+    }
+}
+
+/// Writes a line.
+macro_rules! log {
+    ($level:ident, $caller:expr, $operation:expr, $object:expr, $outcome:expr, $($rest:tt)*) => {
+        tracing::event!(
+            target: "audit",
+            Level::$level,
+            principal = &*$caller.principal.0,
+            from = $caller.source.map(field::display),
+            operation = $operation,
+            object = shortened($object),
+            outcome = $outcome,
+            $($rest)*
+        )
+    };
+}
+
+fn shortened(object: &dyn Display) -> String {
+    on_one_line(&format!("{:.OBJECT_CHARS_MAX$}", object.to_string()))
+}
+
+impl RequestContext {
+    /// Whether the audit log contains the operations that need this role. Others than those of operators are frequent, and are
+    /// logged only on request.
+    pub fn is_audited(role: Role) -> bool {
+        role >= Role::Operator || tracing::enabled!(target: "audit", Level::DEBUG)
+    }
+
+    /// Writes to the audit log that an operation was denied, and returns the error.
+    pub fn deny(&self, operation: &str, object: impl Display, error: Error) -> Error {
+        metrics::counter!("quorate_requests_denied_total").increment(1);
+        let permissions = self.permissions.as_ref();
+        let denials = permissions.map_or(&UNLISTED, |permissions| &permissions.denials);
+        if let Some(omitted) = denials.count(Instant::now()) {
+            let (outcome, omitted) = (error.code.as_str(), (omitted > 0).then_some(omitted));
+            log!(WARN, self, operation, &object, outcome, omitted, "denied");
+        }
+        error
+    }
+
+    /// Executes an operation that needs this role, and writes its outcome to the audit log.
+    ///
+    /// # Errors
+    /// The error of the operation.
+    pub async fn audited<T>(
+        &self,
+        operation: &str,
+        role: Role,
+        object: impl Display,
+        execute: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        // A client that disconnects cancels this future, but the operation may still be executed.
+        let mut outcome = scopeguard::guard("outcome_unknown", move |outcome| {
+            if role >= Role::Operator {
+                log!(INFO, self, operation, &object, outcome, "allowed");
+            } else {
+                log!(DEBUG, self, operation, &object, outcome, "allowed");
+            }
+        });
+        let result = execute.await;
+        *outcome = result.as_ref().map_or_else(|e| e.code.as_str(), |_| "ok");
+        result
+    }
+}
+
+#[cfg(all(test, feature = "server"))]
+mod tests {
+    use super::*;
+    use futures::FutureExt as _;
+
+    #[test]
+    fn denials_above_the_limit_are_counted_in_the_next_line() {
+        let (denials, now) = (Denials::new(), Instant::now());
+        let logged = (0..25).filter_map(|_| denials.count(now));
+        assert_eq!(Vec::from_iter(logged), [0; 10]);
+        let later = now + Duration::from_secs(1);
+        assert_eq!([(); 2].map(|()| denials.count(later)), [Some(15), Some(0)]);
+    }
+
+    #[test]
+    fn a_cancelled_operation_is_logged_on_one_short_line() {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let subscriber = tracing_subscriber::fmt()
+            .with_writer(Mutex::new(log.reopen().unwrap()))
+            .finish();
+        tracing::subscriber::with_default(subscriber, || {
+            let (caller, object) = (RequestContext::default(), "a\n".repeat(1000));
+            let never = std::future::pending::<Result<(), Error>>();
+            let purge = caller.audited("purge", Role::Operator, object, never);
+            assert_eq!(purge.now_or_never(), None);
+        });
+        let log = std::fs::read_to_string(log.path()).unwrap();
+        assert!(log.contains("outcome_unknown"), "{log}");
+        assert!(log.lines().count() == 1 && log.len() < 1000, "{log}");
+    }
+}

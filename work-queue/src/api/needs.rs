@@ -1,0 +1,218 @@
+//! The roles that each command, query and blob needs.
+#![deny(
+    clippy::wildcard_enum_match_arm,
+    reason = "each new command and query needs a decision"
+)]
+
+use crate::machine::{
+    Blob, Command, DependencyId, NewJob, ObjectId, Query, SessionId, Settle, Settlement, Subject,
+};
+use quorate_core::access::{Role, Scope};
+use quorate_core::types::Name;
+use std::fmt;
+
+/// The thing for which a role is needed.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Object<'a> {
+    Names(Scope<'a>),
+    /// The queue of a job, batch or lease. A session must belong to the caller.
+    Id(ObjectId),
+}
+
+/// A role, and the object for which a request needs it.
+pub(super) type Need<'a> = (Role, Object<'a>);
+
+pub(super) const ALL: Object<'_> = Object::Names(Scope::All);
+pub(super) const ANY: Object<'_> = Object::Names(Scope::Any);
+
+fn named(name: &Name) -> Object<'_> {
+    Object::Names(name.into())
+}
+
+impl fmt::Display for Object<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Names(names) => names.fmt(f),
+            Self::Id(ObjectId::Job(job)) => write!(f, "job {job}"),
+            Self::Id(ObjectId::Batch(batch)) => write!(f, "batch {batch}"),
+            Self::Id(ObjectId::Lease(lease)) => write!(f, "lease {lease}"),
+            Self::Id(ObjectId::Session(session)) => write!(f, "session {session}"),
+        }
+    }
+}
+
+/// Returns the role that a command needs for its main object.
+pub(super) fn of_command(command: &Command) -> Need<'_> {
+    match command {
+        Command::Enqueue { queue, .. } | Command::CreateBatch { queue, .. } => {
+            (Role::Producer, named(queue))
+        }
+        Command::CancelJob { job } | Command::RetryJob { job } | Command::SkipChild { job } => {
+            (Role::Producer, Object::Id(ObjectId::Job(*job)))
+        }
+        Command::SealBatch { batch, .. } | Command::CancelBatch { batch } => {
+            (Role::Producer, Object::Id(ObjectId::Batch(*batch)))
+        }
+        Command::Settle { then, .. } => (
+            Role::Worker,
+            then.as_ref().map_or(ANY, |then| named(&then.queue)),
+        ),
+        Command::Extend { lease, .. } | Command::Checkpoint { lease, .. } => {
+            (Role::Worker, Object::Id(ObjectId::Lease(*lease)))
+        }
+        Command::OpenSession { queue, .. } => (Role::Worker, queue.as_ref().map_or(ANY, named)),
+        Command::CloseSession { session } => {
+            (Role::Worker, Object::Id(ObjectId::Session(*session)))
+        }
+        Command::Configure { queue, .. }
+        | Command::Pause { queue }
+        | Command::Resume { queue }
+        | Command::Drain { queue }
+        | Command::Purge { queue }
+        | Command::Redrive { queue, .. }
+        | Command::QuarantineWorker { queue, .. }
+        | Command::ReleaseWorker { queue, .. } => (Role::Operator, named(queue)),
+        Command::PutSchedule { name, .. } | Command::DeleteSchedule { name } => {
+            (Role::Operator, named(name))
+        }
+        Command::DeleteQueue { queue } => (Role::Admin, named(queue)),
+        // Only the leader sends these.
+        Command::ExpireLeases { .. }
+        | Command::RevokeLeases { .. }
+        | Command::ForgetSessions { .. }
+        | Command::Evict { .. }
+        | Command::Tick { .. } => (Role::Admin, ALL),
+        #[cfg(feature = "next-level")]
+        Command::Mark { .. } => (Role::Admin, ALL),
+    }
+}
+
+/// Returns the roles that a command needs for the other objects that it names, except in its settlements.
+pub(super) fn of_parts(command: &Command) -> Vec<Need<'_>> {
+    let receiver = |queue| (Role::Producer, named(queue));
+    match command {
+        Command::Enqueue { jobs, .. } => jobs.iter().flat_map(of_job).collect(),
+        Command::CreateBatch { join, .. } => {
+            let join = join.iter();
+            join.flat_map(|(queue, job)| of_job(job).chain([receiver(queue)]))
+                .collect()
+        }
+        Command::PutSchedule { schedule, .. } => of_job(&schedule.job)
+            .chain([receiver(&schedule.queue)])
+            .collect(),
+        Command::Configure { settings, .. } => settings.dead_letter.iter().map(receiver).collect(),
+        Command::Redrive { redrive, .. } => redrive.to.iter().map(receiver).collect(),
+        Command::Settle { then, .. } => {
+            Vec::from_iter(then.as_ref().and_then(|then| of_session(then.session?)))
+        }
+        // The state machine only compares the session of these with that of the lease.
+        Command::Extend { .. } | Command::Checkpoint { .. } => Vec::new(),
+        Command::CancelJob { .. }
+        | Command::RetryJob { .. }
+        | Command::SkipChild { .. }
+        | Command::SealBatch { .. }
+        | Command::CancelBatch { .. }
+        | Command::OpenSession { .. }
+        | Command::CloseSession { .. }
+        | Command::Pause { .. }
+        | Command::Resume { .. }
+        | Command::Drain { .. }
+        | Command::Purge { .. }
+        | Command::QuarantineWorker { .. }
+        | Command::ReleaseWorker { .. }
+        | Command::DeleteSchedule { .. }
+        | Command::DeleteQueue { .. }
+        | Command::ExpireLeases { .. }
+        | Command::RevokeLeases { .. }
+        | Command::ForgetSessions { .. }
+        | Command::Evict { .. }
+        | Command::Tick { .. } => Vec::new(),
+        #[cfg(feature = "next-level")]
+        Command::Mark { .. } => Vec::new(),
+    }
+}
+
+pub(super) fn of_session(session: SessionId) -> Option<Need<'static>> {
+    (session != SessionId::NONE).then_some((Role::Worker, Object::Id(ObjectId::Session(session))))
+}
+
+/// Returns the roles that a settlement needs. The worker of a join job fetches the outputs.
+pub(super) fn of_settlement(settle: &Settle) -> impl Iterator<Item = Need<'_>> {
+    let outputs = match &settle.settlement {
+        Settlement::Complete(done) => &done.outputs[..],
+        Settlement::Fail(_) | Settlement::Release => &[],
+    };
+    let lease = (Role::Worker, Object::Id(ObjectId::Lease(settle.lease)));
+    std::iter::once(lease).chain(of_references(outputs))
+}
+
+fn of_job(job: &NewJob) -> impl Iterator<Item = Need<'_>> {
+    let batch = job
+        .batch
+        .map(|(batch, _)| (Role::Producer, Object::Id(ObjectId::Batch(batch))));
+    let dependencies = job
+        .rules()
+        .depends_on
+        .iter()
+        .map(|dependency| match dependency.id {
+            DependencyId::Job(job) => ObjectId::Job(job),
+            DependencyId::Batch(batch) => ObjectId::Batch(batch),
+        });
+    let dependencies = dependencies.map(|id| (Role::Reader, Object::Id(id)));
+    dependencies.chain(batch).chain(of_references(&job.inputs))
+}
+
+/// Returns the roles for files that a worker will fetch. URLs of other stores are the concern of the application.
+fn of_references(blobs: &[Blob]) -> impl Iterator<Item = Need<'_>> {
+    let uris = blobs.iter().map(|blob| &*blob.uri);
+    let stored = uris.filter(|uri| uri.starts_with("file://") || !uri.contains("://"));
+    stored.map(|uri| (Role::Reader, of_blob(uri)))
+}
+
+/// Returns the object to which a blob belongs.
+pub(super) fn of_blob(name: &str) -> Object<'_> {
+    // A `file:` URL has an empty segment.
+    if name.split('/').any(|part| matches!(part, "" | "." | "..")) {
+        return ALL;
+    }
+    let (first, rest) = name.split_once('/').unwrap_or((name, ""));
+    match first {
+        "jobs" => {
+            let job = rest.split('/').next().and_then(|job| job.parse().ok());
+            job.map_or(ALL, |job| Object::Id(ObjectId::Job(job)))
+        }
+        // The Rust library and `quorate submit` store files under a hash, which only their jobs contain.
+        "values" | "submitted" => ANY,
+        _ if Name::new(first).is_ok() => Object::Names(Scope::Name(first)),
+        _ => ALL,
+    }
+}
+
+/// Returns the role that a query needs. The answers about lists and workers are filtered.
+pub(super) fn of_query(query: &Query) -> Need<'_> {
+    let object = match query {
+        Query::Queue { queue: name }
+        | Query::Jobs { queue: name, .. }
+        | Query::Schedule { name }
+        | Query::Events {
+            subject: Subject::Queue(name),
+            ..
+        } => named(name),
+        Query::Job { job }
+        | Query::WaitJob { job, .. }
+        | Query::Events {
+            subject: Subject::Job(job),
+            ..
+        } => Object::Id(ObjectId::Job(*job)),
+        Query::Batch { batch }
+        | Query::WaitBatch { batch, .. }
+        | Query::BatchResults { batch, .. } => Object::Id(ObjectId::Batch(*batch)),
+        Query::Owners { .. } => ALL,
+        Query::Queues { .. }
+        | Query::Batches { .. }
+        | Query::Schedules { .. }
+        | Query::Workers { .. }
+        | Query::Worker { .. } => ANY,
+    };
+    (Role::Reader, object)
+}
