@@ -82,7 +82,9 @@ impl Limits {
             // These answers are small. The second query is the probe of an observer.
             Query::Check { .. } | Query::Elections { page_size: 1, .. } => (&self.queries, 0),
             Query::Election { .. } | Query::Elections { .. } => (&self.queries, 1),
-            Query::Session { .. } => (&self.sessions, 1),
+            Query::Session { .. } | Query::Owners { .. } | Query::LeaderOwner { .. } => {
+                (&self.sessions, 1)
+            }
             Query::History { .. } => (&self.observers, 1),
         };
         let permit = limit.acquire(answers, timeout).await;

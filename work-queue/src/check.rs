@@ -127,8 +127,10 @@ pub fn command(command: &mut Command) -> Result<(), Error> {
 /// # Errors
 /// Fails if the page is too large or the wait too long.
 pub fn query(query: &Query) -> Result<(), Error> {
-    if let Query::Worker { worker } = query {
-        text("worker", worker)?;
+    match query {
+        Query::Worker { worker } => text("worker", worker)?,
+        Query::Owners { ids } => at_most("ids", ids.len(), limits::PAGE_MAX as usize)?,
+        _ => {}
     }
     let page_size = query.page_size().unwrap_or(0);
     range("page_size", page_size, 0..=limits::PAGE_MAX.into())?;

@@ -12,5 +12,6 @@ mod election;
 mod health;
 mod logs;
 mod nodes;
+mod roles;
 mod source;
 mod support;
