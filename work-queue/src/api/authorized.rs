@@ -118,26 +118,21 @@ fn operation(command: &Command) -> &'static str {
 
 /// Returns the objects of a command for the audit log.
 fn objects(command: &Command) -> String {
-    let (_, main) = needs::of_command(command);
-    let other: &dyn std::fmt::Display = match command {
-        Command::Configure { settings, .. } => match &settings.dead_letter {
-            Some(queue) => queue,
-            None => return main.to_string(),
-        },
-        Command::Redrive { redrive, .. } if redrive.dry_run => &"dry run",
-        Command::Redrive { redrive, .. } => match &redrive.to {
-            Some(queue) => queue,
-            None => return main.to_string(),
-        },
-        Command::PutSchedule { schedule, .. } => &schedule.queue,
-        Command::QuarantineWorker { worker, .. } | Command::ReleaseWorker { worker, .. } => worker,
-        Command::Settle { settle, .. } if !settle.is_empty() => {
-            let leases = settle.iter().map(|settle| settle.lease.to_string());
-            return Vec::from_iter(leases).join(", ");
+    let other = match command {
+        Command::Configure { settings, .. } => settings.dead_letter.as_ref().map(Name::as_str),
+        Command::Redrive { redrive, .. } if redrive.dry_run => Some("dry run"),
+        Command::Redrive { redrive, .. } => redrive.to.as_ref().map(Name::as_str),
+        Command::PutSchedule { schedule, .. } => Some(schedule.queue.as_str()),
+        Command::QuarantineWorker { worker, .. } | Command::ReleaseWorker { worker, .. } => {
+            Some(&**worker)
         }
-        _ => return main.to_string(),
+        Command::Settle { settle, .. } if !settle.is_empty() => {
+            return Vec::from_iter(settle.iter().map(|it| it.lease.to_string())).join(", ");
+        }
+        _ => None,
     };
-    format!("{main}, {other}")
+    let (_, main) = needs::of_command(command);
+    other.map_or_else(|| main.to_string(), |other| format!("{main}, {other}"))
 }
 
 impl Authorized {

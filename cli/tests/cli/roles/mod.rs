@@ -121,7 +121,25 @@ impl Api {
         Self::start(&[&own, args].concat())
     }
 
+    /// Starts three nodes.
+    fn cluster(pattern: &str) -> [Self; 3] {
+        let ports = free_ports(3).unwrap();
+        let peers = [0, 1, 2]
+            .map(|n| format!("{}=127.0.0.1:{}", n + 1, ports[n]))
+            .join(",");
+        let mut nodes = ["1", "2", "3"]
+            .map(|node| Self::spawn(&["serve", pattern, "--node-id", node, "--peers", &peers]));
+        nodes.iter_mut().for_each(Self::wait_until_ready);
+        nodes
+    }
+
     fn start(args: &[&str]) -> Self {
+        let mut api = Self::spawn(args);
+        api.wait_until_ready();
+        api
+    }
+
+    fn spawn(args: &[&str]) -> Self {
         let dir = temp_dir(None, "quorate-roles-").unwrap();
         let path = |name| dir.path().join(name);
         let ports = free_ports(2).unwrap();
@@ -147,14 +165,12 @@ impl Api {
                 format!("file://{}", path("blobs").display()),
             );
         let process = Server::start(args[0], command, path("log")).unwrap();
-        let mut api = Self {
+        Self {
             process,
             address,
             ops,
             dir,
-        };
-        api.wait_until_ready();
-        api
+        }
     }
 
     /// The ops listener needs no credentials.
@@ -163,13 +179,6 @@ impl Api {
             self.process.check().unwrap();
             matches!(healthcheck::get(self.ops, "/readyz", TIMEOUT), Ok((200, _)))
         });
-    }
-
-    /// Starts the process again, which then remembers no owners.
-    fn restart(&mut self) {
-        self.process.kill().unwrap();
-        self.process.restart().unwrap();
-        self.wait_until_ready();
     }
 
     fn path(&self, name: &str) -> PathBuf {

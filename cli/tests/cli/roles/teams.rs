@@ -260,29 +260,29 @@ async fn a_team_can_neither_read_nor_change_the_queues_of_another() {
 }
 
 #[tokio::test]
-async fn a_node_finds_the_owners_of_leases_and_sessions_that_it_has_not_returned() {
-    let mut api = Api::server("work-queue");
-    let a = queue_objects(&api, "a").await;
-    api.restart();
+async fn every_node_finds_the_owners_of_leases_and_sessions() {
+    let [first, others @ ..] = Api::cluster("work-queue");
+    let a = queue_objects(&first, "a").await;
     let (heartbeat, body) = (
         "POST /v1/workers/host/heartbeat",
         json!({"session": a["session"], "leases": [a["lease"]]}),
     );
-    assert_eq!(
-        api.rest("b-worker", heartbeat, body.clone()).await.status,
-        410
-    );
-    assert_eq!(
-        api.rest("a-worker", heartbeat, body).await.get("/live/0"),
-        a["lease"]
-    );
+    for api in &others {
+        assert_eq!(
+            api.rest("b-worker", heartbeat, body.clone()).await.status,
+            410
+        );
+        assert_eq!(
+            api.rest("a-worker", heartbeat, body.clone())
+                .await
+                .get("/live/0"),
+            a["lease"]
+        );
+    }
 }
 
-async fn attack_election(api: &mut Api, restarts: bool) {
-    let ((own, _), (session, token)) = (leader(api, "a").await, leader(api, "b").await);
-    if restarts {
-        api.restart();
-    }
+/// Team a has the session `own`. Team b leads with `session` and `token`.
+async fn attack_election(api: &Api, own: &str, (session, token): (String, Value)) {
     let names = json!({"session": session, "election": "b-1"});
     for (request, body) in [
         ("DELETE /v1/sessions/{session}", Value::Null),
@@ -338,13 +338,24 @@ async fn attack_election(api: &mut Api, restarts: bool) {
 
 #[tokio::test]
 async fn a_team_cannot_use_the_sessions_of_another() {
-    attack_election(&mut Api::server("leader-election"), true).await;
-    let server = Api::server("leader-election");
-    attack_election(
-        &mut server.sidecar("leader-election", "all-admin", &[]),
-        false,
-    )
-    .await;
+    let nodes = Api::cluster("leader-election");
+    let sidecar = nodes[0].sidecar("leader-election", "all-admin", &[]);
+    let (a, b) = (leader(&nodes[0], "a").await, leader(&nodes[0], "b").await);
+    for api in &nodes {
+        attack_election(api, &a.0, b.clone()).await;
+    }
+    for (client, session) in [("a-candidate", a.0), ("b-candidate", b.0)] {
+        nodes[1]
+            .rest(
+                client,
+                &format!("DELETE /v1/sessions/{session}"),
+                Value::Null,
+            )
+            .await
+            .json();
+    }
+    let (a, b) = (leader(&sidecar, "a").await, leader(&sidecar, "b").await);
+    attack_election(&sidecar, &a.0, b).await;
 }
 
 #[tokio::test]
