@@ -349,13 +349,14 @@ impl Connection {
         let unauthorized = async {
             sleep_until(self.authorization_deadline()).await;
             if self.authorized.load(Ordering::Relaxed) {
-                self.revoked.cancelled().await;
+                std::future::pending::<()>().await;
             }
         };
         // Completes when the connection must shut down, and returns how long the shutdown may take.
         let shutting_down = async {
             tokio::select! {
                 () = unauthorized => CLOSE_MAX,
+                () = self.revoked.cancelled() => CLOSE_MAX,
                 () = stop.cancelled() => {
                     let authorized = self.authorized.load(Ordering::Relaxed);
                     if authorized { Duration::MAX } else { Duration::ZERO }
