@@ -8,8 +8,8 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quorate_work_queue::limits::PAYLOAD_BYTES_MAX;
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, Visitor};
+use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use std::error::Error;
 use std::fmt;
@@ -61,7 +61,30 @@ impl fmt::Display for BaseUrl {
 struct ItemList {
     /// The field is required, but Go writes an empty list as null.
     #[serde(deserialize_with = "Option::deserialize")]
-    items: Option<Vec<String>>,
+    items: Option<Vec<ItemName>>,
+}
+
+/// A JSON string that need not be valid Unicode, so that one such file name does not invalidate the list.
+struct ItemName(Vec<u8>);
+
+impl<'de> Deserialize<'de> for ItemName {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct NameVisitor;
+
+        impl Visitor<'_> for NameVisitor {
+            type Value = ItemName;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a string")
+            }
+
+            fn visit_bytes<E>(self, name: &[u8]) -> Result<ItemName, E> {
+                Ok(ItemName(name.to_vec()))
+            }
+        }
+
+        deserializer.deserialize_bytes(NameVisitor)
+    }
 }
 
 #[derive(Deserialize)]
@@ -89,15 +112,18 @@ impl Application {
     }
 
     /// Returns the names of all items.
-    pub(super) async fn list(&self) -> Result<Vec<String>, String> {
+    pub(super) async fn list(&self) -> Result<Vec<Vec<u8>>, String> {
         let url = format!("{}/api/v1/items", self.url);
         let list = self.get::<ItemList>(&url, LIST_BYTES_MAX).await;
         let list = list.map_err(|reason| format!("GET {url}: {reason}"))?;
-        Ok(list.items.unwrap_or_default())
+        let names = list.items.into_iter().flatten();
+        Ok(names.map(|name| name.0).collect())
     }
 
     /// Returns the data of an item, byte for byte.
-    pub(super) async fn data(&self, name: &str) -> Result<Box<RawValue>, String> {
+    pub(super) async fn data(&self, name: &[u8]) -> Result<Box<RawValue>, String> {
+        let name = std::str::from_utf8(name)
+            .map_err(|_| "the name is not valid Unicode; rename the item")?;
         // Servers resolve dots in a path, also if they are escaped.
         if matches!(name, "" | "." | "..") || name.len() > NAME_BYTES_MAX {
             return Err(format!(

@@ -37,7 +37,7 @@ enum ItemState {
 }
 
 /// The items of the last list that the source has tried to enqueue.
-type Items = HashMap<String, ItemState>;
+type Items = HashMap<Vec<u8>, ItemState>;
 
 impl Poller {
     /// Polls until the future is dropped. A problem is logged when it begins and when it ends.
@@ -61,7 +61,7 @@ impl Poller {
     async fn poll(&self, items: &mut Items, next_poll: Instant) -> Result<(), String> {
         self.check_queue().await.map_err(counted("queue"))?;
         let names = self.application.list().await.map_err(counted("list"))?;
-        let listed: HashSet<&String> = names.iter().collect();
+        let listed: HashSet<_> = names.iter().collect();
         items.retain(|name, _| listed.contains(name));
         let failed = items.iter().filter_map(|(name, state)| match state {
             ItemState::FailedAt(at) => Some((*at, name.clone())),
@@ -96,13 +96,14 @@ impl Poller {
     }
 
     /// Fetches and enqueues an item, and records the outcome. Fails only if the queue accepts no other item either.
-    async fn enqueue(&self, items: &mut Items, name: &str) -> Result<(), String> {
-        let item = format!("{name:.LOGGED_NAME_CHARS_MAX$}");
+    async fn enqueue(&self, items: &mut Items, name: &[u8]) -> Result<(), String> {
+        let text = String::from_utf8_lossy(name);
+        let item = format!("{text:.LOGGED_NAME_CHARS_MAX$}");
         let window_ms = u64::try_from(self.dedupe_window.as_millis()).unwrap_or(u64::MAX);
         let enqueued = match self.application.data(name).await {
             Ok(data) => {
                 let job = self.cluster.job(self.queue.as_str(), &data);
-                let job = job.label("item", name).dedupe_key(&format!("item:{name}"));
+                let job = job.label("item", &text).dedupe_key(&format!("item:{text}"));
                 match job.dedupe(Dedupe::WindowMs(window_ms)).enqueue().await {
                     Err(error) if !matches!(error.code, Code::TooLarge | Code::InvalidArgument) => {
                         return Err(error.to_string()).map_err(counted("queue"));

@@ -205,6 +205,17 @@ fn a_bad_item_is_logged_once_and_retried_and_does_not_stop_the_others() {
 }
 
 #[test]
+fn a_name_that_is_not_unicode_does_not_invalidate_the_list() {
+    let (dev, application) = (Dev::start(), Application::start());
+    dev.ends(0, &["queue", "set", "q"]);
+    application.item("last", &Value::Null);
+    application.body("", r#"{"items":["a\udcff","b\ud800","last"]}"#);
+    let _source = application.source(&dev, "log", &[]);
+    expect_items(&dev, &["last"]);
+    assert_eq!(log(&dev, "log").matches("not valid Unicode").count(), 2);
+}
+
+#[test]
 fn a_source_continues_after_bad_lists_and_a_full_queue() {
     let (dev, application) = (Dev::start(), Application::start());
     dev.ends(0, &["queue", "set", "q", "--max-jobs", "2"]);
