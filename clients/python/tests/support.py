@@ -52,7 +52,7 @@ def free_addresses(count: int) -> list[str]:
 def api(server: str, method: str, path: str, body: object = None) -> Any:
     """Sends a request without the package."""
     with closing(http.client.HTTPConnection(server, timeout=TIMEOUT)) as connection:
-        data = None if body is None else json.dumps(body)
+        data = body if body is None or isinstance(body, bytes) else json.dumps(body)
         connection.request(method, path, data, {"Content-Type": "application/json"})
         response = connection.getresponse()
         text = response.read()

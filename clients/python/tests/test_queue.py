@@ -47,6 +47,8 @@ class QueueTest(Test):
             quorate.Queue("q", free_addresses(2), timeout=0.2).enqueue(1)
         with self.assertRaises(ValueError):
             quorate.Queue("q", "localhost")
+        for payloads in "ab", b"ab", {"a": 1}:
+            self.assertRaises(TypeError, self.queue.enqueue_many, payloads)
         api(self.server, "PUT", "/v1/queues/q", {"max_jobs": 2})
         job_id, _ = self.queue.enqueue_many([1, 2])
         with self.assertRaises(quorate.OverQuota):

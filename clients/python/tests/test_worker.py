@@ -31,6 +31,11 @@ work.run()
 """
 
 
+class Unprintable:
+    def __str__(self) -> str:
+        raise KeyError("no text")
+
+
 class WorkerTest(Test):
     def setUp(self) -> None:
         super().setUp()
@@ -46,6 +51,14 @@ class WorkerTest(Test):
             match job.payload:
                 case "retry" if job.attempt < 3:
                     raise quorate.Retry(delay=0.01)
+                case "text delay":
+                    raise quorate.Retry(delay="30")  # type: ignore[arg-type]
+                case "long delay":
+                    raise quorate.Retry(delay=1e308)
+                case "unprintable":
+                    raise quorate.Dead(Unprintable())
+                case "untraceable":
+                    raise SyntaxError("", ("file", 1, "column", 7))  # type: ignore[arg-type]
                 case "dead":
                     raise quorate.Dead("no attempt can succeed")
                 case "error":
@@ -70,6 +83,10 @@ class WorkerTest(Test):
             for payload, attempts, error in [
                 ("dead", 5, "dead: no attempt can succeed"),
                 ("error", 1, r"ValueError: bad \? text"),
+                ("text delay", 1, "TypeError: the delay is a str"),
+                ("long delay", 1, "OverflowError"),
+                ("unprintable", 1, "no text"),
+                ("untraceable", 1, "SyntaxError"),
                 ("exit", 1, "SystemExit"),
                 ("set", 1, "not JSON serializable"),
                 ("large", 1, "65536"),
@@ -167,6 +184,25 @@ class WorkerTest(Test):
         self.assertEqual(work(quorate.Job(1)), 7)
         with self.assertRaisesRegex(quorate.Rejected, "lease_ms"):
             self.queue.worker(lease=0.1)(work).run()
+        with self.assertRaisesRegex(quorate.Rejected, "lease_ms"), self.queue.worker(lease=0.1)(work):
+            job_id = "the block has run"
+        self.assertEqual(self.queue.status(job_id).result, 7)
+
+    def test_a_stop_before_a_run_ends_only_that_run(self) -> None:
+        work, job_id = self.queue.worker()(lambda job: 7), self.queue.enqueue(1)
+        work.stop()
+        with work, self.assertRaises(TimeoutError):
+            self.queue.wait(job_id, 0.3)
+        with work:
+            self.assertEqual(self.queue.wait(job_id, TIMEOUT), 7)
+
+    def test_a_cancellation_discards_the_result(self) -> None:
+        def work(job: quorate.Job) -> int:
+            self.queue.cancel(job.id)
+            return 7
+
+        with self.queue.worker()(work), self.assertRaisesRegex(quorate.JobFailed, "cancelled"):
+            self.queue.wait(self.queue.enqueue(1), TIMEOUT)
 
     def test_sigterm_finishes_a_short_job_and_releases_a_long_one(self) -> None:
         worker = self.python("-c", WORKER, "30", QUORATE_SERVERS=self.server)

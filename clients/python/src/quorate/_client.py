@@ -1,9 +1,8 @@
 """HTTP requests to a cluster, with failover and retries."""
 
-import base64
 import http.client
-import json
 import logging
+import math
 import os
 import random
 import selectors
@@ -12,13 +11,14 @@ import ssl
 import time
 import uuid
 import weakref
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import SplitResult, quote, urlsplit
 
 from ._errors import NotFound, OutcomeUnknown, OverQuota, QuorateError, Rejected, Unavailable
+from ._json import from_json, to_json
 from ._lease import now
 
 log = logging.getLogger("quorate")
@@ -27,6 +27,8 @@ log = logging.getLogger("quorate")
 TIMEOUT_MAX = 1800.0
 # A healthy server responds within this time, however short a lease is.
 RENEWAL_TIMEOUT_MIN = 1.0
+# The time for the response to a long poll that ends with the timeout of its caller.
+OVERTIME = 0.25
 # A server closes a connection after 30 idle seconds.
 IDLE_MAX = 20.0
 # The limits of the pause between two rounds over all servers.
@@ -50,21 +52,14 @@ def default_name() -> str:
     return f"{host.strip('-')[:100] or 'host'}-{os.getpid()}"
 
 
-def to_json(value: object) -> bytes:
-    return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
+def new_key() -> str:
+    """Returns an idempotency key."""
+    return uuid.uuid4().hex
 
 
-def pack(field: str, value: object) -> dict[str, object]:
-    """Returns the field for a payload, a result or a checkpoint."""
-    if isinstance(value, bytes):
-        return {f"{field}_base64": base64.b64encode(value).decode()}
-    return {field: value}
-
-
-def unpack(field: str, document: Mapping[str, Any]) -> Any:
-    """Reverses `pack`."""
-    encoded = document.get(f"{field}_base64")
-    return document.get(field) if encoded is None else base64.b64decode(encoded)
+def cutoff_for(end: float) -> float:
+    """Returns the time at which a wait until `end` abandons its requests. Even the shortest wait gets a response."""
+    return max(end + OVERTIME, now() + RENEWAL_TIMEOUT_MIN)
 
 
 class Outage:
@@ -158,23 +153,25 @@ class Client:
         path: str,
         body: object = None,
         *,
-        once: bool = False,
+        key: str | None = None,
         wait: float = 0.0,
         timeout: float | None = None,
+        cutoff: float = math.inf,
         one_round: bool = False,
     ) -> Response:
         """Sends a request to one server after the other, until one responds or `timeout` has passed.
 
-        `once` adds an idempotency key, and reports an uncertain attempt as `OutcomeUnknown`. Without it, the request
-        must be safe to repeat. `wait` is the additional time for which the server may hold the request. `one_round`
-        tries each server at most once.
+        A `body` of bytes is already JSON. With an idempotency `key`, an uncertain attempt is reported as
+        `OutcomeUnknown`. Without one, the request must be safe to repeat. `wait` is the additional time for which the
+        server may hold the request. The call ends at the time `cutoff` at the latest. `one_round` tries each server at
+        most once.
         """
-        data = None if body is None else to_json(body)
+        data = body if body is None or isinstance(body, bytes) else to_json(body)
         headers = {} if data is None else {"Content-Type": "application/json"}
-        if once:
-            headers["Idempotency-Key"] = uuid.uuid4().hex
+        if key:
+            headers["Idempotency-Key"] = key
         timeout = self._timeout if timeout is None else timeout
-        end = now() + wait + timeout
+        end = min(now() + wait + timeout, cutoff)
         # A server that hangs leaves time for the others.
         attempt_timeout = timeout / 3
         pause, attempts, is_uncertain = PAUSE_MIN, 0, False
@@ -198,7 +195,7 @@ class Client:
                 pause, attempt_timeout = min(2 * pause, PAUSE_MAX), 2 * attempt_timeout
             if now() >= end:
                 break
-        if once and is_uncertain:
+        if key and is_uncertain:
             # No later error proves that the uncertain attempt has no effect.
             raise OutcomeUnknown(f"the request may have been executed: {error}", "outcome_unknown")
         if isinstance(error, OutcomeUnknown):
@@ -227,11 +224,11 @@ class Client:
             raise
         self._idle.append(_IdleConnection(connection, server, os.getpid(), now()))
         try:
-            document = {} if response.status == 204 else json.loads(text)
+            document = {} if response.status == 204 else from_json(text)
             if 200 <= response.status < 300:
                 return document
             outcome, code, detail = document["outcome"], document["code"], document["detail"]
-        except (ValueError, KeyError, TypeError) as error:
+        except (ValueError, LookupError, TypeError, RecursionError) as error:
             raise OutcomeUnknown(
                 f"{url} returned status {response.status} and {text[:200]!r}; check that it is a server of Quorate"
             ) from error

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ._client import Client, Outage, default_name, log, segment
+from ._client import Client, Outage, Response, cutoff_for, default_name, log, segment
 from ._errors import LeadershipLost, QuorateError, Rejected, Unavailable
 from ._lease import Lease, now
 
@@ -16,6 +16,8 @@ from ._lease import Lease, now
 RENEWAL_SECONDS = 1.0
 # The pause after a request that has failed.
 RETRY_SECONDS = 0.1
+# The time for which a campaign waits for the end of its session after its timeout.
+CLOSE_SECONDS = 0.5
 # A transfer ends the guard, but the lease is renewed until the leader has finished its work.
 TRANSFERRED = "it is being transferred"
 
@@ -30,28 +32,32 @@ class Leader:
 
 
 class _Candidacy:
-    """The requests of one session."""
+    """The requests of one session. All but the one that closes it end at the time `cutoff` at the latest."""
 
-    def __init__(self, client: Client, election: str, candidate: str, ttl: float) -> None:
+    def __init__(self, client: Client, election: str, candidate: str, ttl: float, cutoff: float) -> None:
         self.client, self.election, self.candidate = client, election, candidate
+        self.cutoff = cutoff
         self.interval = min(ttl / 4, RENEWAL_SECONDS)
         self._timeout = client.renewal_timeout(ttl)
         self._path = f"elections/{segment(election)}/candidates/{segment(candidate)}"
         request = {"ttl_ms": round(ttl * 1000), "election": election}
-        self._session: str = client.call("POST", "sessions", request, timeout=self._timeout).body["session"]
+        self._session: str = self._call("POST", "sessions", request).body["session"]
+
+    def _call(self, method: str, path: str, body: object = None, wait: float = 0) -> Response:
+        return self.client.call(method, path, body, wait=wait, timeout=self._timeout, cutoff=self.cutoff)
 
     def join(self, priority: int, metadata: str) -> None:
         request = {"session": self._session, "priority": priority, "metadata": metadata}
-        self.client.call("PUT", self._path, request, timeout=self._timeout)
+        self._call("PUT", self._path, request)
 
     def renew(self) -> tuple[Any, float]:
         """Returns the state of the election, and the time until which this candidate may act as leader."""
-        state, sent = self.client.call("POST", f"{self._path}/renew", {"session": self._session}, timeout=self._timeout)
+        state, sent = self._call("POST", f"{self._path}/renew", {"session": self._session})
         return state, sent + (state["valid_for_ms"] / 1000 if state["self"] == "leader" else 0)
 
     def wait_for_change(self, revision: int, wait: float) -> None:
         path = f"elections/{segment(self.election)}?after_revision={revision}&wait_ms={math.ceil(wait * 1000)}"
-        self.client.call("GET", path, wait=wait, timeout=self._timeout)
+        self._call("GET", path, wait=wait)
 
     def close(self) -> None:
         try:
@@ -70,7 +76,7 @@ class Guard:
         self.fencing_token = fencing_token
         """A number that is higher than that of every earlier leadership of the election."""
         self._candidacy = candidacy
-        self._lease: Lease[str] = Lease(until, "its lease has expired")
+        self._lease: Lease[str] = Lease(until, "its lease has expired", "it belongs to the parent of this process")
         self._closed = threading.Event()
         threading.Thread(target=self._renew, name=f"quorate-{candidacy.election}", daemon=True).start()
 
@@ -96,6 +102,8 @@ class Guard:
 
     def close(self) -> None:
         """Ends the leadership, so that another candidate leads at once. Stop all work that depends on it first."""
+        if self._lease.is_forked:
+            return
         # The guard is invalid before the request is sent, whose outcome may remain unknown.
         self._lease.end("the guard is closed")
         if not self._closed.is_set():
@@ -174,18 +182,19 @@ class Election:
         """
         candidate = candidate or default_name()
         end = now() + (math.inf if timeout is None else timeout)
-        outage = Outage(f"election {self.name}")
+        outage, cutoff = Outage(f"election {self.name}"), cutoff_for(end)
         candidacy, must_join, problem = None, True, "another candidate leads"
         try:
             while True:
                 try:
                     if candidacy is None:
-                        candidacy, must_join = _Candidacy(self._client, self.name, candidate, ttl), True
+                        candidacy, must_join = _Candidacy(self._client, self.name, candidate, ttl, cutoff), True
                     if must_join:
                         candidacy.join(priority, metadata)
                     state, until = candidacy.renew()
                     outage.succeeded()
                     if now() < until:
+                        candidacy.cutoff = math.inf
                         return Guard(candidacy, state["fencing_token"], until)
                     # A candidate whose leadership was revoked is not elected until it campaigns again.
                     must_join = any(c["id"] == candidate and c["passed_over"] for c in state["candidates"])
@@ -205,5 +214,7 @@ class Election:
                     raise TimeoutError(f"{candidate} was not elected in {self.name} within {timeout} s: {problem}")
         except BaseException:
             if candidacy:
-                candidacy.close()
+                closing = threading.Thread(target=candidacy.close, name=f"quorate-{self.name}", daemon=True)
+                closing.start()
+                closing.join(CLOSE_SECONDS if now() >= end else None)
             raise

@@ -1,8 +1,9 @@
 """The exceptions of the package. The class of a failed request states whether it may have been executed."""
 
+import math
 from typing import Literal
 
-CancelReason = Literal["cancelled", "revoked", "expired", "shutdown"]
+CancelReason = Literal["cancelled", "revoked", "expired", "shutdown", "forked"]
 
 
 class QuorateError(Exception):
@@ -53,6 +54,10 @@ class Retry(Exception):
     """Raised by a handler to return its job to the queue for `delay` seconds, without a failed attempt."""
 
     def __init__(self, message: str = "", *, delay: float = 1.0) -> None:
+        if not isinstance(delay, (int, float)):
+            raise TypeError(f"the delay is a {type(delay).__name__}; use a number of seconds")
+        if not math.isfinite(delay):
+            raise ValueError("the delay is not finite; use a number of seconds")
         super().__init__(message)
         self.delay = delay
 

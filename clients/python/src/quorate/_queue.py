@@ -7,8 +7,9 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from typing import Any, Literal, TypeVar
 
-from ._client import Client, pack, segment, unpack
-from ._errors import JobFailed
+from ._client import Client, cutoff_for, new_key, segment
+from ._errors import JobFailed, Unavailable
+from ._json import pack, unpack
 from ._lease import now
 from ._worker import Job, Options, Resources, Worker
 
@@ -112,11 +113,13 @@ class Queue:
 
     def enqueue_many(self, payloads: Iterable[object]) -> list[str]:
         """Stores up to 1,000 jobs, all or none, and returns their IDs."""
+        if isinstance(payloads, (str, bytes, bytearray, Mapping)):
+            raise TypeError(f"payloads is a {type(payloads).__name__}; pass a list, or call enqueue for one payload")
         jobs = [pack("payload", payload) for payload in payloads]
         return self._add({"jobs": jobs}) if jobs else []
 
     def _add(self, body: object) -> list[str]:
-        response = self._client.call("POST", f"queues/{segment(self.name)}/jobs", body, once=True)
+        response = self._client.call("POST", f"queues/{segment(self.name)}/jobs", body, key=new_key())
         return [job["id"] for job in response.body["jobs"]]
 
     def status(self, job_id: str) -> JobStatus:
@@ -129,10 +132,16 @@ class Queue:
         Raises `JobFailed` if the job is dead or cancelled, and `TimeoutError` after `timeout` seconds.
         """
         end = now() + (math.inf if timeout is None else timeout)
+        cutoff = cutoff_for(end)
         while True:
             wait = max(0, min(end - now(), WAIT_MAX))
             path = f"jobs/{segment(job_id)}?wait_ms={math.ceil(wait * 1000)}"
-            job = _status(self._client.call("GET", path, wait=wait).body)
+            try:
+                job = _status(self._client.call("GET", path, wait=wait, cutoff=cutoff).body)
+            except Unavailable as error:
+                if now() < end:
+                    raise
+                raise TimeoutError(f"the state of job {job_id} is unknown after {timeout} s: {error}") from error
             if job.state == "completed":
                 return job.result
             summary = f"job {job.id} is {job.state}"
@@ -143,7 +152,7 @@ class Queue:
 
     def cancel(self, job_id: str) -> None:
         """Cancels a job. If it is running, `Job.check` raises `Cancelled` in its handler."""
-        self._client.call("POST", f"jobs/{segment(job_id)}/cancel", {}, once=True)
+        self._client.call("POST", f"jobs/{segment(job_id)}/cancel", {}, key=new_key())
 
     def worker(
         self,

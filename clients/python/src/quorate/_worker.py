@@ -1,29 +1,35 @@
 """Runs a handler for each job of a queue.
 
 One thread requests jobs while slots are free, one thread for each slot runs the handler and settles its lease, one
-sends heartbeats, and one sends progress. A lease is released only after its handler has returned.
+starts heartbeats, and one sends progress. A lease is released only after its handler has returned.
 """
 
 import inspect
 import math
-import signal
+import os
+import sys
 import threading
 import traceback
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from queue import SimpleQueue
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, NoReturn, TypeVar
 
-from ._client import Client, Outage, default_name, log, pack, segment, to_json, unpack
-from ._errors import Cancelled, CancelReason, Dead, QuorateError, Rejected, Retry
+from ._client import Client, Outage, Response, cutoff_for, default_name, log, new_key, segment
+from ._errors import Cancelled, CancelReason, Dead, OverQuota, QuorateError, Rejected, Retry
+from ._json import pack, to_json, unpack
 from ._lease import Lease, now
+from ._signals import first_signal
 
 Result = TypeVar("Result")
 Resources = Mapping[str, int | str | Sequence[str]]
 
 # The part of a lease that its holder may use, because clocks can differ in their rates by 1%.
 VALID_PART = 0.99
+# The shortest lease that the queue grants.
+LEASE_MIN = 0.5
 # A request for jobs is never interrupted, because its leases would be lost. It is short, so that a shutdown is fast.
 POLL_SECONDS = 1.0
 # The longest time between two heartbeats, which also deliver cancellations, and between two reports of progress.
@@ -51,7 +57,7 @@ class Job:
     """The last value of `save_checkpoint`, also from an earlier attempt. None if there is none."""
 
     def __post_init__(self) -> None:
-        self._lease: Lease[CancelReason] = Lease(math.inf, "expired")
+        self._lease: Lease[CancelReason] = Lease(math.inf, "expired", "forked")
         self._progress: dict[str, object] | None = None
         self._save: Callable[[object], None] = lambda _: None
 
@@ -71,7 +77,7 @@ class Job:
         self._progress = {"done": float(done), "total": float(total), "unit": _text(unit), "message": _text(message)}
 
     def save_checkpoint(self, data: object) -> None:
-        """Stores a JSON value for the next attempt. Raises `Cancelled` if the lease has ended."""
+        """Stores a JSON value for the next attempt. During an outage, this retries until it raises `Cancelled`."""
         self._save(data)
         self.checkpoint = data
 
@@ -96,6 +102,8 @@ class _Attempt:
     session: str
     seconds: float
     reported: object = None
+    # The reason why the handler cannot receive the job.
+    error: ValueError | None = None
 
 
 def _text(text: str) -> str:
@@ -112,6 +120,15 @@ def _failure(error: BaseException) -> dict[str, object]:
     }
 
 
+def _exit_child(error: BaseException | None) -> NoReturn:
+    """Ends a forked process that has left its handler, because only the parent may settle the job."""
+    if isinstance(error, SystemExit) and isinstance(error.code, int | None):
+        os._exit(error.code or 0)
+    if error:
+        traceback.print_exception(error)
+    os._exit(1 if error else 0)
+
+
 class Worker(Generic[Result]):
     """The result of the decorator `Queue.worker`. `run` runs it in the foreground, and `with` in the background."""
 
@@ -120,6 +137,7 @@ class Worker(Generic[Result]):
             raise TypeError("a handler cannot be async; write a function that calls asyncio.run")
         self._handler, self._options = handler, options
         self._engine: _Engine | None = None
+        self._must_stop = False
 
     def __call__(self, job: Job) -> Result:
         """Calls the handler directly, for unit tests."""
@@ -130,46 +148,52 @@ class Worker(Generic[Result]):
 
         Raises `Rejected` if the cluster rejects the first request, for example because of a wrong token.
         """
-        is_main = threading.current_thread() is threading.main_thread()
-        previous = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM) if is_main}
-        is_signaled = False
-
-        def restore() -> None:
-            for number, handler in previous.items():
-                signal.signal(number, handler)
-
-        def on_signal(*_: object) -> None:
-            # A signal handler must not take a lock, which the interrupted code may hold.
-            nonlocal is_signaled
-            is_signaled = True
-            restore()
-
-        try:
-            for number in previous:
-                signal.signal(number, on_signal)
-            with self:
-                while not is_signaled and self._engine and not self._engine.stopping.wait(0.1):
+        with first_signal() as is_signaled:
+            engine = self._start()
+            try:
+                while not is_signaled() and not engine.stopping.wait(0.1):
                     pass
-        finally:
-            restore()
+            finally:
+                self.__exit__()
 
     def stop(self) -> None:
-        """Begins a shutdown, and returns at once. Any thread can call this, also a handler."""
-        if engine := self._engine:
+        """Begins a shutdown, and returns at once. Any thread can call this, also a handler.
+
+        If the worker is not running, its next run ends at once.
+        """
+        self._must_stop = True
+        if engine := self._own_engine():
             engine.stop()
 
     def __enter__(self) -> "Worker[Result]":
-        if self._engine:
-            raise RuntimeError("the worker is already running")
-        self._engine = _Engine(self._handler, self._options)
+        engine = self._start()
+        try:
+            engine.wait_for_first_request()
+        except BaseException:
+            self.__exit__()
+            raise
         return self
 
     def __exit__(self, *_: object) -> None:
-        assert self._engine
         try:
-            self._engine.shut_down()
+            if engine := self._own_engine():
+                engine.shut_down()
         finally:
-            self._engine = None
+            self._engine, self._must_stop = None, False
+
+    def _own_engine(self) -> "_Engine | None":
+        """A forked process has a copy of the engine, but not its threads."""
+        engine = self._engine
+        return engine if engine and engine.process == os.getpid() else None
+
+    def _start(self) -> "_Engine":
+        if self._own_engine():
+            raise RuntimeError("the worker is already running")
+        engine = self._engine = _Engine(self._handler, self._options)
+        if self._must_stop:
+            engine.stop()
+        engine.start()
+        return engine
 
 
 class _Engine:
@@ -183,7 +207,13 @@ class _Engine:
             "lease_ms": options.lease and round(options.lease * 1000),
             "provides": dict(options.provides or {}),
         }
+        # An attempt takes at most a third of this time, so that it is repeated before its leases expire.
+        self._opening_timeout = self._client.renewal_timeout(2 * (options.lease or math.inf))
+        # The request that opens a session and its idempotency key, until its response arrives.
+        self._opening: tuple[object, str | None] | None = None
         self._session: str | None = None
+        self.process = os.getpid()
+        self._has_requested = threading.Event()
         self._error: BaseException | None = None
         self.stopping = threading.Event()
         self._stopped = threading.Event()
@@ -192,9 +222,20 @@ class _Engine:
         self._attempts: set[_Attempt] = set()
         self._is_polling = True
         self._ready: SimpleQueue[_Attempt | None] = SimpleQueue()
+
+    def start(self) -> None:
         for task in [self._work] * self._slots + [self._keep_alive, self._report_progress, self._poll]:
-            # A handler that ignores a shutdown must not keep the process alive.
-            threading.Thread(target=self._run, args=[task], name=f"quorate-{self._queue}", daemon=True).start()
+            self._spawn(task)
+
+    def wait_for_first_request(self) -> None:
+        """Raises the error with which it is rejected, but does not wait for the end of an outage."""
+        self._has_requested.wait()
+        if self._error:
+            raise self._error
+
+    def _spawn(self, task: Callable[[], None]) -> None:
+        # A handler that ignores a shutdown must not keep the process alive.
+        threading.Thread(target=self._run, args=[task], name=f"quorate-{self._queue}", daemon=True).start()
 
     def _run(self, task: Callable[[], None]) -> None:
         try:
@@ -207,6 +248,7 @@ class _Engine:
     def stop(self) -> None:
         with self._changed:
             self.stopping.set()
+            self._has_requested.set()
             self._changed.notify_all()
 
     def shut_down(self) -> None:
@@ -243,6 +285,7 @@ class _Engine:
                 try:
                     self._lease_jobs(free)
                     outage.succeeded()
+                    self._has_requested.set()
                     is_accepted = True
                 except QuorateError as error:
                     if error.code == "session_expired":
@@ -252,6 +295,7 @@ class _Engine:
                     if isinstance(error, Rejected) and not is_accepted:
                         raise
                     outage.failed(error)
+                    self._has_requested.set()
                     self.stopping.wait(RETRY_SECONDS)
         finally:
             with self._changed:
@@ -265,12 +309,15 @@ class _Engine:
             return 0 if self.stopping.is_set() else self._slots - len(self._attempts)
 
     def _lease_jobs(self, count: int) -> None:
-        # A request without a wait opens a session. If a later response is lost, the heartbeats of this session show
-        # that its leases have not arrived, so that they do not count as attempts.
-        wait = POLL_SECONDS if self._session else 0
-        request = self._request | {"session": self._session, "max": count, "wait_ms": round(wait * 1000)}
+        request = self._request | {"session": self._session, "max": count}
         path = f"queues/{segment(self._queue)}/leases"
-        response, sent = self._client.call("POST", path, request, wait=wait, one_round=True)
+        if self._session:
+            # If the response is lost, the heartbeats of the session show that its leases have not arrived, so that
+            # they do not count as attempts.
+            request["wait_ms"] = round(POLL_SECONDS * 1000)
+            response, sent = self._client.call("POST", path, request, wait=POLL_SECONDS, one_round=True)
+        else:
+            response, sent = self._open_session(path, request)
         self._session = response["session"] or self._session
         attempts = [self._accept(lease, response["session"], sent) for lease in response["leases"]]
         with self._changed:
@@ -278,57 +325,95 @@ class _Engine:
             self._changed.notify_all()
         # The time that the request has waited counts toward its leases.
         if any(now() - sent > attempt.seconds / 4 for attempt in attempts):
-            self._heartbeat()
+            self._heartbeat(response["session"])
         for attempt in attempts:
             if self.stopping.is_set():
                 attempt.job._lease.end("shutdown")
             self._ready.put(attempt)
 
+    def _open_session(self, path: str, request: object) -> Response:
+        """Requests jobs without a session. The same request is repeated, so that the worker learns of each lease."""
+        request, key = self._opening = self._opening or (request, new_key())
+        try:
+            response = self._client.call("POST", path, request, key=key, timeout=self._opening_timeout, one_round=True)
+        except OverQuota:
+            # A cluster that cannot store another key still needs workers.
+            self._opening = request, None
+            raise
+        except Rejected:
+            self._opening = None
+            raise
+        self._opening = None
+        return response
+
     def _accept(self, lease: Mapping[str, Any], session: str, sent: float) -> _Attempt:
         job = Job(
-            payload=unpack("payload", lease),
+            payload=None,
             id=lease["job_id"],
             attempt=lease["attempt"],
             fencing_token=lease["fencing_token"],
             labels=lease["labels"],
-            checkpoint=unpack("checkpoint", lease),
         )
-        attempt = _Attempt(job, lease["lease_id"], session, lease["deadline_ms"] / 1000)
-        job._lease = Lease(sent + attempt.seconds * VALID_PART, "expired")
+        attempt = _Attempt(job, lease["lease_id"], session, lease["deadline_ms"] / 1000 or LEASE_MIN)
+        try:
+            job.payload, job.checkpoint = unpack("payload", lease), unpack("checkpoint", lease)
+        except ValueError as error:
+            attempt.error = error
+        job._lease = Lease(sent + attempt.seconds * VALID_PART, "expired", "forked")
+        if not lease["deadline_ms"]:
+            # A stored response does not state the duration, so the lease is released without a run of the handler.
+            job._lease.end("expired")
         job._save = lambda data: self._save_checkpoint(attempt, data)
         return attempt
 
     def _work(self) -> None:
         while attempt := self._ready.get():
             try:
-                self._settle(attempt, *self._execute(attempt.job))
+                self._settle(attempt, *self._execute(attempt))
             finally:
                 with self._changed:
                     self._attempts.remove(attempt)
                     self._changed.notify_all()
 
-    def _execute(self, job: Job) -> tuple[str, dict[str, object]]:
-        """Runs the handler, and returns the route and the body of the settlement."""
+    def _execute(self, attempt: _Attempt) -> tuple[str, object]:
+        """Returns the route and the body of the settlement. This raises no exception, whatever the handler does."""
+        job = attempt.job
+        try:
+            if attempt.error:
+                raise attempt.error
+            route, body = self._outcome(job)
+            # A result that is not JSON fails the attempt.
+            return route, to_json(body)
+        except BaseException as error:
+            # Even the conversion of an exception to a text can fail.
+            with suppress(BaseException):
+                log.exception("attempt %d of job %s failed", job.attempt, job.id)
+            with suppress(BaseException):
+                return "fail", _failure(error)
+            return "fail", {"error": _text(type(error).__name__)}
+
+    def _call_handler(self, job: Job) -> object:
+        try:
+            return self._handler(job)
+        finally:
+            if self.process != os.getpid():
+                _exit_child(sys.exc_info()[1])
+
+    def _outcome(self, job: Job) -> tuple[str, dict[str, object]]:
         try:
             job.check()
-            completion = pack("result", self._handler(job))
-            # A result that is not JSON fails the attempt.
-            to_json(completion)
-            return "complete", completion
+            return "complete", pack("result", self._call_handler(job))
         except Cancelled as cancelled:
             log.info("job %s has stopped: %s", job.id, cancelled.reason)
             # A release would not count the attempt of a job that has stalled.
             return ("fail", {"error": "the lease was revoked"}) if cancelled.reason == "revoked" else ("release", {})
         except Retry as retry:
             log.info("job %s returns to the queue: %s", job.id, retry)
-            delay_ms = round(retry.delay * 1000) if 0 < retry.delay < math.inf else 0
+            delay_ms = max(0, round(retry.delay * 1000))
             return "fail", _failure(retry) | {"uncounted": True, "delay_ms": delay_ms}
         except Dead as dead:
             log.warning("job %s is dead: %s", job.id, dead)
             return "fail", _failure(dead) | {"retry": False}
-        except BaseException as error:
-            log.exception("attempt %d of job %s failed", job.attempt, job.id)
-            return "fail", _failure(error)
 
     def _settle(self, attempt: _Attempt, route: str, body: object) -> None:
         """Records the outcome of an attempt, however long the cluster is unavailable."""
@@ -349,14 +434,24 @@ class _Engine:
                 self._stopped.wait(RETRY_SECONDS)
 
     def _save_checkpoint(self, attempt: _Attempt, data: object) -> None:
-        try:
-            # With the idempotency key, a late copy cannot replace a newer checkpoint.
-            self._client.call("POST", f"leases/{attempt.lease_id}/checkpoint", {"data": data}, once=True)
-        except Rejected as error:
-            if error.code not in ("lease_expired", "stale_fencing_token", "already_settled", "not_found"):
-                raise
-            attempt.job._lease.end("revoked")
-            attempt.job.check()
+        job, outage = attempt.job, Outage(f"the checkpoint of job {attempt.job.id}")
+        if job._lease.is_forked:
+            raise Cancelled("forked")
+        # With the idempotency key, a late copy cannot replace a newer checkpoint.
+        path, body, key = f"leases/{attempt.lease_id}/checkpoint", to_json({"data": data}), new_key()
+        while True:
+            try:
+                # A handler that is cancelled by a shutdown can still save a last checkpoint.
+                self._client.call("POST", path, body, key=key, cutoff=cutoff_for(now() + job._lease.remaining()))
+                return outage.succeeded()
+            except QuorateError as error:
+                if error.code in ("lease_expired", "stale_fencing_token", "already_settled", "not_found"):
+                    job._lease.end("revoked")
+                elif isinstance(error, (Rejected, OverQuota)) and error.code != "unauthenticated":
+                    raise
+                else:
+                    outage.failed(error)
+            job.sleep(RETRY_SECONDS)
 
     def _keep_alive(self) -> None:
         last = now()
@@ -367,29 +462,27 @@ class _Engine:
                     self._changed.wait(left)
                     continue
             last = now()
-            self._heartbeat()
+            # Each heartbeat has its own thread, so that one that hangs does not delay the next.
+            for session in {attempt.session for attempt in self._held()} | {self._session}:
+                if session:
+                    self._spawn(partial(self._heartbeat, session))
 
-    def _heartbeat(self) -> None:
-        held = self._held()
-        timeout = self._client.renewal_timeout(min((attempt.seconds for attempt in held), default=math.inf))
-        for session in {attempt.session for attempt in held} | {self._session}:
-            if session is None:
-                continue
-            attempts = {attempt.lease_id: attempt for attempt in held if attempt.session == session}
-            request = {"session": session, "leases": list(attempts)}
-            try:
-                path = f"workers/{segment(self._name)}/heartbeat"
-                response, sent = self._client.call("POST", path, request, timeout=timeout)
-            except QuorateError as error:
-                log.debug("a heartbeat failed: %s", error)
-                if error.code == "session_expired":
-                    for attempt in attempts.values():
-                        attempt.job._lease.end("revoked")
-                continue
-            for lease_id in response["live"]:
-                attempts[lease_id].job._lease.extend(sent + attempts[lease_id].seconds * VALID_PART)
-            for lease_id in response["ended"]:
-                attempts[lease_id].job._lease.end("cancelled" if lease_id in response["cancelled"] else "revoked")
+    def _heartbeat(self, session: str) -> None:
+        attempts = {attempt.lease_id: attempt for attempt in self._held() if attempt.session == session}
+        timeout = self._client.renewal_timeout(min((held.seconds for held in attempts.values()), default=math.inf))
+        path, request = f"workers/{segment(self._name)}/heartbeat", {"session": session, "leases": list(attempts)}
+        try:
+            response, sent = self._client.call("POST", path, request, timeout=timeout)
+        except QuorateError as error:
+            log.debug("a heartbeat failed: %s", error)
+            if error.code == "session_expired":
+                for attempt in attempts.values():
+                    attempt.job._lease.end("revoked")
+            return
+        for lease_id in response["live"]:
+            attempts[lease_id].job._lease.extend(sent + attempts[lease_id].seconds * VALID_PART)
+        for lease_id in response["ended"]:
+            attempts[lease_id].job._lease.end("cancelled" if lease_id in response["cancelled"] else "revoked")
 
     def _report_progress(self) -> None:
         while not self._stopped.wait(HEARTBEAT_SECONDS):

@@ -1,0 +1,56 @@
+"""Catches the first SIGINT or SIGTERM of this process, but not those of its forked children."""
+
+import os
+import signal
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+# The handlers that are replaced at present, by signal.
+_replaced: dict[int, Any] = {}
+_forking = threading.local()
+
+
+@contextmanager
+def first_signal() -> Iterator[Callable[[], bool]]:
+    """Yields a function that returns whether a signal has arrived. Only the main thread can catch signals."""
+    if threading.current_thread() is not threading.main_thread():
+        yield lambda: False
+        return
+    has_arrived = False
+
+    def on_signal(*_: object) -> None:
+        # A signal handler must not take a lock, which the interrupted code may hold.
+        nonlocal has_arrived
+        has_arrived = True
+        _restore()
+
+    try:
+        for number in signal.SIGINT, signal.SIGTERM:
+            _replaced[number] = signal.getsignal(number) or signal.SIG_DFL
+            signal.signal(number, on_signal)
+        yield lambda: has_arrived
+    finally:
+        _restore()
+
+
+def _restore() -> None:
+    for number, handler in list(_replaced.items()):
+        signal.signal(number, handler)
+    _replaced.clear()
+
+
+if sys.platform != "win32":
+
+    def _block() -> None:
+        """Delays the signals of a child until it has restored its handlers."""
+        numbers = set(_replaced)
+        _forking.blocked = numbers - signal.pthread_sigmask(signal.SIG_BLOCK, numbers)
+
+    def _unblock() -> None:
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, _forking.blocked)
+
+    os.register_at_fork(after_in_child=_restore)
+    os.register_at_fork(before=_block, after_in_parent=_unblock, after_in_child=_unblock)
