@@ -3,6 +3,7 @@
 use super::LeaseParams;
 use crate::planted::{self, Bug};
 use crate::types::MonoInstant;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The expiry timers of live leases, which exist while a replica leads a term. Keys are leases or sessions. All times
@@ -47,13 +48,16 @@ impl<K: Ord + Copy> LeaseTimers<K> {
     /// withdraws the mark that the end of the lease is proposed.
     pub fn start(&mut self, key: K, terms: LeaseParams, now: MonoInstant) {
         let end = now + terms.expiry_timeout();
-        self.timers.entry(key).or_insert(Timer {
-            terms,
-            end,
-            pending: 0,
-            // The change below clears this, and thereby adds the timer to `ends`.
-            end_proposed: true,
-        });
+        if let Entry::Vacant(place) = self.timers.entry(key) {
+            place.insert(Timer {
+                terms,
+                end,
+                pending: 0,
+                end_proposed: false,
+            });
+            self.ends.insert((end, key));
+            return;
+        }
         self.change(key, |timer| {
             timer.terms = terms;
             timer.end = timer.end.max(end);

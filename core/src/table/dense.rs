@@ -67,7 +67,13 @@ impl<T> Default for Page<T> {
 impl<T> Page<T> {
     /// Returns the position of an entry, or as an error the position at which it would be inserted.
     fn search(&self, number: u64) -> Result<usize, usize> {
-        let before = (self.present & (bit(number) - 1)).count_ones() as usize;
+        let below = self.present & (bit(number) - 1);
+        // Without a processor instruction for it, counting bits is slow. Most pages have no gaps, and need no count.
+        let lowest = self.present & self.present.wrapping_neg();
+        let before = match below.wrapping_add(lowest) == bit(number) {
+            true => bit(number).trailing_zeros() - lowest.trailing_zeros(),
+            false => below.count_ones(),
+        } as usize;
         if self.present & bit(number) == 0 {
             Err(before)
         } else {
@@ -222,6 +228,13 @@ impl<K: Copy + From<u64> + Into<u64>, V: Clone> DenseTable<K, V> {
         rows_from(&self.pages, key.into()).map(|(key, row)| (K::from(key), row))
     }
 
+    /// Returns the lowest key from this one on.
+    #[allow(clippy::unnecessary_find_map, reason = "it is faster")]
+    pub fn first_from(&self, key: K) -> Option<K> {
+        // Unlike `next`, this searches the nested pages without storing its position in each of them.
+        rows_from(&self.pages, key.into()).find_map(|(key, _)| Some(K::from(key)))
+    }
+
     /// See [`Table::snapshot_begin`](super::Table::snapshot_begin).
     pub fn snapshot_begin(&mut self) {
         let last_key = self.pages.last_key_value().and_then(|(number, high)| {
@@ -347,6 +360,7 @@ mod tests {
                     }
                 }
                 prop_assert_eq!((table.len(), table.get(&from)), (model.len(), model.get(&from)));
+                prop_assert_eq!(table.first_from(from), model.range(from..).next().map(|(key, _)| *key));
                 prop_assert!(table.iter_from(from).eq(model.range(from..).map(|(key, row)| (*key, row))));
                 for high in table.pages.values() {
                     let mut lowest = high.entries.iter().flat_map(|middle| &middle.entries);

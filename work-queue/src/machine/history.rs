@@ -96,7 +96,10 @@ impl History {
         }
         self.ring.push_back(Change {
             revision: *revision,
-            previous: self.last.insert(job.queue, *revision).unwrap_or(self.start),
+            previous: std::mem::replace(
+                self.last.entry(job.queue).or_insert(self.start),
+                *revision,
+            ),
             job: id,
             at,
             queue: job.queue,

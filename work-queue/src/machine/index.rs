@@ -291,7 +291,7 @@ impl QueueIndex {
 
     /// Returns the first key in `from..end`.
     pub(super) fn first_from(&self, from: u64, end: u64) -> Option<u64> {
-        self.keys(from, end).next()
+        self.jobs.first_from(from).filter(|key| *key < end)
     }
 
     fn keys(&self, from: u64, end: u64) -> impl Iterator<Item = u64> {

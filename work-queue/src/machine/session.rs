@@ -130,7 +130,10 @@ impl QueueStateMachine {
             .get(&session)
             .expect("a lease has an open session");
         let held = self.holds.entry(session).or_default();
-        let usage = self.usage.entry(row.worker.clone()).or_default();
+        let usage = match self.usage.get_mut(&row.worker) {
+            Some(usage) => usage,
+            None => self.usage.entry(row.worker.clone()).or_default(),
+        };
         if held.is_empty() {
             self.idle.remove(&(row.used, session));
             usage.sessions.insert(session);
