@@ -66,7 +66,7 @@ fn exit_of(error: &Error) -> Exit {
 /// Returns a remedy that follows from the code alone.
 fn advice(code: Code) -> &'static str {
     match code {
-        Code::Unauthenticated | Code::Forbidden => {
+        Code::Unauthenticated => {
             "\nSet --servers-token-file or QUORATE_SERVERS_TOKEN_FILE to the file with the token."
         }
         Code::NoQuorum => {

@@ -73,6 +73,7 @@ impl<T> Reloaded<T> {
     ) -> Result<Self, E> {
         let stamps = stamps(&paths);
         let value = Arc::new(load()?);
+        report(&paths, false);
         let now = Instant::now();
         Ok(Self {
             paths,
@@ -126,7 +127,9 @@ impl<T> Reloaded<T> {
         // The stamps are updated even if loading fails, so that the failure is logged only once.
         state.stamps = stamps;
         state.loaded = now;
-        match (self.load)() {
+        let loaded = (self.load)();
+        report(&self.paths, loaded.is_err());
+        match loaded {
             Ok(value) => {
                 *self.value.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(value);
                 if has_changed {
@@ -138,6 +141,12 @@ impl<T> Reloaded<T> {
             }
         }
     }
+}
+
+/// Reports whether the newest version of these files is rejected.
+fn report(paths: &[PathBuf], is_rejected: bool) {
+    let files = Vec::from_iter(paths.iter().map(|path| path.to_string_lossy())).join(",");
+    metrics::gauge!("quorate_reload_rejected", "files" => files).set(f64::from(is_rejected));
 }
 
 fn stamps(paths: &[PathBuf]) -> Vec<Stamp> {

@@ -79,6 +79,31 @@ pub(crate) fn is_forwarded(method: &Method) -> bool {
     *method != Method::TRACE && *method != Method::CONNECT
 }
 
+/// How often a path is decoded to find where it leads. No chain of servers decodes it more often.
+#[cfg(any(test, feature = "server"))]
+const DECODINGS: usize = 4;
+
+/// Returns the paths that a leaf may take this one for. Many servers decode a path and merge its slashes. Some take a backslash
+/// as a slash, and remove what follows a semicolon.
+#[cfg(feature = "server")]
+pub(crate) fn lenient_paths(path: &str) -> impl Iterator<Item = String> {
+    let decode = |path: &String| {
+        let decoded = percent_encoding::percent_decode_str(path).decode_utf8_lossy();
+        (decoded != **path).then(|| decoded.into_owned())
+    };
+    let decoded = std::iter::successors(Some(path.to_owned()), decode);
+    decoded.take(1 + DECODINGS).map(|path| {
+        let mut merged = String::new();
+        for segment in path.split(['/', '\\']) {
+            if !merged.ends_with('/') {
+                merged.push('/');
+            }
+            merged.extend(segment.split(';').next());
+        }
+        merged
+    })
+}
+
 /// Returns the path of a request in normal form (RFC 3986, section 6.2.2), so that the next hop finds the same path as
 /// the checks of this process.
 ///
@@ -87,8 +112,6 @@ pub(crate) fn is_forwarded(method: &Method) -> bool {
 #[cfg(any(test, feature = "server"))]
 pub(crate) fn normal_path(uri: &http::Uri) -> Result<String, Error> {
     use percent_encoding::percent_decode_str;
-    /// How often a path is decoded to find dot segments. No chain of servers decodes it more often.
-    const DECODINGS: usize = 4;
 
     let path = uri.path();
     let ambiguous = || {

@@ -6,11 +6,11 @@ use crate::output::{Document, Render, write_out};
 use crate::table::Table;
 use clap::{Args, Subcommand};
 use quorate_core::access::Role;
-use quorate_core::runtime::roles::{self, token_file_hash};
+use quorate_core::runtime::roles::{self, token_file_hashes};
 use quorate_core::runtime::settings::{DEFINITIONS, Definition, ServeFlags};
 use quorate_core::runtime::{Pattern, Settings};
 use serde::Serialize;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Show the current settings and roles, or document all settings
 #[derive(Debug, Args)]
@@ -50,7 +50,7 @@ struct Docs {}
 #[command(after_help = "Example:
   quorate config roles --roles-file roles.toml video-api.token")]
 struct Roles {
-    /// Show only what the token in this file may do
+    /// Show only what the tokens in this file may do
     #[arg(value_name = "TOKEN_FILE")]
     token: Option<PathBuf>,
     /// The roles file; by default that of the settings (QUORATE_ROLES_FILE)
@@ -58,7 +58,7 @@ struct Roles {
     roles_file: Option<PathBuf>,
 }
 
-/// Print the hash of a token, for the roles file
+/// Print the hash of each token in a file, for the roles file
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
   quorate config hash video-api.token")]
@@ -77,9 +77,19 @@ impl Config {
             }
             Command::Docs(Docs {}) => context.output.print(&Documented::new()),
             Command::Roles(roles) => context.output.print(&roles.clients()?),
-            Command::Hash(hash) => write_out((token_file_hash(&hash.token)? + "\n").as_bytes()),
+            Command::Hash(hash) => write_out((hashes(&hash.token)?.join("\n") + "\n").as_bytes()),
         }
     }
+}
+
+/// Returns the hashes of the tokens in a file. A path that does not exist is not shown, because it may be a token.
+fn hashes(file: &Path) -> Outcome<Vec<String>> {
+    if !file.exists() {
+        return Err(Failure::config(
+            "cannot find the token file; pass the path of a file that contains the token, and not the token itself",
+        ));
+    }
+    Ok(token_file_hashes(file)?)
 }
 
 impl Roles {
@@ -91,20 +101,25 @@ impl Roles {
             ));
         };
         let roles = roles::Roles::read(&path)?;
-        let clients = match &self.token {
-            None => roles.clients(),
-            Some(token) => {
-                let hash = token_file_hash(token)?;
-                std::slice::from_ref(roles.client_of(&hash).ok_or_else(|| {
-                    Failure::config(format!(
-                        "{} does not list this token, so a server rejects it unless it is in QUORATE_TOKEN_FILE, whose tokens \
-                         may do everything; to give it roles, add \"{hash}\" to the tokens of a client",
-                        path.display()
-                    ))
-                })?)
-            }
+        let client_of = |(hash, number): (String, u32)| {
+            roles.client_of(&hash).map(Client::from).ok_or_else(|| {
+                Failure::config(format!(
+                    "{} does not list token {number} of this file, so a server rejects it unless it is in QUORATE_TOKEN_FILE, \
+                     whose tokens may do everything; to give it roles, add \"{hash}\" to the tokens of a client, and keep it \
+                     out of QUORATE_TOKEN_FILE",
+                    path.display()
+                ))
+            })
         };
-        let clients = clients.iter().map(Client::from).collect();
+        let mut clients: Vec<_> = match &self.token {
+            None => roles.clients().iter().map(Client::from).collect(),
+            Some(file) => hashes(file)?
+                .into_iter()
+                .zip(1..)
+                .map(client_of)
+                .collect::<Outcome<_>>()?,
+        };
+        clients.dedup_by(|a, b| a.principal == b.principal);
         Ok(Clients { clients })
     }
 }

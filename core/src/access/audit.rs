@@ -11,7 +11,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tracing::{Level, field};
 
-/// The limit on the logged denials of one client in a second, so that they do not displace other lines.
+/// The limit on the logged denials of one client and kind in a second, so that they do not displace other lines.
 const DENIALS_PER_SECOND_MAX: u32 = 10;
 
 /// The limit on the length of an object. Clients choose the names of workers and blobs.
@@ -86,9 +86,23 @@ impl RequestContext {
 
     /// Writes to the audit log that an operation was denied, and returns the error.
     pub fn deny(&self, operation: &str, object: impl Display, error: Error) -> Error {
+        self.deny_role(operation, Role::Reader, object, error)
+    }
+
+    /// Like [`deny`](Self::deny), for an operation that needs this role.
+    pub(super) fn deny_role(
+        &self,
+        operation: &str,
+        role: Role,
+        object: impl Display,
+        error: Error,
+    ) -> Error {
         metrics::counter!("quorate_requests_denied_total").increment(1);
-        let permissions = self.permissions.as_ref();
-        let denials = permissions.map_or(&UNLISTED, |permissions| &permissions.denials);
+        let denials = match &self.permissions {
+            Some(permissions) if role >= Role::Operator => &permissions.operator_denials,
+            Some(permissions) => &permissions.denials,
+            None => &UNLISTED,
+        };
         if let Some(omitted) = denials.count(Instant::now()) {
             let (outcome, omitted) = (error.code.as_str(), (omitted > 0).then_some(omitted));
             log!(WARN, self, operation, &object, outcome, omitted, "denied");

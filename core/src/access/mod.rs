@@ -118,6 +118,8 @@ pub struct Permissions {
     grants: Vec<(Role, NamePattern)>,
     /// Each client has its own limit, so that it cannot hide the denials of others.
     denials: audit::Denials,
+    /// Requests that need `operator` or `admin` have their own limit, so that harmless ones cannot hide them.
+    operator_denials: audit::Denials,
 }
 
 impl Permissions {
@@ -125,8 +127,11 @@ impl Permissions {
     pub fn new(mut grants: Vec<(Role, NamePattern)>) -> Self {
         grants.sort();
         grants.dedup();
-        let denials = audit::Denials::new();
-        Self { grants, denials }
+        Self {
+            grants,
+            denials: audit::Denials::new(),
+            operator_denials: audit::Denials::new(),
+        }
     }
 
     /// Returns the roles with their patterns, sorted.
@@ -174,12 +179,24 @@ impl RequestContext {
     /// Returns the error for a caller that lacks a role, and writes it to the audit log. The caller receives `object`, which
     /// must therefore contain no name that its request did not contain.
     pub fn forbid(&self, operation: &str, role: Role, object: impl fmt::Display) -> Error {
+        self.forbid_object(operation, role, &object, &object)
+    }
+
+    /// Like [`forbid`](Self::forbid), for an object that needs the role for other names than its own. The caller receives
+    /// `names`, and the audit log `object`.
+    pub fn forbid_object(
+        &self,
+        operation: &str,
+        role: Role,
+        names: impl fmt::Display,
+        object: impl fmt::Display,
+    ) -> Error {
         let detail = format!(
-            "{} lacks the role {} for {object}; use other credentials, or add the role in QUORATE_ROLES_FILE of the server",
+            "{} lacks the role {} for {names}; use other credentials, or add the role in QUORATE_ROLES_FILE of the server",
             self.principal.0,
             role.as_str()
         );
-        self.deny(operation, object, Error::new(Code::Forbidden, detail))
+        self.deny_role(operation, role, object, Error::new(Code::Forbidden, detail))
     }
 
     /// Executes an operation if the caller has its role, and writes it to the audit log.

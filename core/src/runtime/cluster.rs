@@ -52,7 +52,6 @@ impl Cluster {
         } else {
             "change_members"
         };
-        caller.require(operation, Role::Admin, Scope::All)?;
         let add = request.add.iter().map(|new| match new.replaces {
             0 => format!("add {}", new.peer),
             old => format!("replace node {old} by {}", new.peer),
@@ -67,21 +66,25 @@ impl Cluster {
             .map(|node| format!("promote node {node}"));
         let object = Vec::from_iter(add.chain(remove).chain(promote)).join(", ");
         let change = self.0.change(&caller.principal, request);
-        caller.audited(operation, Role::Admin, object, change).await
+        authorized(caller, operation, Role::Admin, object, change).await
     }
 
     async fn transfer(&self, caller: &RequestContext, to: u64) -> Result<pb::GetResponse, Error> {
         let transfer = self.0.transfer(&caller.principal, to);
-        caller
-            .authorized("transfer_cluster", Role::Operator, Scope::All, transfer)
-            .await
+        let object = match to {
+            0 => "any voter".to_owned(),
+            to => format!("node {to}"),
+        };
+        authorized(caller, "transfer_cluster", Role::Operator, object, transfer).await
     }
 
     async fn upgrade(&self, caller: &RequestContext, level: u16) -> Result<u16, Error> {
         let upgrade = self.0.upgrade(&caller.principal, level);
-        caller
-            .authorized("upgrade_cluster", Role::Admin, Scope::All, upgrade)
-            .await
+        let object = match level {
+            0 => "the newest level".to_owned(),
+            level => format!("level {level}"),
+        };
+        authorized(caller, "upgrade_cluster", Role::Admin, object, upgrade).await
     }
 
     async fn backup(&self, caller: &RequestContext) -> Result<BackupStream, Error> {
@@ -101,6 +104,20 @@ impl Cluster {
             )
             .await
     }
+}
+
+/// Executes an operation if the caller has its role for all names, and writes it to the audit log with its object.
+async fn authorized<T>(
+    caller: &RequestContext,
+    operation: &str,
+    role: Role,
+    object: String,
+    execute: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    if !caller.may(role, Scope::All) {
+        return Err(caller.forbid_object(operation, role, Scope::All, object));
+    }
+    caller.audited(operation, role, object, execute).await
 }
 
 /// Returns the routes of both protocols.

@@ -6,12 +6,11 @@
 //! only exception is the gRPC health check.
 
 use super::exit::Failure;
-use super::roles::{Roles, token_hash};
+use super::roles::{RolesFile, token_hash};
 use super::settings::Settings;
 use super::token::Tokens;
 use crate::access::Permissions;
 use crate::error::{Code, Error};
-use crate::files::Reloaded;
 use crate::types::Principal;
 use http::header::{AUTHORIZATION, HOST, ORIGIN};
 use http::{HeaderMap, Uri};
@@ -27,7 +26,7 @@ pub struct Guard {
     hosts: Option<Hosts>,
     refuse_pages: bool,
     tokens: Option<Arc<Tokens>>,
-    roles: Option<Arc<Reloaded<Roles>>>,
+    roles: Option<Arc<RolesFile>>,
     anonymous: Principal,
 }
 
@@ -57,7 +56,8 @@ impl Guard {
             Some(path) => Some(Arc::new(Tokens::open(path)?)),
             None => None,
         };
-        let roles = settings.roles_file.as_deref().map(Roles::open);
+        let roles = settings.roles_file.as_deref();
+        let roles = roles.map(|path| RolesFile::open(path, settings.token_file.as_deref()));
         let roles = roles.transpose()?.map(Arc::new);
         let loopback = address.ip().is_loopback();
         // A browser presents its certificate for any page, but sends no token by itself.
@@ -147,10 +147,13 @@ impl Guard {
         })
     }
 
-    /// Returns the owner of a token. One that is in both files has only its roles.
+    /// Returns the owner of a token. One that has had roles never gets the rights of the token file.
     fn owner_of(&self, token: &[u8]) -> Option<Identity> {
         self.listed(|| token_hash(token)).or_else(|| {
             let principal = self.tokens.as_ref()?.principal(token)?;
+            if self.roles.as_ref().is_some_and(|it| it.has_listed(token)) {
+                return None;
+            }
             Some(Identity {
                 credential: Some(principal.clone()),
                 principal,

@@ -20,7 +20,7 @@ use std::fmt::Write as _;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -56,6 +56,47 @@ pub struct Roles {
     versions: HashSet<Principal>,
 }
 
+/// The roles file of a listener.
+#[derive(Debug)]
+pub(super) struct RolesFile {
+    roles: Reloaded<Roles>,
+    /// The keys of all credentials that have had roles since the start.
+    ever_listed: Arc<Mutex<HashSet<String>>>,
+}
+
+impl RolesFile {
+    /// Reads the file, and again whenever it or the token file changes.
+    pub(super) fn open(path: &Path, token_file: Option<&Path>) -> Result<Self, Failure> {
+        let (path, token_file) = (path.to_owned(), token_file.map(Path::to_owned));
+        let paths = std::iter::once(path.clone()).chain(token_file.clone());
+        let ever_listed = Arc::<Mutex<HashSet<String>>>::default();
+        let listed = Arc::clone(&ever_listed);
+        let roles = Reloaded::open(paths.collect(), move || {
+            let roles = Roles::read(&path)?;
+            if let Some(token_file) = &token_file {
+                roles.check_apart_from(token_file)?;
+            }
+            let mut listed = listed.lock().unwrap_or_else(PoisonError::into_inner);
+            listed.extend(roles.credentials.keys().cloned());
+            Ok::<_, Failure>(roles)
+        })?;
+        Ok(Self { roles, ever_listed })
+    }
+
+    /// Returns the current content.
+    pub(super) fn get(&self) -> Arc<Roles> {
+        self.roles.get()
+    }
+
+    /// Whether this token has had roles since the start.
+    pub(super) fn has_listed(&self, token: &[u8]) -> bool {
+        let (hash, listed) = (token_hash(token), self.ever_listed.lock());
+        listed
+            .unwrap_or_else(PoisonError::into_inner)
+            .contains(&hash)
+    }
+}
+
 /// The place of a mistake in the text, and its description.
 type Mistake = (Range<usize>, String);
 
@@ -68,10 +109,18 @@ impl Roles {
         Self::load(path).map_err(|error| Failure::config(format!("roles_file: {error}")))
     }
 
-    /// Reads the file, and again whenever it changes.
-    pub(super) fn open(path: &Path) -> Result<Reloaded<Self>, Failure> {
-        let file = path.to_owned();
-        Reloaded::open(vec![file.clone()], move || Self::read(&file))
+    /// Checks that no client has a token of the token file. It would get all rights when the client is removed.
+    fn check_apart_from(&self, token_file: &Path) -> Result<(), Failure> {
+        // The reader of the token file reports its mistakes, which must not prevent a change of the roles.
+        let hashes = token_file_hashes(token_file).unwrap_or_default();
+        match hashes.iter().find_map(|hash| self.client_of(hash)) {
+            None => Ok(()),
+            Some(client) => Err(Failure::config(format!(
+                "roles_file: a token of {} is also in {}, whose tokens may do everything; give the client a new token",
+                client.principal.0,
+                token_file.display()
+            ))),
+        }
     }
 
     /// Returns the clients, sorted by name.
@@ -223,13 +272,12 @@ pub fn token_hash(token: &[u8]) -> String {
     format!("{HASH_PREFIX}{}", sha256(token))
 }
 
-/// Returns the hash of the token that clients send with this token file.
+/// Returns the hashes of the tokens in a token file.
 ///
 /// # Errors
 /// The file cannot be read or contains no valid token.
-pub fn token_file_hash(path: &Path) -> Result<String, Failure> {
-    let hashes = crate::token::read(path, |token| token_hash(token.as_bytes()));
-    Ok(hashes.map_err(Failure::config)?.swap_remove(0))
+pub fn token_file_hashes(path: &Path) -> Result<Vec<String>, Failure> {
+    crate::token::read(path, |token| token_hash(token.as_bytes())).map_err(Failure::config)
 }
 
 fn sha256(bytes: &[u8]) -> String {

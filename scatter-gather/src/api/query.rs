@@ -7,7 +7,7 @@ use axum::extract::{FromRequest as _, Request, State};
 use axum::response::{IntoResponse as _, Response};
 use http::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
 use http::{HeaderMap, Method, StatusCode};
-use quorate_core::access::Role;
+use quorate_core::access::{Role, Scope};
 use quorate_core::error::{Code, Error};
 use quorate_core::runtime::api::caller;
 use quorate_core::runtime::extract::{BodyLimit, Path, Raw};
@@ -72,7 +72,14 @@ pub(super) async fn route(State(api): State<Api>, mut request: Request) -> Resul
     match api.root.route(request.method(), &path).filter(|_| !grpc) {
         Some(fanout) => {
             let caller = caller(request.extensions());
-            if !caller.may(Role::Producer, fanout.name().into()) {
+            let may_query = |fanout: Arc<Fanout>| caller.may(Role::Producer, fanout.name().into());
+            // Fan-outs with nested routes may share their leaves.
+            let is_allowed = caller.may(Role::Producer, Scope::All)
+                || (may_query(Arc::clone(&fanout))
+                    && forward::lenient_paths(&path)
+                        .filter_map(|path| api.root.route(request.method(), &path))
+                        .all(may_query));
+            if !is_allowed {
                 return Err(caller.forbid("query", Role::Producer, "the fan-out of this route"));
             }
             let ask = pin!(ask(&api, &fanout, RequestSource::Route, path, request));

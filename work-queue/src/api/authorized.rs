@@ -11,8 +11,8 @@
 use super::needs::{self, ALL, Need, Object};
 use crate::check;
 use crate::machine::{
-    Answer, BatchView, Command, LeaseId, ObjectId, Query, QueueView, Renewal, Renewed, Reply,
-    ScheduleView, SessionId, WorkerView, limits,
+    Answer, BatchView, Command, LeaseId, NewJob, ObjectId, Query, QueueView, Renewal, Renewed,
+    Reply, ScheduleView, SessionId, WorkerView, limits,
 };
 use crate::service::{ClusterInfo, QueueService, RequestContext};
 use async_trait::async_trait;
@@ -40,17 +40,22 @@ struct Checker<'a> {
     operation: &'static str,
     /// The owners of those of its IDs that exist.
     owners: HashMap<ObjectId, Arc<str>>,
+    /// The blob that it reads or stores, for the audit log.
+    blob: Option<&'a str>,
 }
 
 impl Checker<'_> {
     fn check(&self, (role, object): Need<'_>) -> Result<(), Error> {
         let (caller, operation) = (self.caller, self.operation);
+        let forbid = || match self.blob {
+            Some(blob) => caller.forbid_object(operation, role, object, blob),
+            None => caller.forbid(operation, role, object),
+        };
         let id = match object {
-            Object::Names(names) => return caller.require(operation, role, names),
+            Object::Names(names) if caller.may(role, names) => return Ok(()),
+            Object::Names(_) => return Err(forbid()),
             Object::Id(_) if caller.may(role, Scope::All) => return Ok(()),
-            Object::Id(_) if !caller.may(role, Scope::Any) => {
-                return Err(caller.forbid(operation, role, object));
-            }
+            Object::Id(_) if !caller.may(role, Scope::Any) => return Err(forbid()),
             Object::Id(id) => id,
         };
         match (id, self.owners.get(&id)) {
@@ -67,11 +72,31 @@ impl Checker<'_> {
                 })
             }
             (_, Some(queue)) if caller.may(role, Scope::Name(queue)) => Ok(()),
-            (_, Some(_)) => Err(caller.forbid(operation, role, object)),
+            (_, Some(_)) => Err(forbid()),
             (_, None) => Err(Error::not_found(format!(
                 "there is no {object}; it never existed, or was removed after its retention"
             ))),
         }
+    }
+
+    /// Checks that a job of this queue enters a batch of the same queue, because the roles for that queue suffice to read its
+    /// result and to cancel it. The queue of the batch is not looked up for a producer for all names, which may mix queues.
+    fn check_child(&self, queue: &Name, job: &NewJob) -> Result<(), Error> {
+        if let Some((batch, _)) = job.batch
+            && let Some(owner) = self.owners.get(&ObjectId::Batch(batch))
+            && **owner != *queue.as_str()
+        {
+            let detail = format!(
+                "batch {batch} belongs to another queue than {queue}, and {} lacks the role producer for all names; enqueue the job in the queue of its batch",
+                self.caller.principal.0
+            );
+            let (object, error) = (
+                format!("{queue}, batch {batch}"),
+                Error::new(Code::Forbidden, detail),
+            );
+            return Err(self.caller.deny(self.operation, object, error));
+        }
+        Ok(())
     }
 }
 
@@ -151,7 +176,7 @@ impl Authorized {
         name: &str,
     ) -> Result<(), Error> {
         let need = (Role::Reader, needs::of_blob(name));
-        self.checker(caller, "get_blob", &[need]).await?.check(need)
+        self.check_blob(caller, "get_blob", name, need).await
     }
 
     /// Checks that the caller may store a blob, as a producer or as a worker.
@@ -168,7 +193,19 @@ impl Authorized {
             }
             object => (Role::Worker, object),
         };
-        self.checker(caller, "put_blob", &[need]).await?.check(need)
+        self.check_blob(caller, "put_blob", name, need).await
+    }
+
+    async fn check_blob(
+        &self,
+        caller: &RequestContext,
+        operation: &'static str,
+        name: &str,
+        need: Need<'_>,
+    ) -> Result<(), Error> {
+        let mut checker = self.checker(caller, operation, &[need]).await?;
+        checker.blob = Some(name);
+        checker.check(need)
     }
 
     /// Looks up the IDs among these needs, as far as their check depends on their owners.
@@ -212,6 +249,7 @@ impl Authorized {
             caller,
             operation,
             owners,
+            blob: None,
         })
     }
 
@@ -261,6 +299,10 @@ impl Authorized {
         needs[..whole]
             .iter()
             .try_for_each(|need| checker.check(*need))?;
+        if let Command::Enqueue { queue, jobs, .. } = command {
+            jobs.iter()
+                .try_for_each(|job| checker.check_child(queue, job))?;
+        }
         let denied = settle.iter().enumerate().filter_map(|(place, settle)| {
             let checked = needs::of_settlement(settle).try_for_each(|need| checker.check(need));
             Some((place, checked.err()?))

@@ -136,14 +136,15 @@ pub(super) fn of_session(session: SessionId) -> Option<Need<'static>> {
     (session != SessionId::NONE).then_some((Role::Worker, Object::Id(ObjectId::Session(session))))
 }
 
-/// Returns the roles that a settlement needs. The worker of a join job fetches the outputs.
+/// Returns the roles that a settlement needs. The worker of a join job fetches the outputs, and readers fetch the log.
 pub(super) fn of_settlement(settle: &Settle) -> impl Iterator<Item = Need<'_>> {
-    let outputs = match &settle.settlement {
-        Settlement::Complete(done) => &done.outputs[..],
-        Settlement::Fail(_) | Settlement::Release => &[],
+    let (outputs, log): (&[Blob], _) = match &settle.settlement {
+        Settlement::Complete(done) => (&done.outputs, done.log.as_deref()),
+        Settlement::Fail(failure) => (&[], failure.log.as_deref()),
+        Settlement::Release => (&[], None),
     };
     let lease = (Role::Worker, Object::Id(ObjectId::Lease(settle.lease)));
-    std::iter::once(lease).chain(of_references(outputs))
+    std::iter::once(lease).chain(of_references(outputs.iter().chain(log)))
 }
 
 fn of_job(job: &NewJob) -> impl Iterator<Item = Need<'_>> {
@@ -163,8 +164,8 @@ fn of_job(job: &NewJob) -> impl Iterator<Item = Need<'_>> {
 }
 
 /// Returns the roles for files that a worker will fetch. URLs of other stores are the concern of the application.
-fn of_references(blobs: &[Blob]) -> impl Iterator<Item = Need<'_>> {
-    let uris = blobs.iter().map(|blob| &*blob.uri);
+fn of_references<'a>(blobs: impl IntoIterator<Item = &'a Blob>) -> impl Iterator<Item = Need<'a>> {
+    let uris = blobs.into_iter().map(|blob| &*blob.uri);
     let stored = uris.filter(|uri| uri.starts_with("file://") || !uri.contains("://"));
     stored.map(|uri| (Role::Reader, of_blob(uri)))
 }
@@ -176,13 +177,16 @@ pub(super) fn of_blob(name: &str) -> Object<'_> {
         return ALL;
     }
     let (first, rest) = name.split_once('/').unwrap_or((name, ""));
+    let second = rest.split('/').next().unwrap_or_default();
+    let is_hash = |len| second.len() == len && second.bytes().all(|byte| byte.is_ascii_hexdigit());
     match first {
-        "jobs" => {
-            let job = rest.split('/').next().and_then(|job| job.parse().ok());
-            job.map_or(ALL, |job| Object::Id(ObjectId::Job(job)))
-        }
+        "jobs" => second
+            .parse()
+            .map_or(ALL, |job| Object::Id(ObjectId::Job(job))),
         // The Rust library and `quorate submit` store files under a hash, which only their jobs contain.
-        "values" | "submitted" => ANY,
+        "values" if is_hash(64) => ANY,
+        "submitted" if is_hash(16) => ANY,
+        "values" | "submitted" => ALL,
         _ if Name::new(first).is_ok() => Object::Names(Scope::Name(first)),
         _ => ALL,
     }

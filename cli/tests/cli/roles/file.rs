@@ -12,6 +12,68 @@ async fn wait_for_status(api: &Api, client: &str, status: u16) {
     }
 }
 
+/// Waits until the metrics show whether the newest roles file is rejected.
+fn wait_for_rejection(api: &Api, is_rejected: bool) {
+    let files = ["roles.toml", "token"].map(|name| api.path(name).display().to_string());
+    let line = format!(
+        "quorate_reload_rejected{{files=\"{}\"}} {}\n",
+        files.join(","),
+        u8::from(is_rejected)
+    );
+    wait_until(&line, || {
+        healthcheck::get(api.ops, "/metrics", TIMEOUT).is_ok_and(|(_, text)| text.contains(&line))
+    });
+}
+
+#[tokio::test]
+async fn a_token_that_has_had_roles_never_gets_all_rights() {
+    let api = Api::server("work-queue");
+    api.rest("a-operator", "PUT /v1/queues/a-1", json!({}))
+        .await
+        .json();
+    wait_for_rejection(&api, false);
+    std::fs::write(
+        api.path("token"),
+        token("unlisted") + "\n" + &token("b-reader"),
+    )
+    .unwrap();
+    wait_for_rejection(&api, true);
+    assert_eq!(api.get("b-reader", "/v1/queues/a-1").await.status, 403);
+
+    let start = command(&[
+        "serve",
+        "scatter-gather",
+        "--listen",
+        "127.0.0.1:0",
+        "--ops-listen",
+        "127.0.0.1:0",
+    ])
+    .env("QUORATE_ROLES_FILE", api.path("roles.toml"))
+    .env("QUORATE_TOKEN_FILE", api.path("token"))
+    .output()
+    .unwrap();
+    assert!(
+        start.status.code() == Some(78)
+            && text(&start.stdout).contains("client:b-reader is also in"),
+        "{start:?}"
+    );
+
+    std::fs::write(api.path("roles.toml"), entry("none", "")).unwrap();
+    wait_for_rejection(&api, false);
+    for (client, status) in [("unlisted", 200), ("b-reader", 401)] {
+        assert_eq!(api.get(client, "/v1/queues/a-1").await.status, status);
+    }
+}
+
+#[tokio::test]
+async fn harmless_denials_do_not_hide_that_of_a_deletion() {
+    let api = Api::server("work-queue");
+    futures::future::join_all((0..30).map(|_| api.get("a-reader", "/v1/queues/b-1"))).await;
+    api.rest("a-reader", "DELETE /v1/queues/b-1", Value::Null)
+        .await;
+    wait_until("the deletion", || api.log().contains("delete_queue"));
+}
+
 #[tokio::test]
 async fn a_changed_file_ends_the_streams_of_changed_clients_and_a_broken_one_changes_nothing() {
     let api = Api::server("work-queue");
@@ -33,6 +95,7 @@ async fn a_changed_file_ends_the_streams_of_changed_clients_and_a_broken_one_cha
     wait_until("the mistake is logged", || {
         api.log().contains("roles.toml:4: this role is not known")
     });
+    wait_for_rejection(&api, true);
     api.get("a-worker", "/v1/queues/a-1").await.json();
 
     write(
@@ -61,7 +124,15 @@ async fn a_changed_file_ends_the_streams_of_changed_clients_and_a_broken_one_cha
 async fn the_audit_log_names_who_did_what_and_contains_no_secret() {
     let api = Api::server("work-queue");
     queue_objects(&api, "a").await;
+    for (client, request, body) in [
+        ("a-admin", "POST /v1/cluster/transfer", json!({"to": 9})),
+        ("all-admin", "POST /v1/cluster/upgrade", json!({"level": 1})),
+    ] {
+        api.rest(client, request, body).await;
+    }
     for (client, request) in [
+        ("a-reader", "GET /v1/blobs/b-1/film"),
+        ("a-producer", "PUT /v1/blobs/values/x"),
         ("a-operator", "POST /v1/queues/a-1/pause"),
         ("a-admin", "DELETE /v1/queues/a-1"),
         ("a-producer", "DELETE /v1/queues/a-1"),
@@ -85,6 +156,10 @@ async fn the_audit_log_names_who_did_what_and_contains_no_secret() {
     });
     let unlisted = &token_hash(token("unlisted").as_bytes())[7..15];
     let expected = [
+        "denied client:a-admin 127.0.0.1 transfer_cluster [node 9] forbidden",
+        "allowed client:all-admin 127.0.0.1 upgrade_cluster [level 1] ok",
+        "denied client:a-reader 127.0.0.1 get_blob [b-1/film] forbidden",
+        "denied client:a-producer 127.0.0.1 put_blob [values/x] forbidden",
         "allowed client:a-operator 127.0.0.1 pause_queue [a-1] ok",
         "allowed client:a-admin 127.0.0.1 delete_queue [a-1] not_empty",
         "denied client:a-producer 127.0.0.1 delete_queue [a-1] forbidden",
@@ -141,6 +216,24 @@ fn config_shows_what_a_token_may_do_in_the_documented_example() {
     let shown: Value = serde_json::from_str(&show(&[&secret, "-o", "json"]).1).unwrap();
     let client = json!({"principal": "client:new", "roles": [{"role": "worker", "names": "a-*"}]});
     assert_eq!(shown, json!({"clients": [client]}));
+
+    std::fs::write(&secret, token("new") + "\n" + &token("second")).unwrap();
+    let (code, unknown) = show(&[&secret]);
+    assert!(code == 78 && unknown.contains("token 2"), "{unknown}");
+    assert_eq!(
+        text(&run(&["config", "hash", &secret]).stdout)
+            .lines()
+            .count(),
+        2
+    );
+
+    // A token in place of its file is not printed.
+    assert_eq!(show(&[&token("new")]).0, 78);
+    let error = text(&run(&["config", "hash", &token("new")]).stderr);
+    assert!(
+        error.contains("token file") && !error.contains("secret-"),
+        "{error}"
+    );
 
     std::fs::set_permissions(&roles, std::fs::Permissions::from_mode(0o666)).unwrap();
     let start = run(&[

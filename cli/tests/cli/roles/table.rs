@@ -195,7 +195,15 @@ async fn each_request_needs_the_role_in_the_documented_table() {
     let [queue, behind_queue] = ["work-queue"; 2].map(Api::server);
     let [election, behind_election] = ["leader-election"; 2].map(Api::server);
     let queue_sidecar = behind_queue.sidecar("work-queue", "all-admin", &[]);
-    let own = ["--election", "a-2", "--candidate-id", "app"];
+    let pid = std::process::id().to_string();
+    let own = [
+        "--election",
+        "a-2",
+        "--candidate-id",
+        "app",
+        "--app-pid",
+        &pid,
+    ];
     let election_sidecar = behind_election.sidecar("leader-election", "all-admin", &own);
     let root = Api::server("scatter-gather");
     let gate = Api::start(&[

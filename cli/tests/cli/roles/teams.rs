@@ -41,6 +41,13 @@ async fn attack_queue(api: &Api) {
             .await
             .json();
     }
+    let value = format!("values/{}/payload.json", "0".repeat(64));
+    api.rest("all-producer", &format!("PUT /v1/blobs/{value}"), json!(1))
+        .await
+        .json();
+    api.get("a-reader", &format!("/v1/blobs/{value}"))
+        .await
+        .json();
     let blobs = api.path("blobs").canonicalize().unwrap();
     let url = |name| format!("file://{}/{name}", blobs.display());
     api.get("b-reader", &format!("/v1/blobs/{}", url(&*output)))
@@ -89,14 +96,26 @@ async fn attack_queue(api: &Api) {
             enqueue,
             json!({"payload": 1, "batch": b["batch"], "index": 0}),
         ),
+        // Another team with a role for a-1 could read the result of this job.
+        (
+            "POST /v1/queues/a-2/jobs",
+            json!({"payload": 1, "batch": a["batch"], "index": 0}),
+        ),
         (enqueue, input("b-1/film")),
         (enqueue, input("a-1/../b-1/film")),
         (enqueue, input(&output)),
         (enqueue, input(&url("b-1/film"))),
         (enqueue, input("file:///elsewhere/b-1/film")),
         (&complete, json!({"outputs": [{"uri": "b-1/film"}]})),
+        (&complete, json!({"log": {"uri": "b-1/film"}})),
+        (
+            &fill("POST /v1/leases/{lease}/fail", &a),
+            json!({"error": "e", "log": {"uri": "b-1/film"}}),
+        ),
+        ("GET /v1/blobs/submitted/report.txt", Value::Null),
+        ("GET /v1/blobs/values/0/payload.json", Value::Null),
         (&format!("PUT /v1/blobs/{output}"), json!(1)),
-        ("PUT /v1/blobs/values/0/payload.json", json!(1)),
+        (&format!("PUT /v1/blobs/{value}"), json!(1)),
         (&format!("GET /v1/blobs/{output}"), Value::Null),
         (&format!("GET /v1/blobs/{}", url("b-1/film")), Value::Null),
         ("GET /v1/blobs/a-1/%2e%2e/b-1/film", Value::Null),
@@ -359,6 +378,72 @@ async fn a_team_cannot_use_the_sessions_of_another() {
 }
 
 #[tokio::test]
+async fn the_event_stream_of_a_team_does_not_renew_the_sessions_of_another() {
+    let server = Api::server("leader-election");
+    let sidecar = server.sidecar("leader-election", "all-admin", &[]);
+    leader(&server, "a").await;
+    let events = "GET /v1/elections/a-1/events";
+    let stream = sidecar
+        .open("a-reader", events, &[], Default::default())
+        .await;
+    assert_eq!(stream.status(), 200);
+    let campaign = "PUT /v1/elections/b-1/candidates/host";
+    let leads = sidecar
+        .rest("b-candidate", campaign, json!({"ttl_ms": 2000}))
+        .await;
+    assert!(!leads.json()["leader"].is_null(), "{leads:?}");
+    let end = Instant::now() + TIMEOUT;
+    while !server.get("b-reader", "/v1/elections/b-1").await.json()["leader"].is_null() {
+        assert!(Instant::now() < end, "the session does not expire");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+
+    let own = [
+        "sidecar",
+        "leader-election",
+        "--election",
+        "a-2",
+        "--candidate-id",
+        "app",
+    ];
+    let start = server
+        .command("all-admin", &own)
+        .args(["--listen", "127.0.0.1:0", "--ops-listen", "127.0.0.1:0"])
+        .env("QUORATE_ROLES_FILE", server.path("roles.toml"))
+        .output()
+        .unwrap();
+    assert!(
+        start.status.code() == Some(78) && text(&start.stdout).contains("QUORATE_APP_PID"),
+        "{start:?}"
+    );
+}
+
+#[tokio::test]
+async fn a_team_cannot_reach_a_nested_route_by_another_spelling() {
+    let api = Api::server("scatter-gather");
+    for (name, path) in [("a-2", "/api/*"), ("b-1", "/api/b/*")] {
+        let mut fanout = fanout();
+        fanout["routes"] = json!([{"path": path}]);
+        api.rest("all-admin", &format!("PUT /v1/fanouts/{name}"), fanout)
+            .await
+            .json();
+    }
+    for path in [
+        "/api/b/n",
+        "/api//b/n",
+        "/api/b%2fn",
+        "/api/b%252Fn",
+        "/api/b%5Cn",
+        "/api/b;x/n",
+    ] {
+        assert!(api.get("a-producer", path).await.is_denied(), "{path}");
+    }
+    for (client, path) in [("a-producer", "/api//a%2fn"), ("b-producer", "/api/b//n")] {
+        assert!(!api.get(client, path).await.is_denied(), "{path}");
+    }
+}
+
+#[tokio::test]
 async fn a_candidate_may_revoke_only_its_own_leadership() {
     let api = Api::server("leader-election");
     let body = json!({"reason": "r", "fencing_token": leader(&api, "a").await.1});
@@ -457,5 +542,6 @@ fn commands_work_with_the_roles_of_their_team() {
     for (api, args) in [(&queue, &["submit", "a-1", "x"][..]), (&election, &exec)] {
         let error = ends(api, "b-admin", 78, args);
         assert!(error.contains("client:b-admin lacks the role"), "{error}");
+        assert!(!error.contains("--servers-token-file"), "{error}");
     }
 }

@@ -9,8 +9,9 @@
 //! | its health URL | sessions are renewed | it may hang: renewals stop, its leaderships are revoked |
 //! | an open stream of events | sessions are renewed | it may still run: renewals stop, leases expire |
 //!
-//! If a process and a health URL are configured, both must hold. Streams count only if neither is configured. Without any
-//! of the three, the application renews its sessions itself.
+//! If a process and a health URL are configured, both must hold. Streams count only if neither is configured, and only
+//! without a roles file, because the stream of one client would renew the sessions of all. Without any of the three, the
+//! application renews its sessions itself.
 //!
 //! Before leadership is transferred, the application is asked to drain: by an HTTP request, to which it responds with
 //! 2xx when it no longer acts as leader, or by a signal, after which it exits.
@@ -69,7 +70,7 @@ pub(super) struct AppMonitor {
     liveness: watch::Sender<AppLiveness>,
     /// Whether the application is alive, so that its sessions are renewed.
     is_proven: watch::Sender<bool>,
-    /// The number of event streams that the application has open. `None` if its process or its health URL is the proof instead.
+    /// The number of event streams that the application has open. `None` if streams are no proof.
     streams: Option<Mutex<usize>>,
     drain: Option<DrainMethod>,
     http: Client<HttpConnector, Full<VecDeque<u8>>>,
@@ -79,14 +80,21 @@ impl AppMonitor {
     /// Starts to watch the application that the settings name.
     ///
     /// # Errors
-    /// The process does not exist, or the settings for draining are not consistent.
+    /// The process does not exist, or the settings for campaigning or draining are not consistent.
     pub(super) fn start(settings: &Settings) -> Result<Arc<Self>, Failure> {
         let process = settings.app_pid.map(open).transpose()?;
         let health = settings.app_health_url.as_ref().map(uri);
+        let is_watched = process.is_some() || health.is_some();
+        let has_roles = settings.roles_file.is_some();
+        if has_roles && !is_watched && settings.election.is_some() {
+            return Err(Failure::config(
+                "with a roles file, the sidecar campaigns only for an application that it watches: set QUORATE_APP_PID (--app-pid) or QUORATE_APP_HEALTH_URL (--app-health-url)",
+            ));
+        }
         let app = Arc::new(Self {
             liveness: watch::Sender::new(AppLiveness::Unproven),
             is_proven: watch::Sender::new(false),
-            streams: (process.is_none() && health.is_none()).then(Mutex::default),
+            streams: (!is_watched && !has_roles).then(Mutex::default),
             drain: drain_method(settings)?,
             http: Client::builder(TokioExecutor::new()).build_http(),
         });
