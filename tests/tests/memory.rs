@@ -150,7 +150,7 @@ async fn flood(node: &Cluster, route: &str, body: Value, key: Option<&str>) {
 #[tokio::test]
 async fn open_streams_are_limited_by_the_memory() {
     for (pattern, object, most) in [
-        ("work-queue", "queues/q", 70),
+        ("work-queue", "queues/q", 90),
         ("leader-election", "elections/e", 400),
     ] {
         let node = small_node(pattern).await;

@@ -105,7 +105,7 @@ pub(crate) struct Policy {
     pub(crate) hedge: Option<HedgePolicy>,
     /// Hedges per call.
     pub(crate) budget: Share,
-    /// Hedges that can be saved.
+    /// The maximum number of hedges in a burst.
     pub(crate) burst: u32,
     /// Times of the hedges, for the closed form.
     hedges_ms: Vec<f64>,

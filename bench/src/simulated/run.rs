@@ -26,7 +26,7 @@ pub(super) struct Setting {
     pub(super) hedge: Option<HedgePolicy>,
     /// Hedges per call.
     pub(super) budget: Share,
-    /// Hedges that can be saved.
+    /// The maximum number of hedges in a burst.
     pub(super) burst: u32,
     /// Time between the starts of two requests.
     pub(super) gap: Duration,

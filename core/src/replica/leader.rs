@@ -39,9 +39,9 @@ pub(super) struct LeaderTerm<M: StateMachine> {
     /// When memory is low, the leader proposes a command that removes data. It proposes the next such command only after this
     /// index is applied.
     pub(super) releases_after: LogIndex,
-    /// Whether memory is low and responses that are stored for retries have expired. They are removed only when an entry is
-    /// applied, so the leader proposes one even if it has no operations.
-    pub(super) expires_responses: bool,
+    /// Set when memory is low and some of the responses that are stored for retries have expired. Only applying an entry
+    /// removes them, so the leader proposes one even if it has no operations.
+    pub(super) needs_entry_to_free_responses: bool,
     /// The state hashes that the other members have reported.
     pub(super) hashes: BTreeMap<NodeId, Hash>,
     /// The last state hash that a majority has in common.
@@ -80,7 +80,7 @@ impl<M: StateMachine> Replica<M> {
             last_due_check: now.mono,
             last_hash: (self.state.index.0, now.mono),
             releases_after: LogIndex::default(),
-            expires_responses: false,
+            needs_entry_to_free_responses: false,
             hashes: BTreeMap::new(),
             agreed: None,
             commit_times: CommitTimes::default(),
@@ -165,6 +165,7 @@ impl<M: StateMachine> Replica<M> {
             .take_due_commands(&self.state.machine, reading, &mut commands);
         for mut command in commands {
             if self.check_memory(&mut command).is_err() {
+                // The command is still logged, but is rewritten so that its work is retried later.
                 M::postpone(&mut command, self.log_time(now));
             }
             self.enqueue_own(leader_term.term, command);
@@ -218,14 +219,14 @@ impl<M: StateMachine> Replica<M> {
         let target = self.target(now);
         let deadline = self.state.machine.next_deadline();
         let needs_empty_entry = self.pending.newest_in_flight().is_none()
-            && (leader_term.expires_responses
+            && (leader_term.needs_entry_to_free_responses
                 || deadline.is_some_and(|at| at <= leader_term.clock.peek(now.mono, target)));
         let batch = match self.pending.take_batch() {
             Some(batch) => batch,
             None if needs_empty_entry => super::pending::Batch::default(),
             None => return,
         };
-        leader_term.expires_responses = false;
+        leader_term.needs_entry_to_free_responses = false;
         let time = leader_term.clock.stamp(now.mono, target);
         let header = Header::new(
             self.level_next(),
@@ -302,12 +303,14 @@ impl<M: StateMachine> Replica<M> {
         leader_term: &LeaderTerm<M>,
         now: ClockReading,
     ) -> Option<MonoInstant> {
-        let due = leader_term.leader_state.next_due().map(|due| {
+        // The timers of the leader, such as those of leases, use the loop clock.
+        let timer = leader_term.leader_state.next_due().map(|due| {
             self.clock
                 .mono_at(due)
                 .max(leader_term.last_due_check + DUE_CHECK_INTERVAL)
         });
-        let due = due.filter(|due| *due > now.mono);
+        let timer = timer.filter(|due| *due > now.mono);
+        // A deadline of the state machine is a log time. It needs a new entry, and therefore waits while one is in flight.
         let idle = self.pending.newest_in_flight().is_none();
         let deadline = self
             .state
@@ -319,7 +322,7 @@ impl<M: StateMachine> Replica<M> {
                     .saturating_ms_since(leader_term.clock.peek(now.mono, self.target(now)));
                 now.mono + Duration::from_millis(left.max(1))
             });
-        [due, deadline].into_iter().flatten().min()
+        [timer, deadline].into_iter().flatten().min()
     }
 
     /// Records the commit index in the first message from the leader of a term. A follower reports itself as ready when

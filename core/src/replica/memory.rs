@@ -96,7 +96,7 @@ impl<M: StateMachine> Replica<M> {
             return;
         };
         // Stored responses expire only when an entry is applied, and an idle cluster would propose no entry.
-        leader_term.expires_responses = self.state.dedupe.has_expired(time);
+        leader_term.needs_entry_to_free_responses = self.state.dedupe.has_expired(time);
         let Some(command) = self.state.machine.release_memory(time) else {
             return;
         };

@@ -69,10 +69,10 @@ impl Election {
         self.settings.clone().unwrap_or_default()
     }
 
-    /// Returns the sort key of a candidate, lowest first: the preferred candidate, then the higher priorities. In a tie, the
-    /// one that has joined first wins, because it comes first in `candidates`. A candidate is *passed over* after it has
-    /// resigned its leadership or an operator has ended it. It stays a candidate and sorts last, but `first` does not choose it
-    /// until it campaigns again or another one has been elected.
+    /// Returns the sort key of a candidate. The preferred candidate has the lowest key, followed by those with higher
+    /// priorities. In a tie, the one that has joined earlier wins, because `candidates` is in that order. A candidate is
+    /// *passed over* after it has resigned its leadership or an operator has ended it. It stays a candidate, but is not elected
+    /// even if it is the only one. This ends when it campaigns again or a leader is elected.
     pub(super) fn rank(&self, candidate: &Candidate) -> (bool, bool, Reverse<u32>) {
         let preferred = self.prefers(&candidate.candidate) && !candidate.passed_over;
         (

@@ -14,9 +14,9 @@ use quorate_core::error::Error;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The number of required resources and labels, such as `av1` in `codec=av1`, that can be compared with a worker in one *step*.
-/// Steps measure work: each log entry has a budget of them, which bounds the time to apply it. Choosing a job costs one step,
-/// plus the steps to compare the worker with each distinct set of requirements in the queue.
+/// Each log entry has a budget of *steps*, which bounds the time to apply it. To choose a job, the queue checks each distinct
+/// set of requirements against what the worker provides. That costs one step, plus one for every `ITEMS_PER_STEP` resources and
+/// labels in those sets.
 const ITEMS_PER_STEP: usize = 50;
 
 impl QueueStateMachine {
@@ -55,8 +55,9 @@ impl QueueStateMachine {
         let room = limits::LEASES_PER_RENEWAL_MAX.saturating_sub(held);
         let max = usize::try_from(request.max).unwrap_or(usize::MAX).min(room);
 
-        // The leases of a healthy worker without resources do not affect its next one, so it is looked up only once.
         let name = Arc::clone(self.worker_of(session));
+        // If a worker is healthy and provides no resources, the leases that it holds do not affect which job it gets next. It can
+        // then be treated as idle, which saves looking up its state for each lease.
         let is_simple = request.provides.is_empty() && self.requester(queue, request).is_healthy();
         let mut leases = Vec::new();
         let mut bytes = 0;
@@ -166,7 +167,7 @@ impl QueueStateMachine {
     fn view(&self, id: JobId, lease: LeaseId, lease_ms: u64) -> Lease {
         let job = self.job(id);
         let run = job.run.as_deref();
-        let new = job.extra.as_ref().map(|extra| &extra.options);
+        let options = job.extra.as_ref().map(|extra| &extra.options);
         Lease {
             id: lease,
             job: id,
@@ -175,10 +176,10 @@ impl QueueStateMachine {
             lease_ms,
             payload: job.payload.clone(),
             payload_is_json: job.flags.has(JobFlags::JSON),
-            inputs: new.map(|new| new.inputs.clone()).unwrap_or_default(),
-            labels: new.map(|new| new.labels.clone()).unwrap_or_default(),
+            inputs: options.map(|it| it.inputs.clone()).unwrap_or_default(),
+            labels: options.map(|it| it.labels.clone()).unwrap_or_default(),
             checkpoint: run.and_then(|run| run.checkpoint.clone()),
-            traceparent: new.and_then(|new| new.traceparent.clone()),
+            traceparent: options.and_then(|it| it.traceparent.clone()),
             joins: job.joins(),
             batch: job.batch(),
         }
