@@ -42,6 +42,10 @@ const IDLE_AFTER: Duration = Duration::from_secs(1);
 /// received.
 const BYTES_MAX: usize = 128 << 20;
 
+/// The part of that memory, as a divisor, that all connections without authorization may use. They hold health checks and unread
+/// rejections, which must not make the listener reject the requests of others.
+const UNAUTHORIZED_SHARE: usize = 8;
+
 /// A listener may use the memory of its process divided by this number, if the process also holds other data.
 pub(crate) const MEMORY_SHARE: u64 = 16;
 
@@ -175,11 +179,14 @@ impl Connections {
         self.bytes.load(Ordering::Relaxed) > except + self.bytes_max / 4 * quarters
     }
 
-    /// Closes the connection that occupies the most memory if all together occupy too much.
-    fn limit_bytes(&self) {
+    /// Among the selected connections, closes the one that occupies the most memory if all together occupy more than `max`.
+    fn limit_bytes(&self, max: usize, is_selected: fn(&Connection) -> bool) {
         let mut open = self.lock();
-        let bytes = |connection: &Arc<Connection>| connection.bytes.load(Ordering::Relaxed);
-        if open.iter().map(bytes).sum::<usize>() > self.bytes_max
+        let bytes = |connection: &Arc<Connection>| match is_selected(connection) {
+            true => connection.bytes.load(Ordering::Relaxed),
+            false => 0,
+        };
+        if open.iter().map(bytes).sum::<usize>() > max
             && let Some(at) = (0..open.len()).max_by_key(|at| bytes(&open[*at]))
         {
             self.close(&mut open, at, "memory");
@@ -382,8 +389,14 @@ impl Account for Connection {
         if new > old {
             let added = new - old;
             self.bytes.fetch_add(added, Ordering::Relaxed);
-            if listener.bytes.fetch_add(added, Ordering::Relaxed) + added > listener.bytes_max {
-                listener.limit_bytes();
+            let total = listener.bytes.fetch_add(added, Ordering::Relaxed) + added;
+            let is_unauthorized = |it: &Self| !it.authorized.load(Ordering::Relaxed);
+            let unauthorized_max = listener.bytes_max / UNAUTHORIZED_SHARE;
+            if total > unauthorized_max && is_unauthorized(self) {
+                listener.limit_bytes(unauthorized_max, is_unauthorized);
+            }
+            if total > listener.bytes_max {
+                listener.limit_bytes(listener.bytes_max, |_| true);
             }
         } else {
             self.bytes.fetch_sub(old - new, Ordering::Relaxed);
@@ -597,6 +610,8 @@ mod tests {
     async fn data_in_transfer_is_limited() {
         let listener = Connections::new("test", 9, u64::MAX);
         let [small, large] = [1, 2].map(|_| listener.admit(from("10.0.0.1")).unwrap());
+        small.0.authorize();
+        large.0.authorize();
         let (mut a, mut b) = (Memory::new(&small.0), Memory::new(&large.0));
         a.set(BYTES_MAX / 3);
         b.set(BYTES_MAX / 2);
@@ -606,5 +621,28 @@ mod tests {
         drop(a);
         b.set(BYTES_MAX);
         assert!(is_open(&large), "the memory of the other one is free");
+    }
+
+    /// Many small connections without authorization neither fill the memory nor displace a larger one that has it.
+    #[tokio::test]
+    async fn connections_without_authorization_share_an_eighth_of_the_memory() {
+        let listener = Connections::new("test", 99, 80_000);
+        let hold = |bytes, is_authorized| {
+            let slot = listener.admit(from("10.0.0.1")).unwrap();
+            if is_authorized {
+                slot.0.authorize();
+            }
+            let mut memory = Memory::new(&slot.0);
+            memory.set(bytes);
+            is_open(&slot).then_some((slot, memory))
+        };
+        let (client, _memory) = hold(40_000, true).unwrap();
+        let mut others = Vec::new();
+        for _ in 0..50 {
+            others.extend(hold(1_000, false));
+            others.retain(|(slot, _)| is_open(slot));
+        }
+        assert_eq!(others.len(), 10);
+        assert!(is_open(&client) && !client.0.is_nearly_full());
     }
 }

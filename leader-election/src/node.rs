@@ -79,12 +79,13 @@ impl Limits {
         timeout: Duration,
     ) -> Result<Answer, Error> {
         let (limit, answers) = match query {
-            // These answers are small. The second query is the probe of an observer.
-            Query::Check { .. } | Query::Elections { page_size: 1, .. } => (&self.queries, 0),
+            // These answers are small. The last query is the probe of an observer.
+            Query::Check { .. }
+            | Query::Owners { .. }
+            | Query::LeaderOwner { .. }
+            | Query::Elections { page_size: 1, .. } => (&self.queries, 0),
             Query::Election { .. } | Query::Elections { .. } => (&self.queries, 1),
-            Query::Session { .. } | Query::Owners { .. } | Query::LeaderOwner { .. } => {
-                (&self.sessions, 1)
-            }
+            Query::Session { .. } => (&self.sessions, 1),
             Query::History { .. } => (&self.observers, 1),
         };
         let permit = limit.acquire(answers, timeout).await;
@@ -218,7 +219,8 @@ impl ElectionService for ElectionNode {
 /// that it has missed.
 #[derive(Debug, Default)]
 struct Hub {
-    channels: HashMap<Name, broadcast::Sender<Arc<Change>>>,
+    /// Each channel has the size of the largest change that it may contain.
+    channels: HashMap<Name, (broadcast::Sender<Arc<Change>>, usize)>,
     is_isolated: bool,
 }
 
@@ -229,16 +231,18 @@ impl Hub {
             return Err(Error::new(Code::NoQuorum, detail).retry_after_ms(500));
         }
         let channel = self.channels.entry(election.clone());
-        let channel = channel.or_insert_with(|| broadcast::channel(BEHIND_MAX).0);
+        let (channel, _) = channel.or_insert_with(|| (broadcast::channel(BEHIND_MAX).0, 0));
         Ok(channel.subscribe())
     }
 
     /// Sends a change to the observers of its election. If one of them is far behind, their channel is closed instead.
     fn send(&mut self, change: &Arc<Change>) {
-        if let Some(channel) = self.channels.get(&change.election)
-            && (channel.len() * change.bytes() > BEHIND_BYTES_MAX
-                || channel.send(Arc::clone(change)).is_err())
-        {
+        let Some((channel, largest)) = self.channels.get_mut(&change.election) else {
+            return;
+        };
+        let unread = channel.len();
+        *largest = change.bytes().max(if unread == 0 { 0 } else { *largest });
+        if (unread + 1) * *largest > BEHIND_BYTES_MAX || channel.send(Arc::clone(change)).is_err() {
             self.channels.remove(&change.election);
         }
     }
@@ -370,7 +374,7 @@ impl Drop for Observer {
         self.changes = None;
         let channels = &mut lock(&self.hub).channels;
         let channel = channels.get(&self.election);
-        if channel.is_some_and(|channel| channel.receiver_count() == 0) {
+        if channel.is_some_and(|(channel, _)| channel.receiver_count() == 0) {
             channels.remove(&self.election);
         }
     }

@@ -255,6 +255,7 @@ mod tests {
         for grpc in [false, true] {
             let listener = Connections::new("test", 1, 10 * BYTES as u64);
             let slot = listener.admit([127, 0, 0, 1].into()).unwrap();
+            slot.0.authorize();
             let handler = async || -> Result<(), Error> {
                 if grpc {
                     let mut message = vec![0; BYTES];
@@ -293,6 +294,7 @@ mod tests {
             let mut streams = Vec::new();
             for _ in 0..12 {
                 let slot = listener.admit([127, 0, 0, 1].into()).unwrap();
+                slot.0.authorize();
                 let mut message = vec![0; BYTES];
                 message[1..5].copy_from_slice(&(BYTES as u32 - 5).to_be_bytes());
                 let body = stream::iter([Ok::<_, Error>(message)]).chain(stream::pending());

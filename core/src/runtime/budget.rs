@@ -136,6 +136,7 @@ mod tests {
         const MIB: usize = 1 << 20;
         let listener = Connections::new("test", 1, 8 << 20);
         let slot = listener.admit([127, 0, 0, 1].into()).unwrap();
+        slot.0.authorize();
         let mut extensions = Extensions::new();
         extensions.insert(Arc::clone(&slot.0));
         let [first, second] = [1, 2].map(|_| StreamBudget::new(&extensions));

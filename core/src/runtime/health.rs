@@ -130,7 +130,8 @@ pub(super) async fn grpc() -> (HealthReporter, Router) {
     reporter
         .set_service_status("", ServingStatus::NotServing)
         .await;
-    let routes = tonic::service::Routes::new(service);
+    // Anyone can send a health check, which contains only the name of a service.
+    let routes = tonic::service::Routes::new(service.max_decoding_message_size(1 << 10));
     (reporter, routes.into_axum_router())
 }
 

@@ -231,11 +231,13 @@ impl Authorized {
                 } else {
                     page_size
                 };
-                let fetch = |page_token| {
+                let fetch = |page_token: Option<Name>| {
+                    // The probe of an observer must stay small, so that it does not wait for large queries.
+                    let is_probe = len == 1 && page_token.is_none();
                     let query = Query::Elections {
                         page_token,
                         prefix: Arc::clone(&prefix),
-                        page_size: limits::PAGE_MAX,
+                        page_size: if is_probe { 1 } else { limits::PAGE_MAX },
                     };
                     async move {
                         let page =
