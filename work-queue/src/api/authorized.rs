@@ -489,13 +489,23 @@ impl Authorized {
 // The checks are boxed, so that the futures of callers without roles stay small.
 #[async_trait]
 impl QueueService for Authorized {
-    async fn execute(&self, caller: &RequestContext, command: Command) -> Result<Reply, Error> {
+    // An `async fn` would allocate a second future for each command, even without a roles file.
+    fn execute<'service, 'caller, 'future>(
+        &'service self,
+        caller: &'caller RequestContext,
+        command: Command,
+    ) -> futures::future::BoxFuture<'future, Result<Reply, Error>>
+    where
+        'service: 'future,
+        'caller: 'future,
+        Self: 'future,
+    {
         if caller.permissions.is_none()
             && !RequestContext::is_audited(needs::of_command(&command).0)
         {
-            return self.service.execute(caller, command).await;
+            return self.service.execute(caller, command);
         }
-        Box::pin(self.checked_execute(caller, command)).await
+        Box::pin(self.checked_execute(caller, command))
     }
 
     async fn query(&self, caller: &RequestContext, query: Query) -> Result<Answer, Error> {

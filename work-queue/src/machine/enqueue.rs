@@ -22,8 +22,9 @@ impl QueueStateMachine {
         name: &Name,
         jobs: Vec<NewJob>,
     ) -> Result<Reply, Error> {
-        let common = |job: &NewJob| Some(self.keys_cache.get(job.sharing.as_ref()?));
-        let commons = Vec::from_iter(jobs.iter().map(common));
+        // One entry for each job with options for sharing, so that plain jobs need no allocation.
+        let sharings = jobs.iter().filter_map(|job| job.sharing.as_ref());
+        let commons = Vec::from_iter(sharings.map(|sharing| self.keys_cache.get(sharing)));
         self.check_enqueue(name, &jobs, &commons, ctx.time)?;
         let queue = self.queue_or_new(name)?;
         let slot = self.index(queue).slot;
@@ -31,7 +32,9 @@ impl QueueStateMachine {
         let mut enqueued: Vec<(JobId, bool)> = Vec::with_capacity(jobs.len());
         let mut any_ready = false;
         let mut dead_dependencies = Vec::new();
-        for (place, (job, common)) in jobs.into_iter().zip(commons).enumerate() {
+        let mut commons = commons.into_iter();
+        for (place, job) in jobs.into_iter().enumerate() {
+            let common = job.sharing.as_ref().and_then(|_| commons.next());
             if let Some(id) = self.known(Some(queue), &job, ctx.time) {
                 enqueued.push((id, true));
                 continue;
@@ -109,14 +112,16 @@ impl QueueStateMachine {
         &mut self,
         name: &Name,
         jobs: &[NewJob],
-        commons: &[Option<Arc<JobOptions>>],
+        commons: &[Arc<JobOptions>],
         now: LogTime,
     ) -> Result<(), Error> {
         let queue = self.names.get(name).copied();
         let mut seen = BTreeSet::new();
         let (mut new_jobs, mut new_bytes) = (0, 0);
         let (mut dependent, mut keyed) = (Vec::new(), Vec::new());
-        for (job, common) in jobs.iter().zip(commons) {
+        let mut commons = commons.iter();
+        for job in jobs {
+            let common = job.sharing.as_ref().and_then(|_| commons.next());
             let is_unique = job.batch.is_some() || job.dedupe_key.is_some();
             let is_repeated = is_unique && !seen.insert((job.batch, &job.dedupe_key));
             if is_repeated || self.known(queue, job, now).is_some() {
@@ -129,7 +134,7 @@ impl QueueStateMachine {
                 dependent.push(job);
             }
             new_jobs += 1;
-            let keys = common.as_ref().and_then(|common| common.keys.as_deref());
+            let keys = common.and_then(|common| common.keys.as_deref());
             let bytes = (job.bytes_without_sharing() + keys.map_or(0, |keys| keys.bytes)) as u64;
             new_bytes += bytes;
             keyed.extend(keys.map(|keys| (keys, bytes)));

@@ -22,7 +22,6 @@ use super::types::{
 use quorate_core::error::Error;
 use quorate_core::lease::{LeaseParams, LeaseTimers};
 use quorate_core::machine::LeaderState;
-use quorate_core::table::DenseTable;
 use quorate_core::types::{MonoInstant, Name};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,7 +49,7 @@ pub struct QueueLeaderState {
     /// Stall timers of leases.
     stalls: LeaseTimers<LeaseId>,
     sessions: LeaseTimers<SessionId>,
-    watched: DenseTable<LeaseId, Watch>,
+    watched: BTreeMap<LeaseId, Watch>,
     /// Unclaimed leases whose end has yet to be proposed.
     unclaimed: BTreeSet<LeaseId>,
     /// The number of the last heartbeat of each session that numbers its heartbeats.
@@ -62,7 +61,7 @@ pub struct QueueLeaderState {
 }
 
 /// The leader's state of a live lease.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct Watch {
     grant: LiveLease,
     /// When the grant was applied on this replica, or when this leader term began.
