@@ -221,6 +221,8 @@ pub struct ForwardRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ForwardAnswer {
+    /// The number of the request. 0 marks the last message of a node that stops: it has not executed the requests that
+    /// have no response yet.
     #[prost(uint64, tag = "1")]
     pub number: u64,
     #[prost(oneof = "forward_answer::Outcome", tags = "2, 3")]

@@ -1,7 +1,8 @@
 //! Forwards the requests of all callers to one peer over one connection. A request counts as sent when it was passed to the
-//! connection. If the connection then breaks, its outcome is unknown.
+//! connection. If the connection then breaks, its outcome is unknown, unless the peer has stopped in an orderly way.
 
 use super::Peers;
+use super::forward_server::FAREWELL;
 use super::hello::Dialer;
 use super::link::Link;
 use crate::codec;
@@ -179,7 +180,9 @@ impl ForwardTask {
         let in_flight = || in_flight.lock().unwrap_or_else(PoisonError::into_inner);
         let requests =
             stream::poll_fn(|context| self.poll_next(context, &mut first, &mut in_flight()));
+        let mut has_stopped = false;
         let receive = |answer: ForwardAnswer| {
+            has_stopped |= answer.number == FAREWELL;
             if let Some(to) = in_flight().remove(&answer.number) {
                 // Fails if the caller is gone.
                 let _ = to.send(Ok(answer));
@@ -187,8 +190,12 @@ impl ForwardTask {
         };
         let reason = link.exchange(requests, receive).await;
         let detail = format!("the connection to the leader broke: {reason}");
+        let error = match has_stopped {
+            true => not_executed("the leader is shutting down".to_owned()),
+            false => Error::new(Code::OutcomeUnknown, detail.as_str()),
+        };
         for (_, to) in in_flight().drain() {
-            let _ = to.send(Err(Error::new(Code::OutcomeUnknown, detail.as_str())));
+            let _ = to.send(Err(error.clone()));
         }
         if let Some(unsent) = first {
             let _ = unsent.to.send(Err(not_executed(detail)));
@@ -224,6 +231,44 @@ impl ForwardTask {
                 in_flight.insert(request.number, to);
                 return Poll::Ready(Some(request));
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::peers::forward_server;
+    use crate::node::{Config, Node};
+    use crate::replica::tests::Counter;
+    use tokio::io::{AsyncReadExt as _, duplex, join};
+
+    /// The request is sent, but does not reach the leader before the connection ends.
+    #[tokio::test]
+    async fn a_request_on_its_way_is_not_executed_if_the_leader_stops_and_unknown_if_it_crashes() {
+        let leader: Node<Counter> = Node::start(Config::in_memory()).await.unwrap();
+        leader.shutdown().await;
+        for (stops, expected) in [(true, Code::NoQuorum), (false, Code::OutcomeUnknown)] {
+            let [
+                (sent, mut network),
+                (_silent, received),
+                (answers, answered),
+            ] = [1 << 10; 3].map(duplex);
+            let (client, mut task) = new(NodeId(1));
+            let deadline = Instant::now() + Duration::from_secs(60);
+            let end = async {
+                network.read_u8().await.unwrap();
+                let mut link = Link::new(join(received, answers));
+                if stops {
+                    forward_server::serve(&leader, &mut link).await;
+                }
+            };
+            let (response, (), ()) = tokio::join!(
+                client.request(Vec::new(), Duration::ZERO, deadline),
+                task.forward(Link::new(join(answered, sent)), None),
+                end,
+            );
+            assert_eq!(response.unwrap_err().code, expected);
         }
     }
 }

@@ -1,5 +1,8 @@
 //! Responds to the requests that one peer forwards. Each response is sent as soon as it is ready, together with all others
 //! that are ready at that time.
+//!
+//! A node that stops responds to all requests that it has read, and then sends [`FAREWELL`]. The peer thus knows the outcome of
+//! the requests that were still on their way.
 
 use super::link::{Link, Reader};
 use crate::codec::{self, CodecError};
@@ -27,6 +30,9 @@ const IN_FLIGHT_MAX: usize = 65_536;
 /// The time that a stopping node has to send its last responses.
 const STOP_MAX: Duration = Duration::from_secs(1);
 
+/// The number in the last message of a node that stops. No request has it.
+pub(super) const FAREWELL: u64 = 0;
+
 /// Responds to requests until the connection ends or the node stops.
 pub(super) async fn serve<M: StateMachine>(node: &Node<M>, link: &mut Link) {
     let state = State {
@@ -35,8 +41,11 @@ pub(super) async fn serve<M: StateMachine>(node: &Node<M>, link: &mut Link) {
         in_flight: FuturesUnordered::new(),
         aborts: HashMap::new(),
     };
-    let answers = stream::unfold(state, |mut state| async move {
-        Some((state.next().await?, state))
+    let answers = stream::unfold(Some(state), |state| async move {
+        let mut state = state?;
+        let answer = state.next().await?;
+        let rest = (answer.number != FAREWELL).then_some(state);
+        Some((answer, rest))
     });
     let stopped = async {
         node.shared.stopping.cancelled().await;
@@ -70,7 +79,7 @@ impl<M: StateMachine> State<'_, M> {
                 },
                 // A node that stops rejects the requests that have arrived, so that their outcome is known.
                 request = self.requests.next(), if has_room => self.accept(request.ok()?),
-                () = stopping.cancelled(), if is_idle => return None,
+                () = stopping.cancelled(), if is_idle => return Some(ForwardAnswer { number: FAREWELL, outcome: None }),
             }
         }
     }
