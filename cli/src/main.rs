@@ -14,6 +14,7 @@ mod output;
 mod parse;
 mod pid1;
 mod progress;
+mod rest;
 mod source;
 mod submit;
 mod table;

@@ -335,7 +335,7 @@ messages! {
         enqueued = enqueued_ms, finished = finished_ms, ready_at = ready_at_ms
     }
     BatchView = Batch {
-        id key queue state on_dead expected counts skipped join eta_ms,
+        id key queue state on_dead expected counts skipped join join_queue eta_ms,
         created = created_ms, finished = finished_ms
     }
     ChildView = Child { index job state attempts result result_is_json outputs }

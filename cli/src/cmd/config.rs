@@ -1,13 +1,14 @@
 //! `quorate config`: the current settings, the documentation of all settings, and the roles of clients.
 
 use crate::context::Context;
-use crate::errors::{Failure, Outcome};
+use crate::errors::{Exit, Failure, Outcome};
 use crate::output::{Document, Render, write_out};
+use crate::rest;
 use crate::table::Table;
 use clap::{Args, Subcommand};
-use quorate_core::access::Role;
+use quorate_core::access::{Role, Scope};
 use quorate_core::runtime::roles::{self, token_file_hashes};
-use quorate_core::runtime::settings::{DEFINITIONS, Definition, ServeFlags};
+use quorate_core::runtime::settings::{ClientFlags, DEFINITIONS, Definition, ServeFlags};
 use quorate_core::runtime::{Pattern, Settings};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
@@ -47,8 +48,9 @@ struct Docs {}
 
 /// Check the roles file, and show what each client or one token may do
 #[derive(Debug, Args)]
-#[command(after_help = "Example:
-  quorate config roles --roles-file roles.toml video-api.token")]
+#[command(after_help = "Examples:
+  quorate config roles --roles-file roles.toml video-api.token
+  quorate config roles --roles-file roles.toml --check-names --servers localhost:7072,localhost:7071")]
 struct Roles {
     /// Show only what the tokens in this file may do
     #[arg(value_name = "TOKEN_FILE")]
@@ -56,6 +58,11 @@ struct Roles {
     /// The roles file; by default that of the settings (QUORATE_ROLES_FILE)
     #[arg(long, value_name = "FILE")]
     roles_file: Option<PathBuf>,
+    /// Report the patterns that match no name on the servers, and exit 1 if there are any
+    #[arg(long, conflicts_with = "token")]
+    check_names: bool,
+    #[command(flatten)]
+    client: ClientFlags,
 }
 
 /// Print the hash of each token in a file, for the roles file
@@ -76,7 +83,7 @@ impl Config {
                 context.output.print(&Shown::new(&settings, show.origin))
             }
             Command::Docs(Docs {}) => context.output.print(&Documented::new()),
-            Command::Roles(roles) => context.output.print(&roles.clients()?),
+            Command::Roles(roles) => roles.run(context),
             Command::Hash(hash) => write_out((hashes(&hash.token)?.join("\n") + "\n").as_bytes()),
         }
     }
@@ -93,14 +100,17 @@ fn hashes(file: &Path) -> Outcome<Vec<String>> {
 }
 
 impl Roles {
-    fn clients(self) -> Outcome<Clients> {
-        let settings = Settings::load(Pattern::WorkQueue, &Default::default())?;
-        let Some(path) = self.roles_file.or(settings.roles_file) else {
+    fn run(self, context: Context) -> Outcome {
+        let settings = Settings::load(Pattern::WorkQueue, &self.client.values)?;
+        let Some(path) = self.roles_file.as_ref().or(settings.roles_file.as_ref()) else {
             return Err(Failure::config(
                 "there is no roles file, so every token may do everything; name one with --roles-file or QUORATE_ROLES_FILE",
             ));
         };
-        let roles = roles::Roles::read(&path)?;
+        let roles = roles::Roles::read(path)?;
+        if self.check_names {
+            context.block_on(check_names(&roles, path, &settings))?;
+        }
         let client_of = |(hash, number): (String, u32)| {
             roles.client_of(&hash).map(Client::from).ok_or_else(|| {
                 Failure::config(format!(
@@ -120,8 +130,49 @@ impl Roles {
                 .collect::<Outcome<_>>()?,
         };
         clients.dedup_by(|a, b| a.principal == b.principal);
-        Ok(Clients { clients })
+        context.output.print(&Clients { clients })
     }
+}
+
+/// Fails if a pattern of the file matches none of the names on the servers.
+async fn check_names(roles: &roles::Roles, file: &Path, settings: &Settings) -> Outcome {
+    let mut unmatched = roles.patterns().to_vec();
+    // This pattern also grants what concerns the whole cluster.
+    unmatched.retain(|(_, pattern)| !pattern.covers(Scope::All));
+    for server in settings.servers.0.iter().map(ToString::to_string) {
+        let info = rest::get(settings, &server, "/v1/info").await?;
+        let (lists, field): (&[_], _) = match info["pattern"].as_str() {
+            Some("work-queue") => (&["queues", "schedules", "pipelines"], "name"),
+            Some("leader-election") => (&["elections"], "election"),
+            _ => (&["fanouts"], "name"),
+        };
+        for list in lists {
+            let mut next = Some(format!("/v1/{list}"));
+            while let Some(path) = next {
+                let page = rest::get(settings, &server, &path).await?;
+                let items = page["items"].as_array().into_iter().flatten();
+                for name in items.filter_map(|item| item[field].as_str()) {
+                    unmatched.retain(|(_, pattern)| !pattern.covers(Scope::Name(name)));
+                }
+                let token = page["next_page_token"].as_str();
+                next = token.map(|token| format!("/v1/{list}?page_token={token}"));
+            }
+        }
+    }
+    if unmatched.is_empty() {
+        return Ok(());
+    }
+    let lines = unmatched.iter().map(|(line, pattern)| {
+        let (file, pattern) = (file.display(), pattern.as_str());
+        format!(
+            "{file}:{line}: {pattern} matches no queue, schedule, pipeline, election or fan-out\n"
+        )
+    });
+    let advice = "Correct the spelling, unless the name is not in use yet. Only the names on --servers that your credentials may read were compared.";
+    Err(Failure::new(
+        Exit::Refused,
+        String::from_iter(lines) + advice,
+    ))
 }
 
 #[derive(Serialize)]

@@ -3,28 +3,20 @@
 use crate::context::Context;
 use crate::errors::{Exit, Failure, Outcome};
 use crate::output::{Document, Render, write_out};
+use crate::rest;
 use crate::table::Table;
 use clap::{Args, Subcommand};
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue};
+use http::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
 use http::{HeaderMap, Method};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use quorate_core::error::{Code, Error};
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::runtime::{Pattern, Settings};
 use quorate_core::types::Name;
-use quorate_scatter_gather::pool::{Call, LeafUrl, Protocol, Reply};
+use quorate_scatter_gather::pool::Reply;
 use quorate_scatter_gather::root::ENVELOPE;
-use quorate_scatter_gather::server::upstream;
 use serde::Serialize;
 use serde_json::Value;
 use std::io::Read as _;
-use std::sync::Arc;
-use std::time::Duration;
-
-/// Maximum size of a response.
-const RESPONSE_BYTES_MAX: u64 = 256 << 20;
-/// The time limit of a request. It is only a safeguard, because the fan-out has its own, shorter limit.
-const TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// Send a request to all shards of a fan-out
 #[derive(Debug, Args)]
@@ -103,19 +95,14 @@ impl Request {
             self.body.into_bytes()
         };
         let settings = Settings::load(Pattern::ScatterGather, &flags.values)?;
-        let wrong = |error: &dyn std::fmt::Display| Failure::config(format!("servers: {error}"));
         let server = settings.servers.0.first();
-        let server = server.ok_or_else(|| wrong(&"no server is configured"))?;
-        let url = LeafUrl::parse(&server.to_string()).map_err(|error| wrong(&error))?;
+        let server = server.ok_or_else(|| Failure::config("servers: no server is configured"))?;
 
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         if explain {
             headers.insert(ACCEPT, HeaderValue::from_static(ENVELOPE));
             headers.insert("quorate-explain", HeaderValue::from_static("1"));
-        }
-        if let Some(token) = settings.servers_token()? {
-            headers.insert(AUTHORIZATION, token.authorization());
         }
         if let Some(ms) = self.timeout_ms {
             headers.insert("quorate-deadline-ms", HeaderValue::from(ms));
@@ -126,28 +113,18 @@ impl Request {
             let value = value.map_err(|error| Failure::usage(format!("--key: {error}")))?;
             headers.append("quorate-key", value);
         }
-        let path = format!("{}/v1/fanouts/{}/query", url.base(), self.fanout);
-        let call = Call {
-            headers: Arc::new(headers),
-            body: body.into(),
-            ..Call::new(
-                Method::POST,
-                path.parse().map_err(|error| wrong(&error))?,
-                RESPONSE_BYTES_MAX,
-            )
-        };
-        let host = upstream::hosts(&settings, Some(("servers", &url)))?.host(&url, Protocol::Http2);
-        let reply = tokio::time::timeout(TIMEOUT, host.call(&call)).await;
-        let reply = reply.map_err(|_| Error::new(Code::DeadlineExceeded, "no response"))?;
-        let reply = reply.map_err(|error| {
-            let text = format!(
-                "no response from {url}: {}; is it running? --servers or QUORATE_SERVERS selects another server",
-                error.detail
-            );
-            Failure::new(Exit::Unavailable, text)
-        })?;
+        let path = format!("/v1/fanouts/{}/query", self.fanout);
+        let request = (Method::POST, &*path);
+        let reply = rest::send(
+            &settings,
+            &server.to_string(),
+            request,
+            headers,
+            body.into(),
+        )
+        .await?;
         if header(&reply, "quorate-complete").is_empty() {
-            return Err(problem(&reply).into());
+            return Err(rest::problem(&reply).into());
         }
         Ok(reply)
     }
@@ -159,17 +136,6 @@ fn header<'a>(reply: &'a Reply, name: &str) -> &'a str {
         .get(name)
         .and_then(|value| value.to_str().ok());
     value.unwrap_or_default()
-}
-
-/// Returns the error in a response that contains no result.
-fn problem(reply: &Reply) -> Error {
-    let problem: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
-    let (Some(code), Some(detail)) = (problem["code"].as_str(), problem["detail"].as_str()) else {
-        let detail = format!("unexpected response of the server: {}", reply.status);
-        return Error::new(Code::OutcomeUnknown, detail);
-    };
-    let outcome = problem["outcome"].as_str().unwrap_or_default();
-    Error::received(code, outcome, detail.to_owned(), None)
 }
 
 /// The report of one request.

@@ -75,7 +75,8 @@ impl NamePattern {
         &self.0
     }
 
-    fn covers(&self, scope: Scope<'_>) -> bool {
+    /// Whether the pattern matches the name, all names, or at least one.
+    pub fn covers(&self, scope: Scope<'_>) -> bool {
         match (scope, self.0.strip_suffix('*')) {
             (Scope::Name(name), Some(prefix)) => name.starts_with(prefix),
             (Scope::Name(name), None) => name == self.0,

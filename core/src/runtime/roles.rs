@@ -54,6 +54,7 @@ pub struct Roles {
     /// By the hash of a token, or by the principal of a certificate.
     credentials: HashMap<String, Credential>,
     versions: HashSet<Principal>,
+    patterns: Vec<(usize, NamePattern)>,
 }
 
 /// The roles file of a listener.
@@ -128,6 +129,11 @@ impl Roles {
         &self.clients
     }
 
+    /// Returns the patterns of names with their line numbers, in the order of the file.
+    pub fn patterns(&self) -> &[(usize, NamePattern)] {
+        &self.patterns
+    }
+
     /// Returns the client that has the token with this [hash](token_hash).
     pub fn client_of(&self, hash: &str) -> Option<&Client> {
         Some(&self.credential(hash)?.client)
@@ -152,11 +158,9 @@ impl Roles {
             ));
         }
         Self::parse(&text).map_err(|mistakes| {
-            let describe = |(place, mistake): Mistake| {
-                let before = text.bytes().take(place.start);
-                let line = 1 + before.filter(|byte| *byte == b'\n').count();
-                format!("{shown}:{line}: {mistake}")
-            };
+            let line_of = line_numbers(&text);
+            let describe =
+                |(place, mistake): Mistake| format!("{shown}:{}: {mistake}", line_of(&place));
             Vec::from_iter(mistakes.into_iter().take(10).map(describe)).join("\n")
         })
     }
@@ -167,10 +171,11 @@ impl Roles {
             vec![(error.span().unwrap_or_default(), mistake)]
         })?;
         let (mut roles, mut mistakes) = (Self::default(), Vec::new());
+        let line_of = line_numbers(text);
         for (name, table) in file.get_ref() {
             if let (Ok(name), Some(table)) = (Name::new(name.get_ref()), table.get_ref().as_table())
             {
-                roles.add(&name, table, &mut mistakes);
+                roles.add(&name, table, &line_of, &mut mistakes);
             } else {
                 let mistake = "begin each client with a line such as [video-api], whose name consists of a-z, 0-9, '.', '_' and '-'";
                 mistakes.push((name.span(), mistake.to_owned()));
@@ -182,11 +187,18 @@ impl Roles {
             mistakes.push((0..0, mistake.to_owned()));
         }
         mistakes.sort_by_key(|(place, _)| place.start);
+        roles.patterns.sort();
         roles.clients.sort_by(|a, b| a.principal.cmp(&b.principal));
         mistakes.is_empty().then_some(roles).ok_or(mistakes)
     }
 
-    fn add(&mut self, name: &Name, table: &DeTable<'_>, mistakes: &mut Vec<Mistake>) {
+    fn add(
+        &mut self,
+        name: &Name,
+        table: &DeTable<'_>,
+        line_of: &impl Fn(&Range<usize>) -> usize,
+        mistakes: &mut Vec<Mistake>,
+    ) {
         let (mut keys, mut grants) = (Vec::new(), Vec::new());
         for (key, list) in table {
             let (place, key) = (key.span(), &**key.get_ref());
@@ -205,7 +217,10 @@ impl Roles {
             };
             for (place, item) in items {
                 let added = match role {
-                    Some(role) => pattern(item).map(|pattern| grants.push((role, pattern))),
+                    Some(role) => pattern(item).map(|pattern| {
+                        self.patterns.push((line_of(&place), pattern.clone()));
+                        grants.push((role, pattern));
+                    }),
                     None if key == "tokens" => token(item).map(|it| keys.push((place.clone(), it))),
                     None => certificate(item).map(|it| keys.push((place.clone(), it))),
                 };
@@ -231,6 +246,12 @@ impl Roles {
         }
         self.clients.push(client);
     }
+}
+
+/// Returns a function that finds the number of the line in which a part of the text begins.
+fn line_numbers(text: &str) -> impl Fn(&Range<usize>) -> usize {
+    let ends = Vec::from_iter(text.match_indices('\n').map(|(end, _)| end));
+    move |place| 1 + ends.partition_point(|end| *end < place.start)
 }
 
 /// Returns the items of a list of strings, with their places.

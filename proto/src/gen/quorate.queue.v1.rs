@@ -1175,6 +1175,9 @@ pub struct Batch {
     pub finished_ms: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "12")]
     pub eta_ms: ::core::option::Option<u64>,
+    /// The queue of the join job, while that job is planned or stored.
+    #[prost(string, optional, tag = "13")]
+    pub join_queue: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListBatchesRequest {

@@ -268,12 +268,15 @@ impl Authorized {
         for &id in ids {
             let answer = match id {
                 ObjectId::Job(job) => ask(Query::Job { job }).await,
-                ObjectId::Batch(batch) => ask(Query::Batch { batch }).await,
+                ObjectId::Batch(batch) | ObjectId::Join(batch) => ask(Query::Batch { batch }).await,
                 ObjectId::Lease(_) | ObjectId::Session(_) => Err(Error::not_found("")),
             };
             owners.push(match answer {
                 Ok(Answer::Job(job)) => Some(job.queue.as_str().into()),
-                Ok(Answer::Batch(batch)) => Some(batch.queue.as_str().into()),
+                Ok(Answer::Batch(batch)) => {
+                    let join = batch.join_queue.filter(|_| matches!(id, ObjectId::Join(_)));
+                    Some(join.unwrap_or(batch.queue).as_str().into())
+                }
                 Err(error) if error.code != Code::NotFound => return Err(error),
                 _ => None,
             });

@@ -35,6 +35,7 @@ impl fmt::Display for Object<'_> {
             Self::Names(names) => names.fmt(f),
             Self::Id(ObjectId::Job(job)) => write!(f, "job {job}"),
             Self::Id(ObjectId::Batch(batch)) => write!(f, "batch {batch}"),
+            Self::Id(ObjectId::Join(batch)) => write!(f, "the join job of batch {batch}"),
             Self::Id(ObjectId::Lease(lease)) => write!(f, "lease {lease}"),
             Self::Id(ObjectId::Session(session)) => write!(f, "session {session}"),
         }
@@ -97,6 +98,10 @@ pub(super) fn of_parts(command: &Command) -> Vec<Need<'_>> {
             join.flat_map(|(queue, job)| of_job(job).chain([receiver(queue)]))
                 .collect()
         }
+        // These start or cancel the join job.
+        Command::SealBatch { batch, .. } | Command::CancelBatch { batch } => {
+            vec![(Role::Producer, Object::Id(ObjectId::Join(*batch)))]
+        }
         Command::PutSchedule { schedule, .. } => of_job(&schedule.job)
             .chain([receiver(&schedule.queue)])
             .collect(),
@@ -110,8 +115,6 @@ pub(super) fn of_parts(command: &Command) -> Vec<Need<'_>> {
         Command::CancelJob { .. }
         | Command::RetryJob { .. }
         | Command::SkipChild { .. }
-        | Command::SealBatch { .. }
-        | Command::CancelBatch { .. }
         | Command::OpenSession { .. }
         | Command::CloseSession { .. }
         | Command::Pause { .. }

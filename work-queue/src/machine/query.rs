@@ -79,14 +79,14 @@ impl QueueStateMachine {
                 self.jobs_page(leader, id, state, label.as_ref(), after, limit, now)
             }
             Query::Batch { batch } | Query::WaitBatch { batch, .. } => {
-                Answer::Batch(Box::new(batch_view(batch, self.batch(batch)?, now)))
+                Answer::Batch(Box::new(self.batch_view(batch, self.batch(batch)?, now)))
             }
             Query::Batches { after, limit } => {
                 let from = (
                     after.map_or(Bound::Unbounded, Bound::Excluded),
                     Bound::Unbounded,
                 );
-                let view = |(id, batch): (&BatchId, &Batch)| batch_view(*id, batch, now);
+                let view = |(id, batch): (&BatchId, &Batch)| self.batch_view(*id, batch, now);
                 let (batches, next) = page(self.batches.range(from), limit, view);
                 Answer::Batches(batches, next.map(|(id, _)| *id))
             }
@@ -114,6 +114,10 @@ impl QueueStateMachine {
         let queue = match id {
             ObjectId::Job(job) => queue_of(job)?,
             ObjectId::Batch(batch) => &self.batches.get(&batch)?.queue_name,
+            ObjectId::Join(batch) => {
+                let batch = self.batches.get(&batch)?;
+                self.join_queue(batch).unwrap_or(&batch.queue_name)
+            }
             ObjectId::Lease(lease) => queue_of(*self.leases.get(&lease)?)?,
             ObjectId::Session(session) => return Some(self.sessions.get(&session)?.worker.clone()),
         };
@@ -291,20 +295,32 @@ fn child_view(index: u32, id: JobId, job: &Job) -> ChildView {
     }
 }
 
-fn batch_view(id: BatchId, batch: &Batch, now: LogTime) -> BatchView {
-    BatchView {
-        id,
-        key: batch.key.clone(),
-        queue: batch.queue_name.clone(),
-        state: batch.state,
-        on_dead: batch.on_dead,
-        expected: batch.expected,
-        counts: batch.counts,
-        skipped: batch.skipped,
-        join: batch.fired,
-        created: batch.created,
-        finished: batch.finished,
-        eta_ms: eta_ms(batch, now),
+impl QueueStateMachine {
+    /// Returns the queue of the join job of a batch, while that job is planned or stored.
+    fn join_queue(&self, batch: &Batch) -> Option<&Name> {
+        let queue = match batch.join.as_deref() {
+            Some((queue, _)) => *queue,
+            None => self.existing_job(batch.fired?).ok()?.queue,
+        };
+        Some(&self.queue(queue).name)
+    }
+
+    fn batch_view(&self, id: BatchId, batch: &Batch, now: LogTime) -> BatchView {
+        BatchView {
+            id,
+            key: batch.key.clone(),
+            queue: batch.queue_name.clone(),
+            state: batch.state,
+            on_dead: batch.on_dead,
+            expected: batch.expected,
+            counts: batch.counts,
+            skipped: batch.skipped,
+            join: batch.fired,
+            join_queue: self.join_queue(batch).cloned(),
+            created: batch.created,
+            finished: batch.finished,
+            eta_ms: eta_ms(batch, now),
+        }
     }
 }
 

@@ -477,13 +477,13 @@ fn batch_state() -> impl Strategy<Value = BatchState> {
 
 prop_compose! {
     fn batch_view()(
-        (id, key, queue) in (batch_id(), of(text()), name()),
+        (id, key, queue, join_queue) in (batch_id(), of(text()), name(), of(name())),
         (state, on_dead) in (batch_state(), on_dead()),
         (expected, counts, skipped) in (of(any::<u32>()), counts(), any::<u64>()),
         (join, created, finished, eta_ms) in (of(job_id()), time(), of(time()), of(any::<u64>())),
     ) -> BatchView {
         BatchView {
-            id, key, queue, state, on_dead, expected, counts, skipped, join, created, finished, eta_ms,
+            id, key, queue, state, on_dead, expected, counts, skipped, join, join_queue, created, finished, eta_ms,
         }
     }
 }

@@ -252,3 +252,32 @@ fn config_shows_what_a_token_may_do_in_the_documented_example() {
         "{start:?}"
     );
 }
+
+#[tokio::test]
+async fn a_pattern_that_matches_no_existing_name_is_reported_with_its_line() {
+    let apis = ["work-queue", "leader-election", "scatter-gather"].map(Api::server);
+    for (api, request) in [
+        (0, "PUT /v1/queues/video-1"),
+        (1, "PUT /v1/elections/planner"),
+    ] {
+        apis[api].rest("all-admin", request, json!({})).await.json();
+    }
+    let servers = apis.each_ref().map(|api| api.address.to_string()).join(",");
+    let file = apis[0].path("checked.toml");
+    let check = |roles: &str| {
+        std::fs::write(&file, entry("team", roles)).unwrap();
+        std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644)).unwrap();
+        let args = ["config", "roles", "--check-names", "--servers", &servers];
+        let mut command = apis[0].command("all-reader", &args);
+        let output = command.arg("--roles-file").arg(&file).output().unwrap();
+        (output.status.code().unwrap(), text(&output.stderr))
+    };
+    let right = "reader = ['*']\ncandidate = ['planner']\nproducer = ['video-*', 'a-1']";
+    assert_eq!(check(right), (0, String::new()));
+    let (code, error) = check(&format!("{right}\nworker = ['vidoe-*']"));
+    assert!(
+        code == 1 && error.contains("checked.toml:6: vidoe-* matches no"),
+        "{error}"
+    );
+    assert_eq!(error.matches("matches no").count(), 1, "{error}");
+}

@@ -129,6 +129,26 @@ async fn attack_queue(api: &Api) {
     let own = json!({"payload": 1, "depends_on": [a["job"]], "batch": a["batch"], "index": 0, "inputs": [{"uri": url("a-1/film")}]});
     api.rest("a-producer", enqueue, own).await.json();
 
+    // Team b joins the results of a queue that team a can use too.
+    let shared = json!({"queue": "a-2", "join": {"queue": "b-1", "payload": 1}});
+    let shared = api
+        .rest("all-producer", "POST /v1/batches", shared)
+        .await
+        .get("/id");
+    for (action, body) in [("seal", json!({"expected": 0})), ("cancel", Value::Null)] {
+        let denied = api
+            .rest(
+                "a-admin",
+                &format!("POST /v1/batches/{shared}/{action}"),
+                body,
+            )
+            .await;
+        assert!(
+            denied.is_denied() && denied.text.contains("join job"),
+            "{denied:?}"
+        );
+    }
+
     // An ID does not reveal its queue.
     let denied = api.get("a-admin", &fill("/v1/jobs/{job}", &b)).await;
     assert!(
@@ -148,7 +168,7 @@ async fn attack_queue(api: &Api) {
     );
     assert_eq!(
         list(api, "a-reader", "/v1/batches", "id").await,
-        [fill("{batch}", &a)]
+        [fill("{batch}", &a), shared]
     );
     assert_eq!(
         list(api, "a-reader", "/v1/workers", "name").await,

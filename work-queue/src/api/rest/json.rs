@@ -336,6 +336,8 @@ shows! {
         skipped: u64,
         /// The join job, once it is enqueued.
         join_job_id: Option<JobId> = batch.join,
+        /// The queue of the join job, while that job is planned or stored.
+        join_queue: Option<Name>,
         created_at: Instant = Instant(batch.created),
         finished_at: Option<Instant> = batch.finished.map(Instant),
         /// Estimated time until all jobs are final, at the rate so far.

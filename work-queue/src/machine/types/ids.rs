@@ -32,6 +32,8 @@ pub enum ObjectId {
     Batch(BatchId),
     Lease(LeaseId),
     Session(SessionId),
+    /// The join job of a batch, which need not be enqueued yet. It stands for the batch if there is none.
+    Join(BatchId),
 }
 
 impl SessionId {

@@ -346,6 +346,8 @@ pub struct BatchView {
     pub skipped: u64,
     /// The join job, once it is enqueued.
     pub join: Option<JobId>,
+    /// The queue of the join job, while that job is planned or stored.
+    pub join_queue: Option<Name>,
     pub created: LogTime,
     /// When the batch became final.
     pub finished: Option<LogTime>,

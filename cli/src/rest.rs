@@ -1,0 +1,74 @@
+//! Sends REST requests, for the routes that the Rust clients do not cover.
+
+use crate::errors::{Exit, Failure, Outcome};
+use bytes::Bytes;
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, Method};
+use quorate_core::error::{Code, Error};
+use quorate_core::runtime::Settings;
+use quorate_scatter_gather::pool::{Call, LeafUrl, Protocol, Reply};
+use quorate_scatter_gather::server::upstream;
+use serde_json::Value;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Maximum size of a response.
+const RESPONSE_BYTES_MAX: u64 = 256 << 20;
+/// The time limit of a request. It is only a safeguard, because the server has its own, shorter limit.
+const TIMEOUT: Duration = Duration::from_secs(3_600);
+
+/// Sends a request with the credentials of the settings, and returns the response whatever its status.
+pub(crate) async fn send(
+    settings: &Settings,
+    server: &str,
+    (method, path): (Method, &str),
+    mut headers: HeaderMap,
+    body: Bytes,
+) -> Outcome<Reply> {
+    let wrong = |error: &dyn std::fmt::Display| Failure::config(format!("servers: {error}"));
+    let url = LeafUrl::parse(server).map_err(|error| wrong(&error))?;
+    if let Some(token) = settings.servers_token()? {
+        headers.insert(AUTHORIZATION, token.authorization());
+    }
+    let target = format!("{}{path}", url.base()).parse();
+    let call = Call {
+        headers: Arc::new(headers),
+        body,
+        ..Call::new(
+            method,
+            target.map_err(|error| wrong(&error))?,
+            RESPONSE_BYTES_MAX,
+        )
+    };
+    let host = upstream::hosts(settings, Some(("servers", &url)))?.host(&url, Protocol::Http2);
+    let reply = tokio::time::timeout(TIMEOUT, host.call(&call)).await;
+    let reply = reply.map_err(|_| Error::new(Code::DeadlineExceeded, "no response"))?;
+    reply.map_err(|error| {
+        let text = format!(
+            "no response from {url}: {}; is it running? --servers or QUORATE_SERVERS selects another server",
+            error.detail
+        );
+        Failure::new(Exit::Unavailable, text)
+    })
+}
+
+/// Returns the JSON at a path.
+pub(crate) async fn get(settings: &Settings, server: &str, path: &str) -> Outcome<Value> {
+    let request = (Method::GET, path);
+    let reply = send(settings, server, request, HeaderMap::new(), Bytes::new()).await?;
+    match serde_json::from_slice(&reply.body) {
+        Ok(json) if reply.status.is_success() => Ok(json),
+        _ => Err(problem(&reply).into()),
+    }
+}
+
+/// Returns the error in a response that contains no result.
+pub(crate) fn problem(reply: &Reply) -> Error {
+    let problem: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
+    let (Some(code), Some(detail)) = (problem["code"].as_str(), problem["detail"].as_str()) else {
+        let detail = format!("unexpected response of the server: {}", reply.status);
+        return Error::new(Code::OutcomeUnknown, detail);
+    };
+    let outcome = problem["outcome"].as_str().unwrap_or_default();
+    Error::received(code, outcome, detail.to_owned(), None)
+}
