@@ -39,6 +39,7 @@ e2e: ## test real containers on the Docker engine of this host: faults, restarts
 	    BINARIES=$(BIN) $(MAKE) --no-print-directory images
 	    deploy/worker/image
 	    deploy/compose/election/image
+	    deploy/compose/nginx/image
 	    TRANSCODE=$(BIN)/transcode deploy/compose/transcode/image
 	    SEARCH=$(BIN)/search deploy/compose/search/image
 	fi

@@ -3,6 +3,7 @@
 //! `cmd` has one file per command. `output` and `errors` define what a command prints and how the process exits. `submit` reads
 //! the input of `quorate submit` and turns it into jobs, and `source` does the same with the items of an application.
 
+mod adapter;
 mod args;
 mod cmd;
 mod confirm;

@@ -14,7 +14,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const LOAD_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Reads a text file of at most `bytes_max` bytes. The error names the file.
-pub(crate) fn read(path: &Path, bytes_max: u64) -> Result<String, String> {
+pub fn read(path: &Path, bytes_max: u64) -> Result<String, String> {
     let mut text = Vec::new();
     let shown = path.display();
     std::fs::File::open(path)

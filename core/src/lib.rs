@@ -15,7 +15,7 @@ pub mod codec;
 mod connections;
 pub mod dns;
 pub mod error;
-mod files;
+pub mod files;
 pub mod greeting;
 #[cfg(feature = "client")]
 pub mod grpc_channel;

@@ -13,6 +13,8 @@ use std::{mem, process, thread};
 
 /// The size of the text that can wait for the reader. Further text is dropped.
 const WAITING_BYTES_MAX: usize = 1 << 20;
+/// A reader that accepts nothing for this time counts as stopped.
+const STOPPED_AFTER: Duration = Duration::from_secs(2);
 /// Interval between two attempts to write if the first one fails, for example because the disk is full.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The size up to which a write to a pipe is atomic.
@@ -36,6 +38,16 @@ impl Destination {
     /// Writes a line.
     pub fn line(self, text: impl Display) {
         self.queue().push(format!("{text}\n").as_bytes());
+    }
+
+    /// Whether more than `bytes` wait for a reader that still reads. A writer that pauses while this is true loses no lines to
+    /// a slow reader, and never waits long for one that has stopped.
+    pub fn is_behind(self, bytes: usize) -> bool {
+        let state = self.queue().lock();
+        let is_recent = |progress: Instant| progress.elapsed() < STOPPED_AFTER;
+        // Text that is being written counts as one byte.
+        let waiting = state.waiting.len() + usize::from(state.is_writing);
+        waiting > bytes && state.progress.is_some_and(is_recent)
     }
 
     /// Whether a terminal shows the output.
@@ -107,6 +119,8 @@ struct Queue {
 struct State {
     waiting: Vec<u8>,
     is_writing: bool,
+    /// The time of the last successful write, or at which text arrived in the idle queue.
+    progress: Option<Instant>,
     /// The number of dropped lines that are not reported yet.
     dropped: u64,
 }
@@ -118,6 +132,9 @@ impl Queue {
 
     fn push(&self, text: &[u8]) {
         let mut state = self.lock();
+        if state.waiting.is_empty() && !state.is_writing {
+            state.progress = Some(Instant::now());
+        }
         if state.waiting.len() + text.len() <= WAITING_BYTES_MAX {
             state.waiting.extend_from_slice(text);
             self.changed.notify_all();
@@ -146,7 +163,10 @@ impl Queue {
                 let piece = &rest[..rest.len().min(PIPE_BUF)];
                 let end = piece.iter().rposition(|byte| *byte == b'\n');
                 match write(&piece[..end.map_or(piece.len(), |end| end + 1)]) {
-                    Ok(written @ 1..) => rest = &rest[written..],
+                    Ok(written @ 1..) => {
+                        rest = &rest[written..];
+                        self.lock().progress = Some(Instant::now());
+                    }
                     // The reader has closed the pipe or the terminal.
                     Err(Errno::PIPE | Errno::IO | Errno::BADF) => break,
                     _ => thread::sleep(RETRY_INTERVAL),

@@ -30,6 +30,8 @@ enum Probe {
     Live,
     /// It has started
     Startup,
+    /// Its application is healthy, according to the adapters file
+    App,
 }
 
 impl Healthcheck {
@@ -39,6 +41,7 @@ impl Healthcheck {
             Probe::Ready => "/readyz",
             Probe::Live => "/livez",
             Probe::Startup => "/startupz",
+            Probe::App => crate::adapter::HEALTH_PATH,
         };
         let answer = healthcheck::check(&settings, path, self.timeout)?;
         context.output.note(answer.trim());

@@ -1,5 +1,6 @@
 //! The commands, one per file, with their arguments.
 
+mod adapt;
 mod backup;
 mod batch;
 mod bench;
@@ -39,6 +40,7 @@ pub(crate) enum Command {
     Work(work::Work),
     Source(source::Source),
     Run(run::Run),
+    Adapt(adapt::Adapt),
     Submit(submit::Submit),
     Queue(queue::Queue),
     Jobs(jobs::Jobs),
@@ -66,6 +68,7 @@ impl Command {
             Self::Work(work) => work.run(context),
             Self::Source(source) => source.run(),
             Self::Run(run) => run.run(),
+            Self::Adapt(adapt) => adapt.run(),
             Self::Submit(submit) => submit.run(context),
             Self::Queue(queue) => queue.run(context),
             Self::Jobs(jobs) => jobs.run(context),

@@ -1,4 +1,4 @@
-//! `quorate run`: runs an application together with its sidecar, for hosts without an orchestrator that does so.
+//! `quorate run`: runs an application together with its sidecar and its adapters, for hosts without an orchestrator that does so.
 //!
 //! ```text
 //! start:  sidecar listens → is ready → application starts
@@ -6,48 +6,66 @@
 //! ```
 
 use super::container::Pattern;
+use crate::adapter::{self, Adapters, Logs};
 use crate::context::cannot_start;
 use crate::errors::{Exit, Failure, Outcome};
 use clap::Args;
 use quorate_core::output::{self, Destination};
-use quorate_core::runtime::settings::ServeFlags;
+use quorate_core::runtime::settings::RunFlags;
 use quorate_core::runtime::{self, ClusterInfo, Settings, Shutdown, StartContext, telemetry};
 use quorate_core::signals::EndSignals;
 use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt as _;
-use std::process::ExitStatus;
+use std::process::{ExitStatus, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::process::{Child, Command};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// Run an application together with its sidecar: they start and stop in order, and exit with the application's code
+/// The settings that have an effect without a sidecar.
+const ADAPTER_SETTINGS: &[&str] = &[
+    "adapters_file",
+    "allowed_hosts",
+    "config",
+    "log",
+    "log_format",
+    "ops_listen",
+    "shutdown_grace_ms",
+];
+
+/// Run an application together with its sidecar or its adapters: they start and stop in order, and exit with the application's code
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   quorate run work-queue --servers http://queue-1:7072,http://queue-2:7072 -- \\
     ./application --its-own flags
   quorate run scatter-gather --upstream http://127.0.0.1:8080 -- ./leaf --port 8080
+  quorate run --adapters-file adapters.toml -- nginx -g 'daemon off;'
 
 The application starts when the cluster responds, or after --wait. Its environment contains the sidecar's address in
 QUORATE_SERVERS and no other QUORATE_ variable: credentials stay with the sidecar. The sidecar of scatter-gather is a gate
-in front of the application, which then is a leaf and needs no address. SIGTERM, SIGINT and SIGHUP are forwarded to the
-application. When it exits, the sidecar drains, and this command exits with the same code, or with 128 plus the number of
-the signal that killed the application. For two patterns, run one command inside the other.")]
+in front of the application, which then is a leaf and needs no address. The signals TERM, INT, HUP, QUIT, USR1 and USR2 are
+forwarded to the application. When it exits, the sidecar drains, and this command exits with the same code, or with 128
+plus the number of the signal that killed the application. For two patterns, run one command inside the other.
+
+With --adapters-file, the output of the application becomes JSON lines, and the ops port (7174 without a pattern) serves
+/app/metrics and /app/healthz. `quorate adapt --help` shows such a file.")]
 pub(crate) struct Run {
-    /// The pattern of the sidecar
+    /// The pattern of the sidecar; without one, the application has only its adapters
     #[arg(value_enum)]
-    pattern: Pattern,
+    pattern: Option<Pattern>,
     /// The application and its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
     /// How long the application waits for the cluster
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = crate::parse::time)]
+    #[arg(long, value_name = "TIME", default_value = "30s", requires = "pattern", value_parser = crate::parse::time)]
     wait: Duration,
     #[command(flatten)]
-    flags: ServeFlags,
+    flags: RunFlags,
 }
 
 /// The sidecar in this process.
@@ -61,7 +79,18 @@ struct Sidecar {
 
 impl Run {
     pub(crate) fn run(self) -> Outcome {
-        let settings = Settings::load(self.pattern.program().pattern, &self.flags.values)?;
+        let pattern = self.pattern.map(|pattern| pattern.program().pattern);
+        let settings = Settings::load(
+            pattern.unwrap_or(runtime::Pattern::Adapter),
+            &self.flags.values,
+        )?;
+        let mut flags = self.flags.values.keys();
+        let needs_sidecar = flags.any(|name| !ADAPTER_SETTINGS.contains(name));
+        if pattern.is_none() && (needs_sidecar || settings.adapters_file.is_none()) {
+            return Err(Failure::usage(
+                "name the pattern of the sidecar, or pass --adapters-file without the options of a sidecar",
+            ));
+        }
         // Stdout belongs to the application.
         telemetry::init(&settings, Destination::Stderr)?;
         let code = tokio::runtime::Builder::new_multi_thread()
@@ -79,7 +108,14 @@ impl Run {
         let grace = settings.shutdown_grace_ms.duration();
         let scheme = settings.listener_tls().map_or("http", |_| "https");
         let mut signals = EndSignals::new().map_err(|error| cannot_start(&error))?;
-        let mut sidecar = Sidecar::start(self.pattern, settings);
+        let adapters = Adapters::start(&settings).await?;
+        let Some(pattern) = self.pattern else {
+            if adapters.has_routes() || settings.is_set("ops_listen") {
+                adapters.serve("run", &settings, &Shutdown::manual())?;
+            }
+            return self.application(&adapters, grace, &mut signals, None).await;
+        };
+        let mut sidecar = Sidecar::start(pattern, settings, &adapters);
         let ready = async {
             let (address, mut status) = (&mut sidecar.started).await.ok()?;
             let ready = status.wait_for(|status| status.ready);
@@ -99,8 +135,9 @@ impl Run {
                 exit => Err(Failure::silent(exit)),
             };
         };
+        let running = Some((url(scheme, address), &mut sidecar));
         let code = self
-            .application(&url(scheme, address), grace, &mut signals, &mut sidecar)
+            .application(&adapters, grace, &mut signals, running)
             .await;
         let exit = sidecar.stop().await;
         match code? {
@@ -109,15 +146,25 @@ impl Run {
         }
     }
 
-    /// Runs the application. Returns its exit code.
+    /// Runs the application, with the URL of its sidecar if it has one. Returns its exit code.
     async fn application(
         &self,
-        url: &str,
+        adapters: &Adapters,
         grace: Duration,
         signals: &mut EndSignals,
-        sidecar: &mut Sidecar,
+        sidecar: Option<(String, &mut Sidecar)>,
     ) -> Outcome<i32> {
-        let mut child = self.spawn(url)?;
+        let (url, mut sidecar) = sidecar.unzip();
+        let handle = |kind| signal(kind).map_err(|error| cannot_start(&error));
+        let mut quit = handle(SignalKind::quit())?;
+        let mut user1 = handle(SignalKind::user_defined1())?;
+        let mut user2 = handle(SignalKind::user_defined2())?;
+        let mut child = self.spawn(url, adapters.has_logs)?;
+        let logs = Logs::new(1);
+        if let Some((stdout, stderr)) = child.stdout.take().zip(child.stderr.take()) {
+            logs.read("stdout", stdout);
+            logs.read("stderr", stderr);
+        }
         let mut deadline: Option<Instant> = None;
         loop {
             let expired = async {
@@ -126,8 +173,10 @@ impl Run {
                     None => std::future::pending().await,
                 }
             };
+            let sidecar_exited = async { Some(sidecar.as_mut()?.exited().await) };
             tokio::select! {
                 exited = child.wait() => {
+                    logs.finish(grace).await;
                     return exited.map(code).map_err(|error| {
                         Failure::new(Exit::Temporary, format!("cannot wait for the application: {error}"))
                     });
@@ -138,7 +187,10 @@ impl Run {
                         deadline.get_or_insert_with(|| Instant::now() + grace);
                     }
                 }
-                _ = sidecar.exited(), if deadline.is_none() => {
+                _ = quit.recv() => send(&child, Signal::QUIT),
+                _ = user1.recv() => send(&child, Signal::USR1),
+                _ = user2.recv() => send(&child, Signal::USR2),
+                Some(_) = sidecar_exited, if deadline.is_none() => {
                     tracing::error!("the sidecar has exited; stopping the application");
                     send(&child, Signal::TERM);
                     deadline = Some(Instant::now() + grace);
@@ -153,20 +205,21 @@ impl Run {
         }
     }
 
-    fn spawn(&self, url: &str) -> Outcome<Child> {
+    fn spawn(&self, url: Option<String>, has_logs: bool) -> Outcome<Child> {
         let Some((program, arguments)) = self.command.split_first() else {
             return Err(Failure::usage("no command: put it after --"));
         };
         let mut command = Command::new(program);
         command.args(arguments);
-        for (name, _) in std::env::vars_os() {
-            if name.as_encoded_bytes().starts_with(b"QUORATE_") {
-                command.env_remove(name);
-            }
+        adapter::remove_settings(&mut command);
+        if has_logs {
+            command.stdout(Stdio::piped()).stderr(Stdio::piped());
         }
         // In scatter/gather, the application is a leaf and the sidecar is its gate. A leaf never calls its gate, so it needs no
         // address.
-        if self.pattern != Pattern::ScatterGather {
+        if let Some(url) = url
+            && self.pattern != Some(Pattern::ScatterGather)
+        {
             command.env("QUORATE_SERVERS", url);
         }
         command.spawn().map_err(|error| {
@@ -185,7 +238,7 @@ fn url(scheme: &str, mut address: SocketAddr) -> String {
 }
 
 impl Sidecar {
-    fn start(pattern: Pattern, settings: Settings) -> Self {
+    fn start(pattern: Pattern, settings: Settings, adapters: &Arc<Adapters>) -> Self {
         let program = pattern.program();
         let shutdown = Shutdown::manual();
         let (report, started) = oneshot::channel();
@@ -196,7 +249,7 @@ impl Sidecar {
             let _ = report.send((address, service.status.clone()));
             Ok(service)
         };
-        let spec = program.spec("sidecar");
+        let spec = adapters.attach(program.spec("sidecar"));
         Self {
             running: tokio::spawn(runtime::run(spec, settings, shutdown.clone(), start)),
             shutdown,

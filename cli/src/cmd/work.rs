@@ -1,6 +1,7 @@
 //! `quorate work`: runs the worker agent.
 
 use super::queue::note_if_queue_is_new;
+use crate::adapter::{Adapters, Logs};
 use crate::connect;
 use crate::context::Context;
 use crate::errors::{Exit, Failure, Outcome};
@@ -16,7 +17,11 @@ use quorate_work_queue::server::VERSION;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
+
+/// The time that the last lines of commands may add to a shutdown.
+const LAST_LINES_MAX: Duration = Duration::from_millis(500);
 
 macro_rules! examples {
     () => {
@@ -170,7 +175,9 @@ impl Work {
         let provides = self.provides.join(" ").parse()?;
         let mut config = self.config(settings);
         config.provides = provides;
-        let spec = ContainerSpec::new(Pattern::WorkQueue, "work", VERSION);
+        let logs = Logs::new(config.slots);
+        let adapters = start_adapters(settings, &mut config, &logs).await?;
+        let spec = adapters.attach(ContainerSpec::new(Pattern::WorkQueue, "work", VERSION));
         ops::serve_worker(spec, settings, config.status.subscribe(), shutdown.token());
         // The note is printed only on a terminal. Elsewhere, stderr contains nothing but the log.
         if context.output.interactive()
@@ -181,6 +188,7 @@ impl Work {
         let report = agent::run(&queue, config, shutdown.token())
             .await
             .map_err(|error| Failure::config(error.to_string()))?;
+        logs.finish(LAST_LINES_MAX).await;
         context.output.status(format!(
             "{} completed, {} failed, {} returned to the queue, {} not recorded",
             report.completed, report.failed, report.released, report.lost
@@ -220,6 +228,27 @@ impl Work {
         }
         config
     }
+}
+
+/// Starts the adapters, and passes the output of commands to `logs` if the adapters file asks for it.
+async fn start_adapters(
+    settings: &Settings,
+    config: &mut agent::Config,
+    logs: &Logs,
+) -> Outcome<Arc<Adapters>> {
+    let adapters = Adapters::start(settings).await?;
+    if adapters.has_routes() && !settings.is_set("ops_listen") {
+        return Err(Failure::config(
+            "the adapters for metrics and health need a port; set QUORATE_OPS_LISTEN (--ops-listen)",
+        ));
+    }
+    if adapters.has_logs && matches!(config.task, JobExecutor::Http(_)) {
+        tracing::warn!("logs = true has no effect; start the application with `quorate run`");
+    } else if adapters.has_logs {
+        config.output = Some(Arc::new(logs.clone()));
+        config.display = DisplayMode::Lines;
+    }
+    Ok(adapters)
 }
 
 /// Returns the variable that `NAME=VALUE` or `NAME` describes. For `NAME` alone, the value comes from the environment of this

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Waits until a page contains this text. Returns the status and the page.
-fn page_with(address: SocketAddr, path: &str, expected: &str) -> (u16, String) {
+pub(crate) fn page_with(address: SocketAddr, path: &str, expected: &str) -> (u16, String) {
     let end = Instant::now() + PATIENCE;
     loop {
         let page = healthcheck::get(address, path, PATIENCE);

@@ -54,6 +54,8 @@ pub struct ContainerSpec {
     pub api: Option<TcpListener>,
     /// An ops listener, for health checks and metrics, that is already bound.
     pub ops: Option<TcpListener>,
+    /// Further routes of the ops listener.
+    pub ops_routes: Router,
 }
 
 impl ContainerSpec {
@@ -66,6 +68,7 @@ impl ContainerSpec {
             bind_policy: BindPolicy::Enforce,
             api: None,
             ops: None,
+            ops_routes: Router::new(),
         }
     }
 }
@@ -175,7 +178,8 @@ where
     };
     tokio::spawn(server.run(api_listener));
     // The ops listener serves probes until the end of the graceful shutdown.
-    super::ops::serve((ops, ops_listener), &settings, common, metrics, &end)?;
+    let listener = (ops, ops_listener);
+    super::ops::serve(listener, spec.ops_routes, &settings, common, metrics, &end)?;
     if let Some(tls) = tls {
         let watch = async move { tls.watch().await };
         tokio::spawn(end.clone().run_until_cancelled_owned(watch));

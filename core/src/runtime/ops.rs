@@ -9,6 +9,7 @@ use super::settings::Settings;
 use super::{health, listen, metrics as recorder, problem};
 use crate::error::{Code, Error};
 use crate::service::ClusterInfo;
+use axum::Router;
 use axum::response::Response;
 use http::HeaderMap;
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -23,13 +24,15 @@ const CONNECTIONS_MAX: usize = 64;
 /// Serves the health checks and the metrics of a process on a separate thread until `end` is cancelled.
 pub(super) fn serve(
     (address, listener): (SocketAddr, TcpListener),
+    routes: Router,
     settings: &Settings,
     common: Common,
     metrics: Option<PrometheusHandle>,
     end: &CancellationToken,
 ) -> Result<(), Failure> {
     let guard = Guard::ops(address, settings);
-    let routes = problem::complete(health::router(common, metrics.clone())).fallback(not_the_api);
+    let routes = routes.merge(health::router(common, metrics.clone()));
+    let routes = problem::complete(routes).fallback(not_the_api);
     Server::plain("ops", guard, routes, CONNECTIONS_MAX, end)
         .run_on_thread(listener)
         .map_err(|error| Failure::unavailable(format!("ops_listen: {error}")))?;
@@ -56,12 +59,27 @@ async fn not_the_api(headers: HeaderMap) -> Response {
 pub fn serve_worker(
     spec: ContainerSpec,
     settings: &Settings,
-    mut status: watch::Receiver<ClusterInfo>,
+    status: watch::Receiver<ClusterInfo>,
     drain: CancellationToken,
 ) {
     if spec.ops.is_none() && !settings.is_set("ops_listen") {
         return;
     }
+    if let Err(error) = serve_without_api(spec, settings, status, drain) {
+        tracing::warn!(%error, "this worker has no health checks and metrics");
+    }
+}
+
+/// Serves the health checks and the metrics of a process that has no API, for as long as it runs.
+///
+/// # Errors
+/// The address in `ops_listen` cannot be used.
+pub fn serve_without_api(
+    spec: ContainerSpec,
+    settings: &Settings,
+    mut status: watch::Receiver<ClusterInfo>,
+    drain: CancellationToken,
+) -> Result<(), Failure> {
     let metrics = recorder::install(&spec);
     let (condition, conditions) = watch::channel(Condition {
         phase: Phase::Running,
@@ -73,16 +91,10 @@ pub fn serve_worker(
         version: spec.version,
         condition: conditions,
     };
-    let listener = listen::open("ops_listen", spec.ops, &settings.ops_listen);
-    let served = listener.and_then(|listener| {
-        tracing::info!(ops = %listener.0, "listening");
-        let end = CancellationToken::new();
-        serve(listener, settings, common, metrics, &end)
-    });
-    if let Err(error) = served {
-        tracing::warn!(%error, "this worker has no health checks and metrics");
-        return;
-    }
+    let listener = listen::open("ops_listen", spec.ops, &settings.ops_listen)?;
+    tracing::info!(ops = %listener.0, "listening");
+    let end = CancellationToken::new();
+    serve(listener, spec.ops_routes, settings, common, metrics, &end)?;
     tokio::spawn(async move {
         let ready = metrics::gauge!("quorate_ready", "pattern" => spec.pattern.as_str());
         loop {
@@ -101,4 +113,5 @@ pub fn serve_worker(
             }
         }
     });
+    Ok(())
 }

@@ -1,8 +1,9 @@
 //! Proves that each Compose file starts with one command, and that its example completes.
 
 use super::Images;
-use super::docker::{docker, inspect, log_tail, output};
+use super::docker::{docker, inspect, log_tail, logs, output};
 use anyhow::{Context as _, bail, ensure};
+use quorate_core::runtime::healthcheck;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -65,13 +66,56 @@ pub(super) async fn search(_: Images) -> anyhow::Result<String> {
     .await
 }
 
+pub(super) async fn nginx(_: Images) -> anyhow::Result<String> {
+    let up = Up::start(&Example {
+        project: "quorate-e2e-nginx",
+        files: &["nginx/docker-compose.yml"],
+        finishes: &[],
+    })?;
+    let container = up.compose(&["ps", "--quiet", "nginx"])?;
+    while inspect(&container, "{{.State.Health.Status}}")? == "starting" {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    let health = inspect(&container, "{{.State.Health.Status}}")?;
+    ensure!(health == "healthy", "{health}:\n{}", log_tail(&container));
+    let get = |port, path| -> anyhow::Result<String> {
+        let address = up.compose(&["port", "nginx", port])?.parse()?;
+        Ok(healthcheck::get(address, path, Duration::from_secs(30))?.1)
+    };
+    get("8080", "/example")?;
+    let metrics = get("7174", "/app/metrics")?;
+    ensure!(
+        metrics.contains("\nnginx_http_requests_total "),
+        "{metrics}"
+    );
+    up.compose(&["stop"])?;
+    let code = inspect(&container, "{{.State.ExitCode}}")?;
+    ensure!(code == "0", "nginx exited with {code}");
+    let log = logs(&container)?;
+    ensure!(log.contains("GET /example"), "{log}");
+    for line in log.lines() {
+        serde_json::from_str::<serde_json::Value>(line).context(line.to_owned())?;
+    }
+    Ok(format!("{} lines of JSON", log.lines().count()))
+}
+
 /// A started project. Dropping it removes the project with its volumes.
 struct Up<'a> {
     example: &'a Example,
     dir: PathBuf,
 }
 
-impl Up<'_> {
+impl<'a> Up<'a> {
+    /// Returns when the services that others depend on are healthy.
+    fn start(example: &'a Example) -> anyhow::Result<Self> {
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/compose");
+        let up = Self { example, dir };
+        up.down()?;
+        up.compose(&["up", "--detach"])
+            .inspect_err(|_| tell_logs(&up))?;
+        Ok(up)
+    }
+
     fn compose(&self, arguments: &[&str]) -> anyhow::Result<String> {
         let mut command = Command::new("docker-compose");
         command.args(["--project-name", self.example.project]);
@@ -104,13 +148,8 @@ impl Drop for Up<'_> {
 }
 
 async fn finishes(example: &Example) -> anyhow::Result<String> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/compose");
-    let up = Up { example, dir };
-    up.down()?;
     let begin = Instant::now();
-    // Returns when the services that others depend on are healthy.
-    up.compose(&["up", "--detach"])
-        .inspect_err(|_| tell_logs(&up))?;
+    let up = Up::start(example)?;
     let started = begin.elapsed();
     for service in example.finishes {
         let container = up.compose(&["ps", "--quiet", service])?;

@@ -153,6 +153,12 @@ pub static SCENARIOS: &[Scenario] = &[
         "the Compose file of leader election starts with one command, and both instances of the application lead in turn"
     ),
     scenario!(
+        "compose-nginx",
+        180,
+        compose::nginx,
+        "an unmodified nginx has a health check, metrics and a log in JSON through its adapters"
+    ),
+    scenario!(
         "compose-transcode",
         700,
         compose::transcode,

@@ -4,6 +4,7 @@
 //! input with a new kind of result is added to them, so that the fuzzer advances without knowledge of the code. Inputs that
 //! once revealed a bug are in `tests/corpus/fuzz`, in files whose names begin with the target.
 
+mod adapters;
 mod film;
 #[path = "../../../core/src/replica/tests/follower.rs"]
 mod follower;

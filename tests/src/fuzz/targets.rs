@@ -1,7 +1,7 @@
 //! The table of targets. A new parser of outside bytes needs a row here.
 
 use super::http::{RUNTIME, seeds, send};
-use super::{Target, film, peers, submit};
+use super::{Target, adapters, film, peers, submit};
 use crate::sim::corpus::{self, Files};
 use axum::Router;
 use bytes::Bytes;
@@ -75,6 +75,21 @@ pub const TARGETS: &[Target] = &[
             vec![answer.into(), b"plain".to_vec()]
         },
         run: answers,
+    },
+    Target {
+        name: "adapter-pages",
+        seeds: adapters::page_seeds,
+        run: adapters::pages,
+    },
+    Target {
+        name: "adapter-statsd",
+        seeds: || vec![b"a.b:1|c|@0.5|#k:v,le:\"\ng,k=v:-2|g\nt:1:20|ms\nt.sum:3|h".to_vec()],
+        run: adapters::statsd,
+    },
+    Target {
+        name: "adapter-logs",
+        seeds: || vec![b"{\"target\":\"audit\",\"a\":[1]}\n\x1b[31m[error] x\r E0102 y".to_vec()],
+        run: adapters::logs,
     },
     Target {
         name: "merge-container",

@@ -79,7 +79,7 @@ impl Attempt<'_> {
             self.setup.env.iter().cloned().chain(job),
             self.setup.isolation(),
             self.context.run_until(),
-            self.setup.config.stdout,
+            (&self.setup.config, self.lease),
         )
         .await
         .map_err(io_failure(&self.setup.argv[0].to_string_lossy()))

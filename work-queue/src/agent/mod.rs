@@ -37,6 +37,7 @@ mod checkpoint;
 mod display;
 mod files;
 mod http;
+mod output;
 mod process;
 mod progress;
 mod quarantine;
@@ -47,6 +48,7 @@ mod workdir;
 pub use checkpoint::restore_in as restore_checkpoint;
 pub use display::DisplayMode;
 pub use files::output_names;
+pub use output::OutputObserver;
 // For the fuzzer.
 #[doc(hidden)]
 pub use progress::parse::Parser as ProgressParser;
@@ -122,6 +124,8 @@ pub struct Config {
     pub fetch_children: bool,
     /// How the standard output of commands is used.
     pub stdout: Option<StdoutUse>,
+    /// Receives a copy of the output of commands. With [`StdoutUse::Log`], it replaces the standard output of the agent.
+    pub output: Option<Arc<dyn OutputObserver>>,
     /// JSON pointer (RFC 6901) to the total number of frames in the payload, for the progress of ffmpeg.
     pub progress_total: Option<String>,
     /// The time limit of a shutdown. Running jobs get at least half of it to finish.
@@ -153,6 +157,7 @@ impl Config {
             blobs: None,
             fetch_children: true,
             stdout: None,
+            output: None,
             progress_total: None,
             drain: Duration::from_secs(30),
             grace: Duration::from_secs(5),

@@ -1,7 +1,8 @@
 //! Runs the command of an attempt, and captures the last part of its output.
 
-use super::StdoutUse;
-use crate::machine::limits;
+use super::output::OutputCopy;
+use super::{Config, StdoutUse};
+use crate::machine::{Lease, limits};
 use quorate_core::supervisor::{Exit, Helper, Isolation, Supervised};
 use quorate_core::types::MonoInstant;
 use rustix::process::Uid;
@@ -15,6 +16,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::unix::pipe;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 /// Time limit for reading the remaining output after the command exits. A process that cannot be killed, for example one
@@ -34,6 +36,7 @@ pub(crate) struct Process {
     readers: Vec<AbortOnDropHandle<()>>,
     /// The deadline for reading the remaining output. It is set when the command exits.
     output_until: Option<Instant>,
+    exited: CancellationToken,
 }
 
 impl Process {
@@ -45,17 +48,22 @@ impl Process {
         env: impl IntoIterator<Item = (OsString, OsString)>,
         isolation: Isolation,
         deadline: MonoInstant,
-        stdout: Option<StdoutUse>,
+        (config, lease): (&Config, &Lease),
     ) -> io::Result<Self> {
+        let (stdout, exited) = (config.stdout, CancellationToken::new());
+        let copy = |stream| {
+            let observer = config.output.as_deref()?;
+            Some(OutputCopy::new(observer, lease, stream, &exited))
+        };
         let mut readers = Vec::new();
-        let mut pipe = |log: &Log| {
+        let mut pipe = |log: &Log, copy| {
             let (output, input) = io::pipe()?;
             if let Isolation::User { uid, .. } = isolation {
                 // The command must own the pipe, because it may open it again as /dev/stdout.
                 rustix::fs::fchown(&input, Some(Uid::from_raw(uid)), None)?;
             }
             let output = pipe::Receiver::from_owned_fd(output.into())?;
-            let reader = tokio::spawn(log.clone().read(output));
+            let reader = tokio::spawn(log.clone().read(output, copy));
             readers.push(AbortOnDropHandle::new(reader));
             Ok::<_, io::Error>(input)
         };
@@ -63,12 +71,15 @@ impl Process {
         // One more byte shows that the result is too large.
         let result =
             (stdout == Some(StdoutUse::Result)).then(|| Log::new(limits::RESULT_BYTES_MAX + 1));
-        let stderr = pipe(&log)?;
+        let stderr = pipe(&log, copy(stdout.map_or("output", |_| "stderr")))?;
         let mut command = helper.command(argv, deadline, isolation);
         command.current_dir(dir).envs(env);
         match (stdout, &result) {
-            (Some(StdoutUse::Log), _) => command.stdout(Stdio::inherit()),
-            (_, Some(result)) => command.stdout(pipe(result)?),
+            (Some(StdoutUse::Log), _) => match copy("stdout") {
+                None => command.stdout(Stdio::inherit()),
+                copy => command.stdout(pipe(&Log::new(0), copy)?),
+            },
+            (_, Some(result)) => command.stdout(pipe(result, None)?),
             (_, None) => command.stdout(stderr.try_clone()?),
         };
         command.stderr(stderr);
@@ -78,12 +89,14 @@ impl Process {
             result,
             readers,
             output_until: None,
+            exited,
         })
     }
 
     /// Waits for the exit of the command, see [`Supervised::wait`].
     pub(crate) async fn wait(&mut self, deadline: impl Fn() -> MonoInstant) -> io::Result<Exit> {
         let exit = self.command.wait(deadline).await?;
+        self.exited.cancel();
         // Callers cancel and repeat this wait, which must not extend the time limit.
         let until = self
             .output_until
@@ -143,15 +156,22 @@ impl Log {
         }
     }
 
-    async fn read(self, mut output: impl AsyncRead + Unpin) {
+    async fn read(self, mut output: impl AsyncRead + Unpin, copy: Option<OutputCopy>) {
         let mut buffer = vec![0; 8 * 1024];
         while let Ok(read @ 1..) = output.read(&mut buffer).await {
             let bytes = buffer.get(..read).unwrap_or_default();
-            let mut tail = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
-            tail.extend(bytes);
-            let excess = tail.len().saturating_sub(self.bytes_max);
-            tail.drain(..excess);
+            self.append(bytes);
+            if let Some(copy) = &copy {
+                copy.send(bytes).await;
+            }
         }
+    }
+
+    fn append(&self, bytes: &[u8]) {
+        let mut tail = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
+        tail.extend(bytes);
+        let excess = tail.len().saturating_sub(self.bytes_max);
+        tail.drain(..excess);
     }
 
     fn bytes(&self) -> Vec<u8> {

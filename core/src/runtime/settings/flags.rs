@@ -4,7 +4,7 @@
 //! [`Settings::load`](super::Settings::load). The values remain text until then, so that flags and variables cause the
 //! same error messages.
 
-use super::table::{CLIENT, DEFINITIONS, Definition, Fallback, SERVE, WORK};
+use super::table::{ADAPT, CLIENT, DEFINITIONS, Definition, Fallback, SERVE, WORK};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use std::collections::BTreeMap;
 
@@ -13,6 +13,10 @@ pub type FlagValues = BTreeMap<&'static str, String>;
 
 /// The flags of `serve`, `sidecar` and `dev`.
 pub type ServeFlags = Flags<SERVE>;
+/// The flags of `run`.
+pub type RunFlags = Flags<{ SERVE | ADAPT }>;
+/// The flags of `adapt`.
+pub type AdaptFlags = Flags<ADAPT>;
 /// The flags of `work`.
 pub type WorkFlags = Flags<WORK>;
 /// The flags of commands that connect to a server.

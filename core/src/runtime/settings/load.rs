@@ -112,7 +112,7 @@ impl Settings {
     }
 
     /// Whether any source sets the setting with this name.
-    pub(crate) fn is_set(&self, name: &str) -> bool {
+    pub fn is_set(&self, name: &str) -> bool {
         let given = self.given.get(name);
         given.is_some_and(|(_, origin)| *origin != Origin::Default)
     }

@@ -13,7 +13,7 @@ mod table;
 mod tls;
 mod values;
 
-pub use flags::{ClientFlags, FlagValues, Flags, ServeFlags, WorkFlags};
+pub use flags::{AdaptFlags, ClientFlags, FlagValues, Flags, RunFlags, ServeFlags, WorkFlags};
 pub use load::Origin;
 pub use table::{DEFINITIONS, Definition, Fallback, Settings};
 pub use values::{
@@ -30,6 +30,8 @@ pub enum Pattern {
     WorkQueue,
     /// Scatter/gather: ports 7073 and 7173; it replicates nothing, so it has no peer port.
     ScatterGather,
+    /// The adapters of an application, without another pattern: only the port 7174 for health checks and metrics.
+    Adapter,
 }
 
 impl Pattern {
@@ -39,6 +41,7 @@ impl Pattern {
             Self::LeaderElection => "leader-election",
             Self::WorkQueue => "work-queue",
             Self::ScatterGather => "scatter-gather",
+            Self::Adapter => "adapter",
         }
     }
 
@@ -48,6 +51,7 @@ impl Pattern {
             Self::LeaderElection => 7071,
             Self::WorkQueue => 7072,
             Self::ScatterGather => 7073,
+            Self::Adapter => 7074,
         }
     }
 
@@ -59,7 +63,7 @@ impl Pattern {
     /// Returns the port between replicas.
     pub const fn peer_port(self) -> Option<u16> {
         match self {
-            Self::ScatterGather => None,
+            Self::ScatterGather | Self::Adapter => None,
             Self::LeaderElection | Self::WorkQueue => Some(self.api_port() + 200),
         }
     }

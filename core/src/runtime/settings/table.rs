@@ -41,6 +41,8 @@ pub(super) const SERVE: u8 = 1;
 pub(super) const WORK: u8 = 2;
 /// The role of commands that connect to a server.
 pub(super) const CLIENT: u8 = 4;
+/// The role of commands with the adapters of an application: `run` and `adapt`.
+pub(super) const ADAPT: u8 = 8;
 const ALL: u8 = SERVE | WORK | CLIENT;
 
 /// One row of the table.
@@ -109,13 +111,13 @@ macro_rules! settings {
 
 settings! {
     /// configuration file in TOML; its keys are the names of the settings
-    config: Option<PathBuf> { "QUORATE_CONFIG" "FILE" Fallback::None, ALL }
+    config: Option<PathBuf> { "QUORATE_CONFIG" "FILE" Fallback::None, ALL | ADAPT }
     /// address of the API listener
     listen: Address { "QUORATE_LISTEN" "HOST:PORT"
         Fallback::Of(|p| Some(format!("127.0.0.1:{}", p.api_port()))), SERVE }
     /// address of the listener for health checks, metrics and the status page; a worker has none unless this is set
     ops_listen: Address { "QUORATE_OPS_LISTEN" "HOST:PORT"
-        Fallback::Of(|p| Some(format!("127.0.0.1:{}", p.ops_port()))), SERVE | WORK }
+        Fallback::Of(|p| Some(format!("127.0.0.1:{}", p.ops_port()))), SERVE | WORK | ADAPT }
     /// address of the listener for the other replicas
     peer_listen: Option<Address> { "QUORATE_PEER_LISTEN" "HOST:PORT"
         Fallback::Of(|p| p.peer_port().map(|port| format!("127.0.0.1:{port}"))), SERVE }
@@ -178,6 +180,8 @@ settings! {
     log: String { "RUST_LOG" "FILTER" Fallback::Text("info"), ALL }
     /// limit on the duration of a graceful shutdown after SIGTERM
     shutdown_grace_ms: Millis { "QUORATE_SHUTDOWN_GRACE_MS" "MS" Fallback::Text("8000"), SERVE | WORK }
+    /// file in TOML that describes how to convert the logs, metrics and health of the application (run, work, adapt)
+    adapters_file: Option<PathBuf> { "QUORATE_ADAPTERS_FILE" "FILE" Fallback::None, WORK | ADAPT }
     /// candidate ID of the application (election sidecar)
     candidate_id: Option<String> { "QUORATE_CANDIDATE_ID" "ID" Fallback::None, SERVE }
     /// process ID of the application (election sidecar)

@@ -9,3 +9,16 @@ spec:
   podMetricsEndpoints:
     - port: ops
       path: /metrics
+---
+# The metrics of applications with adapters.
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: quorate-adapters
+spec:
+  selector:
+    matchLabels:
+      quorate.dev/adapter: "true"
+  podMetricsEndpoints:
+    - port: ops
+      path: /app/metrics

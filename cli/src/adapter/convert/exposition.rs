@@ -1,0 +1,90 @@
+//! The text format of Prometheus, version 0.0.4, and its rules for names.
+//!
+//! The recorder of the process is no alternative, because it cannot remove a series whose value is stale.
+
+use quorate_core::text::on_one_line;
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+/// The limit on the series of one source, which limits the memory of the adapter and of Prometheus.
+pub(super) const SERIES_MAX: usize = 10_000;
+/// The limit on the length of the name and the labels of a series.
+pub(super) const SERIES_BYTES_MAX: usize = 512;
+
+/// The numbers of values that a source did not convert.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Skipped {
+    /// Metrics that were not found in a page.
+    pub(crate) missing: u64,
+    /// Values that are malformed or contradict others.
+    pub(crate) invalid: u64,
+    /// Values that exceed the limits on series.
+    pub(crate) limit: u64,
+}
+
+/// Appends the lines that precede the samples of a metric.
+pub(crate) fn write_header(text: &mut String, name: &str, kind: &str, help: &str) {
+    let help = on_one_line(help).replace('\\', r"\\");
+    // Writing to a string never fails.
+    let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}");
+}
+
+/// Appends a sample. `labels` comes from [`format_labels`].
+pub(crate) fn write_sample(text: &mut String, name: &str, labels: &str, value: f64) {
+    let _ = match labels {
+        "" => writeln!(text, "{name} {value}"),
+        _ => writeln!(text, "{name}{{{labels}}} {value}"),
+    };
+}
+
+/// Returns the text between the braces, which is equal for all ways to write the same series.
+pub(crate) fn format_labels<'a>(labels: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
+    let mut text = String::new();
+    for (name, value) in BTreeMap::from_iter(labels) {
+        let value = on_one_line(value).replace('\\', r"\\").replace('"', "\\\"");
+        // An empty label is the same as none.
+        if !value.is_empty() {
+            let comma = if text.is_empty() { "" } else { "," };
+            let _ = write!(text, "{comma}{name}=\"{value}\"");
+        }
+    }
+    text
+}
+
+/// Returns the letters and digits of a name in lower case, with one underscore between its words.
+pub(super) fn snake_case(name: &str) -> String {
+    let (mut text, mut previous) = (String::new(), ' ');
+    for c in name.chars() {
+        if c.is_ascii_alphanumeric() {
+            let is_hump = previous.is_ascii_lowercase() && c.is_ascii_uppercase();
+            if !text.is_empty() && (is_hump || !previous.is_ascii_alphanumeric()) {
+                text.push('_');
+            }
+            text.push(c.to_ascii_lowercase());
+        }
+        previous = c;
+    }
+    text
+}
+
+/// Whether an application may use a name in snake case for a metric. Others are invalid, or Quorate or Prometheus use them for the
+/// same target.
+pub(super) fn is_free_name(name: &str) -> bool {
+    let first = name.split('_').next().unwrap_or_default();
+    begins_with_letter(name) && name != "up" && !matches!(first, "quorate" | "process" | "scrape")
+}
+
+/// Whether an application may use a name in snake case for a label.
+pub(super) fn is_free_label(name: &str) -> bool {
+    begins_with_letter(name) && !matches!(name, "le" | "quantile")
+}
+
+/// Whether a name has the ending of a series of a histogram.
+pub(super) fn has_histogram_suffix(name: &str) -> bool {
+    let last = name.rsplit_once('_');
+    matches!(last, Some((_, "bucket" | "count" | "sum")))
+}
+
+fn begins_with_letter(name: &str) -> bool {
+    name.starts_with(|c: char| c.is_ascii_lowercase())
+}

@@ -1,0 +1,132 @@
+//! Obtains a page from the application. The errors appear on the ops port, so they contain no URL, argument or content.
+
+use super::convert::config::{Location, Source};
+use bytes::Bytes;
+use http::header::{CONNECTION, USER_AGENT};
+use http_body_util::{BodyExt as _, Empty};
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::TokioExecutor;
+use quorate_core::clock;
+use quorate_core::supervisor::{Exit, Helper, Isolation, Supervised};
+use rustix::fs::OFlags;
+use std::error::Error;
+use std::ffi::OsString;
+use std::io;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::net::unix::pipe;
+use tokio_util::io::StreamReader;
+
+/// The limit on the size of a page, which also limits the time and the memory for its conversion.
+const PAGE_BYTES_MAX: u64 = 1 << 20;
+
+/// Returns the page of a source. Without `needs_page`, it only checks that the source works, and returns an empty text.
+pub(super) async fn fetch(source: &Source, needs_page: bool) -> Result<String, String> {
+    let page = async {
+        match &source.location {
+            Location::Http(url) => get(url, needs_page).await,
+            Location::Tcp { address, send } => {
+                let mut stream = TcpStream::connect((address.host(), address.port())).await?;
+                stream.write_all(send.as_bytes()).await?;
+                read(stream, needs_page).await
+            }
+            Location::File { path, max_age } => read(open(path, *max_age).await?, needs_page).await,
+            Location::Command(argv) => run(argv, source.timeout, needs_page).await,
+        }
+    };
+    let page = match source.location {
+        // A blocked file system keeps its thread. With a timeout, each request would block another one.
+        Location::File { .. } => Ok(page.await),
+        _ => tokio::time::timeout(source.timeout, page).await,
+    };
+    let page = page.map_err(|_| timeout_error(source))?;
+    page.map_err(|error| root_cause(&error))
+}
+
+pub(super) fn timeout_error(source: &Source) -> String {
+    format!("no result within {} ms", source.timeout.as_millis())
+}
+
+fn root_cause(error: &dyn Error) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
+}
+
+async fn read(from: impl AsyncRead + Unpin, needs_page: bool) -> io::Result<String> {
+    let mut page = Vec::new();
+    if needs_page
+        && from.take(PAGE_BYTES_MAX + 1).read_to_end(&mut page).await? as u64 > PAGE_BYTES_MAX
+    {
+        let error = format!("the page is larger than {PAGE_BYTES_MAX} bytes");
+        return Err(io::Error::other(error));
+    }
+    Ok(String::from_utf8_lossy(&page).into_owned())
+}
+
+async fn get(url: &str, needs_page: bool) -> io::Result<String> {
+    // A new connection for each request shows that the application still accepts connections.
+    let client = Client::builder(TokioExecutor::new()).build_http();
+    let request = http::Request::get(url)
+        .header(USER_AGENT, "quorate-adapter")
+        .header(CONNECTION, "close")
+        .body(Empty::<Bytes>::new());
+    let response = client.request(request.map_err(io::Error::other)?).await;
+    let response = response.map_err(io::Error::other)?;
+    if !response.status().is_success() {
+        let error = format!("the status is {}", response.status());
+        return Err(io::Error::other(error));
+    }
+    let body = response.into_body().map_err(io::Error::other);
+    read(StreamReader::new(body.into_data_stream()), needs_page).await
+}
+
+async fn open(path: &Path, max_age: Duration) -> io::Result<tokio::fs::File> {
+    // The flag prevents that a named pipe in place of the file blocks the call.
+    let file = (tokio::fs::OpenOptions::new().read(true))
+        .custom_flags(OFlags::NONBLOCK.bits().cast_signed())
+        .open(path)
+        .await?;
+    let metadata = file.metadata().await?;
+    if !metadata.is_file() {
+        return Err(io::Error::other("the path is not a regular file"));
+    }
+    if metadata
+        .modified()?
+        .elapsed()
+        .is_ok_and(|age| age > max_age)
+    {
+        return Err(io::Error::other("the file is older than max_age_ms"));
+    }
+    Ok(file)
+}
+
+/// Runs a command under a supervisor, which ends all its processes when it exits or this future is dropped.
+async fn run(argv: &[String], timeout: Duration, needs_page: bool) -> io::Result<String> {
+    // The deadline only matters if this process is paused, so it is later than the timeout.
+    let deadline = clock::boottime() + 2 * timeout;
+    let argv = Vec::from_iter(argv.iter().map(OsString::from));
+    let helper = Helper {
+        // This path remains valid when an update replaces the program.
+        program: "/proc/self/exe".into(),
+        ..Helper::own()?
+    };
+    let mut command = helper.command(&argv, deadline, Isolation::Shared);
+    super::remove_settings(&mut command);
+    let (output, input) = io::pipe()?;
+    let stdout = if needs_page {
+        input.into()
+    } else {
+        Stdio::null()
+    };
+    command.stdout(stdout).stderr(Stdio::null());
+    let mut command = Supervised::start(command).await?;
+    let page = read(pipe::Receiver::from_owned_fd(output.into())?, needs_page).await?;
+    let error = match command.wait(|| deadline).await? {
+        Exit::Code(0) => return Ok(page),
+        Exit::Code(code) => format!("the command exited with code {code}"),
+        Exit::Signal(signal) => format!("the command was killed by signal {signal}"),
+    };
+    Err(io::Error::other(error))
+}
