@@ -12,6 +12,7 @@ use std::io::{BufRead as _, BufReader};
 use std::net::{SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime};
 use tempfile::TempDir;
 
@@ -78,20 +79,17 @@ impl Adapted {
     }
 
     /// Waits until the application's metrics contain a text, and checks their format.
-    #[allow(clippy::print_stderr, reason = "a test")]
     fn metrics_with(&self, expected: &str) -> String {
         let (status, page) = page_with(self.ops, "/app/metrics", expected);
         assert_eq!(status, 200);
-        self.write("metrics", &page);
-        let page_file = File::open(self.path("metrics")).unwrap();
-        let mut promtool = Command::new("promtool");
-        match promtool
-            .args(["check", "metrics"])
-            .stdin(page_file)
-            .output()
-        {
-            Ok(output) => assert!(output.status.success(), "{}{page}", text(&output.stderr)),
-            Err(_) => eprintln!("not checked: promtool is missing"),
+        static PROMTOOL: LazyLock<Option<String>> =
+            LazyLock::new(|| need(&["promtool", "promtool", "prometheus"]));
+        if let Some(promtool) = &*PROMTOOL {
+            self.write("metrics", &page);
+            let mut check = Command::new(promtool);
+            check.stdin(File::open(self.path("metrics")).unwrap());
+            let output = check.args(["check", "metrics"]).output().unwrap();
+            assert!(output.status.success(), "{}{page}", text(&output.stderr));
         }
         page
     }
@@ -114,6 +112,19 @@ impl Drop for Adapted {
 
 fn free_address() -> SocketAddr {
     ([127, 0, 0, 1], free_ports(1).unwrap()[0]).into()
+}
+
+/// Returns the path of a program from `deploy/need`. Only outside CI, it may be missing.
+#[allow(clippy::print_stderr, reason = "a test")]
+fn need(args: &[&str]) -> Option<String> {
+    let mut need = Command::new(format!("{ROOT}/deploy/need"));
+    let found = need.args(args).output().unwrap();
+    if !found.status.success() {
+        assert!(std::env::var_os("CI").is_none(), "{}", text(&found.stderr));
+        eprintln!("not checked: {}", text(&found.stderr));
+        return None;
+    }
+    Some(text(&found.stdout).trim().to_owned())
 }
 
 fn read(path: &str) -> String {
@@ -147,12 +158,9 @@ fn dead_job(dev: &Dev) -> Value {
 #[test]
 fn the_example_adapts_nginx() {
     assert_eq!(documented(0), read("examples/nginx/adapters.toml"));
-    let found = Command::new(format!("{ROOT}/examples/nginx/need-nginx")).output();
-    let found = found.unwrap();
-    if !found.status.success() {
-        assert!(std::env::var_os("CI").is_none(), "{}", text(&found.stderr));
-        return eprintln!("skipped: {}", text(&found.stderr));
-    }
+    let Some(program) = need(&["nginx", "nginx"]) else {
+        return;
+    };
     let (public, status) = (free_address(), free_address().to_string());
     let mut nginx = Adapted::new(&documented(0).replace("127.0.0.1:8081", &status));
     let config = read("examples/nginx/nginx.conf")
@@ -160,9 +168,9 @@ fn the_example_adapts_nginx() {
         .replace("127.0.0.1:8081", &status)
         .replace("/tmp/", nginx.path("").to_str().unwrap());
     nginx.write("nginx.conf", &config);
-    let (program, config) = (text(&found.stdout), nginx.path("nginx.conf"));
+    let config = nginx.path("nginx.conf");
     let config = config.to_str().unwrap();
-    nginx.start(&["run", "--", program.trim(), "-e", "stderr", "-c", config]);
+    nginx.start(&["run", "--", &program, "-e", "stderr", "-c", config]);
 
     assert_eq!(nginx.health_with("\"healthy\""), 200);
     assert_eq!(healthcheck::get(public, "/x", PATIENCE).unwrap().0, 200);
