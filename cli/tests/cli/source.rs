@@ -237,7 +237,8 @@ fn a_source_continues_after_bad_lists_and_a_full_queue() {
     let page = |path: &str| healthcheck::get(ops, path, TIMEOUT).unwrap();
     assert_eq!(page("/readyz").0, 200);
     let errors = r#"quorate_source_errors_total{kind="list"}"#;
-    assert!(page("/metrics").1.contains(errors));
+    let (_, metrics) = page("/metrics");
+    assert!(metrics.contains(errors) && !metrics.contains(&format!("{errors} 0\n")));
 
     application.offer(&["a", "b", "c", "d"]);
     logs("its limit is 2");
