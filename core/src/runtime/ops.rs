@@ -6,14 +6,14 @@ use super::guard::Guard;
 use super::info::{Common, Condition, Phase};
 use super::serve::Server;
 use super::settings::Settings;
-use super::{health, listen, metrics as recorder, problem};
+use super::{Metrics, health, listen, problem};
 use crate::error::{Code, Error};
 use crate::service::ClusterInfo;
 use axum::Router;
 use axum::response::Response;
 use http::HeaderMap;
-use metrics_exporter_prometheus::PrometheusHandle;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -27,18 +27,15 @@ pub(super) fn serve(
     routes: Router,
     settings: &Settings,
     common: Common,
-    metrics: Option<PrometheusHandle>,
+    metrics: Arc<Metrics>,
     end: &CancellationToken,
 ) -> Result<(), Failure> {
     let guard = Guard::ops(address, settings);
-    let routes = routes.merge(health::router(common, metrics.clone()));
+    let routes = routes.merge(health::router(common, metrics));
     let routes = problem::complete(routes).fallback(not_the_api);
     Server::plain("ops", guard, routes, CONNECTIONS_MAX, end)
         .run_on_thread(listener)
-        .map_err(|error| Failure::unavailable(format!("ops_listen: {error}")))?;
-    let upkeep = recorder::upkeep(metrics);
-    tokio::spawn(end.clone().run_until_cancelled_owned(upkeep));
-    Ok(())
+        .map_err(|error| Failure::unavailable(format!("ops_listen: {error}")))
 }
 
 /// The response to all other requests, which are usually for the API.
@@ -80,7 +77,7 @@ pub fn serve_without_api(
     mut status: watch::Receiver<ClusterInfo>,
     drain: CancellationToken,
 ) -> Result<(), Failure> {
-    let metrics = recorder::install(&spec);
+    let metrics = Metrics::install(&spec, settings);
     let (condition, conditions) = watch::channel(Condition {
         phase: Phase::Running,
         ..Condition::default()
