@@ -26,6 +26,12 @@ const OPEN_FILE: OFlags = OFlags::NOFOLLOW
 /// Maximum number of directory entries that `remove_dir` lists at a time.
 const REMOVED_AT_ONCE: usize = 1_000;
 
+/// The length of the longest path that a walk enters. It limits the open directories, and no blob has a longer name.
+const WALKED_PATH_BYTES_MAX: usize = 1_024;
+
+/// The beginning of the names of temporary files.
+const TEMPORARY: &str = ".quorate-";
+
 /// An open directory. Clones share the handle.
 #[derive(Clone, Debug)]
 pub(crate) struct Dir {
@@ -264,6 +270,29 @@ impl Dir {
         Ok(entries)
     }
 
+    /// Lists the tree below `prefix`, which is empty or ends with a slash.
+    pub(crate) fn walk(&self, prefix: &str) -> io::Result<Walk> {
+        let entries = fs::Dir::read_from(&self.dir(prefix)?.handle)?;
+        Ok(Walk(vec![(prefix.to_owned(), entries, false)]))
+    }
+
+    /// Removes a file, or a directory if the path ends with a slash, and then its parents as far as they are empty.
+    pub(crate) fn remove_with_parents(&self, path: &str) -> io::Result<()> {
+        let remove = |path, flags| -> io::Result<()> {
+            let (parent, name) = self.parent(path, Self::dir)?;
+            Ok(fs::unlinkat(&parent.handle, name, flags)?)
+        };
+        if !path.ends_with('/') {
+            remove(path, AtFlags::empty())?;
+        }
+        for (end, _) in path.rmatch_indices('/') {
+            if remove(&path[..end], AtFlags::REMOVEDIR).is_err() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Removes a directory with all its content. The file named `last` is removed at the end. The tree can have any size and
     /// depth, so this does not recurse. It moves each nested directory to the top level, and empties it there.
     pub(crate) fn remove_dir(&self, name: &str, last: &str) -> io::Result<()> {
@@ -327,9 +356,67 @@ impl Dir {
     }
 }
 
+/// The regular files and the empty directories of a tree, with their paths. The path of a directory ends with a slash. Names
+/// that are not UTF-8 are left out.
+#[derive(Debug, Default)]
+pub(crate) struct Walk(
+    /// The open directories: the path, the remaining entries, and whether there was none so far.
+    Vec<(String, fs::Dir, bool)>,
+);
+
+impl Walk {
+    fn advance(&mut self) -> io::Result<Option<(String, Stat)>> {
+        while let Some((prefix, entries, is_empty)) = self.0.last_mut() {
+            let Some(entry) = entries.next().transpose()? else {
+                let empty = is_empty.then(|| (prefix.clone(), entries.stat()));
+                self.0.pop();
+                match empty {
+                    Some((path, stat)) => return Ok(Some((path, stat?))),
+                    None => continue,
+                }
+            };
+            let name = entry.file_name();
+            *is_empty &= matches!(name.to_bytes(), b"." | b"..");
+            let path = match name.to_str() {
+                Ok(name) if !matches!(name, "." | "..") => format!("{prefix}{name}"),
+                _ => continue,
+            };
+            let stat = match fs::statat(entries.fd()?, name, AtFlags::SYMLINK_NOFOLLOW) {
+                Err(Errno::NOENT) => continue,
+                stat => stat?,
+            };
+            match FileType::from_raw_mode(stat.st_mode) {
+                FileType::RegularFile => return Ok(Some((path, stat))),
+                FileType::Directory if path.len() < WALKED_PATH_BYTES_MAX => {
+                    match fs::openat(entries.fd()?, name, OPEN_DIR, Mode::empty()) {
+                        // The directory was removed or replaced after it was listed.
+                        Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
+                        dir => self.0.push((path + "/", fs::Dir::new(dir?)?, true)),
+                    }
+                }
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl Iterator for Walk {
+    type Item = io::Result<(String, Stat)>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.advance().transpose()
+    }
+}
+
 /// Returns a random name for a temporary file.
 pub(crate) fn temporary_name() -> String {
-    format!(".quorate-{:016x}", rand::random::<u64>())
+    format!("{TEMPORARY}{:016x}", rand::random::<u64>())
+}
+
+/// Whether a name is that of a temporary file.
+pub(crate) fn is_temporary(name: &str) -> bool {
+    name.starts_with(TEMPORARY)
 }
 
 /// A file that is being written under a temporary name. It is removed on drop unless `finish` has renamed it.
@@ -346,6 +433,30 @@ impl Replacement {
         let handle = &self.dir.handle;
         fs::renameat(handle, &self.temporary, handle, &self.name)?;
         self.dir.sync()
+    }
+
+    /// Like [`Replacement::finish`], but returns false instead of replacing a file.
+    pub(crate) fn finish_if_new(&self) -> io::Result<bool> {
+        let handle = &self.dir.handle;
+        match fs::linkat(
+            handle,
+            &self.temporary,
+            handle,
+            &self.name,
+            AtFlags::empty(),
+        ) {
+            Ok(()) => self.dir.sync().map(|()| true),
+            // The other writer may not have synced the name yet.
+            Err(Errno::EXIST) => self.dir.sync().map(|()| false),
+            // The file system has no hard links, so the test and the change are two steps.
+            Err(Errno::PERM | Errno::OPNOTSUPP | Errno::NOSYS) => {
+                match fs::statat(handle, &self.name, AtFlags::SYMLINK_NOFOLLOW) {
+                    Ok(_) => Ok(false),
+                    Err(_) => self.finish().map(|()| true),
+                }
+            }
+            Err(error) => Err(error.into()),
+        }
     }
 }
 

@@ -57,7 +57,7 @@ pub mod service;
 #[doc(hidden)]
 pub mod wire;
 
-pub use blobs::{BlobError, Blobs};
+pub use blobs::{BlobEntry, BlobError, Blobs};
 pub use machine::types::{
     Attempt, AttemptOutcome, BackoffSettings, BatchId, BatchState, BatchView, Blob, ChildView,
     Concurrency, Counts, Dedupe, DedupeUntil, Dependency, DependencyId, EventKind, Fairness,

@@ -188,7 +188,10 @@ async fn a_command_gets_its_files_and_what_it_leaves_is_stored_under_its_token()
     assert!(id.parse::<JobId>().is_ok());
     assert_eq!(outputs.len(), 1);
     // The URI is relative to the store, so that the store can move.
-    assert_eq!(*outputs[0].uri, format!("jobs/{id}/{token}/both.txt"));
+    assert_eq!(
+        *outputs[0].uri,
+        format!("quorate/c/jobs/{id}/{token}/both.txt")
+    );
     assert_eq!(
         &blobs.get(&outputs[0], 100).await.unwrap()[..],
         b"hello world"
@@ -313,8 +316,8 @@ async fn inputs_that_cannot_be_fetched_fail_the_attempt_before_the_command_runs(
         blob(&format!("{store}/none")),
         blob("file:///other/store/film"),
         blob("../film"),
-        blob("values/0/payload.json"),
-        blob("values/../payload.json"),
+        blob("quorate/c/values/0/payload.json"),
+        blob("quorate/c/values/../payload.json"),
         Blob {
             sha256: Arc::from("0".repeat(64)),
             ..blob(&format!("{store}/there"))

@@ -13,6 +13,7 @@ use quorate_core::node::HostSettings;
 use quorate_core::runtime::settings::{Origin, ServeFlags};
 use quorate_core::runtime::{Pattern, Settings};
 use quorate_core::service::ClusterService as _;
+use quorate_work_queue::Blobs;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -78,6 +79,15 @@ async fn examine(settings: &Settings, report: &mut Report) {
         memory_bytes: settings.memory_bytes.filter(|_| is_node),
     };
     report.host(HERE, &host.examine());
+    if let Some(url) = &settings.blobs {
+        report.examined.push(url.0.clone());
+        let checked = async { Blobs::open_existing(&url.0)?.check().await };
+        if let Err(error) = checked.await {
+            let remedy =
+                "create or start the store, or correct `QUORATE_BLOBS` and the `AWS_*` variables";
+            report.add("blobs", HERE, &error.to_string(), remedy);
+        }
+    }
     if is_node {
         examine_peers(settings, report).await;
     }

@@ -9,7 +9,7 @@ use quorate_core::runtime::Settings;
 use quorate_core::text::count;
 use quorate_work_queue::agent::output_names;
 use quorate_work_queue::machine::{BatchId, Blob, JobId, State};
-use quorate_work_queue::{Blobs, Queue};
+use quorate_work_queue::{BlobError, Blobs, Queue};
 use serde::Serialize;
 use std::fmt::Display;
 use std::path::PathBuf;
@@ -122,7 +122,12 @@ impl Outputs {
                     (None, _) => std::fs::write(&path, &job.result).map_err(in_dir)?,
                     (Some(file), Some(store)) => {
                         let fetched = store.fetch(file, &path).await;
-                        fetched.map_err(|error| failed(&error))?;
+                        fetched.map_err(|error| match error {
+                            BlobError::Unavailable { .. } => {
+                                Failure::new(Exit::Temporary, error.to_string())
+                            }
+                            _ => failed(&error),
+                        })?;
                     }
                     (Some(_), None) => {
                         return Err(Failure::config(

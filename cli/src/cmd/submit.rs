@@ -285,9 +285,7 @@ impl Submit {
         context: Context,
     ) -> Outcome {
         let mut items = chunk.map_err(Failure::usage)?;
-        upload_files(blobs, &mut items)
-            .await
-            .map_err(Failure::config)?;
+        upload_files(client, blobs, &mut items).await?;
         let jobs = jobs
             .make(&items, batch.map(Batch::id))
             .map_err(Failure::usage)?;

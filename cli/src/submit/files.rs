@@ -1,69 +1,63 @@
 //! Uploads files to the blob store, from which workers fetch them.
 
 use super::source::{File, Item};
-use quorate_work_queue::Blobs;
+use crate::errors::{Failure, Outcome};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use quorate_core::error::Code;
 use quorate_work_queue::machine::Blob;
-use sha2::{Digest, Sha256};
+use quorate_work_queue::{Blobs, Queue};
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
 
-/// Folder of the copies in the store.
-const FOLDER: &str = "submitted";
+/// The number of files that are uploaded at the same time, which hides the latency of a bucket.
+const UPLOADS_MAX: usize = 8;
 
 /// Uploads the files of these items. Files that are already in the store are not copied.
-pub(crate) async fn upload_files(store: Option<&Blobs>, items: &mut [Item]) -> Result<(), String> {
-    for file in items.iter_mut().filter_map(|item| item.file.as_mut()) {
-        let Some(store) = store else {
-            return Err(
-                "workers fetch files from a blob store: set --blobs (QUORATE_BLOBS) to file:///DIR, a \
-                 directory that workers share; files in it are not copied"
-                    .to_owned(),
-            );
-        };
-        file.blob = Some(blob(store, file).await?);
-    }
-    Ok(())
+pub(crate) async fn upload_files(
+    queue: &Queue,
+    store: Option<&Blobs>,
+    items: &mut [Item],
+) -> Outcome {
+    let files = Vec::from_iter(items.iter_mut().filter_map(|item| item.file.as_mut()));
+    let store = match store {
+        _ if files.is_empty() => return Ok(()),
+        Some(store) => store,
+        None => {
+            return Err(Failure::config(
+                "workers fetch files from a blob store: set --blobs (QUORATE_BLOBS) to s3://BUCKET/PREFIX, or to file:///DIR, a \
+                 directory that workers share; files in it are not copied",
+            ));
+        }
+    };
+    let queue = queue.clone().blobs(store.clone());
+    let uploads = Vec::from_iter(files.into_iter().map(|file| upload(&queue, store, file)));
+    stream::iter(uploads)
+        .buffer_unordered(UPLOADS_MAX)
+        .try_collect()
+        .await
 }
 
-async fn blob(store: &Blobs, file: &File) -> Result<Blob, String> {
-    let path = file
-        .path
-        .canonicalize()
-        .map_err(|error| format!("{}: {error}", file.path.display()))?;
-    if let Ok(name) = path.strip_prefix(store.root()) {
-        return Ok(Blob {
+async fn upload(queue: &Queue, store: &Blobs, file: &mut File) -> Outcome {
+    let path = file.path.canonicalize();
+    let path =
+        path.map_err(|error| Failure::config(format!("{}: {error}", file.path.display())))?;
+    let blob = match store.root().and_then(|root| path.strip_prefix(root).ok()) {
+        Some(name) => Blob {
             uri: Arc::from(name.to_string_lossy()),
             // The hash is left empty, because reading all files before the first job starts would take too long.
             sha256: Arc::from(""),
             size: file.size,
-        });
-    }
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let copy = format!("{FOLDER}/{}/{name}", version(file));
-    store
-        .store(&path, &copy)
-        .await
-        .map_err(|error| error.to_string())
-}
-
-/// Returns a hash of the path, size and modification time of a file, which names the folder of its copy. If an unchanged file
-/// is submitted again, it replaces its own copy. A changed file gets a new one.
-fn version(file: &File) -> String {
-    const BYTES: usize = 8;
-    let modified = std::fs::metadata(&file.path)
-        .and_then(|metadata| metadata.modified())
-        .ok()
-        .and_then(|time| time.duration_since(UNIX_EPOCH).ok())
-        .unwrap_or_default();
-    let mut hash = Sha256::new();
-    hash.update(file.path.as_os_str().as_encoded_bytes());
-    hash.update(file.size.to_le_bytes());
-    hash.update(modified.as_nanos().to_le_bytes());
-    let hash = hash.finalize();
-    hash.iter()
-        .take(BYTES)
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+        },
+        None => queue
+            .upload(&path)
+            .await
+            .map_err(|error| match error.code {
+                // The store or the file cannot be used.
+                Code::Internal | Code::InvalidArgument => Failure::config(error.detail),
+                _ => error.into(),
+            })?,
+    };
+    file.blob = Some(blob);
+    Ok(())
 }
 
 #[cfg(test)]
@@ -96,7 +90,10 @@ mod tests {
             std::fs::write(path, "film").unwrap();
         }
         let mut items = [item(&inside), item(&outside), item(&outside)];
-        upload_files(Some(&store), &mut items).await.unwrap();
+        let queue = Queue::in_memory().await.unwrap();
+        for items in items.chunks_mut(2) {
+            upload_files(&queue, Some(&store), items).await.unwrap();
+        }
         let blobs: Vec<Blob> = items
             .into_iter()
             .map(|item| item.file.unwrap().blob.unwrap())
@@ -112,9 +109,10 @@ mod tests {
             assert_eq!(std::fs::read(&to).unwrap(), b"film", "{}", blob.uri);
         }
         assert!(
-            upload_files(None, &mut [item(&inside)])
+            upload_files(&queue, None, &mut [item(&inside)])
                 .await
                 .unwrap_err()
+                .message
                 .contains("--blobs")
         );
     }

@@ -1,7 +1,8 @@
 //! Proves that no secret is ever printed: real tokens and keys are used in every place where one may occur, and all
 //! output is searched for them.
 
-use crate::support::{command, text};
+use crate::blobs::bucket::{Bucket, Fault, SECRET, TOKEN};
+use crate::support::{Dev, command, text};
 use quorate_bench::{Server, clean_command, free_ports, temp_dir};
 use quorate_core::runtime::healthcheck;
 use std::path::Path;
@@ -142,4 +143,74 @@ fn no_secret_is_ever_printed() {
             canary.len()
         );
     }
+}
+
+#[test]
+fn no_secret_of_a_bucket_is_ever_printed() {
+    // S3 quotes the request in some errors. Neither these nor the environment of a job's command reveal a secret.
+    let Some(bucket) = Bucket::new("canary") else {
+        return;
+    };
+    let dev = Dev::start_in(
+        &[],
+        &[bucket.env(), vec![("RUST_LOG", "trace".into())]].concat(),
+    );
+    let path = |name: &str| dev.path(name).to_str().unwrap().to_owned();
+    let (input, keys, work_dir) = (path("input"), path("keys"), path("work"));
+    std::fs::write(&input, "x").unwrap();
+    std::fs::write(&keys, format!("[default]\naws_secret_access_key {SECRET}")).unwrap();
+    let mut seen = String::new();
+    let mut run = |env: &[(&str, &str)], args: &[&str]| {
+        let mut command = dev.command(args);
+        let command = command.envs(bucket.env()).env("RUST_LOG", "trace");
+        let output = command.envs(env.to_vec()).output().unwrap();
+        seen += &(text(&output.stdout) + &text(&output.stderr));
+        output.status.code()
+    };
+    let submit = ["submit", "q", "--glob", &input];
+    let script = "env; read -r _ _ _ worker _ < /proc/$PPID/stat; kill $worker";
+    let work = [
+        "work",
+        "q",
+        "--work-dir",
+        &work_dir,
+        "--stdout",
+        "log",
+        "--",
+        "sh",
+        "-c",
+        script,
+    ];
+    for args in [&submit[..], &work, &["config", "show", "--origin"]] {
+        assert_eq!(run(&[], args), Some(0), "{args:?}");
+    }
+    let (endpoint, store) = (
+        format!("http://key:{SECRET}@host"),
+        format!("s3://key:{SECRET}@bucket"),
+    );
+    let no_keys = [("AWS_ACCESS_KEY_ID", ""), ("AWS_SECRET_ACCESS_KEY", "")];
+    for env in [
+        &[("AWS_ENDPOINT_URL_S3", &*endpoint)][..],
+        &[("QUORATE_BLOBS", &store)],
+        &[
+            no_keys[0],
+            no_keys[1],
+            ("AWS_SHARED_CREDENTIALS_FILE", &keys),
+        ],
+    ] {
+        assert_eq!(run(env, &submit), Some(78));
+    }
+    bucket.inject(|_| Fault::Error(403, "SignatureDoesNotMatch"));
+    for (args, code) in [(&submit[..], 78), (&work, 78), (&["doctor"], 1)] {
+        assert_eq!(run(&[], args), Some(code), "{args:?}");
+    }
+    let api = dev.api.strip_prefix("http://").unwrap().parse().unwrap();
+    seen += &healthcheck::get(api, "/v1/blobs/x", PATIENCE).unwrap().1;
+    seen += &std::fs::read_to_string(path("log")).unwrap();
+    assert!(
+        bucket.requests(TOKEN) > 0
+            && seen.contains("SignatureDoesNotMatch")
+            && seen.contains("WORK_JOB_ID=")
+    );
+    assert!(!seen.contains(SECRET) && !seen.contains(TOKEN));
 }

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 mod backup;
+mod blobs;
 mod canary;
 mod chain;
 mod commands;

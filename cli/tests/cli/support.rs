@@ -56,6 +56,11 @@ impl Dev {
 
     /// Starts it with additional arguments.
     pub(crate) fn start_with(args: &[&str]) -> Self {
+        Self::start_in(args, &[])
+    }
+
+    /// Starts it with additional arguments and variables.
+    pub(crate) fn start_in(args: &[&str], env: &[(&str, String)]) -> Self {
         let dir = temp_dir(None, "quorate-cli-test-").unwrap();
         let ports = free_ports(3).unwrap();
         let (api, ops) = (
@@ -67,6 +72,7 @@ impl Dev {
         command
             .args(["dev", "--listen", &api, "--ops-listen", &ops])
             .args(["--election-listen", &election])
+            .envs(env.to_vec())
             .args(args);
         let server = Server::start("dev", command, dir.path().join("log")).unwrap();
         let dev = Self {

@@ -10,7 +10,7 @@ COPY . .
 # The binary is static and contains glibc. With an explicit target, build scripts are still linked dynamically.
 RUN RUSTFLAGS="-C target-feature=+crt-static" cargo build --locked --profile dist --target x86_64-unknown-linux-gnu \
         -p quorate-leader-election -p quorate-work-queue -p quorate-scatter-gather -p quorate -p quorate-bench --bins \
-        --features quorate-leader-election/server,quorate-work-queue/server,quorate-scatter-gather/server \
+        --features quorate-leader-election/server,quorate-work-queue/server,quorate-work-queue/s3,quorate-scatter-gather/server \
     && mkdir -p /root-fs/etc /root-fs/tmp /root-fs/var/lib/quorate /root-fs/usr/share/doc/quorate \
     && printf 'root:x:0:0:root:/:/nonexistent\nquorate:x:65532:65532:quorate:/var/lib/quorate:/nonexistent\n' > /root-fs/etc/passwd \
     && printf 'root:x:0:\nquorate:x:65532:\n' > /root-fs/etc/group \

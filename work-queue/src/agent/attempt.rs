@@ -8,7 +8,7 @@ use super::process::Process;
 use super::progress::parse::Parser;
 use super::progress::tail::Tail;
 use super::workdir::{AttemptDir, PROGRESS};
-use crate::blobs::BlobError;
+use crate::blobs::{BlobError, Blobs};
 use crate::dir::blocking;
 use crate::machine::{Blob, Failure, Lease, Settlement};
 use crate::queue::Queue;
@@ -18,6 +18,7 @@ use std::io;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// Exit code of a command that cannot run now (EX_TEMPFAIL of sysexits.h).
 const EXIT_RETRY: i32 = 75;
@@ -64,11 +65,10 @@ impl Attempt<'_> {
     }
 
     async fn run_in(&self, dir: &AttemptDir) -> Result<Settlement, Failure> {
-        tokio::select! {
-            prepared = self.prepare(dir) => prepared?,
+        let prefix = tokio::select! {
+            prepared = self.transfer(self.prepare(dir)) => prepared?,
             () = self.context.cancelled() => return Ok(Settlement::Release),
-        }
-        let prefix = files::prefix(self.lease);
+        };
         let mut checkpoints = Checkpoints::new(&dir.dir, &prefix).await;
         let job = dir.env(self.lease).into_iter();
         let job = job.map(|(name, value)| (name.into(), value));
@@ -94,8 +94,9 @@ impl Attempt<'_> {
             return Ok(Settlement::Release);
         };
         if exit == Exit::Code(0) {
-            let blobs = self.setup.blobs.as_ref();
-            let stored = files::store_outputs(blobs, &dir.dir, &prefix).await;
+            let blobs = self.setup.blobs.as_ref().map(Blobs::with_long_retries);
+            let stored = files::store_outputs(blobs.as_ref(), &dir.dir, &prefix);
+            let stored = self.transfer(stored).await;
             let mut outcome = stored.map_err(failed_step("cannot store the outputs"))?;
             if let Some(stdout) = process.result()
                 && outcome.result.is_empty()
@@ -105,7 +106,7 @@ impl Attempt<'_> {
             outcome.log = self.store_log(process.log(), &prefix).await;
             return Ok(Settlement::Complete(outcome));
         }
-        self.save(&mut checkpoints, true).await;
+        self.transfer(self.save(&mut checkpoints, true)).await;
         if self.context.is_cancelled() {
             return Ok(Settlement::Release);
         }
@@ -118,17 +119,47 @@ impl Attempt<'_> {
     /// Stores the output of a command, if there is a blob store. If this fails, the attempt is reported without the log.
     async fn store_log(&self, log: Vec<u8>, prefix: &str) -> Option<Box<Blob>> {
         let blobs = self.setup.blobs.as_ref().filter(|_| !log.is_empty())?;
-        let stored = blobs.put(&format!("{prefix}.log"), log.into()).await;
+        let name = format!("{prefix}.log/attempt.log");
+        let stored = self.transfer(blobs.put(&name, log.into())).await;
         let warn = |error: BlobError| tracing::warn!(queue = %self.lease.queue, job = %self.lease.job, %error, "the log was not stored");
         stored.map(Box::new).map_err(warn).ok()
     }
 
-    async fn prepare(&self, dir: &AttemptDir) -> Result<(), Failure> {
+    /// Runs a transfer. A long one with a bucket is reported as progress, so that a slow or failing store does not make the
+    /// attempt count as stalled. Its requests have their own time limits.
+    async fn transfer<T>(&self, transfer: impl Future<Output = T>) -> T {
+        let has_bucket = self
+            .setup
+            .blobs
+            .as_ref()
+            .is_some_and(|blobs| blobs.root().is_none());
+        let (mut transfer, begin) = (Box::pin(transfer), Instant::now());
+        loop {
+            tokio::select! {
+                result = &mut transfer => return result,
+                () = tokio::time::sleep(PROGRESS_EVERY), if has_bucket => {
+                    self.context.progress(begin.elapsed().as_secs_f64(), 0.0, "s", "waiting for the blob store");
+                }
+            }
+        }
+    }
+
+    /// Fetches the files of the attempt, and returns the prefix for the files that it stores.
+    async fn prepare(&self, dir: &AttemptDir) -> Result<String, Failure> {
         let blobs = self.setup.blobs.as_ref();
+        let mut prefix = String::new();
         if let Some(blobs) = blobs {
-            // Checks the store before the command runs, because its outputs would be lost if they cannot be stored.
-            let usable = blobs.check().await.map_err(Failure::from);
-            usable.map_err(cannot_start("cannot use the blob store"))?;
+            let folder = async {
+                // Checks the store before the command runs, because its outputs would be lost if they cannot be stored. A bucket
+                // needs no request while it works, because outputs wait for it.
+                if blobs.root().is_some() || blobs.is_down() {
+                    blobs.check().await?;
+                }
+                self.queue.blob_folder().await.map_err(BlobError::Request)
+            };
+            let folder = folder.await.map_err(Failure::from);
+            let folder = folder.map_err(cannot_start("cannot use the blob store"))?;
+            prefix = files::prefix(&folder, self.lease);
         }
         files::fetch_inputs(blobs, &self.lease.inputs, &dir.dir)
             .await
@@ -144,7 +175,7 @@ impl Attempt<'_> {
                 .await
                 .map_err(cannot_start("cannot restore the checkpoint"))?;
         }
-        Ok(())
+        Ok(prefix)
     }
 
     /// Waits for the exit of the command. Meanwhile reports its progress and saves its checkpoints. Returns `None` if the
@@ -185,7 +216,7 @@ impl Attempt<'_> {
                     tokio::select! {
                         () = &mut saving => {}
                         // The next iteration handles the exit, because `wait` returns it again.
-                        _ = process.wait(deadline) => saving.await,
+                        _ = process.wait(deadline) => self.transfer(saving).await,
                         () = self.context.cancelled() => {}
                     }
                 }

@@ -64,7 +64,7 @@ impl Checkpoints {
         let saved = finished_files(dir).await.unwrap_or_default();
         Self {
             dir: dir.clone(),
-            prefix: format!("{prefix}/checkpoint"),
+            prefix: format!("{prefix}.checkpoint"),
             seen: saved.clone(),
             saved,
             unconfirmed: None,

@@ -44,6 +44,11 @@ impl From<BlobError> for Failure {
         };
         Self {
             retry: error.is_transient(),
+            // The job is not at fault if a bucket fails.
+            uncounted: matches!(
+                error,
+                BlobError::Unavailable { .. } | BlobError::Rejected { .. }
+            ),
             ..Self::new(format!("{error}{setting}"))
         }
     }
@@ -59,8 +64,8 @@ pub(crate) fn io_failure(name: &str) -> impl FnOnce(io::Error) -> Failure {
 
 /// Returns the prefix for the blobs of an attempt. Each attempt has its own, so that a worker with an expired lease
 /// never overwrites the files of a later attempt.
-pub(crate) fn prefix(lease: &Lease) -> String {
-    format!("jobs/{}/{}", lease.job, lease.id.token())
+pub(crate) fn prefix(folder: &str, lease: &Lease) -> String {
+    format!("{folder}/jobs/{}/{}", lease.job, lease.id.token())
 }
 
 /// Returns `PREFIX-NAME`. If that is too long for a file name, the beginning of `name` is cut off.

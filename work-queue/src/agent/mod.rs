@@ -116,7 +116,7 @@ pub struct Config {
     pub env: Vec<(OsString, OsString)>,
     /// The user as whom commands run, instead of the user of this process.
     pub user: Option<User>,
-    /// URL of the blob store, `file:///path`. Without one, jobs can have neither inputs nor outputs.
+    /// URL of the blob store, `file:///path` or `s3://bucket/prefix`. Without one, jobs can have neither inputs nor outputs.
     pub blobs: Option<String>,
     /// Whether the command of a join job finds the children's files in `WORK_INPUT_DIR`, as `INDEX-NAME`.
     pub fetch_children: bool,
@@ -259,6 +259,14 @@ pub async fn run(
         Runner::Command(setup) => setup.blobs.clone(),
         Runner::Http(_) => config.blobs.as_deref().map(Blobs::open).transpose()?,
     };
+    if let Some(blobs) = &blobs {
+        match shutdown.run_until_cancelled(blobs.check()).await {
+            // The worker starts, and requests jobs once the store is back.
+            None | Some(Err(BlobError::Unavailable { .. })) => {}
+            Some(checked) => checked?,
+        }
+    }
+    let queue = &blobs.map_or_else(|| queue.clone(), |blobs| queue.clone().blobs(blobs));
     let board = ProgressDisplay::new(config.display);
     let drain = ShutdownTimes::new(&config).drain;
     let mut worker = Worker::new(queue, &config.queue)
@@ -275,7 +283,7 @@ pub async fn run(
         worker = worker.lease(lease);
     }
     let handler = Arc::new(JobHandler {
-        queue: blobs.map_or_else(|| queue.clone(), |blobs| queue.clone().blobs(blobs)),
+        queue: queue.clone(),
         task,
         board,
     });

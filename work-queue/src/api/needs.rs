@@ -4,6 +4,7 @@
     reason = "each new command and query needs a decision"
 )]
 
+use crate::blobs::{OWN, is_url};
 use crate::machine::{
     Blob, Command, DependencyId, NewJob, ObjectId, Query, SessionId, Settle, Settlement, Subject,
 };
@@ -166,28 +167,29 @@ fn of_job(job: &NewJob) -> impl Iterator<Item = Need<'_>> {
 /// Returns the roles for files that a worker will fetch. URLs of other stores are the concern of the application.
 fn of_references<'a>(blobs: impl IntoIterator<Item = &'a Blob>) -> impl Iterator<Item = Need<'a>> {
     let uris = blobs.into_iter().map(|blob| &*blob.uri);
-    let stored = uris.filter(|uri| uri.starts_with("file://") || !uri.contains("://"));
+    let stored = uris.filter(|uri| is_url(uri) || !uri.contains("://"));
     stored.map(|uri| (Role::Reader, of_blob(uri)))
 }
 
 /// Returns the object to which a blob belongs.
 pub(super) fn of_blob(name: &str) -> Object<'_> {
-    // A `file:` URL has an empty segment.
+    // A URL has an empty segment.
     if name.split('/').any(|part| matches!(part, "" | "." | "..")) {
         return ALL;
     }
+    let own = name.strip_prefix(OWN).and_then(|rest| rest.split_once('/'));
+    let name = own.map_or(name, |(_cluster, rest)| rest);
     let (first, rest) = name.split_once('/').unwrap_or((name, ""));
     let second = rest.split('/').next().unwrap_or_default();
-    let is_hash = |len| second.len() == len && second.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_hash = second.len() == 64 && second.bytes().all(|byte| byte.is_ascii_hexdigit());
     match first {
         "jobs" => second
             .parse()
             .map_or(ALL, |job| Object::Id(ObjectId::Job(job))),
         // The Rust library and `quorate submit` store files under a hash, which only their jobs contain.
-        "values" if is_hash(64) => ANY,
-        "submitted" if is_hash(16) => ANY,
-        "values" | "submitted" => ALL,
-        _ if Name::new(first).is_ok() => Object::Names(Scope::Name(first)),
+        "values" | "submitted" if is_hash => ANY,
+        "values" | "submitted" | "quorate" => ALL,
+        _ if own.is_none() && Name::new(first).is_ok() => Object::Names(Scope::Name(first)),
         _ => ALL,
     }
 }

@@ -3,7 +3,7 @@
 //! results in the same way.
 
 use super::Queue;
-use crate::blobs::BlobError;
+use crate::blobs::{BlobError, OWN, Source};
 use crate::machine::{Blob, Completion, Failure, Lease, NewJob, limits};
 use bytes::Bytes;
 use quorate_core::error::{Code, Error, Kind};
@@ -27,7 +27,13 @@ impl Queue {
     /// the wrong one. Only an invalid reference makes the job dead.
     pub(crate) async fn load_payload(&self, lease: &mut Lease) -> Result<(), Failure> {
         // The directory `values/` distinguishes a stored payload from an ordinary input with the same file name.
-        let is_value = |file: &Blob| file.uri.starts_with("values/");
+        let is_value = |file: &Blob| {
+            let own = file
+                .uri
+                .strip_prefix(OWN)
+                .and_then(|rest| rest.split_once('/'));
+            own.is_some_and(|(_, rest)| rest.starts_with("values/"))
+        };
         if lease.payload.is_empty() && lease.inputs.iter().any(is_value) {
             let loaded = self.load("payload", &mut lease.payload, &mut lease.inputs);
             loaded.await.map_err(|error| Failure {
@@ -61,7 +67,7 @@ impl Queue {
     async fn store(&self, what: &str, json: Bytes, inline_max: usize) -> Result<Blob, Error> {
         self.check_running()?;
         let len = json.len();
-        let Some(blobs) = &self.blobs else {
+        let Some(files) = &self.files else {
             bail!(
                 TooLarge,
                 "the {what} has {len} bytes, but the limit without a blob store is {inline_max}; set one with Queue::blobs"
@@ -72,8 +78,13 @@ impl Queue {
             TooLarge,
             "the {what} has {len} bytes, but the limit is {VALUE_BYTES_MAX}; pass a reference from Blobs::store instead"
         );
-        let stored = blobs.put_by_hash(&format!("{what}.json"), json).await;
-        stored.map_err(|error| failed(&error))
+        let blobs = match what {
+            "result" => files.blobs.with_long_retries(),
+            _ => files.blobs.clone(),
+        };
+        let name = format!("{what}.json");
+        let stored = self.store_shared(&blobs, "values", &name, || Ok(Source::bytes(json.clone())));
+        stored.await.map_err(|error| failed(&error))
     }
 
     /// Replaces an empty value with the content of its file, if it has one, and removes the file from the list.
@@ -88,24 +99,26 @@ impl Queue {
         let Some(index) = files.iter().rposition(has_value) else {
             return Ok(());
         };
-        let Some(blobs) = &self.blobs else {
+        let Some(store) = &self.files else {
             bail!(
                 NotFound,
                 "the {what} is in a blob store; set this store with Queue::blobs"
             );
         };
         let file = files.remove(index);
-        let loaded = Box::pin(blobs.get(&file, VALUE_BYTES_MAX as u64)).await;
+        let loaded = Box::pin(store.blobs.get(&file, VALUE_BYTES_MAX as u64)).await;
         *value = loaded.map_err(|error| failed(&error))?;
         Ok(())
     }
 }
 
 /// Converts an error of the blob store. Such a failure never changes the queue, so a retry is safe.
-fn failed(error: &BlobError) -> Error {
+pub(super) fn failed(error: &BlobError) -> Error {
     let detail = error.to_string();
     match error {
+        BlobError::Request(error) => error.clone(),
         BlobError::Missing { .. } => Error::not_found(detail),
+        BlobError::Unavailable { .. } => Error::new(Code::DeadlineExceeded, detail),
         _ if !error.is_transient() => Error::invalid(detail),
         _ if error.is_full() => Error::new(Code::StorageFull, detail),
         _ => Error::new(Code::Internal, detail).outcome(Kind::Retryable),

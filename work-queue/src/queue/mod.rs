@@ -4,6 +4,7 @@
 mod admin;
 mod batch;
 mod events;
+mod files;
 mod jobs;
 mod large;
 mod producer;
@@ -50,7 +51,7 @@ use tokio_util::task::TaskTracker;
 pub struct Queue {
     service: Arc<dyn QueueService>,
     timeout: Duration,
-    blobs: Option<Arc<Blobs>>,
+    files: Option<Arc<files::Files>>,
     /// Cancelled by [`Queue::shutdown`].
     pub(crate) stopped: Arc<CancellationToken>,
     /// Tracks the background tasks of the workers that use this handle.
@@ -126,7 +127,7 @@ impl Queue {
         Self {
             service,
             timeout: RequestContext::default().timeout,
-            blobs: None,
+            files: None,
             stopped: Arc::default(),
             workers: TaskTracker::new(),
             #[cfg(feature = "node")]
@@ -145,7 +146,7 @@ impl Queue {
     /// batches that are created from the returned handle. See [large payloads](crate#large-payloads-and-results).
     #[must_use]
     pub fn blobs(mut self, blobs: Blobs) -> Self {
-        self.blobs = Some(Arc::new(blobs));
+        self.files = Some(Arc::new(blobs.into()));
         self
     }
 

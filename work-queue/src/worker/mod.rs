@@ -23,7 +23,7 @@ use crate::wire::Wire as _;
 use async_trait::async_trait;
 use engine::Engine;
 use quorate_core::background::BLOCKED_MAX;
-use quorate_core::error::{Code, Error};
+use quorate_core::error::{Code, Error, Kind};
 use quorate_core::types::Name;
 use quorate_proto::queue as pb;
 use serde::Serialize;
@@ -324,6 +324,9 @@ struct Typed<F, T, R> {
     types: PhantomData<fn(T) -> R>,
 }
 
+/// The delay of a job whose result could not be stored.
+const STORE_RETRY: Duration = Duration::from_secs(30);
+
 #[async_trait]
 impl<T, R, E, F, W> Handler for Typed<F, T, R>
 where
@@ -361,6 +364,8 @@ where
             let stored = self.queue.store_result(result.into()).await;
             stored.map_err(|error| match error.code {
                 Code::TooLarge => Dead(error.detail).into(),
+                // The job is not at fault if the blob store fails.
+                _ if error.outcome == Kind::Retryable => Retry::after(STORE_RETRY, error).into(),
                 _ => JobError::from(error),
             })
         };

@@ -465,6 +465,7 @@ impl QueueService for FakeQueue {
 
     async fn cluster(&self) -> Result<ClusterInfo, Error> {
         Ok(ClusterInfo {
+            cluster_id: "c".into(),
             node_id: self.node,
             leader: self.lock().leader,
             ..ClusterInfo::default()

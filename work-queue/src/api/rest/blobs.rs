@@ -1,11 +1,11 @@
 //! Blobs: files for REST clients that cannot access the store directly.
 //!
 //! Uploads and downloads are streams. A blob appears under its name only when it is complete and synced. The response to an
-//! upload is a valid item of a job's `inputs`. Jobs and batch results show their outputs as `file:` URLs, which scripts can open.
+//! upload is a valid item of a job's `inputs`. Jobs and batch results show their outputs as URLs, which scripts can open.
 //! The replicated state contains only names relative to the store, so that the store can move.
 
 use crate::api::Api;
-use crate::blobs::{BlobError, Blobs, Content};
+use crate::blobs::{BlobError, Blobs, Content, Source};
 use crate::machine::{Answer, Blob, Command, JobView, Settle, Settlement};
 use axum::body::{Body, BodyDataStream};
 use axum::extract::{Request, State};
@@ -13,7 +13,7 @@ use axum::response::Response;
 use axum::routing::get as axum_get;
 use axum::{Json, Router};
 use bytes::Bytes;
-use futures::{Stream, StreamExt as _};
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::{StatusCode, Uri};
 use quorate_core::access::Role;
@@ -102,7 +102,7 @@ fn store(api: &Api) -> Result<&BlobStore, Error> {
     api.blobs.as_ref().ok_or_else(|| {
         Error::new(
             Code::Unimplemented,
-            "this container has no blob store; start it with QUORATE_BLOBS=file:///a/shared/directory",
+            "this container has no blob store; start it with QUORATE_BLOBS=file:///a/shared/directory or s3://bucket/prefix",
         )
     })
 }
@@ -135,7 +135,10 @@ impl From<BlobError> for Error {
             BlobError::Missing { uri, .. } => {
                 Self::not_found(format!("there is no such blob: {uri}"))
             }
-            error @ BlobError::Special(_) => Self::invalid(format!("name: {error}")),
+            BlobError::Request(error) => error,
+            error @ (BlobError::Special(_) | BlobError::Exists(_)) => {
+                Self::invalid(format!("name: {error}"))
+            }
             BlobError::Elsewhere { .. } => Self::invalid(
                 "name: this is not the name of a blob; pass the uri that the upload returned",
             ),
@@ -145,8 +148,13 @@ impl From<BlobError> for Error {
             ),
             error => {
                 tracing::warn!(%error, "the blob store failed");
+                let is_down = matches!(error, BlobError::Unavailable { .. });
                 Self::new(
-                    Code::Internal,
+                    if is_down {
+                        Code::DeadlineExceeded
+                    } else {
+                        Code::Internal
+                    },
                     "the blob store failed; the log of this container contains the reason",
                 )
             }
@@ -154,7 +162,7 @@ impl From<BlobError> for Error {
     }
 }
 
-/// Stores a file under a name, which may contain slashes. Replaces an earlier blob with the same name.
+/// Stores a file under a name, which may contain slashes. Replaces an earlier blob with the same name, except below `quorate/`.
 #[utoipa::path(put, path = "/v1/blobs/{name}", tag = "blobs",
     params(("name" = inline(BlobName), Path)),
     request_body(content = Option<serde_json::Value>, content_type = "application/octet-stream"),
@@ -181,7 +189,8 @@ pub(super) async fn put(
     };
     let _permit = store.uploads.acquire().await.map_err(stopped)?;
     let body = received(request.into_body().into_data_stream());
-    let write = store.blobs.write(&name, body);
+    let source = Source::new(body.map_err(BlobError::Request).boxed(), announced);
+    let write = async { Ok(store.blobs.write(&name, source).await?) };
     let blob = caller
         .audited("put_blob", Role::Producer, &name, write)
         .await?;

@@ -190,7 +190,7 @@ shows! {
         attempts: Vec<Attempt> = all(view.attempts),
         progress: Option<Progress>,
         #[serde(flatten)] result: JobResult = shown(view.result, view.result_is_json).into(),
-        /// The output files. If this container has a blob store, each `uri` is a `file:` URL.
+        /// The output files. If this container has a blob store, each `uri` is a `file:` or `s3:` URL.
         outputs: Vec<Blob>,
         /// Each rule that holds the job back. Empty if it is running or final.
         waiting: Vec<Waiting> = all(view.waiting),
@@ -350,7 +350,7 @@ shows! {
         /// Number of attempts so far.
         attempts: u32,
         #[serde(flatten)] result: JobResult = shown(child.result, child.result_is_json).into(),
-        /// The output files. If this container has a blob store, each `uri` is a `file:` URL.
+        /// The output files. If this container has a blob store, each `uri` is a `file:` or `s3:` URL.
         outputs: Vec<Blob>,
     }
 

@@ -24,7 +24,10 @@ impl Engine {
 
     /// Returns the number of leases to request now, which the stream protocol calls *credits*, and counts them as requested.
     pub(super) fn take_credits(&mut self) -> u32 {
-        if self.link.as_ref().is_none_or(QueueLink::is_at_follower) || !self.accepts_jobs() {
+        if self.link.as_ref().is_none_or(QueueLink::is_at_follower)
+            || !self.accepts_jobs()
+            || self.worker.queue.is_store_down()
+        {
             return 0;
         }
         let credits = self.free_slots.len().saturating_sub(self.requested);

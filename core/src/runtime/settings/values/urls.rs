@@ -70,7 +70,7 @@ fn endpoint(item: &str, default_scheme: &str) -> Result<String, String> {
     Ok(format!("{scheme}://{address}"))
 }
 
-/// The location of blobs, a directory: `file:///path`.
+/// The location of blobs: `file:///path` or `s3://bucket/prefix`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlobsUrl(pub String);
 
@@ -80,11 +80,11 @@ impl Value for BlobsUrl {
         if text.contains('@') {
             return Err(format!("{shown:?} contains a credential; remove it"));
         }
-        if text.starts_with("file:///") {
+        if text.starts_with("file:///") || text.starts_with("s3://") {
             return Ok(Self(text.to_owned()));
         }
         Err(format!(
-            "{shown:?} is not supported; use file:///absolute/path, a directory that all hosts share"
+            "{shown:?} is not supported; use file:///absolute/path, a directory that all hosts share, or s3://bucket/prefix"
         ))
     }
     fn show(text: &str) -> String {
@@ -168,9 +168,10 @@ mod tests {
     }
 
     #[test]
-    fn blobs_are_in_a_directory() {
+    fn blobs_are_in_a_directory_or_a_bucket() {
         assert!(BlobsUrl::parse("file:///var/blobs").is_ok());
-        for bad in ["", "file://relative", "s3://bucket", "/var/blobs"] {
+        assert!(BlobsUrl::parse("s3://bucket/prefix").is_ok());
+        for bad in ["", "file://relative", "gs://bucket", "/var/blobs"] {
             let error = BlobsUrl::parse(bad).unwrap_err();
             assert!(error.contains("use file:///absolute/path"), "{error}");
         }

@@ -1,0 +1,193 @@
+//! A bucket in the S3 server of `tests/s3`, behind a proxy that injects faults. All tests share the server.
+
+use quorate_work_queue::Blobs;
+use serde_json::Value;
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::sync::{Arc, LazyLock, Mutex};
+use std::time::Duration;
+
+pub(crate) const SECRET: &str = "canary-secret-key-0123456789";
+pub(crate) const TOKEN: &str = "canary-session-token-0123456789";
+
+struct Server {
+    port: u16,
+    /// The server exits when its stdin is closed.
+    process: Mutex<(Child, BufReader<ChildStdout>)>,
+}
+
+/// `None` if this host has no Python.
+static SERVER: LazyLock<Option<Server>> = LazyLock::new(|| {
+    let mut child = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/s3/server"))
+        .arg(concat!(env!("CARGO_TARGET_TMPDIR"), "/moto"))
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let (mut values, mut port) = (BufReader::new(child.stdout.take().unwrap()), String::new());
+    if values.read_line(&mut port).unwrap() == 0 {
+        assert!(child.wait().unwrap().success(), "the S3 server has failed");
+        return None;
+    }
+    let (port, process) = (port.trim().parse().unwrap(), Mutex::new((child, values)));
+    Some(Server { port, process })
+});
+
+/// What the proxy does with a request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Fault {
+    None,
+    /// Closes the connection.
+    Refuse,
+    /// Responds with this status and error code, and quotes the request as S3 does.
+    Error(u16, &'static str),
+    /// Never responds.
+    Hang,
+    /// Delays the request.
+    Slow,
+    /// Changes the first byte of the body.
+    Damage,
+    /// Closes the connection after this number of bytes of the response.
+    Cut(u64),
+}
+
+type Rule = Box<dyn FnMut(&str) -> Fault + Send>;
+
+#[derive(Default)]
+struct Proxy {
+    rule: Option<Rule>,
+    requests: Vec<String>,
+}
+
+pub(crate) struct Bucket {
+    name: &'static str,
+    port: u16,
+    proxy: Arc<Mutex<Proxy>>,
+}
+
+impl Bucket {
+    /// Creates a bucket, whose name no other test uses. Returns `None` if the test must be skipped.
+    pub(crate) fn new(name: &'static str) -> Option<Self> {
+        let server = SERVER.as_ref()?.port;
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (port, proxy) = (listener.local_addr().unwrap().port(), Arc::default());
+        let shared = Arc::clone(&proxy);
+        std::thread::spawn(move || {
+            for client in listener.incoming().flatten() {
+                let proxy = Arc::clone(&shared);
+                std::thread::spawn(move || forward(&client, server, &proxy));
+            }
+        });
+        let bucket = Self { name, port, proxy };
+        bucket.python("s3.create_bucket(Bucket=BUCKET)");
+        Some(bucket)
+    }
+
+    /// Returns the URL of a store in this bucket. Its keys begin with `p/`.
+    pub(crate) fn url(&self) -> String {
+        format!("s3://{}/p", self.name)
+    }
+
+    /// Returns the variables with which a process uses the store.
+    pub(crate) fn env(&self) -> Vec<(&'static str, String)> {
+        vec![
+            ("QUORATE_BLOBS", self.url()),
+            (
+                "AWS_ENDPOINT_URL_S3",
+                format!("http://127.0.0.1:{}", self.port),
+            ),
+            ("AWS_ACCESS_KEY_ID", "key".into()),
+            ("AWS_SECRET_ACCESS_KEY", SECRET.into()),
+            ("AWS_SESSION_TOKEN", TOKEN.into()),
+        ]
+    }
+
+    pub(crate) fn open(&self) -> Blobs {
+        let env = self.env();
+        let variable = |name: &str| Some(env.iter().find(|pair| pair.0 == name)?.1.clone());
+        Blobs::open_with(&self.url(), variable).unwrap()
+    }
+
+    /// Evaluates an expression in `tests/s3/server.py`, in which `BUCKET` stands for the name of this bucket.
+    pub(crate) fn python(&self, expression: &str) -> Value {
+        let (child, values) = &mut *SERVER.as_ref().unwrap().process.lock().unwrap();
+        let expression = expression.replace("BUCKET", &format!("{:?}", self.name));
+        writeln!(child.stdin.as_ref().unwrap(), "{expression}").unwrap();
+        serde_json::from_str(&values.lines().next().unwrap().unwrap()).unwrap()
+    }
+
+    /// Returns the SHA-256 of a blob, as boto3 reads it.
+    pub(crate) fn sha256(&self, name: &str) -> Value {
+        self.python(&format!("sha256(BUCKET, 'p/' + {name:?})"))
+    }
+
+    /// Returns the number of parts of each incomplete upload.
+    pub(crate) fn uploads(&self) -> Vec<usize> {
+        let parts = "len(s3.list_parts(Bucket=BUCKET, Key=it['Key'], UploadId=it['UploadId']).get('Parts', []))";
+        let all = format!(
+            "[{parts} for it in s3.list_multipart_uploads(Bucket=BUCKET).get('Uploads', [])]"
+        );
+        serde_json::from_value(self.python(&all)).unwrap()
+    }
+
+    /// Sets the rule that chooses the fault for the head of a request, and forgets the earlier requests.
+    pub(crate) fn inject(&self, rule: impl FnMut(&str) -> Fault + Send + 'static) {
+        let (rule, requests): (Option<Rule>, _) = (Some(Box::new(rule)), Vec::new());
+        *self.proxy.lock().unwrap() = Proxy { rule, requests };
+    }
+
+    /// Returns the number of requests whose head contains a text.
+    pub(crate) fn requests(&self, text: &str) -> usize {
+        let proxy = self.proxy.lock().unwrap();
+        proxy
+            .requests
+            .iter()
+            .filter(|head| head.contains(text))
+            .count()
+    }
+}
+
+/// Handles one request. The server closes each connection after its response.
+fn forward(mut client: &TcpStream, server: u16, proxy: &Mutex<Proxy>) -> io::Result<()> {
+    let (mut request, mut head) = (BufReader::new(client), String::new());
+    while !head.ends_with("\r\n\r\n") {
+        if request.read_line(&mut head)? == 0 {
+            return Ok(());
+        }
+    }
+    let length = head
+        .lines()
+        .find_map(|line| line.strip_prefix("content-length: "));
+    let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
+    request.read_exact(&mut body)?;
+    let fault = {
+        let mut proxy = proxy.lock().unwrap();
+        proxy.requests.push(head.clone());
+        proxy.rule.as_mut().map_or(Fault::None, |rule| rule(&head))
+    };
+    let mut limit = u64::MAX;
+    match fault {
+        Fault::None => {}
+        Fault::Refuse => return Ok(()),
+        Fault::Error(status, code) => {
+            let error =
+                format!("<Error><Code>{code}</Code><Message><![CDATA[{head}]]></Message></Error>");
+            return write!(
+                client,
+                "HTTP/1.1 {status} Error\r\nconnection: close\r\n\r\n{error}"
+            );
+        }
+        Fault::Hang => return io::copy(&mut request, &mut io::sink()).map(drop),
+        Fault::Slow => std::thread::sleep(Duration::from_millis(1_500)),
+        Fault::Damage => body[0] ^= 1,
+        Fault::Cut(bytes) => limit = bytes,
+    }
+    let mut server = TcpStream::connect(("127.0.0.1", server))?;
+    server.write_all(head.as_bytes())?;
+    server.write_all(&body)?;
+    server.shutdown(Shutdown::Write)?;
+    // The server has executed the request when it begins to respond.
+    server.peek(&mut [0])?;
+    io::copy(&mut server.take(limit), &mut client).map(drop)
+}

@@ -1,0 +1,214 @@
+//! A blob store in a directory, local or shared between hosts. It is opened for each operation, because it may be mounted later.
+//! Only regular files are read, and symbolic links are not followed.
+
+use super::{BlobEntry, BlobError, Content, Listing, OWN, Source, Store, chunks_of, url_path};
+use crate::dir::{Dir, Walk, blocking, is_temporary};
+use async_trait::async_trait;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt as _, TryStreamExt as _};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use rustix::fs::Stat;
+use std::fmt;
+use std::io;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+use tokio::io::AsyncWriteExt as _;
+
+/// Number of entries that a listing reads at a time.
+const LISTED_AT_ONCE: usize = 1_000;
+
+/// Number of tries to create a file. The cleanup can remove an empty directory that a writer has just opened.
+const CREATE_TRIES: usize = 3;
+
+#[derive(Debug)]
+pub(super) struct Directory {
+    root: PathBuf,
+}
+
+impl Directory {
+    /// Opens a directory and checks that it can be written to. Creates it if it does not exist.
+    pub(super) fn create(root: &Path) -> Result<Self, BlobError> {
+        let opened = Dir::open(root).and_then(|dir| probe(&dir));
+        match opened.and_then(|()| root.canonicalize()) {
+            Ok(root) => Ok(Self { root }),
+            Err(error) => Err(unusable(root, error)),
+        }
+    }
+
+    pub(super) fn existing(root: &Path) -> Result<Self, BlobError> {
+        let failed = |error| BlobError::failed(format!("the blob store {}", root.display()), error);
+        let root = root.canonicalize().map_err(failed)?;
+        Ok(Self { root })
+    }
+}
+
+impl fmt::Display for Directory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.root.display().fmt(f)
+    }
+}
+
+#[async_trait]
+impl Store for Directory {
+    fn url(&self, name: &str) -> String {
+        const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+            .remove(b'/')
+            .remove(b'-')
+            .remove(b'_')
+            .remove(b'.');
+        let path = self.root.join(name);
+        format!(
+            "file://{}",
+            percent_encode(path.as_os_str().as_bytes(), ESCAPED)
+        )
+    }
+
+    fn name_of(&self, url: &str) -> Option<String> {
+        let path = url_path(url)?;
+        Some(path.strip_prefix(&self.root).ok()?.to_str()?.to_owned())
+    }
+
+    fn root(&self) -> Option<&Path> {
+        Some(&self.root)
+    }
+
+    async fn check(&self) -> Result<(), BlobError> {
+        let root = self.root.clone();
+        let checked = blocking(move || probe(&Dir::existing(&root)?)).await;
+        checked.map_err(|error| unusable(&self.root, error))
+    }
+
+    async fn read(&self, name: &str) -> Result<Content, BlobError> {
+        let (root, path) = (self.root.clone(), name.to_owned());
+        let opened = blocking(move || {
+            let file = Dir::existing(&root)?.open_file(&path)?;
+            Ok((file.metadata()?.len(), file))
+        });
+        let what = format!("reading {name}");
+        let (size, file) = opened.await.map_err(|error| match error.kind() {
+            _ if is_missing(&error) => BlobError::Missing {
+                uri: name.to_owned(),
+                store: self.to_string(),
+            },
+            io::ErrorKind::InvalidData => BlobError::Special(name.to_owned()),
+            _ => BlobError::failed(&what, error),
+        })?;
+        let stream = chunks_of(file, what);
+        Ok(Content { size, stream })
+    }
+
+    async fn write(&self, name: &str, source: &mut Source) -> Result<bool, BlobError> {
+        let failed = |error| BlobError::failed(format!("writing {name}"), error);
+        let named = |error: io::Error| match error.kind() {
+            io::ErrorKind::NotADirectory
+            | io::ErrorKind::IsADirectory
+            | io::ErrorKind::InvalidFilename => BlobError::Special(name.to_owned()),
+            _ => failed(error),
+        };
+        let (root, path) = (self.root.clone(), name.to_owned());
+        let created = blocking(move || {
+            let dir = Dir::existing(&root)?;
+            (1..CREATE_TRIES).fold(dir.replace_file(&path), |created, _| match created {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => dir.replace_file(&path),
+                created => created,
+            })
+        });
+        let (replacement, file) = created.await.map_err(named)?;
+        let mut file = tokio::fs::File::from_std(file);
+        while let Some(chunk) = source.next().await? {
+            file.write_all(&chunk).await.map_err(failed)?;
+        }
+        // Tokio writes in the background. Without a flush, an error of the last write would be lost.
+        file.flush().await.map_err(failed)?;
+        // The file and its name are synced before its reference is returned.
+        file.sync_all().await.map_err(failed)?;
+        let is_once = name.starts_with(OWN);
+        let finished = blocking(move || {
+            if is_once {
+                return replacement.finish_if_new();
+            }
+            replacement.finish().map(|()| true)
+        });
+        finished.await.map_err(named)
+    }
+
+    fn list(
+        &self,
+        prefix: &str,
+        what: Listing,
+    ) -> BoxStream<'static, Result<BlobEntry, BlobError>> {
+        let (root, prefix) = (self.root.clone(), prefix.to_owned());
+        let operation = format!("listing {}/{prefix}", root.display());
+        let opened = blocking(move || match Dir::existing(&root)?.walk(&prefix) {
+            Err(error) if is_missing(&error) => Ok(Walk::default()),
+            walk => walk,
+        });
+        let next_page = |mut walk: Walk| {
+            blocking(move || {
+                let page = walk.by_ref().take(LISTED_AT_ONCE);
+                let page = page.collect::<io::Result<Vec<_>>>()?;
+                Ok((!page.is_empty()).then_some((page, walk)))
+            })
+        };
+        let entries = move |page: Vec<(String, Stat)>| {
+            let is_listed = move |(name, _): &(String, Stat)| {
+                let last = name.rsplit('/').next().unwrap_or_default();
+                what == Listing::Everything || !(last.is_empty() || is_temporary(last))
+            };
+            stream::iter(Vec::from_iter(
+                page.into_iter().filter(is_listed).map(entry),
+            ))
+            .map(io::Result::Ok)
+        };
+        stream::once(opened)
+            .map_ok(move |walk| stream::try_unfold(walk, next_page))
+            .try_flatten()
+            .map_ok(entries)
+            .try_flatten()
+            .map_err(move |error| BlobError::failed(&operation, error))
+            .boxed()
+    }
+
+    async fn delete(&self, entry: &BlobEntry) -> Result<(), BlobError> {
+        let (root, name) = (self.root.clone(), entry.name.clone());
+        match blocking(move || Dir::existing(&root)?.remove_with_parents(&name)).await {
+            Err(error) if !is_missing(&error) => {
+                Err(BlobError::failed(format!("deleting {}", entry.name), error))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn entry((name, stat): (String, Stat)) -> BlobEntry {
+    let seconds = Duration::from_secs(u64::try_from(stat.st_mtime).unwrap_or(0));
+    let modified = seconds + Duration::from_nanos(stat.st_mtime_nsec);
+    let size = u64::try_from(stat.st_size)
+        .ok()
+        .filter(|_| !name.ends_with('/'))
+        .unwrap_or(0);
+    BlobEntry {
+        name,
+        size,
+        modified: UNIX_EPOCH + modified,
+        version: format!("{:x}-{:x}-{size:x}", stat.st_ino, modified.as_nanos()),
+        upload: None,
+    }
+}
+
+/// Whether an error means that no file has the name. No file can have a name that is too long.
+fn is_missing(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidFilename, NotADirectory, NotFound};
+    matches!(error.kind(), NotFound | NotADirectory | InvalidFilename)
+}
+
+fn unusable(root: &Path, error: io::Error) -> BlobError {
+    let path = root.to_owned();
+    BlobError::Unusable { path, error }
+}
+
+/// Fails if a directory is read-only.
+fn probe(dir: &Dir) -> io::Result<()> {
+    dir.replace_file("probe").map(drop)
+}
