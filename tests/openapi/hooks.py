@@ -34,6 +34,14 @@ def before_call(context, case, kwargs):
         call("POST", f"/v1/queues/{new}/jobs", {"payload": 1, **job})
         return call("POST", f"/v1/queues/{new}/leases", {"worker": "w"})["leases"][0]
 
+    def run(kind):
+        call("PUT", f"/v1/pipelines/{new}", {"stages": [{"name": "s", "kind": kind, "queue": new}]})
+        return call("POST", f"/v1/pipelines/{new}/runs", {"items": [{"payload": 1}]})["id"]
+
+    def stage_lease(kind):
+        run(kind)
+        return call("POST", f"/v1/queues/{new}/leases", {"worker": "w"})["leases"][0]
+
     for values in fields:
         # Nothing happens while the request waits.
         if type(values.get("wait_ms")) is int and 0 < values["wait_ms"] <= 60_000:
@@ -45,12 +53,21 @@ def before_call(context, case, kwargs):
         return
     if is_valid("batch", ID):
         parameters["batch"] = batch()
-    if is_valid("job", ID):
+    if is_valid("job", ID) and case.path.endswith("/items"):
+        parameters["job"] = stage_lease("join")["job_id"]
+    elif is_valid("job", ID):
         dead = lease(batch=batch(), index=0)
         call("POST", f"/v1/leases/{dead['lease_id']}/fail", {"retry": False})
         parameters["job"] = dead["job_id"]
     if is_valid("lease", ID):
-        parameters["lease"] = lease()["lease_id"]
+        parameters["lease"] = (stage_lease("map") if case.path.endswith("/emit") else lease())["lease_id"]
+    if is_valid("pipeline", NAME):
+        parameters["pipeline"] = new
+        started = run("map")
+        if is_valid("run", ID):
+            parameters["run"] = started
+        if case.method == "DELETE":
+            call("POST", f"/v1/pipelines/{new}/runs/{started}/cancel", {})
     if is_valid("queue", NAME):
         if case.method == "DELETE":
             call("PUT", f"/v1/queues/{new}", {})

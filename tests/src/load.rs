@@ -312,6 +312,7 @@ async fn work(
                     result_is_json: true,
                     outputs: Vec::new(),
                     log: None,
+                    handover: None,
                 }),
             })
             .collect();

@@ -5,9 +5,11 @@
 //! texts (errors, log tails) that are too long are truncated and not rejected, because the report of a failure must not be lost.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
+mod pipeline;
+
 use crate::machine::{
-    Blob, Command, Dedupe, JobRules, LeaseRequest, NewJob, Progress, Query, Redrive, Renewal,
-    Resource, Resources, Schedule, Settings, Settlement, Sharing, State, limits,
+    Blob, Command, Dedupe, Handover, JobRules, LeaseRequest, NewJob, Progress, Query, Redrive,
+    Renewal, Resource, Resources, Schedule, Settings, Settlement, Sharing, State, limits,
 };
 use quorate_core::error::Error;
 use quorate_core::types::Name;
@@ -45,6 +47,9 @@ pub fn command(command: &mut Command) -> Result<(), Error> {
         Command::Configure { settings, .. } => self::settings(settings),
         Command::Redrive { queue, redrive, .. } => self::redrive(queue, redrive),
         Command::PutSchedule { schedule, .. } => self::schedule(schedule),
+        Command::PutPipeline { pipeline, spec } => spec.check(pipeline),
+        Command::StartRun { run, .. } => pipeline::new_run(run),
+        Command::FeedRun { items, .. } | Command::Emit { items, .. } => pipeline::items(items),
         Command::Enqueue { jobs, .. } => {
             ensure!(
                 !jobs.is_empty(),
@@ -108,6 +113,9 @@ pub fn command(command: &mut Command) -> Result<(), Error> {
         ),
         Command::Drain { .. }
         | Command::DeleteSchedule { .. }
+        | Command::DeletePipeline { .. }
+        | Command::CancelRun { .. }
+        | Command::RetryRun { .. }
         | Command::DeleteQueue { .. }
         | Command::Pause { .. }
         | Command::Resume { .. }
@@ -168,6 +176,11 @@ pub(crate) fn settlement(settlement: &mut Settlement) -> Result<(), Error> {
         Settlement::Complete(done) => {
             bytes("result", done.result.len(), limits::RESULT_BYTES_MAX)?;
             blobs("outputs", &done.outputs)?;
+            done.handover.take_if(|it| **it == Handover::default());
+            if let Some(Handover { routes, .. }) = done.handover.as_deref() {
+                at_most("routes", routes.len(), limits::STAGES_MAX)?;
+                routes.iter().try_for_each(|route| text("routes", route))?;
+            }
             log(done.log.as_deref())
         }
         Settlement::Fail(failure) => {

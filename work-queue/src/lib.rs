@@ -60,17 +60,18 @@ pub mod wire;
 pub use blobs::{BlobError, Blobs};
 pub use machine::types::{
     Attempt, AttemptOutcome, BackoffSettings, BatchId, BatchState, BatchView, Blob, ChildView,
-    Concurrency, Counts, Dedupe, DedupeUntil, Dependency, DependencyId, EventKind, Fairness,
-    JobChange, JobId, JobRules, JobView, KeyRate, LeaseId, Missed, NewJob, OnDead,
-    OnDeadDependency, Order, Origin, Overlap, Position, Progress, Quarantine, QueueEvent,
-    QueueView, Rate, Redrive, Resource, Resources, Retention, Rule, Schedule, ScheduleView,
-    Settings, Sharing, Speculation, State, Tick, Waiting, WorkerJob, WorkerQueue, WorkerState,
-    WorkerView, limits,
+    Concurrency, Counts, Dedupe, DedupeUntil, Dependency, DependencyId, EventKind, Fairness, Item,
+    ItemView, JobChange, JobId, JobRules, JobView, KeyRate, LeaseId, Missed, NewJob, NewRun,
+    OnDead, OnDeadDependency, Order, Origin, Overlap, PipelineSpec, PipelineView, Position,
+    Progress, Quarantine, QueueEvent, QueueView, Rate, Redrive, Resource, Resources, Retention,
+    Rule, RunId, RunState, RunView, Schedule, ScheduleView, Settings, Sharing, Speculation, Stage,
+    StageInfo, StageJob, StageKind, StageState, StageView, State, Tick, Waiting, WorkerJob,
+    WorkerQueue, WorkerState, WorkerView, limits,
 };
 #[doc(hidden)]
 pub use queue::requests;
 pub use queue::{
-    Batch, BatchBuilder, Enqueued, JobBuilder, JobFailed, JobFilter, Producer, Queue, Receipt,
+    Batch, BatchBuilder, Enqueued, JobBuilder, JobFailed, JobFilter, Producer, Queue, Receipt, Run,
 };
 pub use worker::{
     CancellationToken, Context, Dead, Fail, Handler, IntoJobError, Job, JobError, Retry,

@@ -32,6 +32,13 @@ macro_rules! methods {
                 delete_schedule DeleteScheduleRequest Done = DeleteSchedule { name };
                 quarantine_worker QuarantineWorkerRequest Done = QuarantineWorker { queue, worker, reason };
                 release_worker ReleaseWorkerRequest Done = ReleaseWorker { queue, worker };
+                put_pipeline PutPipelineRequest Done = PutPipeline { pipeline, spec };
+                delete_pipeline DeletePipelineRequest Done = DeletePipeline { pipeline };
+                start_run StartRunRequest StartRunResponse = StartRun { pipeline, run };
+                feed_run FeedRunRequest CountResponse = FeedRun { pipeline, run, first, items, close };
+                cancel_run CancelRunRequest Done = CancelRun { pipeline, run };
+                retry_run RetryRunRequest Done = RetryRun { pipeline, run };
+                emit EmitRequest CountResponse = Emit { lease, session, first, items };
             }
             queries {
                 get_queue GetQueueRequest Queue = Queue { queue };
@@ -52,6 +59,14 @@ macro_rules! methods {
                 list_schedules ListSchedulesRequest ListSchedulesResponse = Schedules { after = page_token, limit = page_size };
                 get_worker GetWorkerRequest Worker = Worker { worker };
                 list_workers ListWorkersRequest ListWorkersResponse = Workers { after = page_token, limit = page_size };
+                get_pipeline GetPipelineRequest Pipeline = Pipeline { pipeline, version };
+                list_pipelines ListPipelinesRequest ListPipelinesResponse = Pipelines { after = page_token, limit = page_size };
+                get_run GetRunRequest Run = Run { pipeline, run, revision, wait_ms };
+                list_runs ListRunsRequest ListRunsResponse = Runs { pipeline, after = page_token, limit = page_size };
+                run_results RunResultsRequest ListItemsResponse = RunResults {
+                    pipeline, run, from = page_token, limit = page_size
+                };
+                job_items JobItemsRequest ListItemsResponse = JobItems { job, from = page_token, limit = page_size };
             }
         }
     };

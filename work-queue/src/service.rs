@@ -55,7 +55,8 @@ pub(crate) fn is_idempotent(command: &Command) -> bool {
         Command::Settle { then, .. } => then.is_none(),
         // The number prevents a delayed copy from replacing a newer checkpoint.
         Command::Checkpoint { number, .. } => *number > 0,
-        Command::CloseSession { .. } => true,
+        // Items are unique by their indexes.
+        Command::CloseSession { .. } | Command::FeedRun { .. } | Command::Emit { .. } => true,
         _ => false,
     }
 }
@@ -122,14 +123,17 @@ async fn with_retries<T, F: Future<Output = Result<T, Error>>>(
 #[async_trait]
 impl<S: QueueService> QueueService for Retrying<S> {
     async fn execute(&self, caller: &RequestContext, command: Command) -> Result<Reply, Error> {
-        let is_checkpoint = matches!(command, Command::Checkpoint { .. });
-        if caller.key.is_some() || !(is_checkpoint || is_numbered(&command)) {
+        let has_own_number = matches!(
+            command,
+            Command::Checkpoint { .. } | Command::FeedRun { .. } | Command::Emit { .. }
+        );
+        if caller.key.is_some() || !(has_own_number || is_numbered(&command)) {
             return self.service.execute(caller, command).await;
         }
         let command = &command;
         let attempt = |caller| async move { self.service.execute(&caller, command.clone()).await };
-        // A checkpoint has its own number.
-        if is_checkpoint {
+        // Checkpoints and items have their own numbers.
+        if has_own_number {
             return with_retries(caller.clone(), attempt).await;
         }
         let send = |key, timeout| {

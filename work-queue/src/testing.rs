@@ -38,6 +38,7 @@ pub fn job<T>(payload: T) -> Job<T> {
         checkpoint: None,
         batch: None,
         joins: None,
+        stage: None,
         traceparent: None,
     }
 }

@@ -9,11 +9,13 @@ use crate::check::within;
 use crate::machine::{
     Answer, Attempt, AttemptOutcome, BatchId, BatchState, BatchView, Blob, ChildView, Command,
     Completion, Counts, Dedupe, DedupeUntil, Dependency, DependencyId, EventKind, Failure,
-    Fairness, JobChange, JobId, JobRules, JobView, Lease, LeaseId, LeaseRequest, Missed, NewJob,
-    OnDead, OnDeadDependency, Order, Origin, Overlap, Position, Progress, Quarantine, Query,
-    QueueEvent, QueueView, Redrive, Renewal, Renewed, Reply, Resource, Resources, Rule, Schedule,
-    ScheduleView, SessionId, Settings, Settle, Settled, Settlement, Sharing, Speculation, State,
-    Subject, Tick, Waiting, WorkerJob, WorkerQueue, WorkerState, WorkerView, unexpected_reply,
+    Fairness, Handover, Item, ItemPosition, ItemView, JobChange, JobId, JobRules, JobView, Lease,
+    LeaseId, LeaseRequest, Missed, NewJob, NewRun, OnDead, OnDeadDependency, Order, Origin,
+    Overlap, PipelineSpec, PipelineView, Position, Progress, Quarantine, Query, QueueEvent,
+    QueueView, Redrive, Renewal, Renewed, Reply, Resource, Resources, Rule, RunId, RunState,
+    RunView, Schedule, ScheduleView, SessionId, Settings, Settle, Settled, Settlement, Sharing,
+    Speculation, Stage, StageInfo, StageJob, StageKind, StageState, StageView, State, Subject,
+    Tick, Waiting, WorkerJob, WorkerQueue, WorkerState, WorkerView, unexpected_reply,
 };
 use crate::methods::methods;
 use crate::service::ClusterInfo;
@@ -24,6 +26,7 @@ use quorate_proto::queue as pb;
 use quorate_proto::queue::settlement::Outcome;
 use serde::Deserialize as _;
 use serde::de::value::{Error as ValueError, StrDeserializer};
+use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -139,6 +142,19 @@ values! {
         pb::event::Kind::Reset(_) => Self::Reset,
         pb::event::Kind::Job(change) => Self::Job(Wire::from_pb(change)?),
     });
+    RunId = u64, |id| id.0, |pb| required_id(pb).map(Self);
+    Option<RunId> = String, |next| page_token(next), |pb| page_start(&pb);
+    Option<ItemPosition> = String, |next| page_token(next), |pb| page_start(&pb);
+    Box<Handover> = Box<pb::Handover>, |handover| Box::new((*handover).into_pb()), |pb| Handover::from_pb(*pb).map(Self::new);
+    Box<StageInfo> = Box<pb::StageInfo>, |stage| Box::new((*stage).into_pb()), |pb| StageInfo::from_pb(*pb).map(Self::new);
+    Box<PipelineSpec> = Option<pb::PipelineSpec>, |spec| (*spec).into_pb(), |pb| PipelineSpec::from_pb(pb).map(Self::new);
+    Box<NewRun> = Option<pb::NewRun>, |run| Some((*run).into_pb()), |pb| NewRun::from_pb(pb.unwrap_or_default()).map(Self::new);
+    StageJob = Option<pb::StageJob>, |job| Some(job.into_pb()), |pb| Self::from_pb(pb.unwrap_or_default());
+    BTreeMap<String, Name> = Vec<pb::Route>, |routes| Vec::from_iter(routes).into_pb(), |pb| {
+        let (len, routes) = (pb.len(), Self::from_iter(Vec::<(String, Name)>::from_pb(pb)?));
+        ensure!(routes.len() == len, InvalidArgument, "a route occurs more than once; use each name once");
+        Ok(routes)
+    };
     // The priority of a job. If absent, the default applies.
     u8 = Option<u32>, |priority| Some(priority.into()), |pb| {
         let priority = pb.unwrap_or(NewJob::PRIORITY_DEFAULT.into());
@@ -278,6 +294,9 @@ enums! {
     OnDeadDependency = OnDeadDependency { Wait Fail Run } + Wait
     Missed = Missed { One Skip All } + One
     Overlap = Overlap { Allow Hold Skip } + Allow
+    StageKind = StageKind { Map Copier Filter Splitter Sharder Merger Join Reduce } + Map
+    RunState = RunState { Open Running Held Completed Cancelled }
+    StageState = StageState { Waiting Running Held Completed Cancelled }
 }
 
 /// Declares the conversions of structs. An entry lists the fields that have the same name in protobuf, and then those with
@@ -331,7 +350,7 @@ messages! {
     Progress = ProgressReport { done total unit message }
     JobView = Job {
         id queue state job failures losses releases attempts progress result result_is_json outputs waiting
-        dead_reason cancel_requested origin moved_to,
+        dead_reason cancel_requested origin moved_to stage,
         enqueued = enqueued_ms, finished = finished_ms, ready_at = ready_at_ms
     }
     BatchView = Batch {
@@ -341,9 +360,20 @@ messages! {
     ChildView = Child { index job state attempts result result_is_json outputs }
     LeaseRequest = LeaseRequest { queue worker session max lease_ms heartbeat provides } + wait_ms |_request| { 0 }
     Lease = Lease {
-        id job queue attempt lease_ms payload payload_is_json inputs labels checkpoint traceparent joins batch
+        id job queue attempt lease_ms payload payload_is_json inputs labels checkpoint traceparent joins batch stage
     } + fencing_token |lease| { lease.id.token().0 }
-    Completion = Complete { result result_is_json outputs log }
+    Completion = Complete { result result_is_json outputs log handover }
+    PipelineSpec = PipelineSpec { name stages retention_ms }
+    Stage = Stage { name kind from queue command http label values drop_exit_code routes shards group job }
+    StageJob = StageJob { priority max_attempts concurrency_key fairness_key weight requires idempotent }
+    PipelineView = Pipeline { name version spec, created = created_ms }
+    Item = Item { payload payload_is_json inputs labels }
+    NewRun = NewRun { key items open fingerprint key_window_ms traceparent }
+    Handover = Handover { drop routes }
+    StageInfo = StageInfo { pipeline version run name kind path emitted drop_exit_code }
+    RunView = Run { id pipeline version key state items open stages eta_ms revision, created = created_ms, finished = finished_ms }
+    StageView = StageStatus { name kind queue state items_in items_out dropped counts skipped dead_jobs per_second eta_ms }
+    ItemView = RunItem { stage path item }
     Settle = Settlement { lease session, settlement = outcome }
     Renewal = HeartbeatRequest { session number leases progress progress_only }
     Renewed = HeartbeatResponse { live ended cancelled }
@@ -365,7 +395,7 @@ macro_rules! required {
     )*};
 }
 
-required! { NewJob = NewJob Counts = Counts Progress = ProgressReport Schedule = Schedule }
+required! { NewJob = NewJob Counts = Counts Progress = ProgressReport Schedule = Schedule PipelineSpec = PipelineSpec Item = Item }
 
 /// Declares the conversion of `Settings`, as `protobuf_name = field`. An absent setting gets its default. The settings after
 /// `with` are converted through `Wire`, which also handles their defaults.
@@ -433,6 +463,7 @@ pairs! {
     (Arc<str>, Arc<str>) = Label { key, value }
     (BatchId, u32) = Place { batch, index }
     (Name, NewJob) = Join { queue, job }
+    (String, Name) = Route { name, stage }
     (LeaseId, Progress) = LeaseProgress { lease, progress }
     (SessionId, Vec<Lease>) = LeaseResponse { session, leases }
 }
@@ -517,6 +548,10 @@ responses! {
     ListEventsResponse Answer::Events(items, next) => pb::ListEventsResponse { items: items.into_pb(), position: next.into_pb() },
         Answer |r| Self::Events(read("items", r.items)?, read("position", r.position)?);
     ScheduleStatus Answer::Schedule(view) => (*view).into_pb(), Answer |r| Self::Schedule(Box::new(Wire::from_pb(r)?));
+    StartRunResponse Reply::Run(run, existing) => pb::StartRunResponse { run: run.0, existing },
+        Reply |r| Self::Run(read("run", r.run)?, r.existing);
+    Pipeline Answer::Pipeline(view) => (*view).into_pb(), Answer |r| Self::Pipeline(Box::new(Wire::from_pb(r)?));
+    Run Answer::Run(view) => (*view).into_pb(), Answer |r| Self::Run(Box::new(Wire::from_pb(r)?));
     Worker Answer::Worker(view) => (*view).into_pb(), Answer |r| Self::Worker(Box::new(Wire::from_pb(r)?));
     Queue Answer::Queue(queue) => (*queue).into_pb(), Answer |r| Self::Queue(Box::new(Wire::from_pb(r)?));
     Job Answer::Job(job) => (*job).into_pb(), Answer |r| Self::Job(Box::new(Wire::from_pb(r)?));
@@ -533,6 +568,7 @@ macro_rules! pages {
 pages! {
     Queues ListQueuesResponse Jobs ListJobsResponse Batches ListBatchesResponse BatchResults BatchResultsResponse
     Schedules ListSchedulesResponse Workers ListWorkersResponse
+    Pipelines ListPipelinesResponse Runs ListRunsResponse Items ListItemsResponse
 }
 
 fn enqueued_into_pb(jobs: Vec<(JobId, bool)>) -> pb::EnqueueResponse {

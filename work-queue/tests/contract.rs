@@ -35,6 +35,7 @@ fn complete(lease: LeaseId, result: &'static str) -> Settle {
             result_is_json: true,
             outputs: vec![],
             log: None,
+            handover: None,
         }),
     }
 }
@@ -303,7 +304,7 @@ scenarios! {
             settlement: Settlement::Complete(Completion {
                 result: Bytes::from_static(b"\xff\x00raw"),
                 result_is_json: false,
-                outputs: vec![blob.clone()], log: None,
+                outputs: vec![blob.clone()], log: None, handover: None,
             }),
         };
         assert_eq!(wire.settle_one(done).await, Ok(()));

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// Runs a scenario with both kinds of queue, and checks that it returns the same. Calls have no time limit, so that a useless
 /// retry fails the test.
-async fn both<T: PartialEq + std::fmt::Debug>(scenario: impl AsyncFn(Queue) -> T) -> T {
+pub(crate) async fn both<T: PartialEq + std::fmt::Debug>(scenario: impl AsyncFn(Queue) -> T) -> T {
     let node = Queue::in_memory().await.unwrap();
     let api = Api::new(node.service(), "serve", "0", CancellationToken::new());
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

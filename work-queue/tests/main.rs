@@ -25,6 +25,7 @@ mod events;
 mod handlers;
 mod library;
 mod malformed;
+mod pipelines;
 mod sharing;
 mod streams;
 mod support;

@@ -43,6 +43,19 @@ const ROUTES: &[&str] = &[
     "GET /v1/workers/{worker}",
     "POST /v1/queues/{queue}/workers/{worker}/quarantine",
     "POST /v1/queues/{queue}/workers/{worker}/release",
+    "GET /v1/pipelines",
+    "GET /v1/pipelines/{pipeline}",
+    "PUT /v1/pipelines/{pipeline}",
+    "DELETE /v1/pipelines/{pipeline}",
+    "POST /v1/pipelines/{pipeline}/runs",
+    "GET /v1/pipelines/{pipeline}/runs",
+    "GET /v1/pipelines/{pipeline}/runs/{run}",
+    "POST /v1/pipelines/{pipeline}/runs/{run}/items",
+    "POST /v1/pipelines/{pipeline}/runs/{run}/cancel",
+    "POST /v1/pipelines/{pipeline}/runs/{run}/retry",
+    "GET /v1/pipelines/{pipeline}/runs/{run}/results",
+    "GET /v1/jobs/{job}/items",
+    "POST /v1/leases/{lease}/emit",
     "GET /v1/schedules",
     "PUT /v1/schedules/{schedule}",
     "GET /v1/schedules/{schedule}",
@@ -111,6 +124,8 @@ fn example(path: &str) -> String {
         .replace("{job}", "j10000000000000001")
         .replace("{batch}", "b10000000000000001")
         .replace("{schedule}", "s")
+        .replace("{pipeline}", "p")
+        .replace("{run}", "r10000000000000001")
         .replace("{worker}", "w")
         .replace("{name}", "n")
         .replace("{id}", "1")

@@ -45,6 +45,9 @@ fn generate(include: &Path, out: &Path) -> anyhow::Result<()> {
         .boxed(".quorate.queue.v1.NewJob.sharing")
         .boxed(".quorate.queue.v1.Complete.log")
         .boxed(".quorate.queue.v1.Fail.log")
+        .boxed(".quorate.queue.v1.Complete.handover")
+        .boxed(".quorate.queue.v1.Lease.stage")
+        .boxed(".quorate.queue.v1.Job.stage")
         .out_dir(out)
         .compile_fds(descriptors)?;
     Ok(())

@@ -586,6 +586,9 @@ pub struct Job {
     /// The ID of the job in the queue to which it has moved.
     #[prost(fixed64, optional, tag = "20")]
     pub moved_to: ::core::option::Option<u64>,
+    /// Set for a job of a run that is still stored.
+    #[prost(message, optional, boxed, tag = "21")]
+    pub stage: ::core::option::Option<::prost::alloc::boxed::Box<StageInfo>>,
 }
 /// A job before it moved to another queue.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -714,6 +717,9 @@ pub struct Lease {
     /// it has seen.
     #[prost(uint64, tag = "14")]
     pub fencing_token: u64,
+    /// Set for a job of a run.
+    #[prost(message, optional, boxed, tag = "15")]
+    pub stage: ::core::option::Option<::prost::alloc::boxed::Box<StageInfo>>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LeaseResponse {
@@ -735,6 +741,9 @@ pub struct Complete {
     /// The output of the worker, in the blob store.
     #[prost(message, optional, boxed, tag = "4")]
     pub log: ::core::option::Option<::prost::alloc::boxed::Box<Blob>>,
+    /// Only for a job of a run.
+    #[prost(message, optional, boxed, tag = "5")]
+    pub handover: ::core::option::Option<::prost::alloc::boxed::Box<Handover>>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Fail {
@@ -1379,6 +1388,385 @@ pub struct ListSchedulesResponse {
     #[prost(string, tag = "2")]
     pub next_page_token: ::prost::alloc::string::String,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PipelineSpec {
+    /// If set, it must equal the name in the request.
+    #[prost(string, optional, tag = "1")]
+    pub name: ::core::option::Option<::prost::alloc::string::String>,
+    /// The first stage receives the input of a run.
+    #[prost(message, repeated, tag = "2")]
+    pub stages: ::prost::alloc::vec::Vec<Stage>,
+    /// How long a final run and its results are stored. Absent is one day.
+    #[prost(uint64, optional, tag = "3")]
+    pub retention_ms: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Stage {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(enumeration = "StageKind", tag = "2")]
+    pub kind: i32,
+    /// The stages whose items this stage receives.
+    #[prost(string, repeated, tag = "3")]
+    pub from: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The queue of its jobs. Defaults to `PIPELINE--STAGE` if the stage has jobs.
+    #[prost(string, optional, tag = "4")]
+    pub queue: ::core::option::Option<::prost::alloc::string::String>,
+    /// The program and arguments, or the URL, for workers. The cluster only stores them.
+    #[prost(string, repeated, tag = "5")]
+    pub command: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "6")]
+    pub http: ::core::option::Option<::prost::alloc::string::String>,
+    /// The label by which a filter, splitter or sharder decides.
+    #[prost(string, optional, tag = "7")]
+    pub label: ::core::option::Option<::prost::alloc::string::String>,
+    /// A filter keeps the items whose label has one of these values. If there are none, it keeps all that have the label.
+    #[prost(string, repeated, tag = "8")]
+    pub values: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The exit code with which the command of a filter drops its item.
+    #[prost(uint32, optional, tag = "9")]
+    pub drop_exit_code: ::core::option::Option<u32>,
+    /// The routes of a splitter. Without any, the names of the next stages are the routes.
+    #[prost(message, repeated, tag = "10")]
+    pub routes: ::prost::alloc::vec::Vec<Route>,
+    /// The number of shards of a sharder.
+    #[prost(uint32, optional, tag = "11")]
+    pub shards: ::core::option::Option<u32>,
+    /// The number of items that a job of a reduce stage combines. Absent is 2.
+    #[prost(uint32, optional, tag = "12")]
+    pub group: ::core::option::Option<u32>,
+    #[prost(message, optional, tag = "13")]
+    pub job: ::core::option::Option<StageJob>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Route {
+    /// `*` matches all names that no other route has.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub stage: ::prost::alloc::string::String,
+}
+/// The options of the jobs of a stage, as in `NewJob` and `Sharing`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StageJob {
+    #[prost(uint32, optional, tag = "1")]
+    pub priority: ::core::option::Option<u32>,
+    #[prost(uint32, optional, tag = "2")]
+    pub max_attempts: ::core::option::Option<u32>,
+    #[prost(string, optional, tag = "3")]
+    pub concurrency_key: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "4")]
+    pub fairness_key: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint32, optional, tag = "5")]
+    pub weight: ::core::option::Option<u32>,
+    #[prost(message, repeated, tag = "6")]
+    pub requires: ::prost::alloc::vec::Vec<Resource>,
+    #[prost(bool, tag = "7")]
+    pub idempotent: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Pipeline {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Starts at 1.
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    /// With all defaults filled in, and each stage after its sources.
+    #[prost(message, optional, tag = "3")]
+    pub spec: ::core::option::Option<PipelineSpec>,
+    /// When this version was stored, in milliseconds since the Unix epoch.
+    #[prost(uint64, tag = "4")]
+    pub created_ms: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PutPipelineRequest {
+    #[prost(string, tag = "1")]
+    pub pipeline: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub spec: ::core::option::Option<PipelineSpec>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetPipelineRequest {
+    #[prost(string, tag = "1")]
+    pub pipeline: ::prost::alloc::string::String,
+    /// Absent is the current version. An older one is stored as long as one of its runs.
+    #[prost(uint64, optional, tag = "2")]
+    pub version: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeletePipelineRequest {
+    #[prost(string, tag = "1")]
+    pub pipeline: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListPipelinesRequest {
+    #[prost(uint32, tag = "1")]
+    pub page_size: u32,
+    #[prost(string, tag = "2")]
+    pub page_token: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListPipelinesResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub items: ::prost::alloc::vec::Vec<Pipeline>,
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+}
+/// The data that passes from one stage to the next.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Item {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub payload: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "2")]
+    pub payload_is_json: bool,
+    #[prost(message, repeated, tag = "3")]
+    pub inputs: ::prost::alloc::vec::Vec<Blob>,
+    #[prost(message, repeated, tag = "4")]
+    pub labels: ::prost::alloc::vec::Vec<Label>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NewRun {
+    /// A second request with the same key and the same items returns the first run, unless that was cancelled.
+    #[prost(string, optional, tag = "1")]
+    pub key: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "2")]
+    pub items: ::prost::alloc::vec::Vec<Item>,
+    /// More items follow with FeedRun.
+    #[prost(bool, tag = "3")]
+    pub open: bool,
+    /// Any hash of the whole input of an open run. It is compared instead of `items` if the key exists.
+    #[prost(fixed64, optional, tag = "4")]
+    pub fingerprint: ::core::option::Option<u64>,
+    /// The key applies for at least this time, even if the run is removed earlier.
+    #[prost(uint64, optional, tag = "5")]
+    pub key_window_ms: ::core::option::Option<u64>,
+    /// W3C trace context for all jobs of the run.
+    #[prost(string, optional, tag = "6")]
+    pub traceparent: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StartRunRequest {
+    #[prost(string, tag = "1")]
+    pub pipeline: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub run: ::core::option::Option<NewRun>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StartRunResponse {
+    #[prost(fixed64, tag = "1")]
+    pub run: u64,
+    /// The key named an existing run.
+    #[prost(bool, tag = "2")]
+    pub existing: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FeedRunRequest {
+    #[prost(string, tag = "1")]
+    pub pipeline: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "2")]
+    pub run: u64,
+    /// The index of the first item. Items at indexes that the run already has are ignored, and a gap is rejected.
+    #[prost(uint32, tag = "3")]
+    pub first: u32,
+    #[prost(message, repeated, tag = "4")]
+    pub items: ::prost::alloc::vec::Vec<Item>,
+    /// These are the last items.
+    #[prost(bool, tag = "5")]
+    pub close: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct EmitRequest {
+    #[prost(fixed64, tag = "1")]
+    pub lease: u64,
+    #[prost(fixed64, optional, tag = "2")]
+    pub session: ::core::option::Option<u64>,
+    /// The index of the first item. Items at indexes that any attempt has emitted are ignored, and a gap is rejected.
+    #[prost(uint32, tag = "3")]
+    pub first: u32,
+    /// They inherit the labels of the job that they do not set.
+    #[prost(message, repeated, tag = "4")]
+    pub items: ::prost::alloc::vec::Vec<Item>,
+}
+/// What a completed job passes to the next stages, if that is not the default.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Handover {
+    /// A filter or splitter drops its item. In other stages, the result is not an item.
+    #[prost(bool, tag = "1")]
+    pub drop: bool,
+    /// The routes on which a splitter sends its item.
+    #[prost(string, repeated, tag = "2")]
+    pub routes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The place of a job in a run.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StageInfo {
+    #[prost(string, tag = "1")]
+    pub pipeline: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    #[prost(fixed64, tag = "3")]
+    pub run: u64,
+    #[prost(string, tag = "4")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(enumeration = "StageKind", tag = "5")]
+    pub kind: i32,
+    /// The path of its item, as in `RunItem`.
+    #[prost(uint32, repeated, tag = "6")]
+    pub path: ::prost::alloc::vec::Vec<u32>,
+    /// The number of items that its attempts have emitted.
+    #[prost(uint32, tag = "7")]
+    pub emitted: u32,
+    /// As in `Stage`.
+    #[prost(uint32, optional, tag = "8")]
+    pub drop_exit_code: ::core::option::Option<u32>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelRunRequest {
+    #[prost(string, tag = "1")]
+    pub pipeline: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "2")]
+    pub run: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RetryRunRequest {
+    #[prost(string, tag = "1")]
+    pub pipeline: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "2")]
+    pub run: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetRunRequest {
+    #[prost(string, tag = "1")]
+    pub pipeline: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "2")]
+    pub run: u64,
+    /// How long to wait until the run is final, up to 60000.
+    #[prost(uint64, tag = "3")]
+    pub wait_ms: u64,
+    /// If set, the call also returns once the run has another revision than this one.
+    #[prost(uint64, optional, tag = "4")]
+    pub revision: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Run {
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    #[prost(string, tag = "2")]
+    pub pipeline: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub version: u64,
+    #[prost(string, optional, tag = "4")]
+    pub key: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(enumeration = "RunState", tag = "5")]
+    pub state: i32,
+    /// The number of items in the input, and whether more can follow.
+    #[prost(uint32, tag = "6")]
+    pub items: u32,
+    #[prost(bool, tag = "7")]
+    pub open: bool,
+    #[prost(message, repeated, tag = "8")]
+    pub stages: ::prost::alloc::vec::Vec<StageStatus>,
+    /// Milliseconds since the Unix epoch.
+    #[prost(uint64, tag = "9")]
+    pub created_ms: u64,
+    #[prost(uint64, optional, tag = "10")]
+    pub finished_ms: ::core::option::Option<u64>,
+    /// The largest estimate of its stages.
+    #[prost(uint64, optional, tag = "11")]
+    pub eta_ms: ::core::option::Option<u64>,
+    /// Increases with each change of the run.
+    #[prost(uint64, tag = "12")]
+    pub revision: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StageStatus {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(enumeration = "StageKind", tag = "2")]
+    pub kind: i32,
+    /// Absent if the stage has no jobs.
+    #[prost(string, optional, tag = "3")]
+    pub queue: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(enumeration = "StageState", tag = "4")]
+    pub state: i32,
+    /// The numbers of items that it has received, passed on and dropped.
+    #[prost(uint64, tag = "5")]
+    pub items_in: u64,
+    #[prost(uint64, tag = "6")]
+    pub items_out: u64,
+    #[prost(uint64, tag = "7")]
+    pub dropped: u64,
+    /// Its jobs in this run, including final ones that are no longer stored.
+    #[prost(message, optional, tag = "8")]
+    pub counts: ::core::option::Option<Counts>,
+    /// Dead jobs that were skipped.
+    #[prost(uint64, tag = "9")]
+    pub skipped: u64,
+    /// Up to ten of the dead jobs that hold the run.
+    #[prost(fixed64, repeated, tag = "10")]
+    pub dead_jobs: ::prost::alloc::vec::Vec<u64>,
+    /// Completed jobs in a second since the stage began, or items if it has no jobs.
+    #[prost(double, tag = "11")]
+    pub per_second: f64,
+    /// The estimated time until the stage is completed, at the rates so far.
+    #[prost(uint64, optional, tag = "12")]
+    pub eta_ms: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListRunsRequest {
+    #[prost(string, tag = "1")]
+    pub pipeline: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub page_size: u32,
+    #[prost(string, tag = "3")]
+    pub page_token: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListRunsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub items: ::prost::alloc::vec::Vec<Run>,
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RunResultsRequest {
+    #[prost(string, tag = "1")]
+    pub pipeline: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "2")]
+    pub run: u64,
+    #[prost(uint32, tag = "3")]
+    pub page_size: u32,
+    #[prost(string, tag = "4")]
+    pub page_token: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct JobItemsRequest {
+    #[prost(fixed64, tag = "1")]
+    pub job: u64,
+    #[prost(uint32, tag = "2")]
+    pub page_size: u32,
+    #[prost(string, tag = "3")]
+    pub page_token: ::prost::alloc::string::String,
+}
+/// An item that a run stores.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RunItem {
+    /// The stage that has produced this result, or that combines this item.
+    #[prost(string, tag = "1")]
+    pub stage: ::prost::alloc::string::String,
+    /// Identifies the item within the stage. Items are ordered by their paths.
+    #[prost(uint32, repeated, tag = "2")]
+    pub path: ::prost::alloc::vec::Vec<u32>,
+    #[prost(message, optional, tag = "3")]
+    pub item: ::core::option::Option<Item>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListItemsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub items: ::prost::alloc::vec::Vec<RunItem>,
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Fairness {
@@ -1783,6 +2171,134 @@ impl Overlap {
             "OVERLAP_ALLOW" => Some(Self::Allow),
             "OVERLAP_HOLD" => Some(Self::Hold),
             "OVERLAP_SKIP" => Some(Self::Skip),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum StageKind {
+    /// As MAP.
+    Unspecified = 0,
+    Map = 1,
+    Copier = 2,
+    Filter = 3,
+    Splitter = 4,
+    Sharder = 5,
+    Merger = 6,
+    Join = 7,
+    Reduce = 8,
+}
+impl StageKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "STAGE_KIND_UNSPECIFIED",
+            Self::Map => "STAGE_KIND_MAP",
+            Self::Copier => "STAGE_KIND_COPIER",
+            Self::Filter => "STAGE_KIND_FILTER",
+            Self::Splitter => "STAGE_KIND_SPLITTER",
+            Self::Sharder => "STAGE_KIND_SHARDER",
+            Self::Merger => "STAGE_KIND_MERGER",
+            Self::Join => "STAGE_KIND_JOIN",
+            Self::Reduce => "STAGE_KIND_REDUCE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "STAGE_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "STAGE_KIND_MAP" => Some(Self::Map),
+            "STAGE_KIND_COPIER" => Some(Self::Copier),
+            "STAGE_KIND_FILTER" => Some(Self::Filter),
+            "STAGE_KIND_SPLITTER" => Some(Self::Splitter),
+            "STAGE_KIND_SHARDER" => Some(Self::Sharder),
+            "STAGE_KIND_MERGER" => Some(Self::Merger),
+            "STAGE_KIND_JOIN" => Some(Self::Join),
+            "STAGE_KIND_REDUCE" => Some(Self::Reduce),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum RunState {
+    Unspecified = 0,
+    /// Accepts more input.
+    Open = 1,
+    Running = 2,
+    /// It cannot end until a dead job is retried or skipped. Its other jobs continue.
+    Held = 3,
+    Completed = 4,
+    Cancelled = 5,
+}
+impl RunState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "RUN_STATE_UNSPECIFIED",
+            Self::Open => "RUN_STATE_OPEN",
+            Self::Running => "RUN_STATE_RUNNING",
+            Self::Held => "RUN_STATE_HELD",
+            Self::Completed => "RUN_STATE_COMPLETED",
+            Self::Cancelled => "RUN_STATE_CANCELLED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RUN_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "RUN_STATE_OPEN" => Some(Self::Open),
+            "RUN_STATE_RUNNING" => Some(Self::Running),
+            "RUN_STATE_HELD" => Some(Self::Held),
+            "RUN_STATE_COMPLETED" => Some(Self::Completed),
+            "RUN_STATE_CANCELLED" => Some(Self::Cancelled),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum StageState {
+    Unspecified = 0,
+    /// It has not begun.
+    Waiting = 1,
+    Running = 2,
+    /// It has a dead job.
+    Held = 3,
+    Completed = 4,
+    Cancelled = 5,
+}
+impl StageState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "STAGE_STATE_UNSPECIFIED",
+            Self::Waiting => "STAGE_STATE_WAITING",
+            Self::Running => "STAGE_STATE_RUNNING",
+            Self::Held => "STAGE_STATE_HELD",
+            Self::Completed => "STAGE_STATE_COMPLETED",
+            Self::Cancelled => "STAGE_STATE_CANCELLED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "STAGE_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "STAGE_STATE_WAITING" => Some(Self::Waiting),
+            "STAGE_STATE_RUNNING" => Some(Self::Running),
+            "STAGE_STATE_HELD" => Some(Self::Held),
+            "STAGE_STATE_COMPLETED" => Some(Self::Completed),
+            "STAGE_STATE_CANCELLED" => Some(Self::Cancelled),
             _ => None,
         }
     }
@@ -2553,7 +3069,7 @@ pub mod queues_client {
                 .insert(GrpcMethod::new("quorate.queue.v1.Queues", "RetryJob"));
             self.inner.unary(req, path, codec).await
         }
-        /// Treats a dead job of a batch as final.
+        /// Treats a dead job of a batch or run as final.
         pub async fn skip_child(
             &mut self,
             request: impl tonic::IntoRequest<super::SkipChildRequest>,
@@ -2876,6 +3392,304 @@ pub mod queues_client {
                 .insert(GrpcMethod::new("quorate.queue.v1.Queues", "DeleteSchedule"));
             self.inner.unary(req, path, codec).await
         }
+        /// Stores the definition of a pipeline. A changed definition becomes a new version, which later runs use.
+        pub async fn put_pipeline(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PutPipelineRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/PutPipeline",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "PutPipeline"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn get_pipeline(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetPipelineRequest>,
+        ) -> std::result::Result<tonic::Response<super::Pipeline>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/GetPipeline",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "GetPipeline"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn list_pipelines(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListPipelinesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListPipelinesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/ListPipelines",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "ListPipelines"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Deletes a pipeline whose runs are all final. Its queues remain.
+        pub async fn delete_pipeline(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeletePipelineRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/DeletePipeline",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "DeletePipeline"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Starts a run, or returns the run that has the same key.
+        pub async fn start_run(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StartRunRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::StartRunResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/StartRun",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "StartRun"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Adds items to the input of an open run. Returns the number of items in the input.
+        pub async fn feed_run(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FeedRunRequest>,
+        ) -> std::result::Result<tonic::Response<super::CountResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/FeedRun",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "FeedRun"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Cancels a run and its jobs.
+        pub async fn cancel_run(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CancelRunRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/CancelRun",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "CancelRun"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Makes the dead jobs of a run ready again.
+        pub async fn retry_run(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RetryRunRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/RetryRun",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "RetryRun"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns a run, and waits for its end or its next change if `wait_ms` is set.
+        pub async fn get_run(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetRunRequest>,
+        ) -> std::result::Result<tonic::Response<super::Run>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/GetRun",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "GetRun"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn list_runs(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListRunsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListRunsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/ListRuns",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "ListRuns"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the output of the last stages of a run, in order.
+        pub async fn run_results(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RunResultsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListItemsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/RunResults",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "RunResults"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the items that a job of a join or reduce stage combines, in order.
+        pub async fn job_items(
+            &mut self,
+            request: impl tonic::IntoRequest<super::JobItemsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListItemsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/JobItems",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "JobItems"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Passes items of a running job to the next stages. Returns the number of items that the job has emitted.
+        pub async fn emit(
+            &mut self,
+            request: impl tonic::IntoRequest<super::EmitRequest>,
+        ) -> std::result::Result<tonic::Response<super::CountResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/Emit",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "Emit"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -3071,7 +3885,7 @@ pub mod queues_server {
             &self,
             request: tonic::Request<super::RetryJobRequest>,
         ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
-        /// Treats a dead job of a batch as final.
+        /// Treats a dead job of a batch or run as final.
         async fn skip_child(
             &self,
             request: tonic::Request<super::SkipChildRequest>,
@@ -3162,6 +3976,83 @@ pub mod queues_server {
             &self,
             request: tonic::Request<super::DeleteScheduleRequest>,
         ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
+        /// Stores the definition of a pipeline. A changed definition becomes a new version, which later runs use.
+        async fn put_pipeline(
+            &self,
+            request: tonic::Request<super::PutPipelineRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
+        async fn get_pipeline(
+            &self,
+            request: tonic::Request<super::GetPipelineRequest>,
+        ) -> std::result::Result<tonic::Response<super::Pipeline>, tonic::Status>;
+        async fn list_pipelines(
+            &self,
+            request: tonic::Request<super::ListPipelinesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListPipelinesResponse>,
+            tonic::Status,
+        >;
+        /// Deletes a pipeline whose runs are all final. Its queues remain.
+        async fn delete_pipeline(
+            &self,
+            request: tonic::Request<super::DeletePipelineRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
+        /// Starts a run, or returns the run that has the same key.
+        async fn start_run(
+            &self,
+            request: tonic::Request<super::StartRunRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::StartRunResponse>,
+            tonic::Status,
+        >;
+        /// Adds items to the input of an open run. Returns the number of items in the input.
+        async fn feed_run(
+            &self,
+            request: tonic::Request<super::FeedRunRequest>,
+        ) -> std::result::Result<tonic::Response<super::CountResponse>, tonic::Status>;
+        /// Cancels a run and its jobs.
+        async fn cancel_run(
+            &self,
+            request: tonic::Request<super::CancelRunRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
+        /// Makes the dead jobs of a run ready again.
+        async fn retry_run(
+            &self,
+            request: tonic::Request<super::RetryRunRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
+        /// Returns a run, and waits for its end or its next change if `wait_ms` is set.
+        async fn get_run(
+            &self,
+            request: tonic::Request<super::GetRunRequest>,
+        ) -> std::result::Result<tonic::Response<super::Run>, tonic::Status>;
+        async fn list_runs(
+            &self,
+            request: tonic::Request<super::ListRunsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListRunsResponse>,
+            tonic::Status,
+        >;
+        /// Returns the output of the last stages of a run, in order.
+        async fn run_results(
+            &self,
+            request: tonic::Request<super::RunResultsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListItemsResponse>,
+            tonic::Status,
+        >;
+        /// Returns the items that a job of a join or reduce stage combines, in order.
+        async fn job_items(
+            &self,
+            request: tonic::Request<super::JobItemsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListItemsResponse>,
+            tonic::Status,
+        >;
+        /// Passes items of a running job to the next stages. Returns the number of items that the job has emitted.
+        async fn emit(
+            &self,
+            request: tonic::Request<super::EmitRequest>,
+        ) -> std::result::Result<tonic::Response<super::CountResponse>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct QueuesServer<T> {
@@ -5159,6 +6050,573 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteScheduleSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/PutPipeline" => {
+                    #[allow(non_camel_case_types)]
+                    struct PutPipelineSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::PutPipelineRequest>
+                    for PutPipelineSvc<T> {
+                        type Response = super::Done;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PutPipelineRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::put_pipeline(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PutPipelineSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/GetPipeline" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetPipelineSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::GetPipelineRequest>
+                    for GetPipelineSvc<T> {
+                        type Response = super::Pipeline;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetPipelineRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::get_pipeline(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetPipelineSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/ListPipelines" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListPipelinesSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::ListPipelinesRequest>
+                    for ListPipelinesSvc<T> {
+                        type Response = super::ListPipelinesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListPipelinesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::list_pipelines(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListPipelinesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/DeletePipeline" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeletePipelineSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::DeletePipelineRequest>
+                    for DeletePipelineSvc<T> {
+                        type Response = super::Done;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeletePipelineRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::delete_pipeline(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeletePipelineSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/StartRun" => {
+                    #[allow(non_camel_case_types)]
+                    struct StartRunSvc<T: Queues>(pub Arc<T>);
+                    impl<T: Queues> tonic::server::UnaryService<super::StartRunRequest>
+                    for StartRunSvc<T> {
+                        type Response = super::StartRunResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::StartRunRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::start_run(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = StartRunSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/FeedRun" => {
+                    #[allow(non_camel_case_types)]
+                    struct FeedRunSvc<T: Queues>(pub Arc<T>);
+                    impl<T: Queues> tonic::server::UnaryService<super::FeedRunRequest>
+                    for FeedRunSvc<T> {
+                        type Response = super::CountResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FeedRunRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::feed_run(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FeedRunSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/CancelRun" => {
+                    #[allow(non_camel_case_types)]
+                    struct CancelRunSvc<T: Queues>(pub Arc<T>);
+                    impl<T: Queues> tonic::server::UnaryService<super::CancelRunRequest>
+                    for CancelRunSvc<T> {
+                        type Response = super::Done;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CancelRunRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::cancel_run(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CancelRunSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/RetryRun" => {
+                    #[allow(non_camel_case_types)]
+                    struct RetryRunSvc<T: Queues>(pub Arc<T>);
+                    impl<T: Queues> tonic::server::UnaryService<super::RetryRunRequest>
+                    for RetryRunSvc<T> {
+                        type Response = super::Done;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RetryRunRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::retry_run(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RetryRunSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/GetRun" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetRunSvc<T: Queues>(pub Arc<T>);
+                    impl<T: Queues> tonic::server::UnaryService<super::GetRunRequest>
+                    for GetRunSvc<T> {
+                        type Response = super::Run;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetRunRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::get_run(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetRunSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/ListRuns" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListRunsSvc<T: Queues>(pub Arc<T>);
+                    impl<T: Queues> tonic::server::UnaryService<super::ListRunsRequest>
+                    for ListRunsSvc<T> {
+                        type Response = super::ListRunsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListRunsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::list_runs(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListRunsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/RunResults" => {
+                    #[allow(non_camel_case_types)]
+                    struct RunResultsSvc<T: Queues>(pub Arc<T>);
+                    impl<T: Queues> tonic::server::UnaryService<super::RunResultsRequest>
+                    for RunResultsSvc<T> {
+                        type Response = super::ListItemsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RunResultsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::run_results(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RunResultsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/JobItems" => {
+                    #[allow(non_camel_case_types)]
+                    struct JobItemsSvc<T: Queues>(pub Arc<T>);
+                    impl<T: Queues> tonic::server::UnaryService<super::JobItemsRequest>
+                    for JobItemsSvc<T> {
+                        type Response = super::ListItemsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::JobItemsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::job_items(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = JobItemsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/Emit" => {
+                    #[allow(non_camel_case_types)]
+                    struct EmitSvc<T: Queues>(pub Arc<T>);
+                    impl<T: Queues> tonic::server::UnaryService<super::EmitRequest>
+                    for EmitSvc<T> {
+                        type Response = super::CountResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::EmitRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::emit(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = EmitSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -133,6 +133,7 @@ fn complete(headers: &HeaderMap, body: Bytes) -> Completion {
         result: body,
         outputs: Vec::new(),
         log: None,
+        handover: None,
     }
 }
 

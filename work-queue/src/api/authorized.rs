@@ -11,8 +11,8 @@
 use super::needs::{self, ALL, Need, Object};
 use crate::check;
 use crate::machine::{
-    Answer, BatchView, Command, LeaseId, NewJob, ObjectId, Query, QueueView, Renewal, Renewed,
-    Reply, ScheduleView, SessionId, WorkerView, limits,
+    Answer, BatchView, Command, LeaseId, NewJob, ObjectId, PipelineView, Query, QueueView, Renewal,
+    Renewed, Reply, ScheduleView, SessionId, WorkerView, limits,
 };
 use crate::service::{ClusterInfo, QueueService, RequestContext};
 use async_trait::async_trait;
@@ -315,6 +315,11 @@ impl Authorized {
         caller: &RequestContext,
         mut command: Command,
     ) -> Result<Reply, Error> {
+        if let Command::PutPipeline { pipeline, spec } = &mut command {
+            // This fills in the default queues, for which the caller needs a role too.
+            caller.require("put_pipeline", Role::Operator, (&*pipeline).into())?;
+            spec.check(pipeline)?;
+        }
         let denied = self.check_command(caller, &command).await?;
         self.streams.iter().try_for_each(|it| it.check(caller))?;
         match &mut command {
@@ -420,6 +425,9 @@ impl Authorized {
             }
             Query::Schedules { after, limit } => {
                 page!(Schedules schedules ScheduleView name, after, limit, |it: &mut ScheduleView| may_read(&it.name))
+            }
+            Query::Pipelines { after, limit } => {
+                page!(Pipelines pipelines PipelineView name, after, limit, |it: &mut PipelineView| may_read(&it.name))
             }
             Query::Workers { after, limit } => {
                 page!(Workers workers WorkerView name, after, limit, |it: &mut WorkerView| redact(caller, it))

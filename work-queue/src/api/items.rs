@@ -1,7 +1,7 @@
 //! Counts the items in the lists of a request, in order to estimate its memory. A decoded item can be much larger than its
 //! encoding.
 
-use crate::machine::{Command, NewJob, Settle, Settlement};
+use crate::machine::{Command, Item, NewJob, Settle, Settlement};
 use quorate_proto::queue as pb;
 use quorate_proto::queue::settlement::Outcome;
 
@@ -37,19 +37,20 @@ items! {
         job.labels.len() + job.inputs.len() + job.rules.as_ref().map_or(0, |rules| 1 + rules.depends_on.len())
             + job.sharing.as_ref().map_or(0, |sharing| 1 + sharing.requires.items())
     };
+    Item: |item| item.labels.len() + item.inputs.len();
     pb::Resource: |resource| resource.labels.len();
     Settle: |settle| match &settle.settlement {
-        Settlement::Complete(completion) => completion.outputs.len(),
+        Settlement::Complete(done) => done.outputs.len() + done.handover.as_ref().map_or(0, |it| it.routes.len()),
         Settlement::Fail(_) | Settlement::Release => 0,
     };
     pb::Settlement: |settle| match &settle.outcome {
-        Some(Outcome::Complete(completion)) => completion.outputs.len(),
+        Some(Outcome::Complete(done)) => done.outputs.len() + done.handover.as_ref().map_or(0, |it| it.routes.len()),
         _ => 0,
     };
     Command: |command| match command {
         Command::Enqueue { jobs, .. } => jobs.items(),
         Command::Settle { settle, then } => settle.items() + then.as_ref().map_or(0, |then| then.provides.items()),
-        _ => 0,
+        command => command.new_items().items(),
     };
     pb::EnqueueStreamRequest: |request| request.jobs.items();
     pb::WorkRequest: |request| {

@@ -94,6 +94,9 @@ fn trace(command: &mut Command, context: Option<&Arc<str>>) {
     let Some(context) = context.filter(|_| !matches!(command, Command::PutSchedule { .. })) else {
         return;
     };
+    if let Command::StartRun { run, .. } = command {
+        run.traceparent.get_or_insert_with(|| Arc::clone(context));
+    }
     for job in new_jobs(command) {
         job.traceparent.get_or_insert_with(|| Arc::clone(context));
     }

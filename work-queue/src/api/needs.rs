@@ -57,9 +57,9 @@ pub(super) fn of_command(command: &Command) -> Need<'_> {
             Role::Worker,
             then.as_ref().map_or(ANY, |then| named(&then.queue)),
         ),
-        Command::Extend { lease, .. } | Command::Checkpoint { lease, .. } => {
-            (Role::Worker, Object::Id(ObjectId::Lease(*lease)))
-        }
+        Command::Extend { lease, .. }
+        | Command::Checkpoint { lease, .. }
+        | Command::Emit { lease, .. } => (Role::Worker, Object::Id(ObjectId::Lease(*lease))),
         Command::OpenSession { queue, .. } => (Role::Worker, queue.as_ref().map_or(ANY, named)),
         Command::CloseSession { session } => {
             (Role::Worker, Object::Id(ObjectId::Session(*session)))
@@ -75,6 +75,13 @@ pub(super) fn of_command(command: &Command) -> Need<'_> {
         Command::PutSchedule { name, .. } | Command::DeleteSchedule { name } => {
             (Role::Operator, named(name))
         }
+        Command::PutPipeline { pipeline, .. } | Command::DeletePipeline { pipeline } => {
+            (Role::Operator, named(pipeline))
+        }
+        Command::StartRun { pipeline, .. }
+        | Command::FeedRun { pipeline, .. }
+        | Command::CancelRun { pipeline, .. }
+        | Command::RetryRun { pipeline, .. } => (Role::Producer, named(pipeline)),
         Command::DeleteQueue { queue } => (Role::Admin, named(queue)),
         // Only the leader sends these.
         Command::ExpireLeases { .. }
@@ -100,6 +107,14 @@ pub(super) fn of_parts(command: &Command) -> Vec<Need<'_>> {
         Command::PutSchedule { schedule, .. } => of_job(&schedule.job)
             .chain([receiver(&schedule.queue)])
             .collect(),
+        // Whoever defines a pipeline lets its producers enqueue in the queues of its stages.
+        Command::PutPipeline { spec, .. } => {
+            let queues = spec.stages.iter().filter_map(|stage| stage.queue.as_ref());
+            queues.map(receiver).collect()
+        }
+        Command::StartRun { .. } | Command::FeedRun { .. } | Command::Emit { .. } => {
+            of_references(command.new_items().iter().flat_map(|item| &item.inputs)).collect()
+        }
         Command::Configure { settings, .. } => settings.dead_letter.iter().map(receiver).collect(),
         Command::Redrive { redrive, .. } => redrive.to.iter().map(receiver).collect(),
         Command::Settle { then, .. } => {
@@ -121,6 +136,9 @@ pub(super) fn of_parts(command: &Command) -> Vec<Need<'_>> {
         | Command::QuarantineWorker { .. }
         | Command::ReleaseWorker { .. }
         | Command::DeleteSchedule { .. }
+        | Command::DeletePipeline { .. }
+        | Command::CancelRun { .. }
+        | Command::RetryRun { .. }
         | Command::DeleteQueue { .. }
         | Command::ExpireLeases { .. }
         | Command::RevokeLeases { .. }
@@ -198,12 +216,17 @@ pub(super) fn of_query(query: &Query) -> Need<'_> {
         Query::Queue { queue: name }
         | Query::Jobs { queue: name, .. }
         | Query::Schedule { name }
+        | Query::Pipeline { pipeline: name, .. }
+        | Query::Run { pipeline: name, .. }
+        | Query::Runs { pipeline: name, .. }
+        | Query::RunResults { pipeline: name, .. }
         | Query::Events {
             subject: Subject::Queue(name),
             ..
         } => named(name),
         Query::Job { job }
         | Query::WaitJob { job, .. }
+        | Query::JobItems { job, .. }
         | Query::Events {
             subject: Subject::Job(job),
             ..
@@ -215,6 +238,7 @@ pub(super) fn of_query(query: &Query) -> Need<'_> {
         Query::Queues { .. }
         | Query::Batches { .. }
         | Query::Schedules { .. }
+        | Query::Pipelines { .. }
         | Query::Workers { .. }
         | Query::Worker { .. } => ANY,
     };

@@ -7,7 +7,7 @@
 use super::limit::BucketKey;
 use super::rows::QueueId;
 use super::store::{Ctx, QueueStateMachine, Sweep};
-use super::types::State;
+use super::types::{RunId, State};
 use quorate_core::types::LogTime;
 use std::sync::Arc;
 
@@ -18,6 +18,8 @@ pub(super) enum Alarm {
     Bucket(BucketKey),
     Worker(Arc<str>),
     Stragglers(QueueId),
+    /// The retention of a run ends.
+    Run(RunId),
 }
 
 impl QueueStateMachine {
@@ -47,6 +49,7 @@ impl QueueStateMachine {
                 Some((_, Alarm::Bucket(place))) => self.refill(ctx, &place),
                 Some((_, Alarm::Worker(name))) => self.review_worker(ctx, &name),
                 Some((_, Alarm::Stragglers(queue))) => self.mark_stragglers(ctx, queue),
+                Some((_, Alarm::Run(run))) => self.expire_run(run),
                 None => break,
             }
         }
@@ -99,6 +102,7 @@ impl QueueStateMachine {
             let taken = match sweep {
                 Sweep::Queue(queue) => self.sweep_queue(ctx, queue, left),
                 Sweep::Batch(batch) => self.sweep_batch(ctx, batch, left),
+                Sweep::Run(run) => self.sweep_run(ctx, run, left),
             };
             left = left.saturating_sub(taken.max(1));
         }

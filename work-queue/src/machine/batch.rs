@@ -241,9 +241,9 @@ impl QueueStateMachine {
     pub(super) fn skip_child(&mut self, ctx: &mut Ctx<'_>, id: JobId) -> Result<Reply, Error> {
         let job = self.existing_job(id)?;
         ensure!(
-            job.batch().is_some(),
+            job.batch().is_some() || job.stage().is_some(),
             InvalidArgument,
-            "job {id} belongs to no batch; only a dead job of a batch can be skipped"
+            "job {id} belongs to no batch or run; only a dead job of a batch or run can be skipped"
         );
         ensure!(
             job.state == State::Dead,
@@ -252,7 +252,12 @@ impl QueueStateMachine {
             job.state
         );
         let skips = !planted::is_active(Bug::SkipLost);
-        self.change(ctx, id, |job| job.flags.set(JobFlags::SKIPPED, skips));
+        // A run no longer needs a skipped job, whose retention therefore starts now.
+        let at = job.run_key(id).map_or(job.at, |_| ctx.time);
+        self.change(ctx, id, |job| {
+            job.flags.set(JobFlags::SKIPPED, skips);
+            job.at = at;
+        });
         Ok(Reply::Done)
     }
 
@@ -266,7 +271,7 @@ impl QueueStateMachine {
     }
 
     pub(super) fn batch_mut(&mut self, id: BatchId) -> &mut Batch {
-        self.history.batch_changed(id);
+        self.history.changed(id.0);
         self.batches
             .get_mut(&id)
             .expect("a batch is looked up before it is changed, and outlives its children")

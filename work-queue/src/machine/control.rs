@@ -102,7 +102,7 @@ impl QueueStateMachine {
         ensure!(
             index.open_batches == 0 && index.needed_jobs() == 0,
             NotEmpty,
-            "queue {name} serves batches that are not final; wait for them or cancel them first"
+            "queue {name} serves batches or runs that are not final; wait for them or cancel them first"
         );
         if planted::is_active(Bug::DeletionLost) {
             return Ok(Reply::Done);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// The approximate memory of a window in addition to its key.
 const WINDOW_MEMORY: usize = 192;
 
-/// A dedupe key in its queue.
+/// A dedupe key in its queue, or the key of a run (see `run`).
 pub(super) type WindowKey = (QueueId, Arc<str>);
 
 /// The windows of all queues.
@@ -39,7 +39,7 @@ impl Windows {
         is_new
     }
 
-    fn remove(&mut self, key: &WindowKey) -> bool {
+    pub(super) fn remove(&mut self, key: &WindowKey) -> bool {
         let Some((_, end)) = self.rows.remove(key) else {
             return false;
         };

@@ -173,7 +173,12 @@ impl QueueStateMachine {
     }
 
     /// Fails if a queue is draining, or has no room for this number of jobs and bytes.
-    fn check_room(&self, queue: QueueId, new_jobs: u64, new_bytes: u64) -> Result<(), Error> {
+    pub(super) fn check_room(
+        &self,
+        queue: QueueId,
+        new_jobs: u64,
+        new_bytes: u64,
+    ) -> Result<(), Error> {
         self.check_not_draining(queue)?;
         let (row, index) = (self.queue(queue), self.index(queue));
         let (name, settings) = (&row.name, &row.settings);

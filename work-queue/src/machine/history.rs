@@ -10,7 +10,7 @@ use super::planted::{self, Bug};
 use super::rows::{Job, QueueId};
 use super::store::QueueStateMachine;
 use super::types::{
-    BatchId, EventKind, JobChange, JobId, Position, Query, QueueEvent, State, Subject, limits,
+    EventKind, JobChange, JobId, Position, Query, QueueEvent, State, Subject, limits,
 };
 use quorate_core::error::Error;
 use quorate_core::types::{FencingToken, LogTime};
@@ -61,8 +61,8 @@ pub(super) struct History {
     last: BTreeMap<QueueId, u64>,
     /// The revision before the last log entry.
     entry: u64,
-    /// The batches that the last log entry has changed.
-    batches: Vec<BatchId>,
+    /// The IDs of the batches and runs that the last log entry has changed.
+    others: Vec<u64>,
 }
 
 impl History {
@@ -83,7 +83,7 @@ impl History {
         }
         *revision = counter.0.max(*revision);
         self.entry = *revision;
-        self.batches.clear();
+        self.others.clear();
     }
 
     /// Records the new state of a job at the next revision.
@@ -109,9 +109,9 @@ impl History {
         });
     }
 
-    pub(super) fn batch_changed(&mut self, id: BatchId) {
-        if self.batches.last() != Some(&id) {
-            self.batches.push(id);
+    pub(super) fn changed(&mut self, id: u64) {
+        if self.others.last() != Some(&id) {
+            self.others.push(id);
         }
     }
 
@@ -119,12 +119,12 @@ impl History {
         self.last.remove(&queue);
     }
 
-    /// Returns the IDs of the jobs, queues and batches that the last log entry has changed. Waiting queries use them as keys.
+    /// Returns the IDs of the jobs, queues, batches and runs that the last log entry has changed. Waiting queries use them as keys.
     pub(super) fn changed_keys(&self) -> impl Iterator<Item = u64> {
         let jobs = self
             .since(self.entry)
             .flat_map(|change| [change.job.0, change.queue.0.into()]);
-        jobs.chain(self.batches.iter().map(|batch| batch.0))
+        jobs.chain(self.others.iter().copied())
     }
 
     fn since(&self, revision: u64) -> impl Iterator<Item = &Change> {
@@ -226,7 +226,7 @@ impl QueueStateMachine {
         Ok((events, rest.or((!has_ended).then_some(now))))
     }
 
-    /// Returns the ID of the job, batch or queue whose change a query waits for, or `None` if the query can be answered now.
+    /// Returns the ID of the job, batch, run or queue whose change a query waits for, or `None` if the query can be answered now.
     pub(super) fn awaited(&self, query: &Query) -> Option<u64> {
         match query {
             Query::WaitJob { job, .. } => (!self.jobs.get(job)?.state.is_final()).then_some(job.0),
@@ -235,6 +235,16 @@ impl QueueStateMachine {
                 let is_same = counts.is_none_or(|counts| counts == row.counts)
                     && !planted::is_active(Bug::BatchWaitEndsEarly);
                 (is_same && !row.state.is_final()).then_some(batch.0)
+            }
+            Query::Run {
+                pipeline,
+                run,
+                revision,
+                ..
+            } => {
+                let row = self.existing_run(pipeline, *run).ok()?;
+                let is_same = revision.is_none_or(|revision| revision == row.revision);
+                (is_same && row.finished.is_none()).then_some(run.0)
             }
             Query::Events { subject, after, .. } => {
                 let key = match subject {

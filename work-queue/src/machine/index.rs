@@ -194,7 +194,7 @@ pub(super) struct QueueIndex {
     /// Size of the jobs in `kept`.
     pub(super) kept_bytes: u64,
     pub(super) dedupe: BTreeMap<Arc<str>, JobId>,
-    /// Number of batches that are not closed and name this queue.
+    /// Number of batches that are not closed, and of stages of runs that are not final, that name this queue.
     pub(super) open_batches: u64,
     /// The time of this queue's entry in `QueueStateMachine::timers`.
     pub(super) deadline: Option<LogTime>,

@@ -182,6 +182,7 @@ impl QueueStateMachine {
             traceparent: options.and_then(|it| it.traceparent.clone()),
             joins: job.joins(),
             batch: job.batch(),
+            stage: self.stage_info(job),
         }
     }
 

@@ -11,6 +11,7 @@
 //! - Counts never fall below zero, and they match after a restore.
 //! - IDs are never reused.
 //! - The join job of a batch is enqueued only once.
+//! - The items of a stage have distinct paths, and a run ends once.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 mod advance;
@@ -25,6 +26,7 @@ mod dedupe;
 mod dependency;
 mod enqueue;
 mod evict;
+mod handover;
 mod history;
 mod index;
 mod keys;
@@ -35,17 +37,21 @@ mod limit;
 #[cfg(feature = "next-level")]
 mod next_level;
 mod order;
+mod pipeline;
 pub mod planted;
 mod query;
 mod redrive;
 mod restore;
 mod retry;
 mod rows;
+mod run;
+mod run_view;
 mod schedule;
 mod session;
 mod settle;
 mod snapshot;
 mod speculation;
+mod stage;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -187,6 +193,24 @@ impl StateMachine for QueueStateMachine {
                 reason,
             } => self.quarantine(ctx, &queue, &worker, Some(reason)),
             Command::ReleaseWorker { queue, worker } => self.quarantine(ctx, &queue, &worker, None),
+            Command::PutPipeline { pipeline, spec } => self.put_pipeline(ctx, &pipeline, *spec),
+            Command::DeletePipeline { pipeline } => self.delete_pipeline(&pipeline),
+            Command::StartRun { pipeline, run } => self.start_run(ctx, &pipeline, *run),
+            Command::FeedRun {
+                pipeline,
+                run,
+                first,
+                items,
+                close,
+            } => self.feed_run(ctx, (&pipeline, run), first, items, close),
+            Command::CancelRun { pipeline, run } => self.cancel_run(ctx, &pipeline, run),
+            Command::RetryRun { pipeline, run } => self.retry_run(ctx, &pipeline, run),
+            Command::Emit {
+                lease,
+                session,
+                first,
+                items,
+            } => self.emit(ctx, (lease, session), first, items),
             #[cfg(feature = "next-level")]
             Command::Mark { mark } => Ok(Reply::Count(self.header.next_level.mark(mark))),
         }

@@ -1,6 +1,6 @@
 //! Planted bugs, which the simulator and the model tests must detect. See [`quorate_core::planted`].
 //!
-//! P1 to P23 refer to the table of promises in ARCHITECTURE.md.
+//! P1 to P25 refer to the table of promises in ARCHITECTURE.md.
 
 pub(super) use quorate_core::planted::is_active;
 
@@ -103,5 +103,17 @@ quorate_core::planted_bugs! {
         DeletionLost,
         /// P23: a query does not wait for a change of its batch.
         BatchWaitEndsEarly,
+        /// P24: a job that is completed by a later attempt hands over no item.
+        ItemLostAfterRetry,
+        /// P24: a splitter sends each item on all routes.
+        RouteIgnored,
+        /// P24: a later attempt emits the items of an earlier one again.
+        EmittedAgain,
+        /// P25: a stage ends although it has a dead job, so a join starts without its item.
+        DeadJobLeftBehind,
+        /// P25: a join stage runs a second job.
+        RunJoinedTwice,
+        /// P25: an item that the first round of a reduce stage leaves over moves to the front.
+        ReduceOutOfOrder,
     }
 }

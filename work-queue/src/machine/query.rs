@@ -21,7 +21,7 @@ const SCAN_MAX: usize = 5_000;
 const AHEAD_MAX: usize = 10_000;
 const AHEAD_IN_LIST_MAX: usize = 20;
 
-fn page_len(limit: u32) -> usize {
+pub(super) fn page_len(limit: u32) -> usize {
     let limit = if limit == 0 {
         limits::PAGE_DEFAULT
     } else {
@@ -105,6 +105,25 @@ impl QueueStateMachine {
                 Answer::Worker(Box::new(self.worker_view(&worker, self.worker(&worker)?)))
             }
             Query::Workers { after, limit } => self.workers_page(after, limit),
+            Query::Pipeline { pipeline, version } => self.pipeline_view(&pipeline, version)?,
+            Query::Pipelines { after, limit } => self.pipelines_page(after, limit),
+            Query::Run { pipeline, run, .. } => Answer::Run(Box::new(self.run_view(
+                run,
+                self.existing_run(&pipeline, run)?,
+                now,
+            ))),
+            Query::Runs {
+                pipeline,
+                after,
+                limit,
+            } => self.runs_page(&pipeline, after, limit, now)?,
+            Query::RunResults {
+                pipeline,
+                run,
+                from,
+                limit,
+            } => self.run_results((&pipeline, run), from, limit)?,
+            Query::JobItems { job, from, limit } => self.job_items(job, from, limit)?,
             Query::Owners { ids } => Answer::Owners(ids.iter().map(|id| self.owner(*id)).collect()),
         })
     }
@@ -264,6 +283,7 @@ impl QueueStateMachine {
             cancel_requested: job.state == State::Leased && self.is_cancelled(job),
             origin: job.origin(),
             moved_to: job.moved_to(),
+            stage: self.stage_info(job),
         }
     }
 }

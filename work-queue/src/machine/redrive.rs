@@ -1,7 +1,7 @@
 //! Dead-letter queues, to which dead jobs move, and `Redrive`, which makes dead jobs ready again or moves jobs to another queue.
 //!
 //! A job that moves to another queue gets a new ID there, because an ID contains a hash of its queue's name. The old row remains
-//! for its retention, with its attempts and the new ID. Jobs of a batch never move, because their batch needs them.
+//! for its retention, with its attempts and the new ID. Jobs of a batch or run never move, because it needs them.
 
 use super::planted::{self, Bug};
 use super::rows::{Job, JobLinks, QueueId};
@@ -11,7 +11,7 @@ use quorate_core::error::Error;
 use quorate_core::types::{LogTime, Name};
 
 fn can_move(job: &Job) -> bool {
-    job.batch().is_none() && job.joins().is_none()
+    job.batch().is_none() && job.joins().is_none() && job.stage().is_none()
 }
 
 /// Whether a job passes the filters of a redrive.

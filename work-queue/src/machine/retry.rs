@@ -26,7 +26,7 @@ impl QueueStateMachine {
         ensure!(
             self.can_retry(id) || planted::is_active(Bug::RetryAfterBatchEnded),
             BatchSealed,
-            "the batch of job {id} has been joined or cancelled without it; enqueue a new job"
+            "the batch or run of job {id} was cancelled or has continued without it; enqueue a new job"
         );
         ensure!(
             !self.has_pending_cancel(self.job(id)),
@@ -39,8 +39,11 @@ impl QueueStateMachine {
 
     /// Whether a dead or delayed job can run again. Once a batch has enqueued its join job, its children must stay final.
     pub(super) fn can_retry(&self, id: JobId) -> bool {
-        self.job(id)
-            .batch()
+        let job = self.job(id);
+        if job.stage().is_some() {
+            return job.run_key(id).is_some() && !self.is_run_cancelled(job);
+        }
+        job.batch()
             .and_then(|(batch, _)| self.batches.get(&batch))
             .is_none_or(|batch| {
                 matches!(

@@ -8,6 +8,7 @@
 
 use super::death::{Death, STALLED};
 use super::keys::Keys;
+use super::pipeline::StageLink;
 use super::planted::{self, Bug};
 use super::speculation::Stragglers;
 use super::types::{
@@ -107,9 +108,9 @@ impl JobFlags {
     pub(super) const JSON: u8 = 1;
     /// The queue's epoch when the job began to wait.
     pub(super) const EPOCH: u8 = 2;
-    /// The job is final, no batch needs it, and its retention has started.
+    /// The job is final, no batch or run needs it, and its retention has started.
     pub(super) const RETIRED: u8 = 4;
-    /// The job is a dead child that was skipped, so its batch no longer waits for it.
+    /// The job is dead and was skipped, so its batch or run no longer waits for it.
     pub(super) const SKIPPED: u8 = 8;
     /// The dedupe key no longer applies.
     pub(super) const KEY_FREED: u8 = 16;
@@ -142,7 +143,7 @@ pub(super) struct JobOptions {
     pub(super) keys: Option<Arc<Keys>>,
 }
 
-/// The relations of a job to other jobs and to its schedule.
+/// The relations of a job to other jobs, to its schedule and to its run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct JobLinks {
     /// One bit for each dependency that the job waits for, or would wait for after a retry.
@@ -154,6 +155,7 @@ pub(super) struct JobLinks {
     pub(super) schedule: Option<Name>,
     /// The cause of death before the job moved, if its origin has no error from a worker.
     pub(super) origin_death: Option<Death>,
+    pub(super) stage: Option<Box<StageLink>>,
 }
 
 /// The state of a job that was leased at least once.
@@ -273,6 +275,11 @@ impl Job {
         Arc::make_mut(self.extra.get_or_insert_default())
             .links
             .get_or_insert_default()
+    }
+
+    /// Returns the place of the job in its run.
+    pub(super) fn stage(&self) -> Option<&StageLink> {
+        self.links()?.stage.as_deref()
     }
 
     pub(super) fn moved_to(&self) -> Option<JobId> {
@@ -414,7 +421,13 @@ impl Job {
     pub(super) fn overhead(&self) -> u64 {
         let options = self.option(|options| {
             let keys = self.keys().map_or(0, |keys| keys.overhead);
-            Some(options_overhead(options) + keys + self.links().map_or(0, |_| LINKS_MEMORY))
+            let links = self.links().map_or(0, |_| LINKS_MEMORY);
+            Some(
+                options_overhead(options)
+                    + keys
+                    + links
+                    + self.stage().map_or(0, StageLink::memory),
+            )
         });
         let run = self.run.as_ref().map_or(0, |run| run.overhead());
         (JOB_MEMORY + options.unwrap_or(0) + run) as u64
@@ -457,7 +470,9 @@ impl ExecutionState {
 
     fn overhead(&self) -> usize {
         let outcome = self.outcome.as_ref();
-        let outputs = outcome.map_or(0, |outcome| outcome.outputs.len());
+        let outputs = outcome.map_or(0, |done| {
+            done.outputs.len() + done.handover.as_ref().map_or(0, |it| 1 + it.routes.len())
+        });
         let attempts = self.tried.iter();
         let attempts = attempts.map(|tried| ATTEMPT_MEMORY + tried.worker.len());
         EXECUTION_MEMORY + PAIR_MEMORY * outputs + attempts.sum::<usize>()

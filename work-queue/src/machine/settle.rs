@@ -7,6 +7,7 @@
 //!   expiry of the lease.
 //! - A job that is cancelled while it runs ends as cancelled. A completion is rejected with `already_settled` and its result is
 //!   dropped. A failure or a release is accepted. All three confirm that the holder has stopped, and end the lease immediately.
+//! - A completion that the stage of its job cannot execute, such as one with an unknown route, is rejected and fails the attempt.
 //! - If a speculative copy runs next to the original attempt, the first completion counts and cancels the other attempt. If one
 //!   attempt ends in any other way while the other still runs, it does not count toward the job's limits on attempts.
 
@@ -16,8 +17,8 @@ use super::planted::{self, Bug};
 use super::rows::{AttemptRow, Job};
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{
-    AttemptOutcome, Event, JobId, LeaseId, LeaseRequest, Reply, Settle, Settled, Settlement,
-    Sharing, State, limits,
+    AttemptOutcome, Event, Failure, JobId, LeaseId, LeaseRequest, Reply, Settle, Settled,
+    Settlement, Sharing, State, limits,
 };
 use crate::check::settlement as check_settlement;
 use quorate_core::error::Error;
@@ -60,7 +61,14 @@ impl QueueStateMachine {
                 self.end_lease(ctx, lease, LeaseEnd::Expired(AttemptOutcome::Cancelled));
                 rejection.map_or(Ok(()), Err)
             }
-            LeaseStatus::Live(_) => {
+            LeaseStatus::Live(id) => {
+                if let Settlement::Complete(done) = &settlement
+                    && let Some(error) = self.invalid_handover(self.job(id), done)
+                {
+                    let failure = Settlement::Fail(Failure::new(error));
+                    self.end_lease(ctx, lease, LeaseEnd::Settled(failure));
+                    bail!(InvalidArgument, "the attempt has failed: {error}");
+                }
                 self.end_lease(ctx, lease, LeaseEnd::Settled(settlement));
                 Ok(())
             }

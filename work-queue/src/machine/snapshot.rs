@@ -11,10 +11,11 @@ use super::dependency::Resolution;
 use super::history::History;
 use super::lanes::Flow;
 use super::limit::{Bucket, BucketKey, Turn};
+use super::pipeline::{ItemKey, RunRow, Version};
 use super::rows::{Batch, Job, Queue, QueueId, Session};
 use super::schedule::ScheduleRow;
 use super::store::{Header, QueueStateMachine};
-use super::types::{BatchId, DependencyId, JobId, SessionId};
+use super::types::{BatchId, DependencyId, Item, JobId, RunId, SessionId};
 use super::worker::Worker;
 use quorate_core::codec::{self, CodecError};
 use quorate_core::hash;
@@ -38,6 +39,9 @@ enum Record<'a> {
     Bucket(BucketKey, Cow<'a, Bucket>),
     Turn((QueueId, Flow), Cow<'a, Turn>),
     Worker(Arc<str>, Cow<'a, Worker>),
+    Version((Name, u64), Cow<'a, Version>),
+    Run(RunId, Cow<'a, RunRow>),
+    Item(ItemKey, Cow<'a, Item>),
 }
 
 impl QueueStateMachine {
@@ -52,6 +56,9 @@ impl QueueStateMachine {
         self.buckets.snapshot_begin();
         self.turns.snapshot_begin();
         self.workers.snapshot_begin();
+        self.pipelines.versions.snapshot_begin();
+        self.pipelines.runs.snapshot_begin();
+        self.pipelines.items.snapshot_begin();
         self.snapshot = Some((self.header, self.fold()));
     }
 
@@ -75,6 +82,9 @@ impl QueueStateMachine {
             // Restoring a job adds it to the index in `lanes`, which needs the token buckets and the fairness turns.
             && rows!(buckets, Bucket)
             && rows!(turns, Turn)
+            && rows!(pipelines.versions, Version)
+            && rows!(pipelines.runs, Run)
+            && rows!(pipelines.items, Item)
             && rows!(jobs, Job)
             && rows!(batches, Batch)
             && rows!(windows.rows, Window)
@@ -102,6 +112,9 @@ impl QueueStateMachine {
                     self.turns.insert(flow, *row).is_none()
                 }
                 Record::Worker(name, row) => self.link_worker(name, row.into_owned()),
+                Record::Version(key, row) => self.link_version(key, row.into_owned()),
+                Record::Run(id, row) => self.link_run(id, row.into_owned()),
+                Record::Item(key, row) => self.link_item(key, row.into_owned()),
             };
             if !is_valid {
                 return Err(malformed("a row contradicts the rows before it"));
@@ -143,6 +156,9 @@ impl QueueStateMachine {
             self.turns.len() as u64,
             self.workers.len() as u64,
             self.alarms.len() as u64,
+            self.pipelines.versions.len() as u64,
+            self.pipelines.runs.len() as u64,
+            self.pipelines.items.len() as u64,
         ]
         .into_iter()
         .fold(0, hash::fold)

@@ -15,11 +15,12 @@ use super::index::{IndexedFields, QueueIndex};
 use super::keys::{Keys, KeysCache};
 use super::lanes::Flow;
 use super::limit::{Bucket, BucketKey, Turn};
+use super::pipeline::Pipelines;
 use super::planted::{self, Bug};
 use super::rows::{Batch, Job, JobFlags, Queue, QueueId, QueueSweep, Session};
 use super::schedule::ScheduleRow;
 use super::types::{
-    BatchId, DependencyId, Event, JobId, LeaseId, NewJob, SessionId, Settings, State, limits,
+    BatchId, DependencyId, Event, JobId, LeaseId, NewJob, RunId, SessionId, Settings, State, limits,
 };
 use super::worker::{Usage, Worker};
 use quorate_core::error::{Code, Error};
@@ -80,11 +81,12 @@ pub(super) struct Header {
     pub(super) next_level: quorate_core::next_level::Row,
 }
 
-/// Work on all jobs of a queue or batch that is spread over many log entries: a purge, a deletion, or the end of a batch.
+/// Work on all jobs of a queue, batch or run that is spread over many log entries, such as a purge or the end of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Sweep {
     Queue(QueueId),
     Batch(BatchId),
+    Run(RunId),
 }
 
 /// The replicated queue. See `ARCHITECTURE.md` for its invariants and the tests that guard them.
@@ -105,6 +107,7 @@ pub struct QueueStateMachine {
     pub(super) buckets: Table<BucketKey, Bucket>,
     pub(super) turns: Table<(QueueId, Flow), Turn>,
     pub(super) workers: Table<Arc<str>, Worker>,
+    pub(super) pipelines: Pipelines,
 
     // Data derived from the above.
     pub(super) names: BTreeMap<Name, QueueId>,
@@ -139,7 +142,7 @@ pub struct QueueStateMachine {
     pub(super) woken: Option<(QueueId, Option<Arc<str>>)>,
     /// XOR of the hashes of all jobs.
     pub(super) mix: u64,
-    /// Approximate memory of the jobs, batches, schedules, buckets and workers, and of the texts of the sessions, in bytes.
+    /// Approximate memory of the jobs, batches, schedules, pipelines, buckets and workers, and of the texts of the sessions, in bytes.
     pub(super) memory: u64,
 
     /// The last changes of jobs. Snapshots do not contain them.
@@ -284,6 +287,9 @@ impl QueueStateMachine {
             || (is_leased != job.grants().next().is_some() && job.state != State::Completed)
             || job.priority > NewJob::PRIORITY_MAX
             || (job.flags.has(JobFlags::RETIRED) && !job.state.is_final())
+            || job
+                .run_key(id)
+                .is_some_and(|key| !self.pipelines.link_job(key))
         {
             return false;
         }
@@ -316,7 +322,7 @@ impl QueueStateMachine {
             .jobs
             .get_mut(&id)
             .expect("a job is looked up before it is changed");
-        let before = IndexedFields::of(id, job);
+        let (before, in_run) = (IndexedFields::of(id, job), job.run_key(id));
         edit(job);
         let queue = job.queue;
         if job.waits() && !before.state.is_waiting() {
@@ -328,7 +334,10 @@ impl QueueStateMachine {
             .is_some_and(|(batch, _)| self.batches.get(&batch).is_some_and(|batch| !batch.closed))
             && !planted::is_active(Bug::UnjoinedChildrenRemoved);
         let has_ended = job.state.is_final() && job.grants().next().is_none();
-        job.flags.set(JobFlags::RETIRED, has_ended && !needed);
+        job.flags.set(
+            JobFlags::RETIRED,
+            has_ended && !needed && job.run_key(id).is_none(),
+        );
         if job.state != State::Dead {
             job.flags.set(JobFlags::SKIPPED, false);
         }
@@ -358,6 +367,11 @@ impl QueueStateMachine {
             && (before.state, before.skipped) != (after.state, after.skipped)
         {
             self.child_changed(ctx, batch, Some(before), Some(after));
+        }
+        if let Some(key) = in_run
+            && (before.state, before.skipped) != (after.state, after.skipped)
+        {
+            self.run_job_changed(ctx, key, before.state);
         }
         if let Some(batch) = joins
             && is_new_state
@@ -424,11 +438,12 @@ impl QueueStateMachine {
         let queue = self.queue(job.queue);
         (queue.sweep.is_some() && job.flags.has(JobFlags::EPOCH) != queue.epoch)
             || self.is_batch_cancelled(job)
+            || self.is_run_cancelled(job)
     }
 
-    /// Whether the job or its batch was cancelled, even if the sweep of the batch has not reached the job yet.
+    /// Whether the job, its batch or its run was cancelled, even if the sweep has not reached the job yet.
     pub(super) fn is_cancelled(&self, job: &Job) -> bool {
-        job.cancel_requested() || self.is_batch_cancelled(job)
+        job.cancel_requested() || self.is_batch_cancelled(job) || self.is_run_cancelled(job)
     }
 
     /// Returns the next job of a queue that is due, and when.

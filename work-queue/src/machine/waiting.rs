@@ -95,6 +95,10 @@ impl QueueStateMachine {
             since: job.at.min(now),
         };
         if !job.waits() {
+            if job.run_key(id).is_some_and(|key| key.is_dead) && !self.is_run_cancelled(job) {
+                let detail = "dead, and its run waits until it is retried or skipped";
+                return vec![reason(Rule::Batch, detail.to_owned())];
+            }
             let batch = job.batch().and_then(|(id, _)| self.batches.get(&id));
             let holds = job.state == State::Dead
                 && !job.flags.has(JobFlags::SKIPPED)
@@ -103,7 +107,7 @@ impl QueueStateMachine {
             return Vec::from_iter(holds.then(|| reason(Rule::Batch, detail.to_owned())));
         }
         if self.has_pending_cancel(job) {
-            let detail = "about to be cancelled, with its queue or batch";
+            let detail = "about to be cancelled, with its queue, batch or run";
             return vec![reason(Rule::Cancelling, detail.to_owned())];
         }
         let queue = self.queue(job.queue);

@@ -29,7 +29,11 @@ impl Queue {
         // The directory `values/` distinguishes a stored payload from an ordinary input with the same file name.
         let is_value = |file: &Blob| file.uri.starts_with("values/");
         if lease.payload.is_empty() && lease.inputs.iter().any(is_value) {
-            let loaded = self.load("payload", &mut lease.payload, &mut lease.inputs);
+            // In a pipeline, the result of one job is the payload of the next.
+            let is_result = |file: &Blob| is_value(file) && file.uri.ends_with("/result.json");
+            let was_result = lease.stage.is_some() && lease.inputs.iter().any(is_result);
+            let what = if was_result { "result" } else { "payload" };
+            let loaded = self.load(what, &mut lease.payload, &mut lease.inputs);
             loaded.await.map_err(|error| Failure {
                 retry: error.code != Code::InvalidArgument,
                 ..Failure::new(error.detail).uncounted()
@@ -55,6 +59,7 @@ impl Queue {
             result_is_json: outputs.is_empty(),
             outputs,
             log: None,
+            handover: None,
         })
     }
 

@@ -6,6 +6,7 @@ mod batch;
 mod events;
 mod jobs;
 mod large;
+mod pipelines;
 mod producer;
 mod results;
 mod schedules;
@@ -13,6 +14,8 @@ mod schedules;
 pub use admin::JobFilter;
 pub use batch::{Batch, BatchBuilder};
 pub use jobs::{Enqueued, JobBuilder, requests};
+pub use pipelines::Run;
+pub(crate) use pipelines::item_requests;
 pub use producer::{Producer, Receipt};
 pub use results::JobFailed;
 

@@ -1,6 +1,8 @@
 //! Proves that every request and response is the same after its conversion to protobuf and back.
 #![allow(clippy::needless_pass_by_value, clippy::unwrap_used, reason = "a test")]
 
+mod pipelines;
+
 use crate::machine::*;
 use crate::wire::Wire;
 use bytes::Bytes;
@@ -218,7 +220,9 @@ prop_compose! {
     fn completion()(result in data(), result_is_json in any::<bool>(), outputs in blobs())
         -> Settlement {
             let log = outputs.last().cloned().map(Box::new);
-            Settlement::Complete(Completion { result, result_is_json, outputs, log })
+            let routes = outputs.iter().map(|blob| blob.uri.clone()).collect();
+            let handover = Handover { drop: result_is_json, routes }.boxed();
+            Settlement::Complete(Completion { result, result_is_json, outputs, log, handover })
         }
 }
 
@@ -391,11 +395,11 @@ prop_compose! {
         (id, job, queue, attempt) in (lease_id(), job_id(), name(), any::<u32>()),
         (lease_ms, payload, payload_is_json, inputs) in (any::<u64>(), data(), any::<bool>(), blobs()),
         (labels, checkpoint, traceparent) in (labels(), of(data()), of(text())),
-        (joins, batch) in (of(batch_id()), of(place())),
+        (joins, batch) in (of(batch_id()), of(place())), stage in of(pipelines::stage_info()),
     ) -> Lease {
         Lease {
             id, job, queue, attempt, lease_ms, payload, payload_is_json, inputs, labels, checkpoint,
-            traceparent, joins, batch,
+            traceparent, joins, batch, stage,
         }
     }
 }
@@ -439,11 +443,11 @@ prop_compose! {
         (attempts, progress) in (vec(attempt(), 0..3), of(progress())),
         (result, result_is_json, outputs) in (of(data()), any::<bool>(), blobs()),
         (waiting, dead_reason, cancel_requested) in (waiting(), text(), any::<bool>()),
-        origin in of((job_id(), name(), text())), moved_to in of(job_id()),
+        origin in of((job_id(), name(), text())), (moved_to, stage) in (of(job_id()), of(pipelines::stage_info())),
     ) -> JobView {
         JobView {
             id, queue, state, job, enqueued, finished, ready_at, failures, losses, releases, attempts,
-            progress, result, result_is_json, outputs, waiting, dead_reason, cancel_requested, moved_to,
+            progress, result, result_is_json, outputs, waiting, dead_reason, cancel_requested, moved_to, stage,
             origin: origin.map(|(job, queue, error)| Origin { job, queue, error }),
         }
     }
@@ -571,7 +575,7 @@ fn check_query(query: Query) {
         Query::Schedules { .. } => check_method::<_, pb::ListSchedulesRequest>(query),
         Query::Worker { .. } => check_method::<_, pb::GetWorkerRequest>(query),
         Query::Workers { .. } => check_method::<_, pb::ListWorkersRequest>(query),
-        Query::Owners { .. } => unreachable!("only nodes send it"),
+        _ => unreachable!("only nodes send it, or `pipelines` checks it"),
     }
 }
 

@@ -2,11 +2,12 @@
 //! progress and to store checkpoints.
 
 use super::running::RunningJob;
-use crate::machine::{Command, JobId, LeaseId, Progress, Reply, SessionId};
+use crate::machine::{Command, Item, JobId, LeaseId, Progress, Reply, SessionId};
 use crate::service::RequestContext;
 use bytes::Bytes;
 use quorate_core::clock;
-use quorate_core::error::Error;
+use quorate_core::error::{Error, Kind};
+use quorate_core::retry::Backoff;
 use quorate_core::types::{FencingToken, MonoInstant};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -191,6 +192,45 @@ impl Context {
         let slot = self.shared.progress.lock();
         *slot.unwrap_or_else(PoisonError::into_inner) = Some(progress);
         self.shared.dirty.store(true, Ordering::Release);
+    }
+
+    /// Passes items to the next stages of a pipeline, at the indexes `first`, `first + 1` and so on. They start at once, and the
+    /// result of the job is then not an item. Indexes that any attempt of the job has emitted are ignored, so each attempt must
+    /// produce the same items in the same order. A gap is rejected.
+    ///
+    /// This waits while the next queue is full or the cluster is unreachable, until the job is asked to stop. If the future is
+    /// dropped, some of the items may have been emitted.
+    pub async fn emit(&self, first: u32, items: Vec<Item>) -> Result<(), Error> {
+        #[allow(
+            clippy::infallible_destructuring_match,
+            reason = "a feature adds a variant"
+        )]
+        let service = match &self.owner {
+            Owner::Worker(job) => &job.service,
+            #[cfg(feature = "testing")]
+            Owner::Test(_) => bail!(
+                InvalidArgument,
+                "a TestContext belongs to no pipeline; run the pipeline on a TestQueue"
+            ),
+        };
+        let (lease, session) = (self.shared.lease, Some(self.shared.session));
+        for (first, items) in crate::queue::item_requests(first, items) {
+            let command = Command::Emit {
+                lease,
+                session,
+                first,
+                items,
+            };
+            let (caller, mut backoff) = (RequestContext::default(), Backoff::default());
+            while let Err(error) = service.execute(&caller, command.clone()).await {
+                if error.outcome == Kind::Rejected || self.is_cancelled() {
+                    return Err(error);
+                }
+                let pause = backoff.failed(&error, "cannot emit items");
+                let _ = tokio::time::timeout(pause, self.cancelled()).await;
+            }
+        }
+        Ok(())
     }
 
     /// Saves up to 64 KiB for the next attempt, in case this one does not finish. The checkpoint is synced on a majority

@@ -171,6 +171,7 @@ mod tests {
             traceparent: None,
             joins: None,
             batch: None,
+            stage: None,
         };
         HeldLease::granted(lease, shared, sent, now, proven)
     }

@@ -1,6 +1,6 @@
 //! A job as its handler receives it.
 
-use crate::machine::{BatchId, Blob, JobId, Lease};
+use crate::machine::{BatchId, Blob, JobId, Lease, StageInfo};
 use bytes::Bytes;
 use quorate_core::types::Name;
 use std::sync::Arc;
@@ -29,6 +29,8 @@ pub struct Job<T> {
     pub joins: Option<BatchId>,
     /// W3C trace context of the enqueuer. Jobs that the handler enqueues from its own task inherit it.
     pub traceparent: Option<Arc<str>>,
+    /// For a job of a pipeline: its run and its stage.
+    pub stage: Option<Box<StageInfo>>,
 }
 
 impl<T> Job<T> {
@@ -44,6 +46,7 @@ impl<T> Job<T> {
             batch: lease.batch,
             joins: lease.joins,
             traceparent: lease.traceparent,
+            stage: lease.stage,
         }
     }
 }

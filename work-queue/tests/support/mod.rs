@@ -263,6 +263,7 @@ impl State {
                 checkpoint: job.checkpoint.clone(),
                 traceparent: None,
                 joins: job.joins,
+                stage: None,
                 batch: None,
             });
             self.leased.insert(id, job);

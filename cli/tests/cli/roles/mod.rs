@@ -322,7 +322,8 @@ fn methods() -> impl Iterator<Item = (String, &'static prost_types::MethodDescri
 
 /// Encodes a message. It and the messages in it take their fields from the same object. Optional numbers are left out.
 fn encode(name: &str, fields: &Value) -> Vec<u8> {
-    const NESTED: &str = "begin hello job jobs redrive release schedule settings settle subject";
+    const NESTED: &str =
+        "begin hello job jobs redrive release schedule settings settle spec stages subject";
     let (package, name) = name[1..].rsplit_once('.').unwrap();
     let file = DESCRIPTORS
         .file

@@ -24,12 +24,14 @@ const FOR_ANY_NAME: &[&str] = &[
     "GET /v1/queues",
     "GET /v1/batches",
     "GET /v1/schedules",
+    "GET /v1/pipelines",
     "GET /v1/workers",
     "GET /v1/workers/{worker}",
     "POST /v1/workers/{worker}/heartbeat",
     "Queues/ListQueues",
     "Queues/ListBatches",
     "Queues/ListSchedules",
+    "Queues/ListPipelines",
     "Queues/ListWorkers",
     "Queues/GetWorker",
     "Queues/Heartbeat",
@@ -65,6 +67,9 @@ fn body(request: &str, names: &Value) -> Value {
         (_, "batches") => json!({"queue": "a-1"}),
         (_, "seal") => json!({"expected": 1}),
         (_, "{schedule}") => json!({"cron": "@daily", "queue": "a-1", "job": {"payload": 1}}),
+        (_, "{pipeline}") => json!({"stages": [{"name": "s"}]}),
+        (_, "runs") => json!({"items": []}),
+        (_, "items" | "emit") => json!({"first": 0, "items": []}),
         (_, "members" | "replace") => json!({"peer": "invalid"}),
         (_, "sessions") => json!({"ttl_ms": 600_000, "election": "a-1"}),
         (_, "renew") if path.contains("candidates") => json!({"session": session}),
@@ -98,6 +103,7 @@ async fn table(api: &Api, services: &[&str], others: &[&str], mut names: Value) 
     let common = json!({
         "election": "a-1", "fanout": "a-1", "name": "a-1", "id": "host", "candidate": "host", "to": "other", "cron": "@daily",
         "ttl_ms": 600_000, "lease_ms": 600_000, "token": 1, "sessions": names["session"],
+        "pipeline": "a-1", "run": "r10000000000000001",
     });
     names
         .as_object_mut()

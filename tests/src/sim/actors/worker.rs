@@ -323,6 +323,7 @@ impl Worker {
                 result_is_json: false,
                 outputs: Vec::new(),
                 log: None,
+                handover: None,
             });
             effects.calls.push((number, self.settle(lease, settlement)));
         }

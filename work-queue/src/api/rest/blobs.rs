@@ -64,6 +64,7 @@ impl BlobStore {
             Answer::Job(job) => show_job(job),
             Answer::Jobs(jobs, _) => jobs.iter_mut().for_each(show_job),
             Answer::BatchResults(jobs, _) => jobs.iter_mut().for_each(|job| show(&mut job.outputs)),
+            Answer::Items(items, _) => items.iter_mut().for_each(|it| show(&mut it.item.inputs)),
             _ => {}
         }
     }
@@ -72,6 +73,9 @@ impl BlobStore {
     pub(super) fn accept_inputs(&self, command: &mut Command) {
         for job in crate::api::new_jobs(command) {
             self.blobs.make_relative(&mut job.inputs);
+        }
+        for item in command.new_items_mut() {
+            self.blobs.make_relative(&mut item.inputs);
         }
     }
 

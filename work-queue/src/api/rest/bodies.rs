@@ -4,8 +4,8 @@ use super::instant::Instant;
 use super::json::{Base64, shown};
 use crate::check::within;
 use crate::machine::{
-    BatchId, Blob, Command, Completion, Dedupe, Dependency, Failure, JobId, JobRules, LeaseId,
-    Missed, NewJob, OnDead, OnDeadDependency, Overlap, Resource, Resources, Schedule, SessionId,
+    BatchId, Blob, Command, Completion, Dedupe, Dependency, Failure, Handover, JobId, JobRules,
+    LeaseId, Missed, NewJob, OnDead, OnDeadDependency, Overlap, ResourcesIn, Schedule, SessionId,
     Settle, Settlement, Sharing, State,
 };
 use crate::wire::{Wire, read};
@@ -76,59 +76,6 @@ impl DependencyIn {
         };
         let id = id.parse().map_err(|e| within("depends_on", e))?;
         Ok(Dependency { id, on_dead })
-    }
-}
-
-/// Resources by name.
-#[derive(Default, Deserialize, Serialize, ToSchema)]
-#[schema(as = Resources)]
-pub(super) struct ResourcesIn(BTreeMap<String, ResourceIn>);
-
-/// The value of a resource.
-#[derive(Deserialize, Serialize, ToSchema)]
-#[serde(
-    untagged,
-    expecting = r#"write a resource as a whole number of 0 or more, a label, or a list of labels, such as {"gpu":1,"codec":["av1"]}"#
-)]
-#[schema(as = Resource)]
-enum ResourceIn {
-    /// An amount that a job uses up while it runs.
-    Quantity(#[serde(deserialize_with = "integer")] u64),
-    /// One label.
-    Label(String),
-    /// Properties that any number of jobs can use. A worker must have all that a job names.
-    Labels(Vec<String>),
-}
-
-impl From<ResourcesIn> for Resources {
-    fn from(resources: ResourcesIn) -> Self {
-        let read = |resource| match resource {
-            ResourceIn::Quantity(amount) => Resource::Quantity(amount),
-            ResourceIn::Label(label) => Resource::Labels(vec![label.into()]),
-            ResourceIn::Labels(labels) => {
-                Resource::Labels(labels.into_iter().map(Arc::from).collect())
-            }
-        };
-        resources
-            .0
-            .into_iter()
-            .map(|(name, resource)| (name.into(), read(resource)))
-            .collect()
-    }
-}
-
-impl From<Resources> for ResourcesIn {
-    fn from(resources: Resources) -> Self {
-        let show = |resource| match resource {
-            Resource::Quantity(amount) => ResourceIn::Quantity(amount),
-            Resource::Labels(labels) => ResourceIn::Labels(labels.into_pb()),
-        };
-        Self(
-            resources
-                .into_iter()
-                .map(|(name, resource)| (name.to_string(), show(resource)))
-                .collect(),
-        )
     }
 }
 
@@ -368,6 +315,49 @@ bodies! {
         #[schema(min_length = 1, max_length = 1024)] key: Option<String>,
     }
 
+    /// The data that passes from one stage to the next. It needs a payload or files.
+    #[schema(as = NewItem)]
+    ItemIn {
+        /// Any JSON value, up to 64 KiB.
+        #[serde(default, deserialize_with = "present")]
+        #[schema(value_type = Option<Value>)] payload: Option<Box<RawValue>>,
+        /// Any bytes, instead of `payload`.
+        payload_base64: Option<Base64>,
+        /// Files.
+        #[serde(default)] #[schema(max_items = 16)] inputs: Vec<Blob>,
+        /// The items that a job produces inherit its labels.
+        #[serde(default)] #[schema(value_type = BTreeMap<String, String>)] labels: BTreeMap<Arc<str>, Arc<str>>,
+    }
+
+    /// A run to start.
+    #[schema(as = NewRun)]
+    StartRun {
+        /// Starting a run with the same key and the same items returns the first one, unless that was cancelled.
+        #[schema(min_length = 1, max_length = 1024)] key: Option<String>,
+        /// The input, or its beginning.
+        #[schema(max_items = 1000)] items: Vec<ItemIn>,
+        /// Whether more items follow in other requests.
+        #[serde(default)] open: bool,
+    }
+
+    /// More input for an open run.
+    FeedRun {
+        /// The index of the first item. Items at indexes that the run already has are ignored, and a gap is rejected.
+        #[serde(deserialize_with = "integer")] first: u32,
+        #[schema(max_items = 1000)] items: Vec<ItemIn>,
+        /// Whether these are the last items.
+        #[serde(default)] close: bool,
+    }
+
+    /// Items that a running job passes to the next stages.
+    Emit {
+        /// The index of the first item. Items at indexes that any attempt has emitted are ignored, and a gap is rejected.
+        #[serde(deserialize_with = "integer")] first: u32,
+        #[schema(max_items = 1000)] items: Vec<ItemIn>,
+        /// The session that holds the lease. Verified if present.
+        session: Option<SessionId>,
+    }
+
     /// The size of a batch.
     Seal {
         /// The number of jobs, which are at the indexes from 0 without a gap.
@@ -547,12 +537,17 @@ settlements! {
         #[schema(max_items = 16)] outputs: Vec<Blob>,
         /// The output of the worker, in the blob store.
         log: Option<Blob>,
+        /// In a pipeline: a filter or splitter drops its item. In other stages, the result is not an item.
+        drop: bool,
+        /// In a pipeline: the routes on which a splitter sends its item.
+        #[schema(value_type = Vec<String>, max_items = 64)] routes: Vec<Arc<str>>,
     } |value| {
         let (result, result_is_json) = match (value.result, value.result_base64) {
             (None, None) => Default::default(),
             (json, base64) => given("result", json, base64)?,
         };
-        Settlement::Complete(Completion { result, result_is_json, outputs: value.outputs, log: value.log.map(Box::new) })
+        let handover = Handover { drop: value.drop, routes: value.routes }.boxed();
+        Settlement::Complete(Completion { result, result_is_json, outputs: value.outputs, log: value.log.map(Box::new), handover })
     };
 
     /// Records a failed attempt.
@@ -622,10 +617,16 @@ queries! {
         page_token: String,
     }
 
-    /// The time to wait for the end of a job or batch.
+    /// The time to wait for the end of a job, batch or run.
     WaitQuery {
         /// How long to wait until it is final, up to 60000. Default 0.
         #[param(maximum = 60_000)] wait_ms: u64,
+    }
+
+    /// Selects a version of a pipeline.
+    VersionQuery {
+        /// Defaults to the current version. An older one is stored as long as one of its runs.
+        version: Option<u64>,
     }
 
     /// Capacity of a worker.

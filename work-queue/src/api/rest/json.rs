@@ -1,11 +1,12 @@
 //! The JSON of queues, jobs, leases and batches, for REST and the command line. Each field is declared with its source.
 
-use super::bodies::{JobIn, ResourcesIn};
+use super::bodies::JobIn;
 use super::instant::Instant;
 use crate::machine::{
-    AttemptOutcome, BatchId, BatchState, BatchView, Blob, ChildView, Counts, EventKind, JobId,
-    JobView, LeaseId, Missed, OnDead, Overlap, Position, Progress, QueueEvent, QueueView, Rule,
-    ScheduleView, Settings, State, WorkerState, WorkerView,
+    AttemptOutcome, BatchId, BatchState, BatchView, Blob, ChildView, Counts, EventKind, ItemView,
+    JobId, JobView, LeaseId, Missed, OnDead, Overlap, PipelineView, Position, Progress, QueueEvent,
+    QueueView, ResourcesIn, Rule, RunId, RunState, RunView, ScheduleView, Settings, Stage,
+    StageInfo, StageView, State, WorkerState, WorkerView,
 };
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -201,6 +202,8 @@ shows! {
         origin: Option<Origin> = view.origin.map(Origin::from),
         /// The ID of the job in the queue to which it has moved.
         moved_to: Option<JobId>,
+        /// For a job of a run that is still stored: its stage.
+        #[serde(skip_serializing_if = "Option::is_none")] stage: Option<StageInfo> = view.stage.map(|stage| *stage),
     }
 
     /// An attempt of a job.
@@ -293,6 +296,8 @@ shows! {
         #[serde(skip_serializing_if = "Option::is_none")] index: Option<u32> = lease.batch.map(|(_, index)| index),
         /// For a join job: the batch whose results it joins.
         #[serde(skip_serializing_if = "Option::is_none")] joins: Option<BatchId>,
+        /// For a job of a run: its stage.
+        #[serde(skip_serializing_if = "Option::is_none")] stage: Option<StageInfo> = lease.stage.map(|stage| *stage),
     }
 
     /// The payload of a job.
@@ -352,6 +357,56 @@ shows! {
         #[serde(flatten)] result: JobResult = shown(child.result, child.result_is_json).into(),
         /// The output files. If this container has a blob store, each `uri` is a `file:` URL.
         outputs: Vec<Blob>,
+    }
+
+    /// A version of a pipeline.
+    pub Pipeline of PipelineView: |view| {
+        name: Name,
+        /// Starts at 1.
+        version: u64,
+        /// With all defaults filled in, and each stage after its sources.
+        stages: Vec<Stage> = view.spec.stages,
+        /// How long a final run and its results are stored.
+        retention_ms: Option<u64> = view.spec.retention_ms,
+        /// When this version was stored.
+        created_at: Instant = Instant(view.created),
+    }
+
+    /// A run of a pipeline.
+    pub Run of RunView: |run| {
+        id: RunId,
+        pipeline: Name,
+        /// The version of the pipeline that was current when the run started.
+        version: u64,
+        #[schema(value_type = Option<String>)] key: Option<Arc<str>>,
+        state: RunState,
+        /// The number of items in the input.
+        items: u32,
+        /// Whether more items can follow.
+        open: bool,
+        stages: Vec<StageView>,
+        created_at: Instant = Instant(run.created),
+        finished_at: Option<Instant> = run.finished.map(Instant),
+        /// The largest estimate of its stages.
+        eta_ms: Option<u64>,
+    }
+
+    /// An item that a run stores: a result, or the input of a join or reduce job.
+    pub RunItem of ItemView: |view| {
+        /// The stage that has produced this result, or that combines this item.
+        stage: Name,
+        /// Identifies the item within the stage. Items are ordered by their paths.
+        path: Vec<u32>,
+        #[serde(flatten)] payload: Payload = shown(Some(view.item.payload), view.item.payload_is_json).into(),
+        /// The files. If this container has a blob store, each `uri` is a URL.
+        inputs: Vec<Blob> = view.item.inputs,
+        #[schema(value_type = BTreeMap<String, String>)] labels: BTreeMap<Arc<str>, Arc<str>> = view.item.labels.into_iter().collect(),
+    }
+
+    /// The items of a job.
+    pub(super) Emitted of u64: |items| {
+        /// The number of items that the attempts of the job have emitted.
+        emitted: u64 = items,
     }
 
     /// Number of affected jobs.

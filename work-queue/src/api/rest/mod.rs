@@ -9,10 +9,14 @@ mod events;
 mod instant;
 mod json;
 mod leases;
+mod pipelines;
 mod routes;
 
 pub use blobs::BlobStore;
-pub use json::{Attempt, Batch, BatchResult, Event, Job, Queue, Schedule, Waiting, Worker};
+pub use json::{
+    Attempt, Batch, BatchResult, Event, Job, Pipeline, Queue, Run, RunItem, Schedule, Waiting,
+    Worker,
+};
 
 use super::Api;
 use axum::Router;
@@ -41,6 +45,7 @@ use utoipa::{OpenApi as _, PartialSchema as _};
         (name = "workers", description = "Workers and their quarantine"),
         (name = "batches", description = "Fan-out and join"),
         (name = "schedules", description = "Jobs at the ticks of a cron expression"),
+        (name = "pipelines", description = "Stages that pass items to each other, and their runs"),
         (name = "blobs", description = "Files"),
     )
 )]
@@ -68,6 +73,15 @@ fn openapi() -> OpenApi {
             && let Some(RefOr::T(body)) = &mut post.request_body
         {
             body.required = None;
+        }
+        if path.ends_with("/{pipeline}")
+            && let Some(put) = &mut item.put
+            && let Some(RefOr::T(body)) = &mut put.request_body
+            && let Some(json) = body.content.get("application/json").cloned()
+        {
+            let others = [pipelines::TOML, pipelines::YAML];
+            body.content
+                .extend(others.map(|other| (other.to_owned(), json.clone())));
         }
         if let Some(delete) = &mut item.delete {
             let empty = ResponseBuilder::new().description("Deleted").build();

@@ -3,14 +3,16 @@
 use super::bodies::*;
 use super::call::{Received, Shown};
 use super::json::{
-    Batch, BatchResult, Count, Enqueued, Job, Kept, Page, Queue, Redriven, Renewed, Scaling,
-    Schedule, Worker,
+    Batch, BatchResult, Count, Emitted, Enqueued, Job, Kept, Page, Pipeline, Queue, Redriven,
+    Renewed, Run, RunItem, Scaling, Schedule, Worker,
 };
 use super::leases::{Leased, SettledMany, kept};
+use super::pipelines::{Definition, items};
 use crate::api::Api;
 use crate::check::{range, within};
 use crate::machine::{
-    Answer, BatchId, Command, JobId, LeaseId, Query, Renewal, Reply, Settings, limits,
+    Answer, BatchId, Command, JobId, LeaseId, PipelineSpec, Query, Renewal, Reply, RunId, Settings,
+    limits,
 };
 use axum::Router;
 use axum::routing::MethodRouter;
@@ -134,7 +136,7 @@ routes! {
         /// Makes a dead or delayed job ready now and resets its counts.
         post "/v1/jobs/{job}/retry" retry_job (job: JobId) -> 200 Job: |call|
             call.change(Command::RetryJob { job }, Query::Job { job }, Answer::job).await;
-        /// Counts a dead job of a batch as final, so that the batch continues without it.
+        /// Counts a dead job of a batch or run as final, so that the batch or run continues without it.
         post "/v1/jobs/{job}/skip" skip_job (job: JobId) -> 200 Job: |call|
             call.change(Command::SkipChild { job }, Query::Job { job }, Answer::job).await;
     }
@@ -224,6 +226,58 @@ routes! {
             let from = start(page.page_token)?;
             call.show(Query::BatchResults { batch, from, limit: page.page_size }, Answer::results).await
         };
+    }
+    "pipelines" {
+        /// Lists pipelines by name.
+        get "/v1/pipelines" list_pipelines [page: PageQuery] -> 200 Page<Pipeline>: |call|
+            call.show(Query::Pipelines { after: start(page.page_token)?, limit: page.page_size }, Answer::pipelines).await;
+        /// Returns the definition of a pipeline.
+        get "/v1/pipelines/{pipeline}" get_pipeline (pipeline: Name) [query: VersionQuery] -> 200 Pipeline: |call|
+            call.show(Query::Pipeline { pipeline, version: query.version }, Answer::pipeline).await;
+        /// Validates and stores the definition of a pipeline. A changed definition becomes a new version, which later runs use.
+        put "/v1/pipelines/{pipeline}" put_pipeline (pipeline: Name) {spec: Definition<PipelineSpec>} -> 200 Pipeline: |call| {
+            let command = Command::PutPipeline { pipeline: pipeline.clone(), spec: spec.into() };
+            call.change(command, Query::Pipeline { pipeline, version: None }, Answer::pipeline).await
+        };
+        /// Deletes a pipeline. Fails unless all of its runs are final. Its queues remain.
+        delete "/v1/pipelines/{pipeline}" delete_pipeline (pipeline: Name) -> 204 (): |call| {
+            call.execute(Command::DeletePipeline { pipeline }).await?.done()?;
+            Ok(Shown(StatusCode::NO_CONTENT, ()))
+        };
+        /// Starts a run. Returns 201, or 200 with the existing run that has the same key.
+        post "/v1/pipelines/{pipeline}/runs" start_run (pipeline: Name) {body: Json<StartRun>} -> 201 200 Run: |call| {
+            let (run, existing) = call.execute(body.into_command(pipeline.clone())?).await?.run()?;
+            let shown = call.show(Query::run(pipeline, run), Answer::run).await;
+            let Shown(_, run) = shown.map_err(|error| within(run, error).after_execution())?;
+            Ok(Shown(if existing { StatusCode::OK } else { StatusCode::CREATED }, run))
+        };
+        /// Lists the runs of a pipeline, oldest first.
+        get "/v1/pipelines/{pipeline}/runs" list_runs (pipeline: Name) [page: PageQuery] -> 200 Page<Run>: |call|
+            call.show(Query::Runs { pipeline, after: start(page.page_token)?, limit: page.page_size }, Answer::runs).await;
+        /// Returns a run with the state, the counts and the estimated remaining time of each stage.
+        get "/v1/pipelines/{pipeline}/runs/{run}" get_run (pipeline: Name, run: RunId) [query: WaitQuery] -> 200 Run: |call|
+            call.show(Query::Run { pipeline, run, revision: None, wait_ms: query.wait_ms }, Answer::run).await;
+        /// Adds items to the input of an open run, or closes the input.
+        post "/v1/pipelines/{pipeline}/runs/{run}/items" feed_run (pipeline: Name, run: RunId) {body: Json<FeedRun>} -> 200 Run: |call| {
+            let (first, items, close) = (body.first, items(body.items)?, body.close);
+            call.execute(Command::FeedRun { pipeline: pipeline.clone(), run, first, items, close }).await?.count()?;
+            call.show(Query::run(pipeline, run), Answer::run).await.map_err(Error::after_execution)
+        };
+        /// Cancels a run and its jobs.
+        post "/v1/pipelines/{pipeline}/runs/{run}/cancel" cancel_run (pipeline: Name, run: RunId) -> 200 Run: |call|
+            call.change(Command::CancelRun { pipeline: pipeline.clone(), run }, Query::run(pipeline, run), Answer::run).await;
+        /// Makes the dead jobs of a run ready again.
+        post "/v1/pipelines/{pipeline}/runs/{run}/retry" retry_run (pipeline: Name, run: RunId) -> 200 Run: |call|
+            call.change(Command::RetryRun { pipeline: pipeline.clone(), run }, Query::run(pipeline, run), Answer::run).await;
+        /// Lists the items that have left the last stages of a run, by stage and in order.
+        get "/v1/pipelines/{pipeline}/runs/{run}/results" run_results (pipeline: Name, run: RunId) [page: PageQuery] -> 200 Page<RunItem>: |call|
+            call.show(Query::RunResults { pipeline, run, from: start(page.page_token)?, limit: page.page_size }, Answer::items).await;
+        /// Lists the items that a job of a join or reduce stage combines, in order.
+        get "/v1/jobs/{job}/items" job_items (job: JobId) [page: PageQuery] -> 200 Page<RunItem>: |call|
+            call.show(Query::JobItems { job, from: start(page.page_token)?, limit: page.page_size }, Answer::items).await;
+        /// Passes items of a running job to the next stages. Its result is then not an item.
+        post "/v1/leases/{lease}/emit" emit (lease: LeaseId) {body: Json<Emit>} -> 200 Emitted: |call|
+            call.reply(Command::Emit { lease, session: body.session, first: body.first, items: items(body.items)? }, Reply::count).await;
     }
     "schedules" {
         /// Lists schedules by name.

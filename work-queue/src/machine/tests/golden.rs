@@ -97,6 +97,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         result_is_json: false,
         outputs: vec![blob()],
         log: None,
+        handover: None,
     });
     vec![
         (
@@ -296,6 +297,7 @@ fn replies() -> Vec<(&'static str, Reply)> {
         checkpoint: Some(Bytes::from_static(b"c")),
         traceparent: Some(text("t")),
         joins: Some(BatchId(7)),
+        stage: None,
         batch: Some((BatchId(7), 1)),
     };
     vec![

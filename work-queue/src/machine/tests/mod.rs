@@ -231,6 +231,7 @@ pub(super) fn complete(result: &str) -> Settlement {
         result_is_json: false,
         outputs: Vec::new(),
         log: None,
+        handover: None,
     })
 }
 

@@ -3,10 +3,12 @@
 //! To *settle* a lease is to end it by completing, failing or releasing its job. A job is *final* when it is completed, dead or
 //! cancelled. A *child* is a job of a batch.
 
-use super::ids::{BatchId, JobId, LeaseId, SessionId};
+use super::ids::{BatchId, JobId, LeaseId, RunId, SessionId};
 use super::job::{Blob, NewJob, OnDead, Settings, blobs_bytes};
+use super::pipeline::PipelineSpec;
 use super::redrive::Redrive;
 use super::resources::Resources;
+use super::run::{Handover, Item, NewRun};
 use super::schedule::Schedule;
 use bytes::Bytes;
 use quorate_core::machine::Growth;
@@ -44,13 +46,17 @@ pub struct Completion {
     pub outputs: Vec<Blob>,
     /// The output of the process, in the blob store.
     pub log: Option<Box<Blob>>,
+    /// For a job of a run: what it passes to the next stages, if that is not the default.
+    pub handover: Option<Box<Handover>>,
 }
 
 impl Completion {
     /// Returns the size of the result and texts, in bytes.
     pub fn bytes(&self) -> usize {
         let log = self.log.as_deref().map(std::slice::from_ref);
-        self.result.len() + blobs_bytes(&self.outputs) + log.map_or(0, blobs_bytes)
+        let routes = self.handover.iter().flat_map(|it| &it.routes);
+        let routes = routes.map(|route| route.len()).sum::<usize>();
+        self.result.len() + blobs_bytes(&self.outputs) + log.map_or(0, blobs_bytes) + routes
     }
 }
 
@@ -217,7 +223,7 @@ pub enum Command {
     SealBatch { batch: BatchId, expected: u32 },
     /// Cancels a batch and its jobs.
     CancelBatch { batch: BatchId },
-    /// Lets a batch continue without a dead child, which then no longer holds back the join job.
+    /// Lets a batch or a run continue without a dead job.
     SkipChild { job: JobId },
     /// Sent by the leader: these leases have expired. Each is listed with the number of its extensions at that time, so
     /// that a lease that was extended since then does not end.
@@ -257,6 +263,34 @@ pub enum Command {
     },
     /// Ends the quarantine or the probation of a worker.
     ReleaseWorker { queue: Name, worker: Arc<str> },
+    /// Stores the definition of a pipeline as a new version, unless it equals the current one.
+    PutPipeline {
+        pipeline: Name,
+        spec: Box<PipelineSpec>,
+    },
+    /// Deletes a pipeline. Fails unless all of its runs are final.
+    DeletePipeline { pipeline: Name },
+    /// Starts a run of the current version of a pipeline.
+    StartRun { pipeline: Name, run: Box<NewRun> },
+    /// Adds items to the input of an open run, beginning at the index `first`. `close` ends the input after them.
+    FeedRun {
+        pipeline: Name,
+        run: RunId,
+        first: u32,
+        items: Vec<Item>,
+        close: bool,
+    },
+    /// Cancels a run and its jobs.
+    CancelRun { pipeline: Name, run: RunId },
+    /// Makes the dead jobs of a run ready again.
+    RetryRun { pipeline: Name, run: RunId },
+    /// Passes items of a running job to the next stages, beginning at the index `first`.
+    Emit {
+        lease: LeaseId,
+        session: Option<SessionId>,
+        first: u32,
+        items: Vec<Item>,
+    },
     /// Stores a number and returns the previous one.
     #[cfg(feature = "next-level")]
     Mark {
@@ -277,6 +311,28 @@ impl Command {
         }
     }
 
+    /// Returns the items that the command adds to a run.
+    pub fn new_items(&self) -> &[Item] {
+        if let Self::StartRun { run, .. } = self {
+            &run.items
+        } else if let Self::FeedRun { items, .. } | Self::Emit { items, .. } = self {
+            items
+        } else {
+            &[]
+        }
+    }
+
+    /// Like [`Command::new_items`], but for modification.
+    pub fn new_items_mut(&mut self) -> &mut [Item] {
+        if let Self::StartRun { run, .. } = self {
+            &mut run.items
+        } else if let Self::FeedRun { items, .. } | Self::Emit { items, .. } = self {
+            items
+        } else {
+            &mut []
+        }
+    }
+
     /// Returns the effect of the command on the size of the state.
     pub(crate) fn growth(&self) -> Growth {
         match self {
@@ -284,8 +340,12 @@ impl Command {
             Self::Redrive { redrive, .. } if redrive.to.is_some() && !redrive.dry_run => {
                 Growth::Adds
             }
+            // The input of a run can be closed while memory is low, so that the run can end.
+            Self::FeedRun { items, .. } if items.is_empty() => Growth::Completes,
+            Self::StartRun { .. } | Self::FeedRun { .. } | Self::Emit { .. } => Growth::Adds,
             Self::Configure { .. }
             | Self::PutSchedule { .. }
+            | Self::PutPipeline { .. }
             | Self::Checkpoint { .. }
             | Self::QuarantineWorker { .. }
             | Self::OpenSession { .. } => Growth::Continues,
@@ -308,6 +368,9 @@ impl Command {
             | Self::ForgetSessions { .. }
             | Self::Drain { .. }
             | Self::DeleteSchedule { .. }
+            | Self::DeletePipeline { .. }
+            | Self::CancelRun { .. }
+            | Self::RetryRun { .. }
             | Self::ReleaseWorker { .. }
             | Self::Evict { .. } => Growth::Removes,
             #[cfg(feature = "next-level")]
@@ -335,12 +398,20 @@ impl Command {
             } => Target::Queue(&request.queue),
             Self::OpenSession { queue, .. } => Target::Queue(queue.as_ref()?),
             Self::Settle { settle, then: None } => Target::Other(&settle.first()?.lease),
-            Self::Extend { lease, .. } | Self::Checkpoint { lease, .. } => Target::Other(lease),
+            Self::Extend { lease, .. }
+            | Self::Checkpoint { lease, .. }
+            | Self::Emit { lease, .. } => Target::Other(lease),
             Self::CloseSession { session } => Target::Other(session),
             Self::CancelJob { job } | Self::RetryJob { job } | Self::SkipChild { job } => {
                 Target::Other(job)
             }
             Self::SealBatch { batch, .. } | Self::CancelBatch { batch } => Target::Other(batch),
+            Self::PutPipeline { pipeline, .. }
+            | Self::DeletePipeline { pipeline }
+            | Self::StartRun { pipeline, .. } => Target::Other(pipeline),
+            Self::FeedRun { run, .. }
+            | Self::CancelRun { run, .. }
+            | Self::RetryRun { run, .. } => Target::Other(run),
             Self::PutSchedule { name, .. } | Self::DeleteSchedule { name } => Target::Other(name),
             Self::ExpireLeases { .. }
             | Self::RevokeLeases { .. }
@@ -361,7 +432,7 @@ impl Command {
     }
 
     /// Returns the scope within which an idempotency key of this command is valid. This is the queue that the command names, or
-    /// else the ID or name of its job, batch, lease, session or schedule.
+    /// else the ID or name of its job, batch, lease, session, schedule, pipeline or run.
     pub fn scope(&self) -> Option<Name> {
         match self.target()? {
             Target::Queue(queue) => Some(queue.clone()),

@@ -13,6 +13,10 @@ text_id! {
     BatchId "batch ID" "b" "^b1[0-9a-f]{16}$"
 }
 text_id! {
+    /// ID of a run of a pipeline.
+    RunId "run ID" "r" "^r1[0-9a-f]{16}$"
+}
+text_id! {
     /// ID of a session, which is one run of a worker.
     SessionId "session ID" "s" "^s1[0-9a-f]{16}$"
 }

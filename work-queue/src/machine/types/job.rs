@@ -200,7 +200,7 @@ pub struct Settings {
     #[serde(deserialize_with = "integer")]
     #[cfg_attr(feature = "server", schema(maximum = 31_622_400_000_u64))]
     pub ageing_ms: u64,
-    /// The queue to which dead jobs move. Jobs of batches stay.
+    /// The queue to which dead jobs move. Jobs of batches and runs stay.
     pub dead_letter: Option<Name>,
     pub concurrency: Concurrency,
     pub rate: Rate,

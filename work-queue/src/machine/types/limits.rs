@@ -88,3 +88,19 @@ pub const WEIGHT_MAX: u32 = 1_000;
 pub const LIMIT_MAX: u32 = 1_000_000;
 /// Minimum rate limit in jobs per second. It is less than one job a day.
 pub const RATE_MIN: f64 = 0.000_01;
+/// Maximum number of versions of pipelines, and of runs, in one group of replicas.
+pub const PIPELINES_MAX: usize = 10_000;
+pub const RUNS_MAX: usize = 100_000;
+/// Maximum size of the encoded definition of a pipeline.
+pub const PIPELINE_BYTES_MAX: usize = 64 * 1024;
+/// Maximum number of stages of a pipeline, and of links between them. Each handover of an item examines all of them.
+pub const STAGES_MAX: usize = 64;
+pub const STAGE_LINKS_MAX: usize = 128;
+/// Maximum number of stages that an item enters in one handover. It bounds the work of the log entry that completes a job.
+pub const FAN_OUT_MAX: usize = 64;
+/// Maximum number of shards of a sharder. Each is a distinct set of requirements, see [`REQUIREMENTS_MAX`].
+pub const SHARDS_MAX: u32 = 256;
+/// Maximum number of items that a reduce job combines. They are moved within one log entry.
+pub const GROUP_MAX: u32 = 1_000;
+/// How long a final run is stored if its pipeline does not set `retention_ms`.
+pub const RUN_RETENTION_MS: u64 = 86_400_000;

@@ -1,7 +1,9 @@
 //! Queries and their responses.
 
 use super::history::{QueueEvent, Subject};
-use super::ids::{BatchId, JobId, ObjectId, Position};
+use super::ids::{BatchId, JobId, ObjectId, Position, RunId};
+use super::pipeline::PipelineView;
+use super::run::{ItemPosition, ItemView, RunView};
 use super::schedule::ScheduleView;
 use super::view::{BatchView, ChildView, Counts, JobView, QueueView, State};
 use super::worker::WorkerView;
@@ -61,14 +63,58 @@ pub enum Query {
     Workers { after: Option<Arc<str>>, limit: u32 },
     /// The queues of jobs, batches and leases, and the workers of sessions. Only nodes send it, to check roles.
     Owners { ids: Vec<ObjectId> },
+    /// A version of a pipeline, or the current one.
+    Pipeline {
+        pipeline: Name,
+        version: Option<u64>,
+    },
+    /// Pipelines after this name.
+    Pipelines { after: Option<Name>, limit: u32 },
+    /// One run. The query waits up to `wait_ms` until the run is final or its revision differs from `revision`.
+    Run {
+        pipeline: Name,
+        run: RunId,
+        revision: Option<u64>,
+        wait_ms: u64,
+    },
+    /// Runs of a pipeline after this ID.
+    Runs {
+        pipeline: Name,
+        after: Option<RunId>,
+        limit: u32,
+    },
+    /// The items that have left the last stages of a run.
+    RunResults {
+        pipeline: Name,
+        run: RunId,
+        from: Option<ItemPosition>,
+        limit: u32,
+    },
+    /// The items that a job of a join or reduce stage combines.
+    JobItems {
+        job: JobId,
+        from: Option<ItemPosition>,
+        limit: u32,
+    },
 }
 
 impl Query {
+    /// Returns the query for the present state of a run.
+    pub fn run(pipeline: Name, run: RunId) -> Self {
+        Self::Run {
+            pipeline,
+            run,
+            revision: None,
+            wait_ms: 0,
+        }
+    }
+
     /// Returns how long the query may wait before it returns the present state.
     pub fn wait(&self) -> std::time::Duration {
         std::time::Duration::from_millis(match self {
             Self::WaitJob { wait_ms, .. }
             | Self::WaitBatch { wait_ms, .. }
+            | Self::Run { wait_ms, .. }
             | Self::Events { wait_ms, .. } => *wait_ms,
             _ => 0,
         })
@@ -82,6 +128,10 @@ impl Query {
             | Self::Batches { limit, .. }
             | Self::BatchResults { limit, .. }
             | Self::Schedules { limit, .. }
+            | Self::Pipelines { limit, .. }
+            | Self::Runs { limit, .. }
+            | Self::RunResults { limit, .. }
+            | Self::JobItems { limit, .. }
             | Self::Workers { limit, .. } => Some(*limit),
             _ => None,
         }
@@ -92,6 +142,7 @@ impl Query {
     pub fn at_once(mut self) -> Self {
         if let Self::WaitJob { wait_ms, .. }
         | Self::WaitBatch { wait_ms, .. }
+        | Self::Run { wait_ms, .. }
         | Self::Events { wait_ms, .. } = &mut self
         {
             *wait_ms = 0;
@@ -131,4 +182,14 @@ pub enum Answer {
     Workers(Vec<WorkerView>, Option<Arc<str>>),
     /// The owner of each ID, if it exists.
     Owners(Vec<Option<Arc<str>>>),
+    /// One version of a pipeline.
+    Pipeline(Box<PipelineView>),
+    /// A page, and the `after` value of the next page.
+    Pipelines(Vec<PipelineView>, Option<Name>),
+    /// One run.
+    Run(Box<RunView>),
+    /// A page, and the `after` value of the next page.
+    Runs(Vec<RunView>, Option<RunId>),
+    /// A page, and the `from` value of the next page.
+    Items(Vec<ItemView>, Option<ItemPosition>),
 }

@@ -1,9 +1,11 @@
 //! Replies to commands.
 
 use super::history::QueueEvent;
-use super::ids::{BatchId, JobId, LeaseId, Position, SessionId};
+use super::ids::{BatchId, JobId, LeaseId, Position, RunId, SessionId};
 use super::job::Blob;
+use super::pipeline::PipelineView;
 use super::query::Answer;
+use super::run::{ItemPosition, ItemView, RunView, StageInfo};
 use super::schedule::ScheduleView;
 use super::view::{BatchView, ChildView, JobView, QueueView};
 use super::worker::WorkerView;
@@ -36,6 +38,8 @@ pub struct Lease {
     pub joins: Option<BatchId>,
     /// For a child: its batch, and its index in the batch.
     pub batch: Option<(BatchId, u32)>,
+    /// For a job of a run: its stage.
+    pub stage: Option<Box<StageInfo>>,
 }
 
 /// The result of one settlement in a request.
@@ -58,7 +62,7 @@ pub enum Reply {
     Session(SessionId),
     /// Batch ID. The flag is true if a batch with the same key already existed.
     Batch(BatchId, bool),
-    /// Number of jobs, leases or sessions that the command affected.
+    /// Number of jobs, leases or sessions that the command affected, or of the items that a run or job has so far.
     Count(u64),
     /// Reply to Extend and Checkpoint: whether the job was cancelled, and for how long the lease is valid, counted from
     /// before the request was sent. 0 means that the request did not renew the lease.
@@ -68,6 +72,8 @@ pub enum Reply {
     },
     /// The number of jobs that a redrive affected, and the `after` value of the next request if not all jobs were examined.
     Redriven(u64, Option<JobId>),
+    /// Run ID. The flag is true if a run with the same key already existed.
+    Run(RunId, bool),
 }
 
 /// Returns the error for a response whose type does not match its request.
@@ -104,6 +110,7 @@ contents! {
         settled: (Vec<Settled>, Option<Leased>) = Self::Settled { outcomes, leased } => (outcomes, leased);
         session: SessionId = Self::Session(session) => session;
         batch: (BatchId, bool) = Self::Batch(batch, existing) => (batch, existing);
+        run: (RunId, bool) = Self::Run(run, existing) => (run, existing);
         count: u64 = Self::Count(count) => count;
         redriven: (u64, Option<JobId>) = Self::Redriven(count, next) => (count, next);
         kept: (bool, u64) = Self::LeaseUpdated { cancel_requested, lease_ms } => (cancel_requested, lease_ms);
@@ -121,6 +128,11 @@ contents! {
         schedules: (Vec<ScheduleView>, Option<Name>) = Self::Schedules(schedules, next) => (schedules, next);
         worker: WorkerView = Self::Worker(worker) => *worker;
         workers: (Vec<WorkerView>, Option<Arc<str>>) = Self::Workers(workers, next) => (workers, next);
+        pipeline: PipelineView = Self::Pipeline(pipeline) => *pipeline;
+        pipelines: (Vec<PipelineView>, Option<Name>) = Self::Pipelines(pipelines, next) => (pipelines, next);
+        run: RunView = Self::Run(run) => *run;
+        runs: (Vec<RunView>, Option<RunId>) = Self::Runs(runs, next) => (runs, next);
+        items: (Vec<ItemView>, Option<ItemPosition>) = Self::Items(items, next) => (items, next);
         owners: Vec<Option<Arc<str>>> = Self::Owners(owners) => owners;
     }
 }

@@ -2,6 +2,7 @@
 
 use quorate_core::error::Error;
 use quorate_core::hash;
+use quorate_core::types::integer;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -204,6 +205,81 @@ impl FromStr for Resources {
             );
         }
         Ok(all.into_iter().collect())
+    }
+}
+
+/// Resources by name.
+#[derive(Default, Deserialize, Serialize)]
+#[cfg_attr(feature = "server", derive(utoipa::ToSchema), schema(as = Resources))]
+pub(crate) struct ResourcesIn(BTreeMap<String, ResourceIn>);
+
+/// The value of a resource.
+#[derive(Deserialize, Serialize)]
+#[serde(
+    untagged,
+    expecting = r#"write a resource as a whole number of 0 or more, a label, or a list of labels, such as {"gpu":1,"codec":["av1"]}"#
+)]
+#[cfg_attr(feature = "server", derive(utoipa::ToSchema), schema(as = Resource))]
+enum ResourceIn {
+    /// An amount that a job uses up while it runs.
+    Quantity(#[serde(deserialize_with = "integer")] u64),
+    /// One label.
+    Label(String),
+    /// Properties that any number of jobs can use. A worker must have all that a job names.
+    Labels(Vec<String>),
+}
+
+impl From<ResourcesIn> for Resources {
+    fn from(resources: ResourcesIn) -> Self {
+        let read = |resource| match resource {
+            ResourceIn::Quantity(amount) => Resource::Quantity(amount),
+            ResourceIn::Label(label) => Resource::Labels(vec![label.into()]),
+            ResourceIn::Labels(labels) => {
+                Resource::Labels(labels.into_iter().map(Arc::from).collect())
+            }
+        };
+        resources
+            .0
+            .into_iter()
+            .map(|(name, resource)| (name.into(), read(resource)))
+            .collect()
+    }
+}
+
+impl From<Resources> for ResourcesIn {
+    fn from(resources: Resources) -> Self {
+        let show = |resource| match resource {
+            Resource::Quantity(amount) => ResourceIn::Quantity(amount),
+            Resource::Labels(labels) => {
+                ResourceIn::Labels(labels.iter().map(ToString::to_string).collect())
+            }
+        };
+        Self(
+            resources
+                .into_iter()
+                .map(|(name, resource)| (name.to_string(), show(resource)))
+                .collect(),
+        )
+    }
+}
+
+/// Writes and reads resources by name in JSON, TOML and YAML, and as they are in the log.
+pub(super) mod by_name {
+    use super::{Resources, ResourcesIn};
+    use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer};
+
+    pub(crate) fn serialize<S: Serializer>(all: &Resources, to: S) -> Result<S::Ok, S::Error> {
+        match to.is_human_readable() {
+            true => ResourcesIn::from(all.clone()).serialize(to),
+            false => all.serialize(to),
+        }
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Resources, D::Error> {
+        match from.is_human_readable() {
+            true => ResourcesIn::deserialize(from).map(Resources::from),
+            false => Resources::deserialize(from),
+        }
     }
 }
 

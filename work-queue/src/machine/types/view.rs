@@ -2,6 +2,8 @@
 
 use super::ids::{BatchId, JobId, LeaseId};
 use super::job::{Blob, NewJob, OnDead, Settings};
+use super::pipeline::StageKind;
+use super::run::{RunState, StageInfo, StageState};
 use bytes::Bytes;
 use quorate_core::types::{LogTime, Name};
 use serde::{Deserialize, Serialize};
@@ -19,7 +21,7 @@ macro_rules! display {
     )*};
 }
 
-display! { State AttemptOutcome Rule }
+display! { State AttemptOutcome Rule StageKind RunState StageState }
 
 /// State of a job. Each job is in exactly one state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -84,9 +86,9 @@ pub enum Rule {
     Position,
     /// No worker requests work.
     NoWorker,
-    /// The job is dead, and its batch waits for a retry or a skip.
+    /// The job is dead, and its batch or run waits for a retry or a skip.
     Batch,
-    /// The job is about to be cancelled with its queue or batch.
+    /// The job is about to be cancelled with its queue, batch or run.
     Cancelling,
     /// The previous job of the schedule is not final.
     Overlap,
@@ -249,6 +251,8 @@ pub struct JobView {
     pub origin: Option<Origin>,
     /// The ID of the job in the queue to which it has moved.
     pub moved_to: Option<JobId>,
+    /// For a job of a run that is still stored: its stage.
+    pub stage: Option<Box<StageInfo>>,
 }
 
 /// Number of jobs in each state.

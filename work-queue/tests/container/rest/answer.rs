@@ -154,6 +154,7 @@ impl LeaseIn {
             traceparent: self.traceparent.map(Arc::from),
             joins: self.joins.map(|batch| batch.parse().unwrap()),
             batch: batch.zip(self.index),
+            stage: None,
         }
     }
 }

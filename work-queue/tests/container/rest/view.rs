@@ -289,6 +289,7 @@ impl From<JobIn> for JobView {
         rules.depends_on = job.depends_on.into_iter().map(dependency).collect();
         let requires = job.requires.into_iter();
         literal!(JobView {
+            stage: None,
             id: job.id.parse().unwrap(),
             queue: job.queue,
             state: state(&job.state),

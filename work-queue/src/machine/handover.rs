@@ -1,0 +1,386 @@
+//! Hands items from one stage to the next, within the command that feeds, emits or completes them.
+//!
+//! A handover is planned first and then executed, so that a request can be rejected as a whole if a queue has no room. The plan
+//! follows an item through the stages without jobs, until it becomes a job, waits for a join or reduce stage, or is a result.
+//!
+//! The *path* of an item is its identity and its order within a stage. Input item `i` has the path `[i]`. A job appends the index
+//! of each item that it produces, and a stage with several sources appends the position of the source. Removing the last number
+//! therefore always leads back to one item of one earlier stage, which makes paths unique.
+
+use super::check;
+use super::keys::Keys;
+use super::pipeline::{ItemKey, Purpose, StageLink};
+use super::planted::{self, Bug};
+use super::rows::{Job, JobLinks};
+use super::run::overlap;
+use super::store::{Ctx, QueueStateMachine};
+use super::types::{
+    AttemptOutcome, Completion, Handover, Item, JobId, LeaseId, NewJob, PipelineSpec, Reply, RunId,
+    SessionId, Stage, StageKind, State, limits,
+};
+use quorate_core::error::Error;
+use quorate_core::hash;
+use quorate_core::types::Name;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// An item on its way to the next job.
+#[derive(Clone)]
+pub(super) struct Moving {
+    pub(super) path: Vec<u32>,
+    pub(super) item: Item,
+    /// The shard that the next job requires.
+    shard: Option<Arc<str>>,
+}
+
+/// One effect of a handover on a stage.
+enum Effect {
+    Entered,
+    Left,
+    Dropped,
+    Job(Vec<u32>, NewJob),
+    Stored(Purpose, Vec<u32>, Item),
+}
+
+/// The effects of a handover, each with the index of its stage.
+pub(super) struct Plan<'a> {
+    spec: &'a PipelineSpec,
+    traceparent: Option<Arc<str>>,
+    effects: Vec<(usize, Effect)>,
+}
+
+impl Moving {
+    pub(super) fn new(path: Vec<u32>, item: Item) -> Self {
+        let shard = None;
+        Self { path, item, shard }
+    }
+}
+
+impl StageLink {
+    /// Returns the item that the job has produced at this index.
+    fn child(&self, index: u32, item: Item) -> Moving {
+        Moving::new([&self.path[..], &[index]].concat(), item)
+    }
+}
+
+impl Job {
+    fn item(&self) -> Item {
+        let job = self.as_enqueued();
+        Item {
+            payload: job.payload,
+            payload_is_json: job.payload_is_json,
+            inputs: job.inputs,
+            labels: job.labels,
+        }
+    }
+}
+
+/// Adds the labels whose keys an item does not have, and keeps its labels sorted.
+fn add_labels(item: &mut Item, labels: &[(Arc<str>, Arc<str>)]) {
+    item.labels.extend_from_slice(labels);
+    item.labels.sort_by(|one, other| one.0.cmp(&other.0));
+    item.labels.dedup_by(|one, other| one.0 == other.0);
+}
+
+/// Returns the job of a stage for an item.
+pub(super) fn new_job(stage: &Stage, moving: Moving, traceparent: Option<Arc<str>>) -> NewJob {
+    let mut sharing = stage.job.sharing();
+    if let Some(shard) = &moving.shard {
+        sharing.requires = sharing.requires.labels(Stage::SHARD, [&**shard]);
+    }
+    let priority = stage.job.priority.and_then(|it| u8::try_from(it).ok());
+    NewJob {
+        payload: moving.item.payload,
+        payload_is_json: moving.item.payload_is_json,
+        inputs: moving.item.inputs,
+        labels: moving.item.labels,
+        priority: priority.unwrap_or(NewJob::PRIORITY_DEFAULT),
+        max_attempts: stage.job.max_attempts,
+        sharing: sharing.shared(),
+        traceparent,
+        ..NewJob::default()
+    }
+}
+
+/// Returns the stages to which a splitter sends an item for these routes, or `None` if a route is unknown.
+fn targets<'a>(stage: &'a Stage, routes: &[Arc<str>]) -> Option<Vec<&'a Name>> {
+    match routes {
+        [] => Some(vec![stage.route(None)?]),
+        _ => routes.iter().map(|name| stage.route(Some(name))).collect(),
+    }
+}
+
+impl<'a> Plan<'a> {
+    pub(super) fn new(spec: &'a PipelineSpec, traceparent: Option<Arc<str>>) -> Self {
+        let effects = Vec::new();
+        Self {
+            spec,
+            traceparent,
+            effects,
+        }
+    }
+
+    /// Returns the plan for the input of a run, beginning at the index `first`.
+    pub(super) fn input(
+        spec: &'a PipelineSpec,
+        traceparent: Option<Arc<str>>,
+        first: u32,
+        items: impl IntoIterator<Item = Item>,
+    ) -> Self {
+        let mut plan = Self::new(spec, traceparent);
+        for (item, index) in items.into_iter().zip(first..=u32::MAX) {
+            plan.enter(0, Moving::new(vec![index], item));
+        }
+        plan
+    }
+
+    fn enter(&mut self, index: usize, moving: Moving) {
+        let stage = &self.spec.stages[index];
+        self.effects.push((index, Effect::Entered));
+        let label = stage.label.as_ref().and_then(|key| moving.item.label(key));
+        let is_kept =
+            |label: &str| stage.values.is_empty() || stage.values.iter().any(|it| it == label);
+        let effect = match stage.kind {
+            kind if kind.combines() => Effect::Stored(Purpose::Round(0), moving.path, moving.item),
+            _ if stage.has_jobs() => Effect::Job(
+                moving.path.clone(),
+                new_job(stage, moving, self.traceparent.clone()),
+            ),
+            StageKind::Filter if !label.is_some_and(is_kept) => Effect::Dropped,
+            StageKind::Splitter => {
+                let target = Vec::from_iter(stage.route(label));
+                return self.leave(index, moving, Some(&target));
+            }
+            _ => return self.leave(index, moving, None),
+        };
+        self.effects.push((index, effect));
+    }
+
+    /// Passes an item to all next stages, or only to those in `targets`.
+    pub(super) fn leave(&mut self, index: usize, mut moving: Moving, targets: Option<&[&Name]>) {
+        let (spec, stage) = (self.spec, &self.spec.stages[index]);
+        self.effects.push((index, Effect::Left));
+        if let Some(shards) = stage.shards {
+            let item = &mut moving.item;
+            let hash = match &stage.label {
+                Some(key) => hash::of_text(item.label(key).unwrap_or_default().bytes()),
+                None => item.content_hash(),
+            };
+            let shard: Arc<str> = (hash % u64::from(shards)).to_string().into();
+            let label = (Stage::SHARD.into(), Arc::clone(&shard));
+            let others = std::mem::replace(&mut item.labels, vec![label]);
+            add_labels(item, &others);
+            moving.shard = Some(shard);
+        }
+        let targets = targets.filter(|_| !planted::is_active(Bug::RouteIgnored));
+        let mut is_last = true;
+        for (next, position) in spec.consumers(index) {
+            is_last = false;
+            if targets.is_none_or(|targets| targets.contains(&&spec.stages[next].name)) {
+                let mut copy = moving.clone();
+                if spec.stages[next].from.len() > 1 {
+                    copy.path.push(position);
+                }
+                self.enter(next, copy);
+            }
+        }
+        if is_last {
+            let result = Effect::Stored(Purpose::Result, moving.path, moving.item);
+            self.effects.push((index, result));
+        }
+    }
+}
+
+impl QueueStateMachine {
+    /// Fails unless the queues accept all jobs of a plan.
+    pub(super) fn check_plan(&mut self, plan: &Plan<'_>) -> Result<(), Error> {
+        let mut added = BTreeMap::<&Name, Vec<(Option<Arc<Keys>>, u64)>>::new();
+        for (stage, effect) in &plan.effects {
+            if let (Effect::Job(_, job), Some(queue)) = (effect, &plan.spec.stages[*stage].queue) {
+                let common = job.sharing.as_ref().map(|it| self.keys_cache.get(it));
+                let keys = common.and_then(|common| common.keys.clone());
+                added
+                    .entry(queue)
+                    .or_default()
+                    .push((keys, job.bytes() as u64));
+            }
+        }
+        for (name, jobs) in &added {
+            let (queue, bytes) = (self.queue_id(name)?, jobs.iter().map(|job| job.1).sum());
+            self.check_room(queue, jobs.len() as u64, bytes)?;
+            let keyed = jobs
+                .iter()
+                .filter_map(|(keys, bytes)| Some((keys.as_deref()?, *bytes)));
+            self.check_quotas(queue, keyed)?;
+        }
+        // Only the copies are charged, because the size of the log entry already limits the items themselves.
+        let entered = plan
+            .effects
+            .iter()
+            .filter(|(_, it)| matches!(it, Effect::Job(..) | Effect::Stored(..)));
+        match entered
+            .count()
+            .checked_sub(limits::JOBS_PER_ENQUEUE_MAX + 1)
+        {
+            Some(copies) => self.claim_steps(copies),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn execute_plan(&mut self, ctx: &mut Ctx<'_>, run: RunId, plan: Plan<'_>) {
+        for (stage, effect) in plan.effects {
+            let row = &mut self.run_mut(run).stages[stage];
+            match effect {
+                Effect::Entered => {
+                    row.items_in += 1;
+                    if row.queue.is_none() {
+                        row.started.get_or_insert(ctx.time);
+                    }
+                }
+                Effect::Left => row.items_out += 1,
+                Effect::Dropped => row.dropped += 1,
+                Effect::Job(path, job) => drop(self.add_stage_job(ctx, (run, stage), path, job)),
+                Effect::Stored(purpose, path, item) => {
+                    let key = ItemKey::first(run, purpose, stage);
+                    self.store_item(ItemKey { path, ..key }, item);
+                }
+            }
+        }
+    }
+
+    pub(super) fn add_stage_job(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        (run, stage): (RunId, usize),
+        path: Vec<u32>,
+        job: NewJob,
+    ) -> JobId {
+        let row = &mut self.run_mut(run).stages[stage];
+        row.started.get_or_insert(ctx.time);
+        row.counts.ready += 1;
+        let queue = row.queue.expect("a stage with jobs has a queue");
+        let link = StageLink {
+            run,
+            stage,
+            path,
+            emitted: 0,
+        };
+        let links = JobLinks {
+            stage: Some(Box::new(link)),
+            ..JobLinks::default()
+        };
+        self.enqueue_own(ctx, queue, job, links)
+    }
+
+    /// Hands over the items of a running job, except those at the indexes that one of its attempts has emitted.
+    pub(super) fn emit(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        (lease, session): (LeaseId, Option<SessionId>),
+        first: u32,
+        items: Vec<Item>,
+    ) -> Result<Reply, Error> {
+        let id = self.live(lease, session)?;
+        let job = self.job(id);
+        if job.state == State::Completed || self.is_cancelled(job) {
+            return Err(check::ended(job, lease, AttemptOutcome::Cancelled));
+        }
+        let Some(link) = job.stage() else {
+            bail!(
+                InvalidArgument,
+                "job {id} belongs to no run of a pipeline, so no stage can receive its items; enqueue jobs instead"
+            );
+        };
+        let (run, spec) = (link.run, Arc::clone(self.pipelines.spec(link.run)));
+        let Stage { name, kind, .. } = &spec.stages[link.stage];
+        ensure!(
+            kind.emits(),
+            InvalidArgument,
+            "stage {name} is a {kind} stage, whose jobs cannot emit items; use a map"
+        );
+        let forgets = planted::is_active(Bug::EmittedAgain) && job.attempts() > 1 && first == 0;
+        let first = if forgets { link.emitted } else { first };
+        let (known, emitted) = overlap(link.emitted, first, items.len())?;
+        let inherited = job.item().labels;
+        let mut plan = Plan::new(&spec, self.pipelines.run(run).traceparent.clone());
+        for (mut item, index) in items.into_iter().skip(known).zip(link.emitted..emitted) {
+            add_labels(&mut item, &inherited);
+            ensure!(
+                item.labels.len() <= limits::LABELS_MAX.max(inherited.len()),
+                InvalidArgument,
+                "labels: item {index} would have more than {} labels with those that it inherits; set fewer",
+                limits::LABELS_MAX
+            );
+            plan.leave(link.stage, link.child(index, item), None);
+        }
+        self.check_plan(&plan)?;
+        self.change(ctx, id, |job| {
+            let link = job.links_mut().stage.as_mut();
+            link.expect("the job belongs to a run").emitted = emitted;
+        });
+        self.execute_plan(ctx, run, plan);
+        Ok(Reply::Count(emitted.into()))
+    }
+
+    /// Returns the reason why the stage of a job cannot execute its completion. The text is stored as the error of the attempt, so
+    /// a change of it needs a new machine level.
+    pub(super) fn invalid_handover(&self, job: &Job, done: &Completion) -> Option<&'static str> {
+        let handover = done.handover.as_deref();
+        let Some(link) = job.stage() else {
+            return handover.map(|_| "the job belongs to no pipeline; leave out drop and routes");
+        };
+        let stage = &self.pipelines.spec(link.run).stages[link.stage];
+        let (drop, routes) = handover.map_or((false, &[][..]), |it| (it.drop, &it.routes));
+        Some(match stage.kind {
+            StageKind::Reduce if drop => "a reduce job must produce one item; leave out drop",
+            StageKind::Splitter if !drop && targets(stage, routes).is_none() => {
+                "the route is missing or unknown; name a route of the splitter, or give it the route \"*\""
+            }
+            kind if !routes.is_empty() && (drop || kind != StageKind::Splitter) => {
+                "only a splitter that keeps its item has routes; leave them out"
+            }
+            _ => return None,
+        })
+    }
+
+    /// Hands over the item of a job that has just been completed. Quotas do not apply, because the work is done already.
+    pub(super) fn hand_over(&mut self, ctx: &mut Ctx<'_>, id: JobId, link: &StageLink) {
+        let job = self.job(id);
+        let done = job.run.as_ref().and_then(|run| run.outcome.as_deref());
+        let is_lost = planted::is_active(Bug::ItemLostAfterRetry) && job.attempts() > 1;
+        let Some(done) = done.filter(|_| link.emitted == 0 && !is_lost) else {
+            return;
+        };
+        let (spec, run) = (
+            Arc::clone(self.pipelines.spec(link.run)),
+            self.pipelines.run(link.run),
+        );
+        let (index, stage) = (link.stage, &spec.stages[link.stage]);
+        let none = Handover::default();
+        let handover = done.handover.as_deref().unwrap_or(&none);
+        let mut item = job.item();
+        if !stage.kind.decides() {
+            (item.payload, item.payload_is_json) = (done.result.clone(), done.result_is_json);
+            item.inputs.clone_from(&done.outputs);
+        }
+        let mut plan = Plan::new(&spec, run.traceparent.clone());
+        match stage.kind {
+            _ if handover.drop => plan.effects.push((index, Effect::Dropped)),
+            StageKind::Reduce => {
+                let purpose = Purpose::Round(run.stages[index].round);
+                plan.effects
+                    .push((index, Effect::Stored(purpose, link.path.clone(), item)));
+            }
+            kind if kind.decides() => {
+                let targets = targets(stage, &handover.routes);
+                plan.leave(
+                    index,
+                    Moving::new(link.path.clone(), item),
+                    targets.as_deref(),
+                );
+            }
+            _ => plan.leave(index, link.child(0, item), None),
+        }
+        self.execute_plan(ctx, link.run, plan);
+    }
+}

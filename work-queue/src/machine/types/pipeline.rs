@@ -1,0 +1,223 @@
+//! The definition of a pipeline. The same types are read from files, sent in requests and stored in the log.
+
+use super::resources::{self, Resources};
+use quorate_core::types::{LogTime, Name, integer};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The definition of a pipeline: stages that pass items to each other.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct PipelineSpec {
+    /// The name of the pipeline. If a request names the pipeline too, both must be equal.
+    pub name: Option<Name>,
+    /// The first stage receives the input of a run.
+    #[cfg_attr(feature = "server", schema(min_items = 1, max_items = 64))]
+    pub stages: Vec<Stage>,
+    /// How long a final run and its results are stored. Default one day.
+    #[serde(default, deserialize_with = "integer")]
+    #[cfg_attr(
+        feature = "server",
+        schema(minimum = 10_000, maximum = 31_622_400_000_u64)
+    )]
+    pub retention_ms: Option<u64>,
+}
+
+/// A stage of a pipeline.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Stage {
+    pub name: Name,
+    /// Default `map`.
+    #[serde(default)]
+    pub kind: StageKind,
+    /// The stages whose items this stage receives. Only the first stage has none.
+    #[serde(default)]
+    pub from: Vec<Name>,
+    /// The queue of its jobs. Defaults to `PIPELINE--STAGE`. A copier, a merger, a sharder, and a filter or splitter with a
+    /// `label` need no jobs. The first three have jobs if they have a queue, a command or a URL, and then also act as a map.
+    pub queue: Option<Name>,
+    /// The program and its arguments, for workers. The cluster only stores them.
+    #[serde(default)]
+    pub command: Vec<String>,
+    /// The URL that workers call instead of a command. The cluster only stores it.
+    pub http: Option<String>,
+    /// The label by which a filter, splitter or sharder decides. Without it, the jobs of a filter or splitter decide, and a
+    /// sharder uses the content of the item.
+    pub label: Option<String>,
+    /// A filter keeps the items whose label has one of these values. If there are none, it keeps all items that have the label.
+    #[serde(default)]
+    pub values: Vec<String>,
+    /// The exit code with which the command of a filter drops its item.
+    #[serde(default, deserialize_with = "integer")]
+    #[cfg_attr(feature = "server", schema(minimum = 1, maximum = 255))]
+    pub drop_exit_code: Option<u32>,
+    /// The next stage for each route of a splitter. The route `*` matches all others. Without routes, the names of the next
+    /// stages are the routes.
+    #[serde(default)]
+    pub routes: BTreeMap<String, Name>,
+    /// The number of shards of a sharder. It sets the label `shard`, and the next jobs require the resource `shard` with
+    /// the same label.
+    #[serde(default, deserialize_with = "integer")]
+    #[cfg_attr(feature = "server", schema(minimum = 1, maximum = 256))]
+    pub shards: Option<u32>,
+    /// The number of adjacent items that a job of a reduce stage combines. Default 2.
+    #[serde(default, deserialize_with = "integer")]
+    #[cfg_attr(feature = "server", schema(minimum = 2, maximum = 1000))]
+    pub group: Option<u32>,
+    #[serde(default)]
+    pub job: StageJob,
+}
+
+/// What a stage does with its items.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum StageKind {
+    /// Runs a job for each item. Its result is the next item, unless it emits items.
+    #[default]
+    Map,
+    /// Sends each item to all next stages.
+    Copier,
+    /// Drops some items, and passes the others on unchanged.
+    Filter,
+    /// Sends each item unchanged to the next stage of its route.
+    Splitter,
+    /// Assigns each item to a shard by a hash.
+    Sharder,
+    /// Passes on the items of several stages.
+    Merger,
+    /// Runs one job for all items, after the earlier stages have ended.
+    Join,
+    /// Combines adjacent items until one is left, after the earlier stages have ended.
+    Reduce,
+}
+
+/// The options of the jobs of a stage. They have the same meaning as those of an enqueued job.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct StageJob {
+    #[serde(deserialize_with = "integer")]
+    #[cfg_attr(feature = "server", schema(maximum = 15))]
+    pub priority: Option<u32>,
+    #[serde(deserialize_with = "integer")]
+    #[cfg_attr(feature = "server", schema(minimum = 1, maximum = 1000))]
+    pub max_attempts: Option<u32>,
+    #[cfg_attr(feature = "server", schema(value_type = Option<String>))]
+    pub concurrency_key: Option<Arc<str>>,
+    #[cfg_attr(feature = "server", schema(value_type = Option<String>))]
+    pub fairness_key: Option<Arc<str>>,
+    #[serde(deserialize_with = "integer")]
+    #[cfg_attr(feature = "server", schema(minimum = 1, maximum = 1000))]
+    pub weight: Option<u32>,
+    #[serde(with = "resources::by_name")]
+    #[cfg_attr(feature = "server", schema(value_type = resources::ResourcesIn))]
+    pub requires: Resources,
+    pub idempotent: bool,
+}
+
+/// A stored version of a pipeline.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PipelineView {
+    pub name: Name,
+    /// Starts at 1.
+    pub version: u64,
+    /// The definition as [`PipelineSpec::check`] returns it.
+    pub spec: PipelineSpec,
+    pub created: LogTime,
+}
+
+impl PipelineSpec {
+    /// Returns a definition with these stages.
+    pub fn new(stages: Vec<Stage>) -> Self {
+        Self {
+            stages,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the index of each stage that receives the items of a stage, and the position of that stage in its `from`.
+    pub(crate) fn consumers(&self, source: usize) -> impl Iterator<Item = (usize, u32)> {
+        let name = &self.stages[source].name;
+        let stages = self.stages.iter().enumerate();
+        stages.filter_map(move |(index, stage)| {
+            let (position, _) = (0..).zip(&stage.from).find(|(_, from)| *from == name)?;
+            Some((index, position))
+        })
+    }
+
+    /// Returns the indexes of the stages whose items a stage receives.
+    pub(crate) fn sources(&self, stage: usize) -> impl Iterator<Item = usize> {
+        let from = &self.stages[stage].from;
+        (0..self.stages.len()).filter(move |source| from.contains(&self.stages[*source].name))
+    }
+}
+
+impl Stage {
+    /// The label that a sharder sets, and the resource that the next jobs require.
+    pub const SHARD: &str = "shard";
+    /// The route that matches all names that no other route has.
+    pub const OTHER_ROUTES: &str = "*";
+
+    /// Returns a stage without sources and options.
+    pub fn new(name: Name, kind: StageKind) -> Self {
+        Self {
+            name,
+            kind,
+            from: Vec::new(),
+            queue: None,
+            command: Vec::new(),
+            http: None,
+            label: None,
+            values: Vec::new(),
+            drop_exit_code: None,
+            routes: BTreeMap::new(),
+            shards: None,
+            group: None,
+            job: StageJob::default(),
+        }
+    }
+
+    /// Whether workers run jobs for this stage. Otherwise, the cluster applies its rule itself.
+    pub fn has_jobs(&self) -> bool {
+        match self.kind {
+            StageKind::Map | StageKind::Join | StageKind::Reduce => true,
+            StageKind::Filter | StageKind::Splitter => self.label.is_none(),
+            StageKind::Copier | StageKind::Sharder | StageKind::Merger => {
+                self.queue.is_some() || !self.command.is_empty() || self.http.is_some()
+            }
+        }
+    }
+
+    /// Returns the next stage for a route of a splitter.
+    pub(crate) fn route(&self, name: Option<&str>) -> Option<&Name> {
+        let named = name.and_then(|name| self.routes.get(name));
+        named.or_else(|| self.routes.get(Self::OTHER_ROUTES))
+    }
+}
+
+impl StageKind {
+    /// Whether a job of this kind combines several items, which it reads with [`Queue::job_items`](crate::Queue::job_items).
+    pub fn combines(self) -> bool {
+        matches!(self, Self::Join | Self::Reduce)
+    }
+
+    /// Whether a job of this kind only decides where its item goes. Its result is then not an item.
+    pub fn decides(self) -> bool {
+        matches!(self, Self::Filter | Self::Splitter)
+    }
+
+    /// Whether a job of this kind may emit items.
+    pub fn emits(self) -> bool {
+        !self.decides() && self != Self::Reduce
+    }
+}

@@ -1,0 +1,250 @@
+//! The runs of pipelines, and their items.
+
+use super::ids::{JobId, RunId};
+use super::job::{Blob, blobs_bytes, labels_bytes};
+use super::pipeline::StageKind;
+use super::view::Counts;
+use bytes::Bytes;
+use quorate_core::types::{LogTime, Name};
+use quorate_core::{codec, hash};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::num::ParseIntError;
+use std::str::FromStr;
+use std::sync::Arc;
+
+/// The data that passes from one stage to the next. [`Queue::item`](crate::Queue::item) creates one with a JSON payload.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Item {
+    /// Opaque bytes, up to 64 KiB.
+    pub payload: Bytes,
+    /// Whether the payload is JSON text.
+    pub payload_is_json: bool,
+    /// Files.
+    pub inputs: Vec<Blob>,
+    /// The items that a job produces inherit its labels.
+    pub labels: Vec<(Arc<str>, Arc<str>)>,
+}
+
+impl Item {
+    /// Returns the size of the payload and of all texts.
+    pub fn bytes(&self) -> usize {
+        self.payload.len() + blobs_bytes(&self.inputs) + labels_bytes(&self.labels)
+    }
+
+    /// Returns the value of a label.
+    pub fn label(&self, key: &str) -> Option<&str> {
+        let found = self.labels.iter().find(|(name, _)| **name == *key);
+        found.map(|(_, value)| &**value)
+    }
+
+    /// Returns a hash of the payload and the files. A file is identified by its SHA-256 if that is known, because the same
+    /// content can be stored under several names.
+    pub(crate) fn content_hash(&self) -> u64 {
+        let files = self.inputs.iter().map(|file| match &*file.sha256 {
+            "" => file.uri.as_bytes(),
+            sha256 => sha256.as_bytes(),
+        });
+        files.fold(hash::fold_bytes(0, &self.payload), hash::fold_bytes)
+    }
+
+    /// Returns the hash by which the inputs of two runs with the same key are compared.
+    pub fn fingerprint<'a>(items: impl IntoIterator<Item = &'a Self>) -> u64 {
+        items.into_iter().fold(1, |all, item| {
+            let labels = item.labels.iter();
+            let labels = labels.map(|label| hash::fold_bytes(0, &codec::encode(label)));
+            hash::fold(all, labels.fold(item.content_hash(), u64::wrapping_add))
+        })
+    }
+}
+
+/// A run to start.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NewRun {
+    /// Starting a run with the same key and the same input returns the first one, unless that was cancelled.
+    pub key: Option<Arc<str>>,
+    pub items: Vec<Item>,
+    /// Whether more items follow with [`Run::feed`](crate::Run::feed).
+    pub open: bool,
+    /// Any hash of the whole input. If it is set, it is compared instead of `items` when the key exists.
+    pub fingerprint: Option<u64>,
+    /// The key applies for at least this time, even if the run is removed earlier. The input is then no longer compared.
+    pub key_window_ms: Option<u64>,
+    /// W3C trace context for all jobs of the run.
+    pub traceparent: Option<Arc<str>>,
+}
+
+impl NewRun {
+    /// Returns a run whose whole input is these items.
+    pub fn new(items: Vec<Item>) -> Self {
+        Self {
+            items,
+            ..Self::default()
+        }
+    }
+}
+
+/// What a completed job passes to the next stages, if that is not the default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Handover {
+    /// A filter or splitter drops its item. In other stages, the result is not an item. It never is if the job has emitted items.
+    pub drop: bool,
+    /// The routes on which a splitter sends its item.
+    pub routes: Vec<Arc<str>>,
+}
+
+impl Handover {
+    /// Returns the value of [`Completion::handover`](super::Completion::handover).
+    pub fn boxed(self) -> Option<Box<Self>> {
+        (self != Self::default()).then(|| Box::new(self))
+    }
+}
+
+/// The place of a job in a run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct StageInfo {
+    pub pipeline: Name,
+    /// The version of the pipeline that the run uses.
+    pub version: u64,
+    pub run: RunId,
+    /// The name of the stage.
+    pub name: Name,
+    pub kind: StageKind,
+    /// Identifies the item of the job within the stage.
+    pub path: Vec<u32>,
+    /// The number of items that the attempts of the job have emitted.
+    pub emitted: u32,
+    /// The exit code with which the command of a filter drops its item.
+    pub drop_exit_code: Option<u32>,
+}
+
+/// State of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum RunState {
+    /// Accepts more input.
+    Open,
+    Running,
+    /// The run cannot end until a dead job is retried or skipped. Its other jobs continue.
+    Held,
+    /// Final: all stages are completed.
+    Completed,
+    /// Final: the run or one of its jobs was cancelled.
+    Cancelled,
+}
+
+impl RunState {
+    /// Whether the run has ended.
+    pub fn is_final(self) -> bool {
+        matches!(self, Self::Completed | Self::Cancelled)
+    }
+}
+
+/// State of a stage in a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum StageState {
+    /// The stage has not begun.
+    Waiting,
+    Running,
+    /// The stage has a dead job that was not skipped.
+    Held,
+    /// The stage has passed on all its items.
+    Completed,
+    /// The run was cancelled before the stage was completed.
+    Cancelled,
+}
+
+/// A run.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RunView {
+    pub id: RunId,
+    pub pipeline: Name,
+    /// The version of the pipeline that was current when the run started.
+    pub version: u64,
+    pub key: Option<Arc<str>>,
+    pub state: RunState,
+    /// The number of items in the input.
+    pub items: u32,
+    /// Whether more items can follow.
+    pub open: bool,
+    pub stages: Vec<StageView>,
+    pub created: LogTime,
+    pub finished: Option<LogTime>,
+    /// The largest estimate of its stages.
+    pub eta_ms: Option<u64>,
+    /// Increases with each change of the run.
+    pub revision: u64,
+}
+
+/// A stage in a run.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "server", derive(utoipa::ToSchema), schema(as = StageStatus))]
+#[non_exhaustive]
+pub struct StageView {
+    pub name: Name,
+    pub kind: StageKind,
+    /// Absent if the stage has no jobs.
+    pub queue: Option<Name>,
+    pub state: StageState,
+    /// The number of items that the stage has received.
+    pub items_in: u64,
+    /// The number of items that it has passed on. An item counts once, even if several stages receive it.
+    pub items_out: u64,
+    /// The number of items that it has dropped, or for which it has produced no item.
+    pub dropped: u64,
+    /// Its jobs in this run, including final ones that are no longer stored.
+    pub counts: Counts,
+    /// The number of dead jobs that were skipped.
+    pub skipped: u64,
+    /// Up to ten of the dead jobs that hold the run.
+    pub dead_jobs: Vec<JobId>,
+    /// Completed jobs in a second since the stage began, or items if it has no jobs.
+    pub per_second: f64,
+    /// The estimated time until the stage is completed, at the rates so far.
+    pub eta_ms: Option<u64>,
+}
+
+/// An item that a run stores: a result, or the input of a join or reduce job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ItemView {
+    /// The stage that has produced this result, or that combines this item.
+    pub stage: Name,
+    /// Identifies the item within the stage. Items are ordered by their paths.
+    pub path: Vec<u32>,
+    pub item: Item,
+}
+
+/// The start of a page of items: the index of a stage and a path. Its text is opaque.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ItemPosition(pub u32, pub Vec<u32>);
+
+impl fmt::Display for ItemPosition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.0)?;
+        self.1.iter().try_for_each(|index| write!(f, ".{index}"))
+    }
+}
+
+impl FromStr for ItemPosition {
+    type Err = ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, ParseIntError> {
+        let mut numbers = text.split('.');
+        let stage = numbers.next().unwrap_or_default().parse()?;
+        Ok(Self(
+            stage,
+            numbers.map(str::parse).collect::<Result<_, _>>()?,
+        ))
+    }
+}

@@ -1,0 +1,269 @@
+//! Pipelines and their runs.
+
+use super::{Queue, jobs};
+use crate::follow::POLL_MS;
+use crate::machine::{
+    Answer, Command, Item, ItemPosition, ItemView, JobId, NewRun, PipelineSpec, PipelineView,
+    Query, RunId, RunView, limits,
+};
+use futures::{Stream, TryStreamExt as _, stream};
+use quorate_core::error::Error;
+use quorate_core::types::Name;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::time::Duration;
+
+/// Splits items into requests. Returns each with the index of its first item. There is at least one request.
+pub(crate) fn item_requests(mut first: u32, items: Vec<Item>) -> Vec<(u32, Vec<Item>)> {
+    if items.is_empty() {
+        return vec![(first, items)];
+    }
+    let requests = jobs::split(items, Item::bytes).map(|items| {
+        let next = first.saturating_add(items.len().try_into().unwrap_or(u32::MAX));
+        (std::mem::replace(&mut first, next), items)
+    });
+    requests.collect()
+}
+
+impl Queue {
+    /// Validates and stores the definition of a pipeline. A changed definition becomes a new version, which later runs use. A
+    /// program can call this at each start, because storing the same definition again changes nothing.
+    pub async fn put_pipeline(&self, name: &str, spec: PipelineSpec) -> Result<(), Error> {
+        let (pipeline, spec) = (Name::new(name)?, Box::new(spec));
+        self.done(Command::PutPipeline { pipeline, spec }).await
+    }
+
+    /// Returns a version of a pipeline, or the current one. An old version is stored as long as one of its runs.
+    pub async fn pipeline(&self, name: &str, version: Option<u64>) -> Result<PipelineView, Error> {
+        let pipeline = Name::new(name)?;
+        let query = Query::Pipeline { pipeline, version };
+        self.query(query).await?.pipeline()
+    }
+
+    /// Returns the current version of all pipelines, by name.
+    pub async fn pipelines(&self) -> Result<Vec<PipelineView>, Error> {
+        let query = |after, limit| Query::Pipelines { after, limit };
+        self.list(usize::MAX, query, Answer::pipelines).await
+    }
+
+    /// Deletes a pipeline whose runs are all final. Its queues remain, and its runs remain for their retention.
+    pub async fn delete_pipeline(&self, name: &str) -> Result<(), Error> {
+        let pipeline = Name::new(name)?;
+        self.done(Command::DeletePipeline { pipeline }).await
+    }
+
+    /// Returns an item with this payload as JSON. A large payload is moved to the [blob store](Queue::blobs).
+    pub async fn item<T: Serialize + ?Sized>(&self, payload: &T) -> Result<Item, Error> {
+        let mut job = jobs::encode(payload)?;
+        self.store_payload(&mut job).await?;
+        Ok(Item {
+            payload: job.payload,
+            payload_is_json: job.payload_is_json,
+            inputs: job.inputs,
+            labels: Vec::new(),
+        })
+    }
+
+    /// Decodes the payload of an item from JSON. An empty payload counts as `null`.
+    pub async fn decode_item<T: DeserializeOwned>(&self, mut item: Item) -> Result<T, Error> {
+        for what in ["payload", "result"] {
+            self.load(what, &mut item.payload, &mut item.inputs).await?;
+        }
+        let json: &[u8] = if item.payload.is_empty() {
+            b"null"
+        } else {
+            &item.payload
+        };
+        serde_json::from_slice(json).map_err(|error| {
+            Error::invalid(format!(
+                "the item cannot be decoded: {error}; use the type that its stage produces"
+            ))
+        })
+    }
+
+    /// Starts a run, or returns the one with the same key and input. A large input is sent in several requests. If one of them
+    /// fails, for example because a queue is full, the run stays open, and a call with the same key and input continues it.
+    pub async fn start_run(&self, pipeline: &str, mut new: NewRun) -> Result<Run, Error> {
+        let pipeline = Name::new(pipeline)?;
+        new.fingerprint
+            .get_or_insert_with(|| Item::fingerprint(&new.items));
+        new.traceparent = new.traceparent.or_else(quorate_core::trace::traceparent);
+        let (close, mut rest) = (!new.open, item_requests(0, std::mem::take(&mut new.items)));
+        (_, new.items) = rest.remove(0);
+        new.open |= !rest.is_empty();
+        let command = Command::StartRun {
+            pipeline: pipeline.clone(),
+            run: Box::new(new),
+        };
+        let (id, existing) = self.execute(command).await?.run()?;
+        let queue = self.clone();
+        let run = Run {
+            queue,
+            pipeline,
+            id,
+            existing,
+        };
+        match run.send(rest, close).await {
+            // The key has outlived its run.
+            Err(error) if existing && error.code == crate::Code::NotFound => Ok(run),
+            sent => sent.map(|()| run),
+        }
+    }
+
+    /// Returns a handle to an existing run.
+    pub fn open_run(&self, pipeline: &str, id: RunId) -> Result<Run, Error> {
+        Ok(Run {
+            queue: self.clone(),
+            pipeline: Name::new(pipeline)?,
+            id,
+            existing: true,
+        })
+    }
+
+    /// Returns the first `limit` runs of a pipeline, oldest first.
+    pub async fn runs(&self, pipeline: &str, limit: usize) -> Result<Vec<RunView>, Error> {
+        let pipeline = Name::new(pipeline)?;
+        let query = |after, limit| Query::Runs {
+            pipeline: pipeline.clone(),
+            after,
+            limit,
+        };
+        self.list(limit, query, Answer::runs).await
+    }
+
+    /// Returns the items that a job of a join or reduce stage combines, in order. The stream fails once the job has ended.
+    pub fn job_items(
+        &self,
+        job: JobId,
+    ) -> impl Stream<Item = Result<ItemView, Error>> + Send + use<> {
+        self.clone()
+            .items(move |from, limit| Query::JobItems { job, from, limit })
+    }
+
+    /// Reads items one page at a time, and continues through outages of the cluster.
+    fn items(
+        self,
+        query: impl Fn(Option<ItemPosition>, u32) -> Query + Send,
+    ) -> impl Stream<Item = Result<ItemView, Error>> + Send {
+        let pages = stream::try_unfold(Some(None), move |from| {
+            let (queue, query) = (self.clone(), from.map(|from| query(from, limits::PAGE_MAX)));
+            async move {
+                let Some(query) = query else {
+                    return Ok::<_, Error>(None);
+                };
+                let (items, next) = queue.query_through_outages(query).await?.items()?;
+                Ok(Some((
+                    stream::iter(items.into_iter().map(Ok)),
+                    next.map(Some),
+                )))
+            }
+        });
+        pages.try_flatten()
+    }
+}
+
+/// A run of a pipeline.
+///
+/// # Dropped futures
+/// The [rules of `Queue`](Queue#dropped-futures) apply, except that [`Run::feed`] may have added only some of its items.
+#[derive(Clone, Debug)]
+pub struct Run {
+    queue: Queue,
+    pipeline: Name,
+    id: RunId,
+    existing: bool,
+}
+
+impl Run {
+    /// Returns the ID of the run.
+    pub fn id(&self) -> RunId {
+        self.id
+    }
+
+    /// Whether the run already existed. This is false only if the call that returned this handle started the run.
+    pub fn is_existing(&self) -> bool {
+        self.existing
+    }
+
+    /// Adds items to the input of an open run, at the indexes `first`, `first + 1` and so on. Indexes that the run already has
+    /// are ignored, so the call can be repeated. [`RunView::items`] is the next index. `close` ends the input after these items.
+    pub async fn feed(&self, first: u32, items: Vec<Item>, close: bool) -> Result<(), Error> {
+        self.send(item_requests(first, items), close).await
+    }
+
+    async fn send(&self, requests: Vec<(u32, Vec<Item>)>, close: bool) -> Result<(), Error> {
+        let (mut left, mut fed) = (requests.len(), 0);
+        for (first, items) in requests {
+            left -= 1;
+            if left == 0 || u64::from(first) + items.len() as u64 > fed {
+                let command = Command::FeedRun {
+                    pipeline: self.pipeline.clone(),
+                    run: self.id,
+                    first,
+                    items,
+                    close: close && left == 0,
+                };
+                fed = self.queue.execute(command).await?.count()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Cancels the run and its jobs.
+    pub async fn cancel(&self) -> Result<(), Error> {
+        let (pipeline, run) = (self.pipeline.clone(), self.id);
+        self.queue.done(Command::CancelRun { pipeline, run }).await
+    }
+
+    /// Makes the dead jobs of the run ready again.
+    pub async fn retry(&self) -> Result<(), Error> {
+        let (pipeline, run) = (self.pipeline.clone(), self.id);
+        self.queue.done(Command::RetryRun { pipeline, run }).await
+    }
+
+    fn query(&self, revision: Option<u64>, wait_ms: u64) -> Query {
+        Query::Run {
+            pipeline: self.pipeline.clone(),
+            run: self.id,
+            revision,
+            wait_ms,
+        }
+    }
+
+    /// Returns the state of the run and of its stages.
+    pub async fn view(&self) -> Result<RunView, Error> {
+        self.queue.query(self.query(None, 0)).await?.run()
+    }
+
+    /// Returns the state of the run as soon as it is final or differs from `seen`, or after `wait`. The wait is limited to one
+    /// minute. This continues through outages of the cluster.
+    pub async fn next_change(&self, seen: &RunView, wait: Duration) -> Result<RunView, Error> {
+        let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
+        let query = self.query(Some(seen.revision), wait_ms.min(limits::WAIT_MS_MAX));
+        self.queue.query_through_outages(query).await?.run()
+    }
+
+    /// Waits until the run is completed or cancelled. If a dead job holds the run, this waits until it is retried or skipped.
+    pub async fn wait(&self) -> Result<RunView, Error> {
+        loop {
+            let query = self.query(None, POLL_MS);
+            let view = self.queue.query_through_outages(query).await?.run()?;
+            if view.state.is_final() {
+                return Ok(view);
+            }
+        }
+    }
+
+    /// Returns the items that have left the last stages, by stage and in order. They are complete once the run is completed.
+    pub fn results(&self) -> impl Stream<Item = Result<ItemView, Error>> + Send + use<> {
+        let (pipeline, run) = (self.pipeline.clone(), self.id);
+        self.queue
+            .clone()
+            .items(move |from, limit| Query::RunResults {
+                pipeline: pipeline.clone(),
+                run,
+                from,
+                limit,
+            })
+    }
+}
