@@ -35,7 +35,11 @@ impl Queue {
             own.is_some_and(|(_, rest)| rest.starts_with("values/"))
         };
         if lease.payload.is_empty() && lease.inputs.iter().any(is_value) {
-            let loaded = self.load("payload", &mut lease.payload, &mut lease.inputs);
+            // In a pipeline, the result of one job is the payload of the next.
+            let is_result = |file: &Blob| is_value(file) && file.uri.ends_with("/result.json");
+            let was_result = lease.stage.is_some() && lease.inputs.iter().any(is_result);
+            let what = if was_result { "result" } else { "payload" };
+            let loaded = self.load(what, &mut lease.payload, &mut lease.inputs);
             loaded.await.map_err(|error| Failure {
                 retry: error.code != Code::InvalidArgument,
                 ..Failure::new(error.detail).uncounted()
@@ -61,6 +65,7 @@ impl Queue {
             result_is_json: outputs.is_empty(),
             outputs,
             log: None,
+            handover: None,
         })
     }
 

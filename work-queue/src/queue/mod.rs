@@ -7,6 +7,7 @@ mod events;
 mod files;
 mod jobs;
 mod large;
+mod pipelines;
 mod producer;
 mod results;
 mod schedules;
@@ -14,6 +15,8 @@ mod schedules;
 pub use admin::JobFilter;
 pub use batch::{Batch, BatchBuilder};
 pub use jobs::{Enqueued, JobBuilder, requests};
+pub use pipelines::Run;
+pub(crate) use pipelines::item_requests;
 pub use producer::{Producer, Receipt};
 pub use results::JobFailed;
 
