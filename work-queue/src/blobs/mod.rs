@@ -64,7 +64,7 @@ pub struct BlobEntry {
     pub(crate) upload: Option<String>,
 }
 
-/// What a listing contains.
+/// The kinds of entries in a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Listing {
     Files,

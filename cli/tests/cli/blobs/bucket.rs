@@ -34,7 +34,7 @@ static SERVER: LazyLock<Option<Server>> = LazyLock::new(|| {
     Some(Server { port, process })
 });
 
-/// What the proxy does with a request.
+/// The action of the proxy for a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Fault {
     None,
