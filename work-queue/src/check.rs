@@ -50,6 +50,15 @@ pub fn command(command: &mut Command) -> Result<(), Error> {
         Command::PutPipeline { pipeline, spec } => spec.check(pipeline),
         Command::StartRun { run, .. } => pipeline::new_run(run),
         Command::FeedRun { items, .. } | Command::Emit { items, .. } => pipeline::items(items),
+        Command::ConfigureBlobs { settings } => {
+            // JSON cannot represent larger numbers.
+            range("keep_ms", settings.keep_ms, 0..=1 << 53)?;
+            range("interval_ms", settings.interval_ms, 0..=1 << 53)?;
+            range("quota_bytes", settings.quota_bytes, 0..=1 << 53)
+        }
+        Command::CollectBlobs {
+            cluster_id, names, ..
+        } => text("cluster_id", cluster_id).and_then(|()| blob_names(names)),
         Command::Enqueue { jobs, .. } => {
             ensure!(
                 !jobs.is_empty(),
@@ -137,6 +146,7 @@ pub fn command(command: &mut Command) -> Result<(), Error> {
 pub fn query(query: &Query) -> Result<(), Error> {
     match query {
         Query::Worker { worker } => text("worker", worker)?,
+        Query::BlobStore { names } => blob_names(names)?,
         Query::Owners { ids } => at_most("ids", ids.len(), limits::PAGE_MAX as usize)?,
         _ => {}
     }
@@ -489,6 +499,11 @@ fn labels(labels: &mut [(Arc<str>, Arc<str>)]) -> Result<(), Error> {
 fn blobs(field: &str, blobs: &[Blob]) -> Result<(), Error> {
     at_most(field, blobs.len(), limits::INPUTS_MAX)?;
     each(field, blobs, blob)
+}
+
+fn blob_names(names: &[Arc<str>]) -> Result<(), Error> {
+    at_most("names", names.len(), limits::BLOB_NAMES_MAX)?;
+    names.iter().try_for_each(|name| text("names", name))
 }
 
 fn blob(blob: &Blob) -> Result<(), Error> {

@@ -59,14 +59,15 @@ pub mod wire;
 
 pub use blobs::{BlobEntry, BlobError, Blobs};
 pub use machine::types::{
-    Attempt, AttemptOutcome, BackoffSettings, BatchId, BatchState, BatchView, Blob, ChildView,
-    Concurrency, Counts, Dedupe, DedupeUntil, Dependency, DependencyId, EventKind, Fairness, Item,
-    ItemView, JobChange, JobId, JobRules, JobView, KeyRate, LeaseId, Missed, NewJob, NewRun,
-    OnDead, OnDeadDependency, Order, Origin, Overlap, PipelineSpec, PipelineView, Position,
-    Progress, Quarantine, QueueEvent, QueueView, Rate, Redrive, Resource, Resources, Retention,
-    Rule, RunId, RunState, RunView, Schedule, ScheduleView, Settings, Sharing, Speculation, Stage,
-    StageInfo, StageJob, StageKind, StageState, StageView, State, Tick, Waiting, WorkerJob,
-    WorkerQueue, WorkerState, WorkerView, limits,
+    Attempt, AttemptOutcome, BackoffSettings, BatchId, BatchState, BatchView, Blob, BlobSettings,
+    BlobStoreView, BlobUsage, ChildView, Concurrency, Counts, Dedupe, DedupeUntil, Dependency,
+    DependencyId, EventKind, Fairness, Item, ItemView, JobChange, JobId, JobRules, JobView,
+    KeyRate, LeaseId, Missed, NewJob, NewRun, OnDead, OnDeadDependency, Order, Origin, Overlap,
+    PipelineSpec, PipelineView, Position, Progress, Quarantine, QueueEvent, QueueView, Rate,
+    Redrive, Resource, Resources, Retention, Rule, RunId, RunState, RunView, Schedule,
+    ScheduleView, Settings, Sharing, Speculation, Stage, StageInfo, StageJob, StageKind,
+    StageState, StageView, State, Tick, Waiting, WorkerJob, WorkerQueue, WorkerState, WorkerView,
+    limits,
 };
 #[doc(hidden)]
 pub use queue::requests;

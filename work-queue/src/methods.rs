@@ -39,8 +39,11 @@ macro_rules! methods {
                 cancel_run CancelRunRequest Done = CancelRun { pipeline, run };
                 retry_run RetryRunRequest Done = RetryRun { pipeline, run };
                 emit EmitRequest CountResponse = Emit { lease, session, first, items };
+                configure_blobs ConfigureBlobsRequest Done = ConfigureBlobs { settings };
+                collect_blobs CollectBlobsRequest CollectBlobsResponse = CollectBlobs { cluster_id, names, usage };
             }
             queries {
+                get_blob_store GetBlobStoreRequest BlobStore = BlobStore { names };
                 get_queue GetQueueRequest Queue = Queue { queue };
                 list_queues ListQueuesRequest ListQueuesResponse = Queues { after = page_token, limit = page_size };
                 get_job GetJobRequest Job = Job { job };

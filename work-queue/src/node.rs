@@ -1,5 +1,6 @@
 //! Implements [`QueueService`] with a replica in this process.
 
+use crate::blobs::OWN;
 use crate::check;
 use crate::machine::{Answer, Command, Query, QueueStateMachine, Renewal, Renewed, Reply};
 use crate::service::{ClusterInfo, QueueService, RequestContext};
@@ -8,6 +9,7 @@ use quorate_core::error::Error;
 use quorate_core::machine::Origin;
 use quorate_core::node::Node;
 use quorate_core::types::Name;
+use std::sync::Arc;
 
 /// A replica of the queue. Clones share it.
 pub type QueueNode = Node<QueueStateMachine>;
@@ -31,10 +33,33 @@ fn expire(reply: &mut Reply) {
     }
 }
 
+/// Returns the ID of the cluster, which never changes once the node has one.
+fn cluster_of(node: &QueueNode) -> Result<Arc<str>, Error> {
+    let Some(id) = node.status().borrow().cluster else {
+        bail!(
+            NoQuorum,
+            "this node is not a member of a cluster yet; retry the request"
+        );
+    };
+    Ok(id.to_string().into())
+}
+
 #[async_trait]
 impl QueueService for QueueNode {
     async fn execute(&self, caller: &RequestContext, mut command: Command) -> Result<Reply, Error> {
         check::command(&mut command)?;
+        if let Command::CollectBlobs {
+            cluster_id, names, ..
+        } = &command
+        {
+            let own = cluster_of(self)?;
+            let folder = format!("{OWN}{own}/");
+            ensure!(
+                *cluster_id == own && names.iter().all(|name| name.starts_with(&folder)),
+                InvalidArgument,
+                "this cluster deletes only below {folder}; connect to the servers of one cluster, and run the cleanup again"
+            );
+        }
         // An idempotency key is valid for one queue, or for the job, batch, lease or session that the command names instead.
         let scope = caller.key.as_ref().and_then(|_| command.scope());
         let caller = caller.within(scope.as_ref());
@@ -55,7 +80,11 @@ impl QueueService for QueueNode {
     async fn query(&self, caller: &RequestContext, query: Query) -> Result<Answer, Error> {
         check::query(&query)?;
         let wait = query.wait();
-        self.watch(query, wait, caller.timeout).await
+        let mut answer = self.watch(query, wait, caller.timeout).await?;
+        if let Answer::BlobStore(view) = &mut answer {
+            view.cluster_id = cluster_of(self)?;
+        }
+        Ok(answer)
     }
 
     async fn renew(&self, caller: &RequestContext, mut renewal: Renewal) -> Result<Renewed, Error> {
@@ -111,6 +140,28 @@ mod tests {
             let caller = RequestContext::default();
             let view = service.query(&caller, Query::Job { job }).await;
             assert_eq!(view.unwrap().job().unwrap().state, State::Cancelled);
+        }
+        node.shutdown().await;
+    }
+
+    #[tokio::test]
+    async fn a_node_permits_deletions_only_below_its_own_cluster() {
+        let node = QueueNode::start(Config::in_memory()).await.unwrap();
+        let (service, caller): (&dyn QueueService, _) = (&node, RequestContext::default());
+        let view = service
+            .query(&caller, Query::BlobStore { names: Vec::new() })
+            .await;
+        let own = view.unwrap().blob_store().unwrap().cluster_id;
+        for (id, folder, is_accepted) in
+            [(&*own, &*own, true), ("0", &own, false), (&own, "0", false)]
+        {
+            let names = vec![format!("quorate/{folder}/jobs/j10000000000000001/2/").into()];
+            let collect = Command::CollectBlobs {
+                cluster_id: id.into(),
+                names,
+                usage: None,
+            };
+            assert_eq!(service.execute(&caller, collect).await.is_ok(), is_accepted);
         }
         node.shutdown().await;
     }

@@ -56,7 +56,10 @@ pub(crate) fn is_idempotent(command: &Command) -> bool {
         // The number prevents a delayed copy from replacing a newer checkpoint.
         Command::Checkpoint { number, .. } => *number > 0,
         // Items are unique by their indexes.
-        Command::CloseSession { .. } | Command::FeedRun { .. } | Command::Emit { .. } => true,
+        Command::CollectBlobs { .. }
+        | Command::CloseSession { .. }
+        | Command::FeedRun { .. }
+        | Command::Emit { .. } => true,
         _ => false,
     }
 }

@@ -7,15 +7,16 @@
 
 use crate::check::within;
 use crate::machine::{
-    Answer, Attempt, AttemptOutcome, BatchId, BatchState, BatchView, Blob, ChildView, Command,
-    Completion, Counts, Dedupe, DedupeUntil, Dependency, DependencyId, EventKind, Failure,
-    Fairness, Handover, Item, ItemPosition, ItemView, JobChange, JobId, JobRules, JobView, Lease,
-    LeaseId, LeaseRequest, Missed, NewJob, NewRun, OnDead, OnDeadDependency, Order, Origin,
-    Overlap, PipelineSpec, PipelineView, Position, Progress, Quarantine, Query, QueueEvent,
-    QueueView, Redrive, Renewal, Renewed, Reply, Resource, Resources, Rule, RunId, RunState,
-    RunView, Schedule, ScheduleView, SessionId, Settings, Settle, Settled, Settlement, Sharing,
-    Speculation, Stage, StageInfo, StageJob, StageKind, StageState, StageView, State, Subject,
-    Tick, Waiting, WorkerJob, WorkerQueue, WorkerState, WorkerView, unexpected_reply,
+    Answer, Attempt, AttemptOutcome, BatchId, BatchState, BatchView, Blob, BlobSettings,
+    BlobStoreView, BlobUsage, ChildView, Command, Completion, Counts, Dedupe, DedupeUntil,
+    Dependency, DependencyId, EventKind, Failure, Fairness, FolderState, Handover, Item,
+    ItemPosition, ItemView, JobChange, JobId, JobRules, JobView, Lease, LeaseId, LeaseRequest,
+    Missed, NewJob, NewRun, OnDead, OnDeadDependency, Order, Origin, Overlap, PipelineSpec,
+    PipelineView, Position, Progress, Quarantine, Query, QueueEvent, QueueView, Redrive, Renewal,
+    Renewed, Reply, Resource, Resources, Rule, RunId, RunState, RunView, Schedule, ScheduleView,
+    SessionId, Settings, Settle, Settled, Settlement, Sharing, Speculation, Stage, StageInfo,
+    StageJob, StageKind, StageState, StageView, State, Subject, Tick, Waiting, WorkerJob,
+    WorkerQueue, WorkerState, WorkerView, unexpected_reply,
 };
 use crate::methods::methods;
 use crate::service::ClusterInfo;
@@ -155,6 +156,12 @@ values! {
         ensure!(routes.len() == len, InvalidArgument, "a route occurs more than once; use each name once");
         Ok(routes)
     };
+    BlobSettings = Option<pb::BlobSettings>, |settings| Some(pb::BlobSettings {
+        keep_ms: Some(settings.keep_ms), interval_ms: Some(settings.interval_ms), quota_bytes: settings.quota_bytes,
+    }), |pb| {
+        let (pb, Self { keep_ms, interval_ms, .. }) = (pb.unwrap_or_default(), Self::default());
+        Ok(Self { keep_ms: pb.keep_ms.unwrap_or(keep_ms), interval_ms: pb.interval_ms.unwrap_or(interval_ms), quota_bytes: pb.quota_bytes })
+    };
     // The priority of a job. If absent, the default applies.
     u8 = Option<u32>, |priority| Some(priority.into()), |pb| {
         let priority = pb.unwrap_or(NewJob::PRIORITY_DEFAULT.into());
@@ -287,6 +294,7 @@ enums! {
     AttemptOutcome = AttemptOutcome { Completed Failed Lost Released Unclaimed Stalled Cancelled }
     OnDead = OnDead { Hold Join Cancel } + Hold
     BatchState = BatchState { Open Running Held Joining Completed Dead Cancelled }
+    FolderState = FolderState { Used Unused Kept Due }
     Order = Order { Fifo Deadline } + Fifo
     Fairness = Fairness { None Weighted } + None
     WorkerState = WorkerState { Active Quarantined Probation }
@@ -323,6 +331,8 @@ macro_rules! messages {
 
 messages! {
     Blob = Blob { uri sha256 size }
+    BlobUsage = BlobUsage { files bytes unused_files unused_bytes deleted_files deleted_bytes }
+    BlobStoreView = BlobStore { cluster_id settings usage states, measured = measured_ms }
     NewJob = NewJob {
         payload payload_is_json inputs priority dedupe_key max_attempts batch labels traceparent rules sharing,
         not_before = not_before_ms
@@ -395,7 +405,7 @@ macro_rules! required {
     )*};
 }
 
-required! { NewJob = NewJob Counts = Counts Progress = ProgressReport Schedule = Schedule PipelineSpec = PipelineSpec Item = Item }
+required! { BlobUsage = BlobUsage NewJob = NewJob Counts = Counts Progress = ProgressReport Schedule = Schedule PipelineSpec = PipelineSpec Item = Item }
 
 /// Declares the conversion of `Settings`, as `protobuf_name = field`. An absent setting gets its default. The settings after
 /// `with` are converted through `Wire`, which also handles their defaults.
@@ -552,6 +562,9 @@ responses! {
         Reply |r| Self::Run(read("run", r.run)?, r.existing);
     Pipeline Answer::Pipeline(view) => (*view).into_pb(), Answer |r| Self::Pipeline(Box::new(Wire::from_pb(r)?));
     Run Answer::Run(view) => (*view).into_pb(), Answer |r| Self::Run(Box::new(Wire::from_pb(r)?));
+    CollectBlobsResponse Reply::Folders(states) => pb::CollectBlobsResponse { states: states.into_pb() },
+        Reply |r| Self::Folders(read("states", r.states)?);
+    BlobStore Answer::BlobStore(view) => (*view).into_pb(), Answer |r| Self::BlobStore(Box::new(Wire::from_pb(r)?));
     Worker Answer::Worker(view) => (*view).into_pb(), Answer |r| Self::Worker(Box::new(Wire::from_pb(r)?));
     Queue Answer::Queue(queue) => (*queue).into_pb(), Answer |r| Self::Queue(Box::new(Wire::from_pb(r)?));
     Job Answer::Job(job) => (*job).into_pb(), Answer |r| Self::Job(Box::new(Wire::from_pb(r)?));

@@ -85,6 +85,9 @@ const ROUTES: &[&str] = &[
     "GET /v1/batches/{batch}/results",
     "PUT /v1/blobs/{name}",
     "GET /v1/blobs/{name}",
+    "GET /v1/blob-store",
+    "PUT /v1/blob-store",
+    "POST /v1/blob-store/gc",
 ];
 
 /// Proves that the OpenAPI document contains exactly the implemented routes, and that each has a handler.

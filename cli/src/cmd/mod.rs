@@ -3,6 +3,7 @@
 mod backup;
 mod batch;
 mod bench;
+mod blobs;
 mod certs;
 mod cluster;
 mod completions;
@@ -45,6 +46,7 @@ pub(crate) enum Command {
     Batch(batch::Batch),
     Schedule(schedule::Schedules),
     Workers(workers::Workers),
+    Blobs(blobs::Blobs),
     Why(why::Diagnosis),
     Election(election::Election),
     Cluster(cluster::Cluster),
@@ -80,6 +82,7 @@ impl Command {
             Self::Completions(completions) => completions.run(),
             Self::Schedule(schedule) => schedule.run(context),
             Self::Workers(workers) => workers.run(context),
+            Self::Blobs(blobs) => blobs.run(context),
             Self::Why(why) => why.run(context),
         }
     }

@@ -2,6 +2,7 @@
 
 mod backup;
 mod batch;
+mod blobs;
 mod cluster;
 mod election;
 mod job;

@@ -1767,6 +1767,81 @@ pub struct ListItemsResponse {
     #[prost(string, tag = "2")]
     pub next_page_token: ::prost::alloc::string::String,
 }
+/// The settings for the files below `quorate/CLUSTER_ID/` in the blob store. Absent fields get their default values.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BlobSettings {
+    /// The time for which a file is kept after its last reference has ended. Default two days.
+    #[prost(uint64, optional, tag = "1")]
+    pub keep_ms: ::core::option::Option<u64>,
+    /// The time between two automatic cleanups; 0 disables them. Default 15 minutes.
+    #[prost(uint64, optional, tag = "2")]
+    pub interval_ms: ::core::option::Option<u64>,
+    /// The usage at which uploads and new attempts are refused; 0 sets no limit.
+    #[prost(uint64, tag = "3")]
+    pub quota_bytes: u64,
+}
+/// The result of a cleanup. Incomplete uploads count as files.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BlobUsage {
+    /// The files that remain.
+    #[prost(uint64, tag = "1")]
+    pub files: u64,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// Those among them that have no reference.
+    #[prost(uint64, tag = "3")]
+    pub unused_files: u64,
+    #[prost(uint64, tag = "4")]
+    pub unused_bytes: u64,
+    #[prost(uint64, tag = "5")]
+    pub deleted_files: u64,
+    #[prost(uint64, tag = "6")]
+    pub deleted_bytes: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetBlobStoreRequest {
+    /// Up to 500 names of files whose states are returned.
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BlobStore {
+    #[prost(string, tag = "1")]
+    pub cluster_id: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub settings: ::core::option::Option<BlobSettings>,
+    /// The result of the last complete cleanup, and its time.
+    #[prost(message, optional, tag = "3")]
+    pub usage: ::core::option::Option<BlobUsage>,
+    #[prost(uint64, optional, tag = "4")]
+    pub measured_ms: ::core::option::Option<u64>,
+    /// One for each name in the request. They do not permit a deletion.
+    #[prost(enumeration = "FolderState", repeated, tag = "5")]
+    pub states: ::prost::alloc::vec::Vec<i32>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfigureBlobsRequest {
+    #[prost(message, optional, tag = "1")]
+    pub settings: ::core::option::Option<BlobSettings>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CollectBlobsRequest {
+    /// The request is rejected by any other cluster.
+    #[prost(string, tag = "1")]
+    pub cluster_id: ::prost::alloc::string::String,
+    /// Up to 500 names of files or folders below `quorate/CLUSTER_ID/`.
+    #[prost(string, repeated, tag = "2")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The result of a complete cleanup, to be recorded.
+    #[prost(message, optional, tag = "3")]
+    pub usage: ::core::option::Option<BlobUsage>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CollectBlobsResponse {
+    /// One for each name. `DUE` permits the deletion for ten minutes, counted from before the request was sent.
+    #[prost(enumeration = "FolderState", repeated, tag = "1")]
+    pub states: ::prost::alloc::vec::Vec<i32>,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Fairness {
@@ -2299,6 +2374,46 @@ impl StageState {
             "STAGE_STATE_HELD" => Some(Self::Held),
             "STAGE_STATE_COMPLETED" => Some(Self::Completed),
             "STAGE_STATE_CANCELLED" => Some(Self::Cancelled),
+            _ => None,
+        }
+    }
+}
+/// The state of the folder of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum FolderState {
+    Unspecified = 0,
+    /// Something can refer to it, or its name is not one that Quorate chooses.
+    Used = 1,
+    /// Nothing refers to it, but its keep time has not started.
+    Unused = 2,
+    /// Its keep time is running.
+    Kept = 3,
+    /// Its keep time has ended.
+    Due = 4,
+}
+impl FolderState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "FOLDER_STATE_UNSPECIFIED",
+            Self::Used => "FOLDER_STATE_USED",
+            Self::Unused => "FOLDER_STATE_UNUSED",
+            Self::Kept => "FOLDER_STATE_KEPT",
+            Self::Due => "FOLDER_STATE_DUE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "FOLDER_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "FOLDER_STATE_USED" => Some(Self::Used),
+            "FOLDER_STATE_UNUSED" => Some(Self::Unused),
+            "FOLDER_STATE_KEPT" => Some(Self::Kept),
+            "FOLDER_STATE_DUE" => Some(Self::Due),
             _ => None,
         }
     }
@@ -3690,6 +3805,75 @@ pub mod queues_client {
                 .insert(GrpcMethod::new("quorate.queue.v1.Queues", "Emit"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the settings and the usage of the files that Quorate stores for this cluster.
+        pub async fn get_blob_store(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetBlobStoreRequest>,
+        ) -> std::result::Result<tonic::Response<super::BlobStore>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/GetBlobStore",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "GetBlobStore"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Replaces these settings.
+        pub async fn configure_blobs(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ConfigureBlobsRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/ConfigureBlobs",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "ConfigureBlobs"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// One step of a cleanup. It starts the keep time of unused files, and permits the deletion of those whose keep time has ended.
+        pub async fn collect_blobs(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CollectBlobsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CollectBlobsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/CollectBlobs",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "CollectBlobs"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -4053,6 +4237,24 @@ pub mod queues_server {
             &self,
             request: tonic::Request<super::EmitRequest>,
         ) -> std::result::Result<tonic::Response<super::CountResponse>, tonic::Status>;
+        /// Returns the settings and the usage of the files that Quorate stores for this cluster.
+        async fn get_blob_store(
+            &self,
+            request: tonic::Request<super::GetBlobStoreRequest>,
+        ) -> std::result::Result<tonic::Response<super::BlobStore>, tonic::Status>;
+        /// Replaces these settings.
+        async fn configure_blobs(
+            &self,
+            request: tonic::Request<super::ConfigureBlobsRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
+        /// One step of a cleanup. It starts the keep time of unused files, and permits the deletion of those whose keep time has ended.
+        async fn collect_blobs(
+            &self,
+            request: tonic::Request<super::CollectBlobsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CollectBlobsResponse>,
+            tonic::Status,
+        >;
     }
     #[derive(Debug)]
     pub struct QueuesServer<T> {
@@ -6617,6 +6819,141 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = EmitSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/GetBlobStore" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetBlobStoreSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::GetBlobStoreRequest>
+                    for GetBlobStoreSvc<T> {
+                        type Response = super::BlobStore;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetBlobStoreRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::get_blob_store(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetBlobStoreSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/ConfigureBlobs" => {
+                    #[allow(non_camel_case_types)]
+                    struct ConfigureBlobsSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::ConfigureBlobsRequest>
+                    for ConfigureBlobsSvc<T> {
+                        type Response = super::Done;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ConfigureBlobsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::configure_blobs(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ConfigureBlobsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/CollectBlobs" => {
+                    #[allow(non_camel_case_types)]
+                    struct CollectBlobsSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::CollectBlobsRequest>
+                    for CollectBlobsSvc<T> {
+                        type Response = super::CollectBlobsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CollectBlobsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::collect_blobs(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CollectBlobsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

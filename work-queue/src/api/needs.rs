@@ -6,7 +6,7 @@
 
 use crate::blobs::{OWN, is_url};
 use crate::machine::{
-    Blob, Command, DependencyId, NewJob, ObjectId, Query, SessionId, Settle, Settlement, Subject,
+    Blob, Command, DependencyId, NewJob, ObjectId, Query, SessionId, Settle, Subject,
 };
 use quorate_core::access::{Role, Scope};
 use quorate_core::types::Name;
@@ -84,6 +84,9 @@ pub(super) fn of_command(command: &Command) -> Need<'_> {
         | Command::CancelRun { pipeline, .. }
         | Command::RetryRun { pipeline, .. } => (Role::Producer, named(pipeline)),
         Command::DeleteQueue { queue } => (Role::Admin, named(queue)),
+        // A short keep time can make backups useless.
+        Command::ConfigureBlobs { .. } => (Role::Admin, ALL),
+        Command::CollectBlobs { .. } => (Role::Operator, ALL),
         // Only the leader sends these.
         Command::ExpireLeases { .. }
         | Command::RevokeLeases { .. }
@@ -124,6 +127,8 @@ pub(super) fn of_parts(command: &Command) -> Vec<Need<'_>> {
         // The state machine only compares the session of these with that of the lease.
         Command::Extend { .. } | Command::Checkpoint { .. } => Vec::new(),
         Command::CancelJob { .. }
+        | Command::ConfigureBlobs { .. }
+        | Command::CollectBlobs { .. }
         | Command::RetryJob { .. }
         | Command::SkipChild { .. }
         | Command::SealBatch { .. }
@@ -157,13 +162,8 @@ pub(super) fn of_session(session: SessionId) -> Option<Need<'static>> {
 
 /// Returns the roles that a settlement needs. The worker of a join job fetches the outputs, and readers fetch the log.
 pub(super) fn of_settlement(settle: &Settle) -> impl Iterator<Item = Need<'_>> {
-    let (outputs, log): (&[Blob], _) = match &settle.settlement {
-        Settlement::Complete(done) => (&done.outputs, done.log.as_deref()),
-        Settlement::Fail(failure) => (&[], failure.log.as_deref()),
-        Settlement::Release => (&[], None),
-    };
     let lease = (Role::Worker, Object::Id(ObjectId::Lease(settle.lease)));
-    std::iter::once(lease).chain(of_references(outputs.iter().chain(log)))
+    std::iter::once(lease).chain(of_references(settle.settlement.blobs()))
 }
 
 fn of_job(job: &NewJob) -> impl Iterator<Item = Need<'_>> {
@@ -237,6 +237,8 @@ pub(super) fn of_query(query: &Query) -> Need<'_> {
         | Query::WaitBatch { batch, .. }
         | Query::BatchResults { batch, .. } => Object::Id(ObjectId::Batch(*batch)),
         Query::Owners { .. } => ALL,
+        // Each client that stores a file needs the quota.
+        Query::BlobStore { .. } => ANY,
         Query::Queues { .. }
         | Query::Batches { .. }
         | Query::Schedules { .. }

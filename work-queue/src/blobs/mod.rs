@@ -265,7 +265,6 @@ impl Blobs {
     }
 
     /// Deletes an entry of a listing.
-    #[expect(dead_code, reason = "for the cleanup")]
     pub(crate) async fn delete(&self, entry: &BlobEntry) -> Result<(), BlobError> {
         self.store.delete(entry).await
     }

@@ -144,6 +144,7 @@ impl QueueStateMachine {
     }
 
     fn count_join(&mut self, queue: QueueId, job: &NewJob, add: bool) {
+        self.folders.count(&job.inputs, add);
         let requires = &job.sharing().requires;
         self.index_mut(queue)
             .lanes

@@ -17,6 +17,7 @@
 mod advance;
 mod backoff;
 mod batch;
+mod blobs;
 pub(crate) mod calendar;
 mod cancel;
 mod check;
@@ -59,6 +60,7 @@ pub mod types;
 mod waiting;
 mod worker;
 
+pub(crate) use blobs::Folder;
 pub use leader_state::QueueLeaderState;
 pub use store::QueueStateMachine;
 pub use types::*;
@@ -93,7 +95,7 @@ impl StateMachine for QueueStateMachine {
 
     fn memory_bytes(&self) -> u64 {
         let rows = self.queues.len() * QUEUE_MEMORY + self.sessions.len() * SESSION_MEMORY;
-        self.memory + self.windows.memory + rows as u64
+        self.memory + self.windows.memory + self.folders.memory() + rows as u64
     }
 
     fn strip_new_work(command: &mut Command) {
@@ -133,6 +135,7 @@ impl StateMachine for QueueStateMachine {
     ) -> Result<Reply, Error> {
         #[cfg(feature = "next-level")]
         self.header.next_level.count(ctx.level);
+        self.folders.check(command.new_blobs())?;
         match command {
             Command::Configure { queue, settings } => self.configure(ctx, &queue, *settings),
             Command::DeleteQueue { queue } => self.delete_queue(ctx, &queue),
@@ -211,6 +214,11 @@ impl StateMachine for QueueStateMachine {
                 first,
                 items,
             } => self.emit(ctx, (lease, session), first, items),
+            Command::ConfigureBlobs { settings } => {
+                self.header.blobs.settings = settings;
+                Ok(Reply::Done)
+            }
+            Command::CollectBlobs { names, usage, .. } => self.collect_blobs(ctx, &names, usage),
             #[cfg(feature = "next-level")]
             Command::Mark { mark } => Ok(Reply::Count(self.header.next_level.mark(mark))),
         }

@@ -327,6 +327,7 @@ impl QueueStateMachine {
     /// Inserts an item. Returns false if there is one with its key, or if its run or stage does not exist.
     pub(super) fn link_item(&mut self, key: ItemKey, item: Item) -> bool {
         self.memory += key.memory(&item);
+        self.folders.count(&item.inputs, true);
         self.mix ^= key.mix(&item);
         let run = self.pipelines.runs.get(&key.run);
         run.is_some_and(|run| key.stage < run.stages.len())
@@ -343,6 +344,7 @@ impl QueueStateMachine {
         let item = self.pipelines.items.remove(key);
         let item = item.expect("an item is looked up before it is removed");
         self.memory -= key.memory(&item);
+        self.folders.count(&item.inputs, false);
         self.mix ^= key.mix(&item);
         item
     }

@@ -50,6 +50,9 @@ impl QueueStateMachine {
         query: Query,
     ) -> Result<Answer, Error> {
         Ok(match query {
+            Query::BlobStore { names } => {
+                Answer::BlobStore(Box::new(self.blob_store_view(&names, now)))
+            }
             Query::Queue { queue } => {
                 let id = self.queue_id(&queue)?;
                 Answer::Queue(Box::new(self.queue_view(id, now)))

@@ -161,6 +161,7 @@ impl QueueStateMachine {
             self.schedule_timers.insert((at, name.clone()));
         }
         self.memory += row.memory();
+        self.folders.count(&row.schedule.job.inputs, true);
         self.schedules.insert(name, row).is_none()
     }
 
@@ -170,6 +171,7 @@ impl QueueStateMachine {
             self.schedule_timers.remove(&(at, name.clone()));
         }
         self.memory -= row.memory();
+        self.folders.count(&row.schedule.job.inputs, false);
         Some(row)
     }
 

@@ -62,6 +62,7 @@ impl QueueStateMachine {
                 rejection.map_or(Ok(()), Err)
             }
             LeaseStatus::Live(id) => {
+                self.folders.check(settlement.blobs())?;
                 if let Settlement::Complete(done) = &settlement
                     && let Some(error) = self.invalid_handover(self.job(id), done)
                 {

@@ -6,6 +6,7 @@
 //! **Format rule**: new records and enum variants are added only at the end. To change the fields of a row, add a new record, and
 //! keep the old one readable.
 
+use super::blobs::{Folder, FolderRow};
 use super::dedupe::WindowKey;
 use super::dependency::Resolution;
 use super::history::History;
@@ -42,6 +43,7 @@ enum Record<'a> {
     Version((Name, u64), Cow<'a, Version>),
     Run(RunId, Cow<'a, RunRow>),
     Item(ItemKey, Cow<'a, Item>),
+    Folder(Folder, Cow<'a, FolderRow>),
 }
 
 impl QueueStateMachine {
@@ -59,6 +61,7 @@ impl QueueStateMachine {
         self.pipelines.versions.snapshot_begin();
         self.pipelines.runs.snapshot_begin();
         self.pipelines.items.snapshot_begin();
+        self.folders.rows.snapshot_begin();
         self.snapshot = Some((self.header, self.fold()));
     }
 
@@ -89,7 +92,8 @@ impl QueueStateMachine {
             && rows!(batches, Batch)
             && rows!(windows.rows, Window)
             && rows!(resolutions, Resolution)
-            && rows!(schedules, Schedule);
+            && rows!(schedules, Schedule)
+            && rows!(folders.rows, Folder);
         (!out.is_empty()).then_some(out)
     }
 
@@ -115,6 +119,7 @@ impl QueueStateMachine {
                 Record::Version(key, row) => self.link_version(key, row.into_owned()),
                 Record::Run(id, row) => self.link_run(id, row.into_owned()),
                 Record::Item(key, row) => self.link_item(key, row.into_owned()),
+                Record::Folder(folder, row) => self.folders.link(folder, *row),
             };
             if !is_valid {
                 return Err(malformed("a row contradicts the rows before it"));
@@ -156,6 +161,8 @@ impl QueueStateMachine {
             self.turns.len() as u64,
             self.workers.len() as u64,
             self.alarms.len() as u64,
+            self.folders.rows.len() as u64,
+            self.folders.references.len() as u64,
             self.pipelines.versions.len() as u64,
             self.pipelines.runs.len() as u64,
             self.pipelines.items.len() as u64,

@@ -8,6 +8,7 @@
 //! batch needs it, and its retention then starts.
 
 use super::advance::Alarm;
+use super::blobs::{BlobsHeader, Folders};
 use super::dedupe::Windows;
 use super::dependency::{self, Resolution};
 use super::history::History;
@@ -77,6 +78,7 @@ pub(super) struct Header {
     pub(super) queue_last: u32,
     /// The number of the last change of a job, see `history`.
     pub(super) revision: u64,
+    pub(super) blobs: BlobsHeader,
     #[cfg(feature = "next-level")]
     pub(super) next_level: quorate_core::next_level::Row,
 }
@@ -108,6 +110,7 @@ pub struct QueueStateMachine {
     pub(super) turns: Table<(QueueId, Flow), Turn>,
     pub(super) workers: Table<Arc<str>, Worker>,
     pub(super) pipelines: Pipelines,
+    pub(super) folders: Folders,
 
     // Data derived from the above.
     pub(super) names: BTreeMap<Name, QueueId>,
@@ -311,6 +314,7 @@ impl QueueStateMachine {
         for tried in job.run.iter().flat_map(|run| &run.tried) {
             self.leases.insert(tried.lease, id);
         }
+        self.folders.count(job.blobs(), true);
         let place = job.batch();
         self.jobs.insert(id, job);
         place.is_none_or(|place| self.add_child(place, id).is_none())
@@ -323,7 +327,9 @@ impl QueueStateMachine {
             .get_mut(&id)
             .expect("a job is looked up before it is changed");
         let (before, in_run) = (IndexedFields::of(id, job), job.run_key(id));
+        self.folders.count(job.blobs(), false);
         edit(job);
+        self.folders.count(job.blobs(), true);
         let queue = job.queue;
         if job.waits() && !before.state.is_waiting() {
             let epoch = self.queues.get(&queue).is_some_and(|queue| queue.epoch);
@@ -398,6 +404,7 @@ impl QueueStateMachine {
             job.grants().next().is_none(),
             "a leased job is not removed: {id}"
         );
+        self.folders.count(job.blobs(), false);
         let fields = IndexedFields::of(id, &job);
         self.reindex(job.queue, keyed(&job), Some(fields), None);
         for tried in job.run.iter().flat_map(|run| &run.tried) {

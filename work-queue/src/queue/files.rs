@@ -3,7 +3,7 @@
 use super::Queue;
 use super::large::failed;
 use crate::blobs::{BlobError, Blobs, Listing, OWN, Source};
-use crate::machine::Blob;
+use crate::machine::{Answer, Blob, BlobStoreView, FolderState, Query};
 use futures::TryStreamExt as _;
 use quorate_core::error::Error;
 use std::path::Path;
@@ -30,18 +30,26 @@ impl From<Blobs> for Files {
     }
 }
 
+/// Fails if the cluster may store no further files.
+pub(crate) fn check_quota(view: &BlobStoreView) -> Result<(), Error> {
+    ensure!(
+        !view.is_full(),
+        OverQuota,
+        "the files of this cluster have {} bytes, and their quota is {}; wait for the cleanup, or raise the quota with `quorate blobs configure`",
+        view.usage.bytes,
+        view.settings.quota_bytes
+    );
+    Ok(())
+}
+
 impl Queue {
     /// Copies a file to the store of [`Queue::blobs`], and returns the reference for [`JobBuilder::input`](crate::JobBuilder::input).
     /// If the store already has a copy with the same name and content, that one is used. An interrupted upload to S3 continues.
+    /// The cleanup deletes the copy when no job has referred to it for the [keep time](crate::BlobSettings).
     pub async fn upload(&self, file: &Path) -> Result<Blob, Error> {
-        let Some(files) = &self.files else {
-            bail!(
-                InvalidArgument,
-                "there is no blob store for the file; set one with Queue::blobs"
-            );
-        };
+        let blobs = self.required_blobs()?;
         let name = file.file_name().unwrap_or_default().to_string_lossy();
-        let stored = self.store_shared(&files.blobs, "submitted", &name, || Source::open(file));
+        let stored = self.store_shared(blobs, "submitted", &name, || Source::open(file));
         stored.await.map_err(|error| failed(&error))
     }
 
@@ -78,6 +86,19 @@ impl Queue {
             if copy.is_none_or(|(_, found)| found != name) {
                 continue;
             }
+            // A reference to a copy that the cleanup is about to delete would be rejected.
+            let names = vec![entry.name.as_str().into()];
+            let view = self
+                .query(Query::BlobStore { names })
+                .await
+                .and_then(Answer::blob_store);
+            if view
+                .map_err(BlobError::Request)?
+                .states
+                .contains(&FolderState::Due)
+            {
+                continue;
+            }
             if entry.upload.is_some() {
                 uri = entry.name;
                 break;
@@ -90,7 +111,7 @@ impl Queue {
         blobs.write(&uri, open()?.expecting(blob)).await
     }
 
-    /// Returns the folder for new files of this cluster, `quorate/CLUSTER_ID`.
+    /// Returns the folder for new files of this cluster, `quorate/CLUSTER_ID`. Fails if the quota is reached.
     pub(crate) async fn blob_folder(&self) -> Result<Arc<str>, Error> {
         let cache = || {
             Some(
@@ -105,20 +126,19 @@ impl Queue {
         if let Some((_, folder)) = cached.filter(|(at, _)| at.elapsed() < FOLDER_VALID) {
             return Ok(folder);
         }
-        // An embedded replica knows the ID once it can answer a query.
-        if self.service.cluster().await?.cluster_id.is_empty() {
-            self.query(crate::machine::Query::Queues {
-                after: None,
-                limit: 1,
-            })
-            .await?;
-        }
-        let id = self.service.cluster().await?.cluster_id;
-        let folder: Arc<str> = format!("{OWN}{id}").into();
+        let view = self.blob_store().await?;
+        check_quota(&view)?;
+        let folder: Arc<str> = format!("{OWN}{}", view.cluster_id).into();
         if let Some(mut cache) = cache() {
             *cache = Some((Instant::now(), Arc::clone(&folder)));
         }
         Ok(folder)
+    }
+
+    /// Returns the blob store, or fails if there is none.
+    pub(super) fn required_blobs(&self) -> Result<&Blobs, Error> {
+        let missing = || Error::invalid("there is no blob store; set one with Queue::blobs");
+        Ok(&self.files.as_ref().ok_or_else(missing)?.blobs)
     }
 
     /// Whether the blob store is down. Workers then request no jobs.

@@ -3,8 +3,9 @@
 
 mod admin;
 mod batch;
+pub(crate) mod cleanup;
 mod events;
-mod files;
+pub(crate) mod files;
 mod jobs;
 mod large;
 mod pipelines;

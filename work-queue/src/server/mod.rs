@@ -3,6 +3,7 @@
 //! All roles share [`compose`] and differ in their service: `replica` runs a voting node in this process, and `sidecar` forwards
 //! requests to a remote cluster.
 
+mod cleanup;
 mod replica;
 mod sidecar;
 
@@ -51,9 +52,7 @@ pub fn compose(
     status: watch::Receiver<ClusterInfo>,
     stop: BoxFuture<'static, ()>,
 ) -> Result<StartedService, Failure> {
-    let blobs = starting.settings.blobs.as_ref();
-    let blobs = blobs.map(|url| Blobs::open(&url.0)).transpose();
-    let blobs = blobs.map_err(|error| Failure::config(format!("QUORATE_BLOBS: {error}")))?;
+    let blobs = open_blobs(starting)?;
     let api = Api::new(service, role, VERSION, starting.drain.clone())
         .with_blobs(blobs.map(BlobStore::from));
     Ok(StartedService {
@@ -62,4 +61,10 @@ pub fn compose(
         status,
         stop,
     })
+}
+
+fn open_blobs(starting: &StartContext) -> Result<Option<Blobs>, Failure> {
+    let blobs = starting.settings.blobs.as_ref();
+    let blobs = blobs.map(|url| Blobs::open(&url.0)).transpose();
+    blobs.map_err(|error| Failure::config(format!("QUORATE_BLOBS: {error}")))
 }

@@ -1,6 +1,6 @@
 //! The `serve` role: a voting replica with its API.
 
-use super::compose;
+use super::{cleanup, compose, open_blobs};
 use crate::node::QueueNode;
 use quorate_core::runtime::{Failure, StartContext, StartedService};
 use std::path::PathBuf;
@@ -36,5 +36,9 @@ async fn start(
         Box::pin(async move { node.shutdown().await })
     };
     let service = compose(Arc::new(node.clone()), role, &starting, status, stop)?;
+    if let Some(blobs) = open_blobs(&starting)? {
+        let cleanup = cleanup::run(node.clone(), blobs);
+        tokio::spawn(starting.drain.clone().run_until_cancelled_owned(cleanup));
+    }
     Ok(service.with_cluster(node))
 }

@@ -412,6 +412,11 @@ impl QueueService for FakeQueue {
 
     async fn query(&self, _caller: &RequestContext, query: Query) -> Result<Answer, Error> {
         match query {
+            Query::BlobStore { .. } => {
+                let mut view = quorate_work_queue::BlobStoreView::default();
+                view.cluster_id = "c".into();
+                Ok(Answer::BlobStore(Box::new(view)))
+            }
             Query::BatchResults { from, .. } => {
                 // A page has two items, so that the tests cover paging.
                 let all = self.lock().children.clone();
@@ -466,7 +471,6 @@ impl QueueService for FakeQueue {
 
     async fn cluster(&self) -> Result<ClusterInfo, Error> {
         Ok(ClusterInfo {
-            cluster_id: "c".into(),
             node_id: self.node,
             leader: self.lock().leader,
             ..ClusterInfo::default()

@@ -1,6 +1,7 @@
 //! Tests of the blob store with real processes and a real S3 server.
 
 pub(crate) mod bucket;
+mod cleanup;
 mod s3;
 
 use crate::support::{Dev, quorate};

@@ -23,6 +23,7 @@ const OPEN: &[&str] = &[
 const FOR_ANY_NAME: &[&str] = &[
     "GET /v1/queues",
     "GET /v1/batches",
+    "GET /v1/blob-store",
     "GET /v1/schedules",
     "GET /v1/pipelines",
     "GET /v1/workers",
@@ -34,6 +35,7 @@ const FOR_ANY_NAME: &[&str] = &[
     "Queues/ListPipelines",
     "Queues/ListWorkers",
     "Queues/GetWorker",
+    "Queues/GetBlobStore",
     "Queues/Heartbeat",
     "Queues/CloseSession",
     "Queues/OpenStream",

@@ -5,8 +5,10 @@
 //! The replicated state contains only names relative to the store, so that the store can move.
 
 use crate::api::Api;
-use crate::blobs::{BlobError, Blobs, Content, Source};
-use crate::machine::{Answer, Blob, Command, JobView, Settle, Settlement};
+use crate::blobs::{BlobError, Blobs, Content, OWN, Source};
+use crate::machine::{Answer, Blob, BlobUsage, Command, JobView, Query, Settle, Settlement};
+use crate::queue::{cleanup, files::check_quota};
+use crate::service::RequestContext;
 use axum::body::{Body, BodyDataStream};
 use axum::extract::{Request, State};
 use axum::response::Response;
@@ -111,6 +113,15 @@ fn store(api: &Api) -> Result<&BlobStore, Error> {
     })
 }
 
+/// Runs a cleanup with the store of this container.
+pub(super) async fn collect(
+    api: &Api,
+    caller: &RequestContext,
+    dry_run: bool,
+) -> Result<BlobUsage, Error> {
+    cleanup::collect(&*api.service, caller, &store(api)?.blobs, dry_run).await
+}
+
 /// The name of a blob, for the OpenAPI document. See [`check_name`].
 #[derive(utoipa::ToSchema)]
 #[schema(
@@ -180,6 +191,10 @@ pub(super) async fn put(
     let store = store(&api)?;
     check_name(&name)?;
     api.authorized.check_upload(&caller, &name).await?;
+    if name.starts_with(OWN) {
+        let query = Query::BlobStore { names: Vec::new() };
+        check_quota(&api.service.query(&caller, query).await?.blob_store()?)?;
+    }
     let announced = request.headers().get(CONTENT_LENGTH);
     let announced = announced.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
     if announced.is_some_and(|size| size > BLOB_BYTES_MAX) {

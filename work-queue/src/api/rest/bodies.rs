@@ -285,6 +285,13 @@ bodies! {
         #[serde(default)] page_token: String,
     }
 
+    /// The options of a cleanup.
+    #[derive(Default)]
+    Collect {
+        /// Only counts the files.
+        #[serde(default)] dry_run: bool,
+    }
+
     /// The definition of a schedule.
     #[schema(as = NewSchedule)]
     ScheduleIn {

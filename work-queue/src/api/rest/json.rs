@@ -3,10 +3,10 @@
 use super::bodies::JobIn;
 use super::instant::Instant;
 use crate::machine::{
-    AttemptOutcome, BatchId, BatchState, BatchView, Blob, ChildView, Counts, EventKind, ItemView,
-    JobId, JobView, LeaseId, Missed, OnDead, Overlap, PipelineView, Position, Progress, QueueEvent,
-    QueueView, ResourcesIn, Rule, RunId, RunState, RunView, ScheduleView, Settings, Stage,
-    StageInfo, StageView, State, WorkerState, WorkerView,
+    AttemptOutcome, BatchId, BatchState, BatchView, Blob, BlobSettings, BlobStoreView, BlobUsage,
+    ChildView, Counts, EventKind, ItemView, JobId, JobView, LeaseId, Missed, OnDead, Overlap,
+    PipelineView, Position, Progress, QueueEvent, QueueView, ResourcesIn, Rule, RunId, RunState,
+    RunView, ScheduleView, Settings, Stage, StageInfo, StageView, State, WorkerState, WorkerView,
 };
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -82,6 +82,19 @@ macro_rules! shows {
 }
 
 shows! {
+    /// The settings and the usage of the files that Quorate stores for this cluster.
+    pub BlobStatus of BlobStoreView: |view| {
+        /// The folder of these files in the blob store.
+        folder: String = format!("quorate/{}/", view.cluster_id),
+        settings: BlobSettings,
+        /// Whether the usage has reached the quota.
+        full: bool = view.is_full(),
+        /// The result of the last complete cleanup.
+        usage: Option<BlobUsage> = view.measured.map(|_| view.usage),
+        /// The end of that cleanup.
+        measured: Option<Instant> = view.measured.map(Instant),
+    }
+
     /// A queue with its settings and counts.
     pub Queue of QueueView: |queue| {
         name: Name,

@@ -14,8 +14,8 @@ mod routes;
 
 pub use blobs::BlobStore;
 pub use json::{
-    Attempt, Batch, BatchResult, Event, Job, Pipeline, Queue, Run, RunItem, Schedule, Waiting,
-    Worker,
+    Attempt, Batch, BatchResult, BlobStatus, Event, Job, Pipeline, Queue, Run, RunItem, Schedule,
+    Waiting, Worker,
 };
 
 use super::Api;

@@ -3,16 +3,16 @@
 use super::bodies::*;
 use super::call::{Received, Shown};
 use super::json::{
-    Batch, BatchResult, Count, Emitted, Enqueued, Job, Kept, Page, Pipeline, Queue, Redriven,
-    Renewed, Run, RunItem, Scaling, Schedule, Worker,
+    Batch, BatchResult, BlobStatus, Count, Emitted, Enqueued, Job, Kept, Page, Pipeline, Queue,
+    Redriven, Renewed, Run, RunItem, Scaling, Schedule, Worker,
 };
 use super::leases::{Leased, SettledMany, kept};
 use super::pipelines::{Definition, items};
 use crate::api::Api;
 use crate::check::{range, within};
 use crate::machine::{
-    Answer, BatchId, Command, JobId, LeaseId, PipelineSpec, Query, Renewal, Reply, RunId, Settings,
-    limits,
+    Answer, BatchId, BlobSettings, BlobUsage, Command, JobId, LeaseId, PipelineSpec, Query,
+    Renewal, Reply, RunId, Settings, limits,
 };
 use axum::Router;
 use axum::routing::MethodRouter;
@@ -278,6 +278,17 @@ routes! {
         /// Passes items of a running job to the next stages. Its result is then not an item.
         post "/v1/leases/{lease}/emit" emit (lease: LeaseId) {body: Json<Emit>} -> 200 Emitted: |call|
             call.reply(Command::Emit { lease, session: body.session, first: body.first, items: items(body.items)? }, Reply::count).await;
+    }
+    "blobs" {
+        /// Returns the keep time, the quota and the usage of the files that Quorate stores for this cluster.
+        get "/v1/blob-store" get_blob_store -> 200 BlobStatus: |call|
+            call.show(Query::BlobStore { names: Vec::new() }, Answer::blob_store).await;
+        /// Replaces the keep time, the quota and the interval of the cleanup.
+        put "/v1/blob-store" configure_blobs {settings: Json<BlobSettings>} -> 200 BlobStatus: |call|
+            call.change(Command::ConfigureBlobs { settings }, Query::BlobStore { names: Vec::new() }, Answer::blob_store).await;
+        /// Deletes the files to which nothing has referred for the keep time, and measures the usage.
+        post "/v1/blob-store/gc" collect_blobs {body: Json<Collect>} -> 200 BlobUsage: |call|
+            super::blobs::collect(&call.api, &call.caller, body.dry_run).await.map(Shown::from);
     }
     "schedules" {
         /// Lists schedules by name.

@@ -283,6 +283,29 @@ fn commands() -> Vec<(&'static str, Command)> {
     ]
 }
 
+fn collect_blobs() -> Command {
+    let shared = format!("values/{0}{0}/{0}/", "1".repeat(32));
+    let folders = [
+        "jobs/j10000000000000001/2/",
+        "jobs/j10000000000000001/2.checkpoint/",
+        &shared,
+    ];
+    Command::CollectBlobs {
+        cluster_id: text("c"),
+        names: folders
+            .map(|folder| text(&format!("quorate/c/{folder}")))
+            .into(),
+        usage: Some(BlobUsage {
+            files: 1,
+            bytes: 2,
+            unused_files: 3,
+            unused_bytes: 4,
+            deleted_files: 5,
+            deleted_bytes: 6,
+        }),
+    }
+}
+
 fn replies() -> Vec<(&'static str, Reply)> {
     let lease = Lease {
         id: LeaseId(300),
@@ -402,6 +425,7 @@ fn inhabited() -> Rig {
     (sharing.concurrency_key, sharing.fairness_key) = (Some(text("c")), Some(text("f")));
     rig.enqueue(vec![keyed.clone(), keyed]);
     rig.lease(None, 9);
+    rig.run(collect_blobs()).unwrap();
     rig
 }
 
@@ -411,6 +435,20 @@ fn commands_replies_and_snapshots_have_the_encoding_of_the_first_release() {
     for (title, command) in commands() {
         line(&mut out, &format!("command {title}"), &command);
     }
+    let settings = BlobSettings::default();
+    line(
+        &mut out,
+        "command configure_blobs",
+        &Command::ConfigureBlobs { settings },
+    );
+    line(&mut out, "command collect_blobs", &collect_blobs());
+    let states = [
+        FolderState::Used,
+        FolderState::Unused,
+        FolderState::Kept,
+        FolderState::Due,
+    ];
+    line(&mut out, "reply folders", &Reply::Folders(states.into()));
     for (title, reply) in replies() {
         line(&mut out, &format!("reply {title}"), &reply);
     }

@@ -6,6 +6,7 @@
 )]
 
 mod batches;
+mod blobs;
 mod control;
 mod events;
 mod golden;

@@ -3,6 +3,7 @@
 //! To *settle* a lease is to end it by completing, failing or releasing its job. A job is *final* when it is completed, dead or
 //! cancelled. A *child* is a job of a batch.
 
+use super::blobs::{BlobSettings, BlobUsage};
 use super::ids::{BatchId, JobId, LeaseId, RunId, SessionId};
 use super::job::{Blob, NewJob, OnDead, Settings, blobs_bytes};
 use super::pipeline::PipelineSpec;
@@ -291,6 +292,15 @@ pub enum Command {
         first: u32,
         items: Vec<Item>,
     },
+    /// Replaces the settings for the files of the cluster.
+    ConfigureBlobs { settings: BlobSettings },
+    /// Starts the keep time of the unused folders among `names`, and marks those as deleted whose keep time has ended. Records
+    /// `usage` as the result of a complete cleanup. The node checks that `cluster_id` is its own.
+    CollectBlobs {
+        cluster_id: Arc<str>,
+        names: Vec<Arc<str>>,
+        usage: Option<BlobUsage>,
+    },
     /// Stores a number and returns the previous one.
     #[cfg(feature = "next-level")]
     Mark {
@@ -350,6 +360,7 @@ impl Command {
             | Self::QuarantineWorker { .. }
             | Self::OpenSession { .. } => Growth::Continues,
             Self::Settle { settle, .. } if settle.is_empty() => Growth::Continues,
+            Self::CollectBlobs { names, .. } if !names.is_empty() => Growth::Continues,
             Self::Settle { .. } => Growth::Completes,
             Self::DeleteQueue { .. }
             | Self::Pause { .. }
@@ -372,13 +383,15 @@ impl Command {
             | Self::CancelRun { .. }
             | Self::RetryRun { .. }
             | Self::ReleaseWorker { .. }
+            | Self::ConfigureBlobs { .. }
+            | Self::CollectBlobs { .. }
             | Self::Evict { .. } => Growth::Removes,
             #[cfg(feature = "next-level")]
             Self::Mark { .. } => Growth::Removes,
         }
     }
 
-    /// Returns the queue, ID or schedule that the command names. The commands that only the leader sends have no target.
+    /// Returns the queue, ID or schedule that the command names. Those of the leader, and those for the whole cluster, have no target.
     fn target(&self) -> Option<Target<'_>> {
         Some(match self {
             Self::Configure { queue, .. }
@@ -417,6 +430,8 @@ impl Command {
             | Self::RevokeLeases { .. }
             | Self::ForgetSessions { .. }
             | Self::Evict { .. }
+            | Self::ConfigureBlobs { .. }
+            | Self::CollectBlobs { .. }
             | Self::Tick { .. } => return None,
             #[cfg(feature = "next-level")]
             Self::Mark { .. } => return None,

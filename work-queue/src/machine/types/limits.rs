@@ -104,3 +104,6 @@ pub const SHARDS_MAX: u32 = 256;
 pub const GROUP_MAX: u32 = 1_000;
 /// How long a final run is stored if its pipeline does not set `retention_ms`.
 pub const RUN_RETENTION_MS: u64 = 86_400_000;
+
+/// Maximum number of names in one request of a cleanup. Even the longest ones then fit into a log entry.
+pub const BLOB_NAMES_MAX: usize = 500;

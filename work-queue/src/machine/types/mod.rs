@@ -8,6 +8,7 @@
     reason = "fields of enum variants say what they are by name and type; variants and structs are documented"
 )]
 
+mod blobs;
 mod command;
 mod event;
 mod history;
@@ -28,6 +29,7 @@ mod sharing;
 mod view;
 mod worker;
 
+pub use blobs::*;
 pub use command::*;
 pub use event::*;
 pub use history::*;

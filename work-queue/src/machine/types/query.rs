@@ -1,5 +1,6 @@
 //! Queries and their responses.
 
+use super::blobs::BlobStoreView;
 use super::history::{QueueEvent, Subject};
 use super::ids::{BatchId, JobId, ObjectId, Position, RunId};
 use super::pipeline::PipelineView;
@@ -96,6 +97,8 @@ pub enum Query {
         from: Option<ItemPosition>,
         limit: u32,
     },
+    /// The settings and the usage of the files of the cluster, and the states of the folders of these files.
+    BlobStore { names: Vec<Arc<str>> },
 }
 
 impl Query {
@@ -192,4 +195,6 @@ pub enum Answer {
     Runs(Vec<RunView>, Option<RunId>),
     /// A page, and the `from` value of the next page.
     Items(Vec<ItemView>, Option<ItemPosition>),
+    /// The files of the cluster.
+    BlobStore(Box<BlobStoreView>),
 }

@@ -1,5 +1,6 @@
 //! Replies to commands.
 
+use super::blobs::{BlobStoreView, FolderState};
 use super::history::QueueEvent;
 use super::ids::{BatchId, JobId, LeaseId, Position, RunId, SessionId};
 use super::job::Blob;
@@ -74,6 +75,8 @@ pub enum Reply {
     Redriven(u64, Option<JobId>),
     /// Run ID. The flag is true if a run with the same key already existed.
     Run(RunId, bool),
+    /// The state of the folder of each name in a step of a cleanup.
+    Folders(Vec<FolderState>),
 }
 
 /// Returns the error for a response whose type does not match its request.
@@ -111,6 +114,7 @@ contents! {
         session: SessionId = Self::Session(session) => session;
         batch: (BatchId, bool) = Self::Batch(batch, existing) => (batch, existing);
         run: (RunId, bool) = Self::Run(run, existing) => (run, existing);
+        folders: Vec<FolderState> = Self::Folders(states) => states;
         count: u64 = Self::Count(count) => count;
         redriven: (u64, Option<JobId>) = Self::Redriven(count, next) => (count, next);
         kept: (bool, u64) = Self::LeaseUpdated { cancel_requested, lease_ms } => (cancel_requested, lease_ms);
@@ -133,6 +137,7 @@ contents! {
         run: RunView = Self::Run(run) => *run;
         runs: (Vec<RunView>, Option<RunId>) = Self::Runs(runs, next) => (runs, next);
         items: (Vec<ItemView>, Option<ItemPosition>) = Self::Items(items, next) => (items, next);
+        blob_store: BlobStoreView = Self::BlobStore(view) => *view;
         owners: Vec<Option<Arc<str>>> = Self::Owners(owners) => owners;
     }
 }

@@ -1,0 +1,95 @@
+//! `quorate blobs`: the usage, the settings and the cleanup of files.
+
+use crate::context::Context;
+use crate::errors::{Failure, Outcome};
+use crate::{connect, parse};
+use clap::{ArgGroup, Args, Subcommand};
+use quorate_core::error::Error;
+use quorate_core::runtime::settings::ClientFlags;
+use quorate_core::runtime::{Pattern, Settings};
+
+/// Show the usage of the blob store, set its quota, and delete unused files
+#[derive(Debug, Args)]
+pub(crate) struct Blobs {
+    #[command(subcommand)]
+    command: Command,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Show the settings, and the usage that the last cleanup has measured
+    #[command(after_help = "Example:\n  quorate blobs usage")]
+    Usage,
+    /// Change settings for the whole cluster; the others stay as they are
+    #[command(after_help = "Example:\n  quorate blobs configure --keep 7d --quota 500GiB")]
+    #[command(group(ArgGroup::new("change").required(true).multiple(true)))]
+    Configure {
+        /// Time for which a file is kept after its last reference; it must exceed the age of the oldest backup
+        #[arg(long, value_name = "TIME", group = "change", value_parser = parse::millis)]
+        keep: Option<u64>,
+        /// Time between two automatic cleanups, or off
+        #[arg(long, value_name = "TIME", group = "change", value_parser = |text: &str| or_zero(text, parse::millis))]
+        interval: Option<u64>,
+        /// Usage at which uploads and new attempts are refused, or off
+        #[arg(long, value_name = "BYTES", group = "change", value_parser = |text: &str| or_zero(text, parse::bytes))]
+        quota: Option<u64>,
+    },
+    /// Delete the files of this cluster to which nothing has referred for the keep time
+    #[command(after_help = "Example:
+  quorate blobs gc --blobs s3://films/queue --dry-run
+
+Only files below quorate/CLUSTER_ID/ are deleted. The keep time of a file starts when a cleanup finds it unused.")]
+    Gc {
+        /// Only count the files
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+/// Parses a value, or `off` as 0.
+fn or_zero(text: &str, parse: fn(&str) -> Result<u64, String>) -> Result<u64, String> {
+    if text == "off" { Ok(0) } else { parse(text) }
+}
+
+impl Blobs {
+    pub(crate) fn run(self, context: Context) -> Outcome {
+        let settings = Settings::load(Pattern::WorkQueue, &self.client.values)?;
+        let output = context.output;
+        context.block_on(async {
+            let client = connect::queue_of(&settings)?;
+            match self.command {
+                Command::Usage => output.print(&client.blob_store().await?),
+                Command::Configure {
+                    keep,
+                    interval,
+                    quota,
+                } => {
+                    let mut settings = client.blob_store().await?.settings;
+                    settings.keep_ms = keep.unwrap_or(settings.keep_ms);
+                    settings.interval_ms = interval.unwrap_or(settings.interval_ms);
+                    settings.quota_bytes = quota.unwrap_or(settings.quota_bytes);
+                    client.configure_blobs(settings).await?;
+                    output.print(&client.blob_store().await.map_err(Error::after_execution)?)
+                }
+                Command::Gc { dry_run } => {
+                    let missing = || {
+                        Failure::config(
+                            "set --blobs (QUORATE_BLOBS) to the blob store of the workers",
+                        )
+                    };
+                    let store = quorate_work_queue::Blobs::open_existing(
+                        &settings.blobs.as_ref().ok_or_else(missing)?.0,
+                    );
+                    let store = store.map_err(|error| Failure::config(error.to_string()))?;
+                    let usage = client.blobs(store).collect_blobs(dry_run).await?;
+                    if dry_run {
+                        output.note("This was a dry run, so nothing was deleted.");
+                    }
+                    output.print(&usage)
+                }
+            }
+        })
+    }
+}

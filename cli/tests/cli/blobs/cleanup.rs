@@ -1,0 +1,221 @@
+//! The cleanup of files, and their quota.
+
+use super::bucket::{Bucket, Fault};
+use super::{Site, content, until};
+use crate::support::text;
+use futures::TryStreamExt as _;
+use quorate_work_queue::Blobs;
+use serde_json::{Value, json};
+
+fn names(blobs: &Blobs) -> Vec<String> {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let names = blobs.list("").map_ok(|entry| entry.name).try_collect();
+    let mut names: Vec<String> = runtime.block_on(names).unwrap();
+    names.retain(|name| name != "quorate/probe");
+    names.sort();
+    names
+}
+
+fn folder(site: &Site) -> String {
+    site.dev.get("/v1/blob-store")["folder"]
+        .as_str()
+        .unwrap()
+        .to_owned()
+}
+
+/// Follows the files of a job with a lost attempt and a checkpoint, and of a cancelled batch, until all are deleted.
+fn only_unused_files_of_the_cluster_are_deleted(site: &Site, open: impl Fn() -> Blobs) {
+    let put = |name: &str| {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        runtime.block_on(open().put(name, "x".into())).unwrap();
+    };
+    let gc = |args: &[&str]| site.json(&[&["blobs", "gc"], args].concat());
+    site.json(&["blobs", "configure", "--interval", "off"]);
+    assert!(
+        site.http(
+            "PUT /v1/queues/q",
+            br#"{"backoff":{"initial_ms":1,"max_ms":1}}"#
+        )
+        .0 < 300
+    );
+    std::fs::write(site.dev.path("film"), content(100_000, 0)).unwrap();
+    let id = site.submit(&["q", "--glob", "film"]);
+    std::fs::write(site.dev.path("other"), "other").unwrap();
+    let batch = site.json(&["submit", "idle", "--glob", "other", "--batch"])["batch"].take();
+
+    // The first attempt uploads an output and then loses its lease.
+    let (_, leased) = site.http(
+        "POST /v1/queues/q/leases",
+        br#"{"worker":"w","lease_ms":600000}"#,
+    );
+    let lease = serde_json::from_slice::<Value>(&leased).unwrap()["leases"][0].take();
+    let own = folder(site);
+    let lost = format!("{own}jobs/{id}/{}/out", lease["fencing_token"]);
+    assert_eq!(site.http(&format!("PUT /v1/blobs/{lost}"), b"lost").0, 201);
+    let mut foreign = vec![
+        "in/mine".to_owned(),
+        format!("{own}notes"),
+        lost.replace(&own, "quorate/0/"),
+    ];
+    foreign.iter().for_each(|name| put(name));
+    foreign.sort();
+    site.json(&["blobs", "configure", "--keep", "0s"]);
+    assert_eq!(gc(&[])["deleted_files"], 0, "the attempt is live");
+    site.json(&["blobs", "configure", "--keep", "1h"]);
+    let lease = lease["id"].as_str().or(lease["lease_id"].as_str()).unwrap();
+    assert!(
+        site.http(&format!("POST /v1/leases/{lease}/release"), b"{}")
+            .0
+            < 300
+    );
+    let worker = site.worker(
+        "q",
+        r#"[ $WORK_ATTEMPT = 2 ] && cp "$WORK_INPUT_DIR"/* "$WORK_CHECKPOINT_DIR" && exit 1
+           cp "$WORK_CHECKPOINT_DIR"/* "$WORK_OUTPUT_DIR"; echo done"#,
+    );
+    let job = site.completed(&id);
+    drop(worker);
+
+    // The lost output and the checkpoint are unused.
+    let before = names(&open());
+    let usage = json!({"files": 7, "bytes": 300_015, "unused_files": 2, "unused_bytes": 100_004, "deleted_files": 0, "deleted_bytes": 0});
+    assert_eq!(gc(&[]), usage);
+    assert_eq!(site.json(&["blobs", "usage"])["usage"], usage);
+    site.json(&["blobs", "configure", "--keep", "1ms"]);
+    assert_eq!(gc(&["--dry-run"])["deleted_files"], 2);
+    assert_eq!(names(&open()), before);
+    let (status, usage) = site.http("POST /v1/blob-store/gc", b"{}");
+    assert!(
+        status == 200 && text(&usage).contains(r#""deleted_bytes":100004"#),
+        "{}",
+        text(&usage)
+    );
+    let left = names(&open());
+    assert!(
+        left.len() == before.len() - 2 && !left.contains(&lost),
+        "{left:?}"
+    );
+    for blob in [
+        &job["inputs"][0],
+        &job["outputs"][0],
+        &job["attempts"][2]["log"],
+    ] {
+        assert!(left.iter().any(|name| blob["uri"] == **name), "{blob}");
+    }
+    let late = json!({"payload": 1, "inputs": [{"uri": open().url(&lost)}]}).to_string();
+    let (status, error) = site.http("POST /v1/queues/q/jobs", late.as_bytes());
+    assert!(status == 404 && text(&error).contains("upload the file again"));
+
+    // The server deletes the rest when the retention of the jobs has ended.
+    site.json(&["batch", "cancel", batch.as_str().unwrap()]);
+    site.json(&["blobs", "configure", "--interval", "1s"]);
+    for queue in ["q", "idle"] {
+        until(|| site.http(&format!("DELETE /v1/queues/{queue}"), b"").0 == 204);
+    }
+    until(|| names(&open()) == foreign);
+}
+
+#[test]
+fn a_directory_is_cleaned() {
+    let dir = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", dir.path().display());
+    let site = Site::start(vec![("QUORATE_BLOBS", url.clone())]);
+    only_unused_files_of_the_cluster_are_deleted(&site, || Blobs::open(&url).unwrap());
+
+    // A killed writer leaves a temporary file or an empty directory. An input that is used in place stays.
+    let own = dir.path().join(folder(&site));
+    let attempts = own.join("jobs/j10000000000000001");
+    for folder in ["1", "2"] {
+        std::fs::create_dir_all(attempts.join(folder)).unwrap();
+    }
+    std::fs::write(attempts.join("1/.quorate-0123456789abcdef"), "half").unwrap();
+    let mine = dir.path().join("in/mine");
+    let id = site.submit(&["q", "--glob", mine.to_str().unwrap()]);
+    site.json(&["jobs", "cancel", &id]);
+    until(|| site.http("DELETE /v1/queues/q", b"").0 == 204);
+    until(|| std::fs::read_dir(&own).unwrap().count() == 1);
+    assert!(mine.exists() && own.join("notes").exists());
+}
+
+#[test]
+fn a_bucket_is_cleaned() {
+    let Some(bucket) = Bucket::new("cleanup") else {
+        return;
+    };
+    only_unused_files_of_the_cluster_are_deleted(&Site::start(bucket.env()), || bucket.open());
+}
+
+/// Proves that the upload of a killed process is discarded, and that a collector that is killed in a deletion does no harm.
+#[test]
+fn an_incomplete_upload_is_discarded_even_if_a_collector_is_killed() {
+    let Some(bucket) = Bucket::new("incomplete") else {
+        return;
+    };
+    let site = Site::start(bucket.env());
+    site.json(&["blobs", "configure", "--interval", "off", "--keep", "0s"]);
+    std::fs::write(site.dev.path("film"), content((8 << 20) + 1, 0)).unwrap();
+    let hangs = |head: &str| head.contains("partNumber=2") || head.starts_with("DELETE");
+    bucket.inject(move |head| {
+        if hangs(head) {
+            Fault::Hang
+        } else {
+            Fault::None
+        }
+    });
+    let submit = site.spawn("submit", &["submit", "q", "--glob", "film"]);
+    until(|| bucket.uploads() == [1]);
+    drop(submit);
+    let collector = site.spawn("gc", &["blobs", "gc"]);
+    until(|| bucket.requests("DELETE") > 0);
+    drop(collector);
+
+    // The marked upload is not continued.
+    bucket.inject(|_| Fault::None);
+    let input = site.job(&site.submit(&["q", "--glob", "film"]))["inputs"][0].take();
+    let usage = site.json(&["blobs", "gc"]);
+    assert_eq!(
+        (&usage["files"], &usage["deleted_bytes"]),
+        (&json!(1), &json!(8 << 20))
+    );
+    assert!(bucket.uploads().is_empty());
+    assert_eq!(
+        bucket.sha256(input["uri"].as_str().unwrap()),
+        input["sha256"]
+    );
+}
+
+/// Proves that a reached quota refuses uploads and holds jobs back without charging attempts.
+#[test]
+fn the_quota_refuses_new_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let site = Site::start(vec![(
+        "QUORATE_BLOBS",
+        format!("file://{}", dir.path().display()),
+    )]);
+    std::fs::write(site.dev.path("film"), "film").unwrap();
+    let id = site.submit(&["q", "--glob", "film", "--max-attempts", "1"]);
+    site.json(&["blobs", "configure", "--quota", "4", "--interval", "1s"]);
+    until(|| site.dev.get("/v1/blob-store")["full"] == true);
+    assert!(text(&site.dev.ends(0, &["blobs", "usage"]).stdout).contains("reached"));
+    let refused = site
+        .command(&["submit", "q", "--glob", "film"])
+        .output()
+        .unwrap();
+    assert!(
+        refused.status.code() == Some(75) && text(&refused.stderr).contains("raise the quota"),
+        "{refused:?}"
+    );
+    assert_eq!(
+        site.http(&format!("PUT /v1/blobs/{}x", folder(&site)), b"")
+            .0,
+        429
+    );
+    let _worker = site.worker("q", "true");
+    until(|| {
+        site.job(&id)["attempts"][0]["error"]
+            .to_string()
+            .contains("raise the quota")
+    });
+    site.json(&["blobs", "configure", "--quota", "off"]);
+    site.completed(&id);
+}
