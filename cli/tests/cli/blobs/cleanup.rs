@@ -62,7 +62,7 @@ fn only_unused_files_of_the_cluster_are_deleted(site: &Site, open: impl Fn() -> 
     site.json(&["blobs", "configure", "--keep", "0s"]);
     assert_eq!(gc(&[])["deleted_files"], 0, "the attempt is live");
     site.json(&["blobs", "configure", "--keep", "1h"]);
-    let lease = lease["id"].as_str().or(lease["lease_id"].as_str()).unwrap();
+    let lease = lease["lease_id"].as_str().unwrap();
     assert!(
         site.http(&format!("POST /v1/leases/{lease}/release"), b"{}")
             .0
@@ -153,7 +153,7 @@ fn an_incomplete_upload_is_discarded_even_if_a_collector_is_killed() {
     };
     let site = Site::start(bucket.env());
     site.json(&["blobs", "configure", "--interval", "off", "--keep", "0s"]);
-    std::fs::write(site.dev.path("film"), content((8 << 20) + 1, 0)).unwrap();
+    std::fs::write(site.dev.path("a +&%20"), content((8 << 20) + 1, 0)).unwrap();
     let hangs = |head: &str| head.contains("partNumber=2") || head.starts_with("DELETE");
     bucket.inject(move |head| {
         if hangs(head) {
@@ -162,7 +162,7 @@ fn an_incomplete_upload_is_discarded_even_if_a_collector_is_killed() {
             Fault::None
         }
     });
-    let submit = site.spawn("submit", &["submit", "q", "--glob", "film"]);
+    let submit = site.spawn("submit", &["submit", "q", "--glob", "a +&%20"]);
     until(|| bucket.uploads() == [1]);
     drop(submit);
     let collector = site.spawn("gc", &["blobs", "gc"]);
@@ -171,7 +171,7 @@ fn an_incomplete_upload_is_discarded_even_if_a_collector_is_killed() {
 
     // The marked upload is not continued.
     bucket.inject(|_| Fault::None);
-    let input = site.job(&site.submit(&["q", "--glob", "film"]))["inputs"][0].take();
+    let input = site.job(&site.submit(&["q", "--glob", "a +&%20"]))["inputs"][0].take();
     let usage = site.json(&["blobs", "gc"]);
     assert_eq!(
         (&usage["files"], &usage["deleted_bytes"]),

@@ -108,15 +108,20 @@ async fn page(
     next: Next,
 ) -> Result<(Vec<BlobEntry>, Option<Next>), Fault> {
     let root = &bucket.shared.config.prefix;
-    let request = bucket
-        .request(Method::GET, "")
-        .query("encoding-type", "url");
+    let request = bucket.request(Method::GET, "");
     let request = request.query("prefix", &format!("{root}{prefix}"));
     let request = match &next {
-        Next::Objects { token } if token.is_empty() => request.query("list-type", "2"),
-        Next::Objects { token } => request
-            .query("list-type", "2")
-            .query("continuation-token", token),
+        Next::Objects { token } => {
+            let request = request
+                .query("list-type", "2")
+                .query("encoding-type", "url");
+            if token.is_empty() {
+                request
+            } else {
+                request.query("continuation-token", token)
+            }
+        }
+        // These keys are requested without escapes, because some servers confirm the encoding but do not apply it.
         Next::Uploads { key, .. } if key.is_empty() => request.query("uploads", ""),
         Next::Uploads { key, upload } => request
             .query("uploads", "")
@@ -155,7 +160,7 @@ async fn page(
         }),
         Next::Uploads { upload, .. } if upload != page.next_upload_id_marker => {
             Some(Next::Uploads {
-                key: page.decode(&page.next_key_marker),
+                key: page.next_key_marker,
                 upload: page.next_upload_id_marker,
             })
         }
