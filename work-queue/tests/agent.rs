@@ -711,7 +711,7 @@ async fn a_bad_configuration_stops_the_start_with_a_reason() {
     )
     .await;
     check(
-        |c| c.blobs = Some("s3://bucket".into()),
+        |c| c.blobs = Some("gs://bucket".into()),
         "file:///absolute/path",
     )
     .await;

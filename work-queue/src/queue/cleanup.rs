@@ -187,7 +187,7 @@ impl Collector<'_> {
     fn count(&mut self, entry: &BlobEntry, is_unused: bool, is_deleted: bool) {
         let (usage, files) = (&mut self.usage, u64::from(!entry.name.ends_with('/')));
         let add = |count: &mut u64, bytes: &mut u64| {
-            (*count, *bytes) = (*count + files, bytes.saturating_add(entry.size))
+            (*count, *bytes) = (*count + files, bytes.saturating_add(entry.size));
         };
         if is_deleted {
             return add(&mut usage.deleted_files, &mut usage.deleted_bytes);
