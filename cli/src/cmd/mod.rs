@@ -4,6 +4,7 @@ mod adapt;
 mod backup;
 mod batch;
 mod bench;
+mod blobs;
 mod certs;
 mod cluster;
 mod completions;
@@ -47,6 +48,7 @@ pub(crate) enum Command {
     Batch(batch::Batch),
     Schedule(schedule::Schedules),
     Workers(workers::Workers),
+    Blobs(blobs::Blobs),
     Why(why::Diagnosis),
     Election(election::Election),
     Cluster(cluster::Cluster),
@@ -83,6 +85,7 @@ impl Command {
             Self::Completions(completions) => completions.run(),
             Self::Schedule(schedule) => schedule.run(context),
             Self::Workers(workers) => workers.run(context),
+            Self::Blobs(blobs) => blobs.run(context),
             Self::Why(why) => why.run(context),
         }
     }

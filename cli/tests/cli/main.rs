@@ -4,6 +4,7 @@
 
 mod adapters;
 mod backup;
+mod blobs;
 mod canary;
 mod chain;
 mod commands;

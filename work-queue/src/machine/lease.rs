@@ -184,6 +184,7 @@ impl QueueStateMachine {
             traceparent: options.and_then(|it| it.traceparent.clone()),
             joins: job.joins(),
             batch: job.batch(),
+            stage: self.stage_info(job),
         }
     }
 

@@ -11,11 +11,13 @@
 //! - Counts never fall below zero, and they match after a restore.
 //! - IDs are never reused.
 //! - The join job of a batch is enqueued only once.
+//! - The items of a stage have distinct paths, and a run ends once.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 mod advance;
 mod backoff;
 mod batch;
+mod blobs;
 pub(crate) mod calendar;
 mod cancel;
 mod check;
@@ -25,6 +27,7 @@ mod dedupe;
 mod dependency;
 mod enqueue;
 mod evict;
+mod handover;
 mod history;
 mod index;
 mod keys;
@@ -35,17 +38,21 @@ mod limit;
 #[cfg(feature = "next-level")]
 mod next_level;
 mod order;
+mod pipeline;
 pub mod planted;
 mod query;
 mod redrive;
 mod restore;
 mod retry;
 mod rows;
+mod run;
+mod run_view;
 mod schedule;
 mod session;
 mod settle;
 mod snapshot;
 mod speculation;
+mod stage;
 mod statistics;
 mod store;
 #[cfg(test)]
@@ -54,6 +61,7 @@ pub mod types;
 mod waiting;
 mod worker;
 
+pub(crate) use blobs::Folder;
 pub use leader_state::QueueLeaderState;
 pub use statistics::{Activity, Backlog, QueueStatistics, Statistics};
 pub use store::QueueStateMachine;
@@ -89,7 +97,7 @@ impl StateMachine for QueueStateMachine {
 
     fn memory_bytes(&self) -> u64 {
         let rows = self.queues.len() * QUEUE_MEMORY + self.sessions.len() * SESSION_MEMORY;
-        self.memory + self.windows.memory + rows as u64
+        self.memory + self.windows.memory + self.folders.memory() + rows as u64
     }
 
     fn strip_new_work(command: &mut Command) {
@@ -133,6 +141,7 @@ impl StateMachine for QueueStateMachine {
     ) -> Result<Reply, Error> {
         #[cfg(feature = "next-level")]
         self.header.next_level.count(ctx.level);
+        self.folders.check(command.new_blobs())?;
         match command {
             Command::Configure { queue, settings } => self.configure(ctx, &queue, *settings),
             Command::DeleteQueue { queue } => self.delete_queue(ctx, &queue),
@@ -193,6 +202,29 @@ impl StateMachine for QueueStateMachine {
                 reason,
             } => self.quarantine(ctx, &queue, &worker, Some(reason)),
             Command::ReleaseWorker { queue, worker } => self.quarantine(ctx, &queue, &worker, None),
+            Command::PutPipeline { pipeline, spec } => self.put_pipeline(ctx, &pipeline, *spec),
+            Command::DeletePipeline { pipeline } => self.delete_pipeline(&pipeline),
+            Command::StartRun { pipeline, run } => self.start_run(ctx, &pipeline, *run),
+            Command::FeedRun {
+                pipeline,
+                run,
+                first,
+                items,
+                close,
+            } => self.feed_run(ctx, (&pipeline, run), first, items, close),
+            Command::CancelRun { pipeline, run } => self.cancel_run(ctx, &pipeline, run),
+            Command::RetryRun { pipeline, run } => self.retry_run(ctx, &pipeline, run),
+            Command::Emit {
+                lease,
+                session,
+                first,
+                items,
+            } => self.emit(ctx, (lease, session), first, items),
+            Command::ConfigureBlobs { settings } => {
+                self.header.blobs.settings = settings;
+                Ok(Reply::Done)
+            }
+            Command::CollectBlobs { names, usage, .. } => self.collect_blobs(ctx, &names, usage),
             #[cfg(feature = "next-level")]
             Command::Mark { mark } => Ok(Reply::Count(self.header.next_level.mark(mark))),
         }

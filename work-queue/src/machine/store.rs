@@ -8,6 +8,7 @@
 //! batch needs it, and its retention then starts.
 
 use super::advance::Alarm;
+use super::blobs::{BlobsHeader, Folders};
 use super::dedupe::Windows;
 use super::dependency::{self, Resolution};
 use super::history::History;
@@ -15,12 +16,13 @@ use super::index::{IndexedFields, QueueIndex};
 use super::keys::{Keys, KeysCache};
 use super::lanes::Flow;
 use super::limit::{Bucket, BucketKey, Turn};
+use super::pipeline::Pipelines;
 use super::planted::{self, Bug};
 use super::rows::{Batch, Job, JobFlags, Queue, QueueId, QueueSweep, Session};
 use super::schedule::ScheduleRow;
 use super::statistics::Tally;
 use super::types::{
-    BatchId, DependencyId, Event, JobId, LeaseId, NewJob, SessionId, Settings, State, limits,
+    BatchId, DependencyId, Event, JobId, LeaseId, NewJob, RunId, SessionId, Settings, State, limits,
 };
 use super::worker::{Usage, Worker};
 use quorate_core::error::{Code, Error};
@@ -77,15 +79,17 @@ pub(super) struct Header {
     pub(super) queue_last: u32,
     /// The number of the last change of a job, see `history`.
     pub(super) revision: u64,
+    pub(super) blobs: BlobsHeader,
     #[cfg(feature = "next-level")]
     pub(super) next_level: quorate_core::next_level::Row,
 }
 
-/// Work on all jobs of a queue or batch that is spread over many log entries: a purge, a deletion, or the end of a batch.
+/// Work on all jobs of a queue, batch or run that is spread over many log entries, such as a purge or the end of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Sweep {
     Queue(QueueId),
     Batch(BatchId),
+    Run(RunId),
 }
 
 /// The replicated queue. See `ARCHITECTURE.md` for its invariants and the tests that guard them.
@@ -106,6 +110,8 @@ pub struct QueueStateMachine {
     pub(super) buckets: Table<BucketKey, Bucket>,
     pub(super) turns: Table<(QueueId, Flow), Turn>,
     pub(super) workers: Table<Arc<str>, Worker>,
+    pub(super) pipelines: Pipelines,
+    pub(super) folders: Folders,
 
     // Data derived from the above.
     pub(super) names: BTreeMap<Name, QueueId>,
@@ -140,7 +146,7 @@ pub struct QueueStateMachine {
     pub(super) woken: Option<(QueueId, Option<Arc<str>>)>,
     /// XOR of the hashes of all jobs.
     pub(super) mix: u64,
-    /// Approximate memory of the jobs, batches, schedules, buckets and workers, and of the texts of the sessions, in bytes.
+    /// Approximate memory of the jobs, batches, schedules, pipelines, buckets and workers, and of the texts of the sessions, in bytes.
     pub(super) memory: u64,
 
     /// The last changes of jobs. Snapshots do not contain them.
@@ -287,6 +293,9 @@ impl QueueStateMachine {
             || (is_leased != job.grants().next().is_some() && job.state != State::Completed)
             || job.priority > NewJob::PRIORITY_MAX
             || (job.flags.has(JobFlags::RETIRED) && !job.state.is_final())
+            || job
+                .run_key(id)
+                .is_some_and(|key| !self.pipelines.link_job(key))
         {
             return false;
         }
@@ -308,6 +317,7 @@ impl QueueStateMachine {
         for tried in job.run.iter().flat_map(|run| &run.tried) {
             self.leases.insert(tried.lease, id);
         }
+        self.folders.count(job.blobs(), true);
         let place = job.batch();
         self.jobs.insert(id, job);
         place.is_none_or(|place| self.add_child(place, id).is_none())
@@ -319,8 +329,10 @@ impl QueueStateMachine {
             .jobs
             .get_mut(&id)
             .expect("a job is looked up before it is changed");
-        let before = IndexedFields::of(id, job);
+        let (before, in_run) = (IndexedFields::of(id, job), job.run_key(id));
+        self.folders.count(job.blobs(), false);
         edit(job);
+        self.folders.count(job.blobs(), true);
         let queue = job.queue;
         if job.waits() && !before.state.is_waiting() {
             let epoch = self.queues.get(&queue).is_some_and(|queue| queue.epoch);
@@ -331,7 +343,10 @@ impl QueueStateMachine {
             .is_some_and(|(batch, _)| self.batches.get(&batch).is_some_and(|batch| !batch.closed))
             && !planted::is_active(Bug::UnjoinedChildrenRemoved);
         let has_ended = job.state.is_final() && job.grants().next().is_none();
-        job.flags.set(JobFlags::RETIRED, has_ended && !needed);
+        job.flags.set(
+            JobFlags::RETIRED,
+            has_ended && !needed && job.run_key(id).is_none(),
+        );
         if job.state != State::Dead {
             job.flags.set(JobFlags::SKIPPED, false);
         }
@@ -362,6 +377,11 @@ impl QueueStateMachine {
         {
             self.child_changed(ctx, batch, Some(before), Some(after));
         }
+        if let Some(key) = in_run
+            && (before.state, before.skipped) != (after.state, after.skipped)
+        {
+            self.run_job_changed(ctx, key, before.state);
+        }
         if let Some(batch) = joins
             && is_new_state
         {
@@ -388,6 +408,7 @@ impl QueueStateMachine {
             job.grants().next().is_none(),
             "a leased job is not removed: {id}"
         );
+        self.folders.count(job.blobs(), false);
         let fields = IndexedFields::of(id, &job);
         self.reindex(job.queue, keyed(&job), Some(fields), None);
         for tried in job.run.iter().flat_map(|run| &run.tried) {
@@ -428,11 +449,12 @@ impl QueueStateMachine {
         let queue = self.queue(job.queue);
         (queue.sweep.is_some() && job.flags.has(JobFlags::EPOCH) != queue.epoch)
             || self.is_batch_cancelled(job)
+            || self.is_run_cancelled(job)
     }
 
-    /// Whether the job or its batch was cancelled, even if the sweep of the batch has not reached the job yet.
+    /// Whether the job, its batch or its run was cancelled, even if the sweep has not reached the job yet.
     pub(super) fn is_cancelled(&self, job: &Job) -> bool {
-        job.cancel_requested() || self.is_batch_cancelled(job)
+        job.cancel_requested() || self.is_batch_cancelled(job) || self.is_run_cancelled(job)
     }
 
     /// Returns the next job of a queue that is due, and when.

@@ -263,6 +263,7 @@ impl State {
                 checkpoint: job.checkpoint.clone(),
                 traceparent: None,
                 joins: job.joins,
+                stage: None,
                 batch: None,
             });
             self.leased.insert(id, job);
@@ -411,6 +412,11 @@ impl QueueService for FakeQueue {
 
     async fn query(&self, _caller: &RequestContext, query: Query) -> Result<Answer, Error> {
         match query {
+            Query::BlobStore { .. } => {
+                let mut view = quorate_work_queue::BlobStoreView::default();
+                view.cluster_id = "c".into();
+                Ok(Answer::BlobStore(Box::new(view)))
+            }
             Query::BatchResults { from, .. } => {
                 // A page has two items, so that the tests cover paging.
                 let all = self.lock().children.clone();

@@ -1,19 +1,21 @@
 //! Blobs: files for REST clients that cannot access the store directly.
 //!
 //! Uploads and downloads are streams. A blob appears under its name only when it is complete and synced. The response to an
-//! upload is a valid item of a job's `inputs`. Jobs and batch results show their outputs as `file:` URLs, which scripts can open.
+//! upload is a valid item of a job's `inputs`. Jobs and batch results show their outputs as URLs, which scripts can open.
 //! The replicated state contains only names relative to the store, so that the store can move.
 
 use crate::api::Api;
-use crate::blobs::{BlobError, Blobs, Content};
-use crate::machine::{Answer, Blob, Command, JobView, Settle, Settlement};
+use crate::blobs::{BlobError, Blobs, Content, OWN, Source};
+use crate::machine::{Answer, Blob, BlobUsage, Command, JobView, Query, Settle, Settlement};
+use crate::queue::{cleanup, files::check_quota};
+use crate::service::RequestContext;
 use axum::body::{Body, BodyDataStream};
 use axum::extract::{Request, State};
 use axum::response::Response;
 use axum::routing::get as axum_get;
 use axum::{Json, Router};
 use bytes::Bytes;
-use futures::{Stream, StreamExt as _};
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::{StatusCode, Uri};
 use quorate_core::access::Role;
@@ -64,6 +66,7 @@ impl BlobStore {
             Answer::Job(job) => show_job(job),
             Answer::Jobs(jobs, _) => jobs.iter_mut().for_each(show_job),
             Answer::BatchResults(jobs, _) => jobs.iter_mut().for_each(|job| show(&mut job.outputs)),
+            Answer::Items(items, _) => items.iter_mut().for_each(|it| show(&mut it.item.inputs)),
             _ => {}
         }
     }
@@ -72,6 +75,9 @@ impl BlobStore {
     pub(super) fn accept_inputs(&self, command: &mut Command) {
         for job in crate::api::new_jobs(command) {
             self.blobs.make_relative(&mut job.inputs);
+        }
+        for item in command.new_items_mut() {
+            self.blobs.make_relative(&mut item.inputs);
         }
     }
 
@@ -102,9 +108,18 @@ fn store(api: &Api) -> Result<&BlobStore, Error> {
     api.blobs.as_ref().ok_or_else(|| {
         Error::new(
             Code::Unimplemented,
-            "this container has no blob store; start it with QUORATE_BLOBS=file:///a/shared/directory",
+            "this container has no blob store; start it with QUORATE_BLOBS=file:///a/shared/directory or s3://bucket/prefix",
         )
     })
+}
+
+/// Runs a cleanup with the store of this container.
+pub(super) async fn collect(
+    api: &Api,
+    caller: &RequestContext,
+    dry_run: bool,
+) -> Result<BlobUsage, Error> {
+    cleanup::collect(&*api.service, caller, &store(api)?.blobs, dry_run).await
 }
 
 /// The name of a blob, for the OpenAPI document. See [`check_name`].
@@ -135,7 +150,10 @@ impl From<BlobError> for Error {
             BlobError::Missing { uri, .. } => {
                 Self::not_found(format!("there is no such blob: {uri}"))
             }
-            error @ BlobError::Special(_) => Self::invalid(format!("name: {error}")),
+            BlobError::Request(error) => error,
+            error @ (BlobError::Special(_) | BlobError::Exists(_)) => {
+                Self::invalid(format!("name: {error}"))
+            }
             BlobError::Elsewhere { .. } => Self::invalid(
                 "name: this is not the name of a blob; pass the uri that the upload returned",
             ),
@@ -145,8 +163,13 @@ impl From<BlobError> for Error {
             ),
             error => {
                 tracing::warn!(%error, "the blob store failed");
+                let is_down = matches!(error, BlobError::Unavailable { .. });
                 Self::new(
-                    Code::Internal,
+                    if is_down {
+                        Code::DeadlineExceeded
+                    } else {
+                        Code::Internal
+                    },
                     "the blob store failed; the log of this container contains the reason",
                 )
             }
@@ -154,7 +177,7 @@ impl From<BlobError> for Error {
     }
 }
 
-/// Stores a file under a name, which may contain slashes. Replaces an earlier blob with the same name.
+/// Stores a file under a name, which may contain slashes. Replaces an earlier blob with the same name, except below `quorate/`.
 #[utoipa::path(put, path = "/v1/blobs/{name}", tag = "blobs",
     params(("name" = inline(BlobName), Path)),
     request_body(content = Option<serde_json::Value>, content_type = "application/octet-stream"),
@@ -168,6 +191,10 @@ pub(super) async fn put(
     let store = store(&api)?;
     check_name(&name)?;
     api.authorized.check_upload(&caller, &name).await?;
+    if name.starts_with(OWN) {
+        let query = Query::BlobStore { names: Vec::new() };
+        check_quota(&api.service.query(&caller, query).await?.blob_store()?)?;
+    }
     let announced = request.headers().get(CONTENT_LENGTH);
     let announced = announced.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
     if announced.is_some_and(|size| size > BLOB_BYTES_MAX) {
@@ -181,7 +208,8 @@ pub(super) async fn put(
     };
     let _permit = store.uploads.acquire().await.map_err(stopped)?;
     let body = received(request.into_body().into_data_stream());
-    let write = store.blobs.write(&name, body);
+    let source = Source::new(body.map_err(BlobError::Request).boxed(), announced);
+    let write = async { Ok(store.blobs.write(&name, source).await?) };
     let blob = caller
         .audited("put_blob", Role::Producer, &name, write)
         .await?;

@@ -6,6 +6,7 @@
 )]
 
 mod batches;
+mod blobs;
 mod control;
 mod events;
 mod golden;
@@ -231,6 +232,7 @@ pub(super) fn complete(result: &str) -> Settlement {
         result_is_json: false,
         outputs: Vec::new(),
         log: None,
+        handover: None,
     })
 }
 

@@ -8,12 +8,14 @@
     reason = "fields of enum variants say what they are by name and type; variants and structs are documented"
 )]
 
+mod blobs;
 mod command;
 mod event;
 mod history;
 mod ids;
 mod job;
 pub mod limits;
+mod pipeline;
 mod query;
 mod redrive;
 mod renewal;
@@ -21,16 +23,19 @@ mod reply;
 mod resources;
 mod retention;
 mod rules;
+mod run;
 mod schedule;
 mod sharing;
 mod view;
 mod worker;
 
+pub use blobs::*;
 pub use command::*;
 pub use event::*;
 pub use history::*;
 pub use ids::*;
 pub use job::*;
+pub use pipeline::*;
 pub use query::*;
 pub use redrive::*;
 pub use renewal::*;
@@ -38,6 +43,7 @@ pub use reply::*;
 pub use resources::*;
 pub use retention::*;
 pub use rules::*;
+pub use run::*;
 pub use schedule::*;
 pub use sharing::*;
 pub use view::*;
