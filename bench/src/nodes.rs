@@ -49,6 +49,16 @@ pub(crate) struct Nodes {
 impl Nodes {
     /// Starts `count` nodes and waits until all are ready.
     pub(crate) async fn start(pattern: &str, count: u32, data_dir: Option<&Path>) -> Result<Self> {
+        Self::start_with(pattern, count, data_dir, &[]).await
+    }
+
+    /// Like [`Nodes::start`], with additional environment variables.
+    pub(crate) async fn start_with(
+        pattern: &str,
+        count: u32,
+        data_dir: Option<&Path>,
+        variables: &[(&str, String)],
+    ) -> Result<Self> {
         let program = quorate()?;
         let data = temp_dir(data_dir, "quorate-bench-").context("cannot create --data-dir")?;
         let count = count as usize;
@@ -71,7 +81,8 @@ impl Nodes {
                 .env("QUORATE_DATA_DIR", data.path().join(&name))
                 .env("QUORATE_LOG_FORMAT", "text")
                 .env("RUST_LOG", "warn")
-                .env("NO_COLOR", "1");
+                .env("NO_COLOR", "1")
+                .envs(variables.iter().cloned());
             if count > 1 {
                 command
                     .env("QUORATE_PEER_LISTEN", peer.to_string())

@@ -133,6 +133,28 @@ fn a_deep_queue_keeps_its_backlog_over_restarts() {
 }
 
 #[test]
+fn the_cost_of_tracing_is_measured_with_and_without_a_collector() {
+    let report = json(&[
+        "work-queue",
+        "--tracing",
+        "1",
+        "--nodes",
+        "1",
+        "--jobs",
+        "300",
+        "--connections",
+        "2",
+        "--inflight",
+        "8",
+    ]);
+    let loads = report.as_array().unwrap();
+    assert!(
+        loads.len() == 4 && loads.iter().all(|load| load["total"].as_f64() > Some(0.0)),
+        "{report}"
+    );
+}
+
+#[test]
 fn a_sweep_measures_each_payload_and_draws_it() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("sweep.svg");

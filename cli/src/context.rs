@@ -14,6 +14,9 @@ pub(crate) struct Context {
 impl Context {
     /// Runs a client command on this thread. Ctrl-C ends the process, because client commands need no cleanup.
     pub(crate) fn block_on<T>(self, future: impl Future<Output = Outcome<T>>) -> Outcome<T> {
+        // A job that runs this command passes its trace on.
+        let traceparent = std::env::var("TRACEPARENT").ok();
+        let future = quorate_core::trace::with_traceparent(traceparent.as_deref(), future);
         tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()

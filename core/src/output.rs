@@ -23,6 +23,9 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The queues for stdout and stderr. Each is created when it is first used.
 static QUEUES: [OnceLock<Queue>; 2] = [const { OnceLock::new() }; 2];
 
+/// Writes what other modules still hold at the end of the process.
+pub(crate) static BEFORE_FLUSH: OnceLock<Box<dyn Fn() + Send + Sync>> = OnceLock::new();
+
 /// An output stream. Writing to it does not block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Destination {
@@ -82,8 +85,12 @@ impl AsRawFd for Destination {
     }
 }
 
-/// Waits until all text is written, but for at most one second. Call it before the process ends.
+/// Exports the last spans. Then waits until all text is written, but for at most one second. Call it before the process ends.
 pub fn flush() {
+    // After a panic, the process must end at once.
+    if let Some(before) = BEFORE_FLUSH.get().filter(|_| !thread::panicking()) {
+        before();
+    }
     let deadline = Instant::now() + FLUSH_TIMEOUT;
     for queue in QUEUES.iter().filter_map(OnceLock::get) {
         queue.flush(deadline);

@@ -41,6 +41,7 @@ pub use quorate_core::error::{Code, Error, Kind};
 pub use quorate_core::node::{Config as NodeConfig, StartError};
 #[cfg(any(feature = "client", feature = "node"))]
 pub use quorate_core::tls::CertFiles;
+pub use quorate_core::trace::enable_spans;
 pub use quorate_core::types::{FencingToken, LogTime, MonoInstant, Name, NodeId};
 #[cfg(feature = "node")]
 pub use quorate_core::{

@@ -59,7 +59,7 @@ pub mod report {
 pub use quorate_core::error::{Code, Error, Kind};
 #[cfg(feature = "tls")]
 pub use quorate_core::tls::CertFiles;
-pub use quorate_core::trace::with_traceparent;
+pub use quorate_core::trace::{enable_spans, with_traceparent};
 #[cfg(feature = "client")]
 #[doc(no_inline)]
 pub use {async_trait::async_trait, bytes::Bytes, http};

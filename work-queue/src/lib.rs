@@ -26,6 +26,7 @@ mod blobs;
 )]
 mod dir;
 mod follow;
+mod messaging;
 mod methods;
 mod queue;
 #[cfg(feature = "testing")]
@@ -85,7 +86,7 @@ pub use quorate_core::error::{Code, Error, Kind};
 pub use quorate_core::node::{Config as NodeConfig, StartError};
 #[cfg(any(feature = "client", feature = "node"))]
 pub use quorate_core::tls::CertFiles;
-pub use quorate_core::trace::with_traceparent;
+pub use quorate_core::trace::{enable_spans, with_traceparent};
 pub use quorate_core::types::{FencingToken, LogTime, Name, NodeId};
 #[cfg(feature = "node")]
 pub use quorate_core::{

@@ -21,6 +21,8 @@ const JSON: (&str, &str) = ("content-type", "application/json");
 const ROUTES: &[&str] = &[
     "GET /v1/info",
     "GET /v1/wait",
+    "GET /v1/log",
+    "PUT /v1/log",
     "GET /v1/cluster",
     "POST /v1/cluster/members",
     "DELETE /v1/cluster/members/{id}",

@@ -13,6 +13,7 @@ pub(crate) mod ledger;
 mod phases;
 mod sharing;
 mod sweep;
+mod tracing;
 pub(crate) mod transport;
 
 use crate::nodes::Nodes;
@@ -48,6 +49,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
   quorate bench work-queue --kill-leader 10
   quorate bench work-queue --deep
   quorate bench work-queue --sharing
+  quorate bench work-queue --tracing
   quorate bench work-queue --sweep --plot sweep.svg
 
 Accounts for every acknowledged job, by the number in its payload.
@@ -66,6 +68,10 @@ pub(crate) struct Experiment {
     #[arg(long, value_name = "ROUNDS", num_args = 0..=1, default_missing_value = "3", value_parser = clap::value_parser!(u32).range(1..=100),
         conflicts_with_all = ["deep", "sweep", "seconds", "backlog", "kill_leader", "http", "grpc"])]
     sharing: Option<u32>,
+    /// Measure the cost of exporting traces, in this many rounds with and without a collector
+    #[arg(long, value_name = "ROUNDS", num_args = 0..=1, default_missing_value = "3", value_parser = clap::value_parser!(u32).range(1..=100),
+        conflicts_with_all = ["deep", "sweep", "sharing", "seconds", "backlog", "kill_leader"])]
+    tracing: Option<u32>,
     /// Draw the results of --sweep into this SVG file
     #[arg(long, value_name = "FILE", requires = "sweep")]
     plot: Option<PathBuf>,
@@ -124,6 +130,9 @@ pub(crate) struct WorkQueue {
     /// Whether the jobs of the Rust client have keys and requirements.
     #[arg(skip)]
     is_keyed: bool,
+    /// Additional environment variables of the nodes.
+    #[arg(skip)]
+    variables: Vec<(&'static str, String)>,
 }
 
 /// Parses the number of nodes of a cluster.
@@ -153,10 +162,13 @@ impl Experiment {
             return format.print(&crate::block_on(deep::measure(load, backlog))?, deep::table);
         }
         if let Some(rounds) = self.sharing {
-            return format.print(
-                &crate::block_on(sharing::measure(load, rounds))?,
-                sharing::table,
-            );
+            return format.print(&crate::block_on(sharing::measure(load, rounds))?, |rates| {
+                sharing::table(rates, Some(">= 0.9x"))
+            });
+        }
+        if let Some(rounds) = self.tracing {
+            let rates = crate::block_on(tracing::measure(load, rounds))?;
+            return format.print(&rates, |rates| sharing::table(rates, None));
         }
         if let Some(point_ms) = self.sweep {
             let report = crate::block_on(sweep::measure(load, point_ms))?;
@@ -223,7 +235,13 @@ impl WorkQueue {
     /// Starts a cluster and creates the queue.
     async fn start(&self) -> Result<Nodes> {
         note(format!("starting {} node(s)", self.nodes));
-        let nodes = Nodes::start("work-queue", self.nodes, self.data_dir.as_deref()).await?;
+        let nodes = Nodes::start_with(
+            "work-queue",
+            self.nodes,
+            self.data_dir.as_deref(),
+            &self.variables,
+        )
+        .await?;
         configure(&connect(&nodes)?).await?;
         Ok(nodes)
     }

@@ -55,23 +55,29 @@ pub(super) fn keys() -> (Vec<Arc<Sharing>>, Resources) {
 }
 
 pub(super) async fn measure(options: &WorkQueue, rounds: u32) -> Result<Vec<Rates>> {
-    let mut results = LOADS.map(|_| Vec::new());
+    let loads = LOADS.map(|(name, is_keyed, unmatched)| {
+        let options = WorkQueue {
+            is_keyed,
+            ..options.clone()
+        };
+        (name, options, unmatched)
+    });
+    compare(&loads, rounds).await
+}
+
+/// A load: its name, its options, and its jobs that no worker can run.
+type Variant = (&'static str, WorkQueue, u32);
+
+/// Runs the loads in turn, and returns their medians.
+pub(super) async fn compare(loads: &[Variant], rounds: u32) -> Result<Vec<Rates>> {
+    let mut results = vec![Vec::new(); loads.len()];
     for round in 1..=rounds {
-        for ((name, is_keyed, unmatched), results) in LOADS.into_iter().zip(&mut results) {
+        for ((name, options, unmatched), results) in loads.iter().zip(&mut results) {
             note(format!("round {round}: {name}"));
-            results.push(
-                run(
-                    &WorkQueue {
-                        is_keyed,
-                        ..options.clone()
-                    },
-                    unmatched,
-                )
-                .await?,
-            );
+            results.push(run(options, *unmatched).await?);
         }
     }
-    let medians = |((load, ..), results): ((&'static str, bool, u32), Vec<[f64; 3]>)| {
+    let medians = |(&(load, ..), results): (&Variant, Vec<[f64; 3]>)| {
         let [enqueue, cycle, total] = [0, 1, 2].map(|phase| {
             let mut rates = Vec::from_iter(results.iter().map(|rates| rates[phase]));
             rates.sort_by(f64::total_cmp);
@@ -84,7 +90,7 @@ pub(super) async fn measure(options: &WorkQueue, rounds: u32) -> Result<Vec<Rate
             total,
         }
     };
-    Ok(LOADS.into_iter().zip(results).map(medians).collect())
+    Ok(loads.iter().zip(results).map(medians).collect())
 }
 
 async fn run(options: &WorkQueue, unmatched: u32) -> Result<[f64; 3]> {
@@ -116,21 +122,27 @@ async fn run(options: &WorkQueue, unmatched: u32) -> Result<[f64; 3]> {
     ])
 }
 
-#[allow(clippy::ptr_arg, reason = "the type of the report")]
-pub(super) fn table(loads: &Vec<Rates>) -> String {
+pub(super) fn table(loads: &[Rates], aim: Option<&str>) -> String {
     let mut rows = vec![row![
         "",
         "enqueue/s",
         "lease + complete/s",
         "both/s",
         "ratio",
-        "aim"
+        aim.map_or("", |_| "aim")
     ]];
     for load in loads {
         let [enqueue, cycle, total] =
             [load.enqueue, load.cycle, load.total].map(|rate| format!("{rate:.0}"));
         let ratio = format!("{:.2}x", load.total / loads[0].total);
-        rows.push(row![load.load, enqueue, cycle, total, ratio, ">= 0.9x"]);
+        rows.push(row![
+            load.load,
+            enqueue,
+            cycle,
+            total,
+            ratio,
+            aim.unwrap_or("")
+        ]);
     }
     columns(1, &rows)
 }

@@ -43,7 +43,7 @@ impl Dev {
             election.data_dir = election.data_dir.map(|dir| dir.join("leader-election"));
             let scatter = self.flags_with_addresses("127.0.0.1:7073", "127.0.0.1:7173");
             let scatter = Settings::load(Pattern::ScatterGather.program().pattern, &scatter)?;
-            telemetry::init(&queue, Destination::Stdout)?;
+            telemetry::init(&queue, Destination::Stdout, "quorate-dev")?;
             let exits = join_all([
                 container(Pattern::WorkQueue, queue, shutdown.clone()),
                 container(Pattern::LeaderElection, election, shutdown.clone()),

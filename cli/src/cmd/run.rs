@@ -62,8 +62,9 @@ struct Sidecar {
 impl Run {
     pub(crate) fn run(self) -> Outcome {
         let settings = Settings::load(self.pattern.program().pattern, &self.flags.values)?;
+        let service = format!("quorate-{}-sidecar", settings.pattern);
         // Stdout belongs to the application.
-        telemetry::init(&settings, Destination::Stderr)?;
+        telemetry::init(&settings, Destination::Stderr, &service)?;
         let code = tokio::runtime::Builder::new_multi_thread()
             .enable_all()
             .build()

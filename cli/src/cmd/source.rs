@@ -63,13 +63,14 @@ impl Source {
     pub(crate) fn run(self) -> Outcome {
         runtime::block_on(async |shutdown| {
             let settings = Settings::load(Pattern::WorkQueue, &self.flags.values)?;
-            telemetry::init(&settings, Destination::Stderr)?;
+            telemetry::init(&settings, Destination::Stderr, "quorate-source")?;
             let cluster = connect::queue_of(&settings)
                 .map_err(|Failure { message, .. }| runtime::Failure::config(message))?;
             let (status, statuses) = watch::channel(ClusterInfo::unready("connecting"));
             let spec = ContainerSpec::new(Pattern::WorkQueue, "source", VERSION);
             ops::serve_worker(spec, &settings, statuses, shutdown.token());
             tracing::info!(queue = %self.queue, url = %self.url, "polling for items");
+            let span = tracing::warn_span!("source", queue = %self.queue);
             let poller = Poller {
                 application: Application::new(self.url, self.timeout),
                 cluster,
@@ -79,7 +80,8 @@ impl Source {
                 status,
             };
             // An interrupted enqueue is safe, because the next source repeats it with the same dedupe key.
-            shutdown.token().run_until_cancelled(poller.run()).await;
+            let poll = tracing::Instrument::instrument(poller.run(), span);
+            shutdown.token().run_until_cancelled(poll).await;
             Ok(Exit::Ok)
         })?;
         Ok(())

@@ -146,7 +146,7 @@ enum StdoutArg {
 impl Work {
     pub(crate) fn run(self, context: Context) -> Outcome {
         let settings = Settings::load(Pattern::WorkQueue, &self.flags.values)?;
-        telemetry::init(&settings, Destination::Stderr)?;
+        telemetry::init(&settings, Destination::Stderr, "quorate-worker")?;
         let cannot_start = |error| Failure::new(Exit::Temporary, format!("cannot start: {error}"));
         supervisor::adopt_orphans().map_err(cannot_start)?;
         let runtime = tokio::runtime::Builder::new_multi_thread()

@@ -116,7 +116,7 @@ impl Poller {
         let state = match enqueued.map_err(counted("item")) {
             Ok(job) => {
                 if !job.duplicate {
-                    tracing::info!(item, job = %job.id, "enqueued an item");
+                    tracing::info!(target: "quorate::jobs", item, job = %job.id, "enqueued an item");
                 }
                 ItemState::Enqueued
             }

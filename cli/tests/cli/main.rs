@@ -15,3 +15,4 @@ mod nodes;
 mod roles;
 mod source;
 mod support;
+mod telemetry;

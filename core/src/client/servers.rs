@@ -137,7 +137,7 @@ impl<A: StubFactory + 'static> Servers<A> {
                     .compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed);
             if changed.is_ok() {
                 self.leader.store(SERVERS_MAX, Ordering::Relaxed);
-                tracing::debug!(from = self.name(index), to = self.name(next), %code, "switching to another server");
+                tracing::debug!(server = self.name(index), next = self.name(next), %code, "switching to another server");
                 self.search(LEADER_SEARCH_DELAY);
             }
         }
@@ -219,6 +219,7 @@ impl<A: StubFactory + 'static> Servers<A> {
         let mut request = Request::new(message);
         request.set_timeout(timeout.min(TIMEOUT_MAX));
         self.authorize(&mut request);
+        crate::trace::inject(request.metadata_mut().as_mut());
         let headers = match key {
             None => vec![],
             Some(OpKey::Stream {

@@ -71,7 +71,7 @@ impl<M: StateMachine> ClusterService for Node<M> {
         else {
             return Err(unexpected_response());
         };
-        tracing::info!(principal = &*principal.0, %to, "began a transfer of the leadership");
+        tracing::info!(principal = &*principal.0, peer = %to, "began a transfer of the leadership");
         let mut status = self.status();
         let leads =
             status.wait_for(|status| status.replica.leader == Some(to) && status.replica.ready);

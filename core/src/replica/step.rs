@@ -168,7 +168,7 @@ impl<M: StateMachine> Replica<M> {
         let kind = match wire::check(&view, from, message) {
             Ok(kind) => kind,
             Err(Refusal::Drop(reason)) => {
-                tracing::warn!(%from, kind = message.kind, reason, "dropped a peer's message");
+                tracing::warn!(peer = %from, kind = message.kind, reason, "dropped a peer's message");
                 return false;
             }
             Err(Refusal::Fatal(reason)) => {

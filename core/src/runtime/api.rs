@@ -180,6 +180,7 @@ pub fn openapi_json<S: Clone + Send + Sync + 'static>(
     mut document: OpenApi,
 ) -> Result<MethodRouter<S>, Error> {
     document.merge(super::info::ApiDoc::openapi());
+    document.merge(super::telemetry::filter::ApiDoc::openapi());
     for path in document.paths.paths.values_mut() {
         let operations = [
             &mut path.get,

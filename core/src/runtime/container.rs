@@ -9,7 +9,7 @@ use super::listen::{self, BindPolicy};
 use super::serve::Server;
 use super::settings::{Pattern, Settings};
 use super::shutdown::Shutdown;
-use super::{health, metrics as recorder, problem};
+use super::{health, metrics as recorder, problem, telemetry};
 use crate::connections::MEMORY_SHARE;
 use crate::memory;
 use crate::service::ClusterInfo;
@@ -34,6 +34,7 @@ const STOP_MIN: Duration = Duration::from_millis(500);
 const ALWAYS_SERVED: &[&str] = &[
     info::INFO_PATH,
     info::WAIT_PATH,
+    telemetry::filter::PATH,
     "/grpc.health.v1.Health/Check",
     "/grpc.health.v1.Health/Watch",
     "/grpc.health.v1.Health/List",
@@ -147,9 +148,10 @@ where
         condition: conditions.clone(),
     };
     let (health_reporter, health_routes) = health::grpc().await;
+    let always = info::router(common.clone()).merge(telemetry::filter::router());
     let ingress = Arc::new(Ingress::new(
         Guard::api(api, &settings)?,
-        problem::complete(info::router(common.clone()).merge(health_routes)),
+        problem::complete(always.merge(health_routes)),
         ALWAYS_SERVED,
         conditions.clone(),
     ));
@@ -206,6 +208,8 @@ where
     let mut routes = Some(service.api);
     let outcome = loop {
         let status = service.status.borrow_and_update().clone();
+        // A node that joins a cluster can receive its ID from it.
+        telemetry::set_node(status.node_id);
         ready.set(if status.ready { 1.0 } else { 0.0 });
         if status.ready
             && let Some(routes) = routes.take()

@@ -41,7 +41,7 @@ impl IntoResponse for Problem {
 impl IntoResponse for Error {
     fn into_response(self) -> Response {
         if self.code == Code::Internal {
-            tracing::error!(detail = %self.detail, "internal error");
+            tracing::error!(error = %self.detail, "internal error");
         }
         Problem::from(&self).into_response()
     }
@@ -78,8 +78,13 @@ pub async fn no_such_route(method: Method, uri: Uri, headers: HeaderMap) -> Resp
     .into_response()
 }
 
-/// Adds the fallbacks for unknown routes and methods, and the request metrics, to a router.
+/// Adds the fallbacks for unknown routes and methods, the request metrics and the names of spans to a router.
 pub fn complete(router: axum::Router) -> axum::Router {
+    let name_span = tower::util::MapRequestLayer::new(super::telemetry::request::name_span);
+    let router = match crate::trace::is_enabled() {
+        true => router.layer(name_span),
+        false => router,
+    };
     router
         .fallback(no_such_route)
         .method_not_allowed_fallback(wrong_method)

@@ -101,7 +101,13 @@ impl Program {
     pub fn run(&self, role: Role, flags: &ServeFlags) -> Result<Exit, Failure> {
         block_on(async |shutdown| {
             let settings = Settings::load(self.pattern, &flags.values)?;
-            telemetry::init(&settings, Destination::Stdout)?;
+            let suffix = if role.name == "sidecar" {
+                "-sidecar"
+            } else {
+                ""
+            };
+            let service = format!("quorate-{}{suffix}", self.pattern);
+            telemetry::init(&settings, Destination::Stdout, &service)?;
             Ok(run(self.spec(role.name), settings, shutdown, role.start).await)
         })
     }

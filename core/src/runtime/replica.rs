@@ -51,6 +51,7 @@ impl StartContext {
                 ));
             }
         };
+        super::telemetry::set_node(config.node.0);
         // By default a replica listens on its own address in the list, where the other replicas expect it. A single replica
         // listens only if `peer_listen` is set explicitly.
         let is_single = config.peers.is_empty() && config.join.is_none();

@@ -10,11 +10,13 @@ use super::guard::Guard;
 use super::ingress::{Certified, Ingress};
 use super::problem;
 use super::socket::Socket;
+use super::telemetry::request::RequestObserver;
 use crate::connections::{Connection, Connections, MEMORY_SHARE};
 use crate::memory;
 use crate::tls::listener::{Accepted, ListenerTls};
 use axum::Router;
 use axum::body::Body;
+use futures::future::Either as EitherFuture;
 use http::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
@@ -150,6 +152,7 @@ impl Server {
                 Arc::clone(&self.ingress),
                 self.tls.clone(),
                 self.drain.clone(),
+                self.name == "api",
             );
             let (cut, connection) = (self.cut.clone(), Arc::clone(&slot.0));
             let stop = async move {
@@ -180,6 +183,7 @@ async fn serve_connection(
     ingress: Arc<Ingress>,
     tls: Option<Arc<ListenerTls>>,
     drain: CancellationToken,
+    is_api: bool,
 ) {
     // A socket that rejects the option is about to fail.
     let keepalive = socket2::TcpKeepalive::new().with_time(TCP_KEEPALIVE);
@@ -223,10 +227,14 @@ async fn serve_connection(
         }
         request.extensions_mut().insert(Arc::clone(&connection));
         let grpc = problem::is_grpc(request.headers());
+        let mut observer = is_api.then(|| RequestObserver::new(&request)).flatten();
         let admitted = ingress.admit(request);
+        if let (Some(observer), Ok(request)) = (&mut observer, &admitted) {
+            observer.admitted(request);
+        }
         let admitted = admitted.map(|request| (count_head(&connection, &request), request));
         // The future is boxed, so that its memory is freed as soon as there is a response, even if the client does not read it.
-        Box::pin(async move {
+        let respond = Box::pin(async move {
             let response = match admitted {
                 Ok((head, request)) => {
                     let _in_progress = connection.begin_request();
@@ -257,7 +265,11 @@ async fn serve_connection(
             };
             let is_grpc = problem::is_grpc(response.headers());
             Ok::<_, Infallible>(response.map(|body| ResponseBody::new(connection, body, is_grpc)))
-        })
+        });
+        match observer {
+            None => EitherFuture::Left(respond),
+            Some(observer) => EitherFuture::Right(Box::pin(observer.run(respond))),
+        }
     });
     let stream = TokioIo::new(stream);
     if http2 {

@@ -1,45 +1,72 @@
-//! Log output: text on a terminal, and JSON otherwise.
+//! Logs and traces of a process. `docs/logs.md` and `docs/tracing.md` describe them.
 //!
 //! Containers log to stdout. Commands log to stderr, because their output is on stdout. Payloads, tokens and request bodies
 //! are never logged.
 
+#[cfg(feature = "otlp")]
+mod batch;
+pub(super) mod filter;
+mod line;
+#[cfg(feature = "otlp")]
+mod otlp;
+mod repeats;
+pub(super) mod request;
+
+pub(super) use line::set_node;
+
 use super::exit::Failure;
 use super::settings::{LogFormat, Settings};
 use crate::output::{self, Destination};
-use tracing_subscriber::EnvFilter;
+use line::LineWriter;
+use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-/// Starts logging with the settings `log_format` and `log`. A second call in one process has no effect.
+/// Starts the log, and the export of spans under the default name `service`. A second call in one process has no effect.
 ///
 /// # Errors
-/// The filter is invalid.
-pub fn init(settings: &Settings, destination: Destination) -> Result<(), Failure> {
-    let filter = EnvFilter::try_new(&settings.log)
+/// The filter is invalid, or the process cannot start a thread.
+pub fn init(settings: &Settings, destination: Destination, service: &str) -> Result<(), Failure> {
+    let filter = filter::layer(&settings.log, settings.access_log)
         .map_err(|error| Failure::config(format!("log (RUST_LOG): {error}")))?;
     let is_terminal = destination.is_terminal();
-    let has_color = is_terminal && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty());
-    let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_ansi(has_color)
-        .with_writer(move || destination);
-    let format = settings.log_format.unwrap_or(if is_terminal {
-        LogFormat::Text
-    } else {
-        LogFormat::Json
-    });
-    // An error means that the process already has a subscriber.
-    let _ = match format {
-        LogFormat::Text => builder.finish().try_init(),
-        LogFormat::Json => builder.json().flatten_event(true).finish().try_init(),
+    let writer = LineWriter {
+        destination,
+        format: settings.log_format.unwrap_or(if is_terminal {
+            LogFormat::Text
+        } else {
+            LogFormat::Json
+        }),
+        has_color: is_terminal && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty()),
     };
-    let has_otel =
-        || std::env::vars_os().any(|(name, _)| name.to_string_lossy().starts_with("OTEL_"));
-    if destination == Destination::Stdout && has_otel() {
-        tracing::warn!(
-            "OTEL_* variables have no effect: this version exports no traces; metrics are at /metrics of ops_listen"
-        );
-    }
     log_panics();
+    // An error means that the process already has a subscriber.
+    if tracing_subscriber::registry()
+        .with(filter)
+        .with(writer)
+        .try_init()
+        .is_err()
+    {
+        return Ok(());
+    }
+    let report = move || loop {
+        std::thread::sleep(repeats::INTERVAL);
+        repeats::report(writer);
+    };
+    let thread = std::thread::Builder::new().name("quorate-log".to_owned());
+    let thread = thread.spawn(report);
+    thread.map_err(|error| Failure::unavailable(format!("cannot start threads: {error}")))?;
+    let _ = output::BEFORE_FLUSH.set(Box::new(move || {
+        #[cfg(feature = "otlp")]
+        batch::flush();
+        repeats::report(writer);
+    }));
+    // These variables are often set for all containers of a cluster. A value that is meant for another one must not stop this one.
+    #[cfg(feature = "otlp")]
+    if let Err(error) = otlp::start(service) {
+        tracing::error!(error, "this process exports no traces");
+    }
+    #[cfg(not(feature = "otlp"))]
+    tracing::debug!(service, "this build exports no traces");
     Ok(())
 }
 

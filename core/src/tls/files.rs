@@ -183,6 +183,28 @@ impl CertFiles {
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Arc::new(config))
     }
+
+    /// Returns the authorities and the configuration of HTTP/1.1 connections to another product. Without `ca`, these are the
+    /// public authorities.
+    #[cfg(feature = "otlp")]
+    pub(crate) fn public_client(&self) -> Result<(Arc<RootCertStore>, ClientConfig), TlsError> {
+        let mut roots = self.roots()?;
+        if self.ca.is_none() {
+            let public = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().cloned();
+            Arc::make_mut(&mut roots).add_parsable_certificates(public);
+        }
+        let verifier = rustls::client::WebPkiServerVerifier::builder_with_provider(
+            Arc::clone(&roots),
+            provider(),
+        );
+        let verifier = verifier
+            .build()
+            .map_err(|error| TlsError::new(error.to_string()))?;
+        let mut config =
+            Arc::unwrap_or_clone(self.client(rustls::DEFAULT_VERSIONS, Some(verifier))?);
+        config.alpn_protocols.clear();
+        Ok((roots, config))
+    }
 }
 
 /// The dates of a certificate in seconds since the Unix epoch.

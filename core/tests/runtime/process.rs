@@ -20,6 +20,8 @@ const HANGS: &str = "hangs";
 const STOPS: &str = "stops";
 /// It logs more than a pipe and the process can hold.
 const LOGS_MUCH: &str = "logs much";
+/// It logs the same lines many times.
+const REPEATS: &str = "repeats";
 /// It panics while earlier lines are still waiting.
 const PANICS: &str = "panics";
 
@@ -35,7 +37,7 @@ fn child() {
         ("QUORATE_SHUTDOWN_GRACE_MS", "600000"),
         ("QUORATE_LOG_FORMAT", "json"),
     ]);
-    telemetry::init(&settings, Destination::Stdout).unwrap();
+    telemetry::init(&settings, Destination::Stdout, "test").unwrap();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
@@ -48,9 +50,13 @@ fn child() {
         let start = async |_: StartContext| {
             let text = "x".repeat(10_000);
             match &*mode {
-                LOGS_MUCH => (0..400).for_each(|_| tracing::info!(text)),
+                LOGS_MUCH => (0..400).for_each(|_| tracing::info!(target: "audit", text)),
+                REPEATS => (1..=50).for_each(|number| {
+                    tracing::warn!(number, "again");
+                    tracing::warn!(target: "audit", number, "audited");
+                }),
                 PANICS => {
-                    (0..90).for_each(|_| tracing::info!(text));
+                    (0..90).for_each(|_| tracing::info!(target: "audit", text));
                     // Like a release build, which aborts.
                     let _ = std::panic::catch_unwind(|| panic!("on purpose"));
                     std::process::abort();
@@ -156,6 +162,28 @@ fn a_log_reader_that_has_stopped_does_not_stop_the_process() {
     signal(&child, Signal::TERM);
     assert!(log.any(|line| line["message"] == "stopped"));
     assert_eq!(child.wait().unwrap().code(), Some(0));
+}
+
+#[test]
+fn repeated_lines_are_suppressed_and_counted_except_in_the_audit_log() {
+    let ops = free_port();
+    let child = spawn(ops, REPEATS);
+    wait_ready(ops);
+    signal(&child, Signal::TERM);
+    let output = child.wait_with_output().unwrap();
+    let with = |message| {
+        Vec::from_iter(lines(&output.stdout[..]).filter(|line| line["message"] == message))
+    };
+    let again = with("again");
+    let counts = again
+        .iter()
+        .map(|line| line["suppressed"].as_u64().unwrap_or(1));
+    assert_eq!((counts.sum::<u64>(), with("audited").len()), (50, 50));
+    // An interval can end between the lines.
+    assert!(
+        again.len() <= 42 && again[19]["suppressed"].is_null(),
+        "{again:?}"
+    );
 }
 
 #[test]

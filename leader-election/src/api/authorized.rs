@@ -13,6 +13,7 @@ use crate::service::{ClusterInfo, ElectionService, Executed, Observation, Reques
 use async_trait::async_trait;
 use quorate_core::access::{Owners, Role, Scope, StreamOwners, visible_page};
 use quorate_core::error::{Code, Error};
+use quorate_core::trace::Span;
 use quorate_core::types::{Name, Principal};
 use std::sync::Arc;
 
@@ -283,6 +284,9 @@ impl Authorized {
 #[async_trait]
 impl ElectionService for Authorized {
     async fn execute(&self, caller: &RequestContext, command: Command) -> Result<Executed, Error> {
+        if let Some(election) = command.election() {
+            Span::current().set("quorate.election", || election.to_string());
+        }
         if caller.permissions.is_none() && !RequestContext::is_audited(needs(&command).1) {
             return self.service.execute(caller, command).await;
         }

@@ -4,6 +4,7 @@ use super::Election;
 use super::candidacy::Candidacy;
 use super::guard::Guard;
 use super::session::Key;
+use super::spans;
 use crate::service::with_timeout;
 use crate::{check, machine};
 use quorate_core::error::{Code, Error, Kind};
@@ -13,6 +14,7 @@ use std::future::IntoFuture;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
+use tracing::Instrument as _;
 
 /// A campaign for leadership. It begins when it is awaited, and returns when this process leads.
 ///
@@ -109,14 +111,19 @@ impl Campaign {
                 }
             }
         };
+        let span = spans::campaign(&key.0, &key.1);
+        let fields = tracing::warn_span!("campaign", election = %key.0, candidate = %key.1);
+        let attempts = span.scope(attempts.instrument(fields));
         let result = tokio::time::timeout(self.timeout, attempts).await;
-        result.unwrap_or_else(|_| {
+        let result = result.unwrap_or_else(|_| {
             let detail = format!(
                 "this process was not elected in {} within {:?}; campaign again, or allow more time{last_failure}",
                 key.0, self.timeout
             );
             Err(Error::new(Code::DeadlineExceeded, detail))
-        })
+        });
+        spans::end_campaign(&span, result.as_ref().map(Guard::token));
+        result
     }
 
     /// Becomes a candidate and waits. Returns `None` if the candidacy ends before this process leads.

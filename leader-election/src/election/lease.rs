@@ -9,10 +9,12 @@
 
 use super::LostReason;
 use super::session::Key;
+use super::spans;
 use crate::lock;
 use crate::machine::{Leadership, Phase};
 use quorate_core::clock;
 use quorate_core::lease::{ClientLease, LeaseParams};
+use quorate_core::trace::Span;
 use quorate_core::types::{FencingToken, LogTime, MonoInstant, Name};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -51,6 +53,8 @@ pub(crate) struct LeadershipLease {
     until: AtomicU64,
     validity: Mutex<Validity>,
     status: watch::Sender<LeadershipStatus>,
+    /// The span of a transfer that is in progress.
+    handover: Mutex<Span>,
 }
 
 #[derive(Debug)]
@@ -82,6 +86,7 @@ impl LeadershipLease {
                 relied_on_until: MonoInstant(0),
             }),
             status: watch::Sender::new(LeadershipStatus::Leading),
+            handover: Mutex::default(),
         }
     }
 
@@ -162,11 +167,18 @@ impl LeadershipLease {
     fn drain(&self, time: Option<Duration>) {
         self.status.send_if_modified(|status| {
             let next = match (&*status, time) {
-                (LeadershipStatus::Leading, Some(asked)) => LeadershipStatus::Draining(asked),
+                (LeadershipStatus::Leading, Some(asked)) => {
+                    *lock(&self.handover) =
+                        spans::handover(&self.election, &self.candidate, self.token);
+                    LeadershipStatus::Draining(asked)
+                }
                 (LeadershipStatus::Draining(now), Some(asked)) if *now != asked => {
                     LeadershipStatus::Draining(asked)
                 }
-                (LeadershipStatus::Draining(_), None) => LeadershipStatus::Leading,
+                (LeadershipStatus::Draining(_), None) => {
+                    self.end_handover("cancelled");
+                    LeadershipStatus::Leading
+                }
                 _ => return false,
             };
             *status = next;
@@ -192,6 +204,16 @@ impl LeadershipLease {
             }
             changed
         });
+        self.end_handover(match self.lost_reason() {
+            LostReason::Expired => "expired",
+            LostReason::Revoked => "revoked",
+            LostReason::HandedOver | LostReason::Ended => "released",
+        });
+    }
+
+    fn end_handover(&self, outcome: &'static str) {
+        let span = std::mem::take(&mut *lock(&self.handover));
+        spans::end_handover(&span, outcome);
     }
 
     /// Returns why the work must stop, if the lease has ended or is about to expire. The reason is not derived from `status`,

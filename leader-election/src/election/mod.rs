@@ -6,6 +6,7 @@ mod guard;
 mod lease;
 mod session;
 mod session_manager;
+mod spans;
 
 pub use campaign::Campaign;
 pub use guard::{Guard, Lost, LostReason};

@@ -147,6 +147,7 @@ async fn forward(shared: &Shared, request: Request, grpc: bool) -> Result<Respon
         forward::VIA,
         forward::next_via(&given, shared.gate.hop_id())?,
     );
+    quorate_core::trace::Span::current().inject(&mut headers);
     if grpc {
         headers.insert(TE, HeaderValue::from_static("trailers"));
     }

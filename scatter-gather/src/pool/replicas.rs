@@ -90,7 +90,7 @@ impl Replicas {
             if health(target) == TargetHealth::Failing
                 && others.any(|other| other == TargetHealth::Healthy)
             {
-                tracing::warn!(url = %target.url(), "ejected a replica that failed too often in a row");
+                tracing::warn!(replica = %target.url(), "ejected a replica that failed too often in a row");
                 metrics::counter!("quorate_scatter_ejections_total").increment(1);
                 target.eject(now);
             }

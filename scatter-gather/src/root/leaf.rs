@@ -33,7 +33,7 @@ pub(super) struct Outgoing<'a> {
     fanout: &'a Fanout,
     request: &'a ScatterRequest,
     method: Method,
-    headers: HeaderMap,
+    pub(super) headers: HeaderMap,
     /// The body. It is empty for methods without a body, such as `GET`.
     body: Bytes,
     /// The remaining milliseconds, the low-priority flag and the headers of the previous call. Calls that are sent together

@@ -10,6 +10,7 @@ mod leaf;
 mod metrics;
 mod request;
 mod run;
+mod spans;
 
 pub use answer::{Answer, AttemptEntry, Envelope, Explanation, ShardEntry};
 pub use fanout::{Fanout, ShardView, TargetsView};

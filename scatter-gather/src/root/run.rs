@@ -5,6 +5,7 @@ use super::answer::{Answer, CallRecord, RequestRecord};
 use super::fanout::{Fanout, ReplicaMap};
 use super::leaf::{self, Outgoing};
 use super::request::ScatterRequest;
+use super::spans::Spans;
 use crate::clock::monotonic;
 use crate::definition::LeafKind;
 use crate::drive::{CallHandler, drive};
@@ -55,6 +56,7 @@ impl Root {
         let mut run = Run::new(fanout, &request, via, shards, &replicas, started);
         let outcome = drive(plan, fanout.budgets(), &mut run, Run::send).await;
         drop(permit);
+        run.spans.end_calls(&run.record, &outcome.verdict);
         fanout.metrics().count(&outcome);
         let report = outcome.report;
         let merged = match outcome.verdict {
@@ -65,6 +67,7 @@ impl Root {
                 run.merger.finish(within).await.map_err(Error::from)
             }
         };
+        let merged = merged.inspect_err(|error| run.spans.fail(error));
         // A leaf may have executed a request that must not be executed twice.
         let unknown = !idempotent && report.shards.iter().any(ShardReport::reached);
         let merged = merged.map_err(|error| match unknown {
@@ -126,6 +129,7 @@ struct Run<'a> {
     /// The last successful answer, with the memory that it holds, until the engine merges it.
     answer: Option<(ShardAnswer, Reply)>,
     record: RequestRecord,
+    spans: Spans,
 }
 
 impl<'a> Run<'a> {
@@ -138,8 +142,10 @@ impl<'a> Run<'a> {
         started: MonoInstant,
     ) -> Self {
         let merge_bytes = usize::try_from(fanout.spec().limits.merge_bytes).unwrap_or(usize::MAX);
+        let mut outgoing = Outgoing::new(fanout, request, via);
         Self {
-            outgoing: Outgoing::new(fanout, request, via),
+            spans: Spans::start(fanout, shards.len(), &mut outgoing.headers),
+            outgoing,
             replicas,
             merger: fanout.merger().init(merge_bytes),
             answer: None,
@@ -166,7 +172,10 @@ impl<'a> Run<'a> {
         });
         let target = self.target(call.shard, call.replica);
         let shard = self.record.shards[call.shard.index()];
-        let request = self.outgoing.call(shard, target, call.kind, call.remaining);
+        let mut request = self.outgoing.call(shard, target, call.kind, call.remaining);
+        let id = self.record.fanout.shard_id(shard);
+        self.spans
+            .start_call(id, target, call.kind, request.as_mut().ok());
         async move {
             // The request is borrowed, because a value that is moved within a future occupies memory twice.
             match &request {

@@ -23,6 +23,8 @@ pub enum DisplayMode {
     Off,
 }
 
+/// The target of the lines about each job, which the log never suppresses as repetitions.
+const JOBS: &str = "quorate::jobs";
 /// Interval between two lines about the same job when there are no bars.
 const LINE_EVERY: Duration = Duration::from_secs(10);
 /// Maximum number of redraws per second.
@@ -39,7 +41,9 @@ pub(crate) struct ProgressDisplay {
 #[derive(Debug)]
 pub(crate) struct Entry<'a> {
     board: &'a ProgressDisplay,
-    /// The text that identifies the job in log lines: its ID, its place in a batch, and the name of its first input file.
+    /// The fields that identify the job in log lines.
+    span: tracing::Span,
+    /// The text that identifies the job above the bars: its ID, its place in a batch, and the name of its first input file.
     name: String,
     /// The text next to the bar: the name of the first input file, or else the job ID.
     title: String,
@@ -85,12 +89,23 @@ impl ProgressDisplay {
             bar.enable_steady_tick(Duration::from_millis(250));
             bar
         });
+        let span = tracing::warn_span!(
+            target: JOBS,
+            "job",
+            queue = %lease.queue,
+            job = %lease.job,
+            attempt = lease.attempt,
+            batch = lease.batch.map(|(batch, _)| batch).or(lease.joins).map(tracing::field::display),
+            index = lease.batch.map(|(_, index)| index),
+            input = lease.inputs.first().and_then(|file| file.uri.rsplit('/').next()),
+        );
         if self.lines {
-            tracing::info!(job = %name, slot, attempt = lease.attempt, "job begins");
+            tracing::info!(target: JOBS, parent: &span, slot, "job begins");
         }
         Entry {
             board: self,
             name,
+            span,
             title,
             bar,
             began: Instant::now(),
@@ -117,13 +132,13 @@ impl Entry<'_> {
             let mut at = self.line_at.lock().unwrap_or_else(PoisonError::into_inner);
             if at.elapsed() >= LINE_EVERY {
                 *at = Instant::now();
-                tracing::info!(job = %self.name, progress = %text(progress), "job runs");
+                tracing::info!(target: JOBS, parent: &self.span, progress = %text(progress), "job runs");
             }
         }
     }
 
     /// Shows that the job has ended, and how.
-    pub(crate) fn end(&self, lease: &Lease, settlement: &Settlement, context: &Context) {
+    pub(crate) fn end(&self, settlement: &Settlement, context: &Context) {
         let how = match (settlement, context.stop_reason()) {
             (Settlement::Complete(done), _) if done.outputs.is_empty() => "done".to_owned(),
             (Settlement::Complete(done), _) => {
@@ -156,9 +171,9 @@ impl Entry<'_> {
         } else if self.board.lines
             && matches!(settlement, Settlement::Fail(failure) if !failure.is_release())
         {
-            tracing::warn!(queue = %lease.queue, job = %self.name, attempt = lease.attempt, %took, "job {how}");
+            tracing::warn!(target: JOBS, parent: &self.span, %took, "job {how}");
         } else if self.board.lines {
-            tracing::info!(job = %self.name, %took, "job {how}");
+            tracing::info!(target: JOBS, parent: &self.span, %took, "job {how}");
         }
     }
 }

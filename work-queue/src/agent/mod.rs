@@ -18,7 +18,7 @@
 //! | `WORK_FENCING_TOKEN` | fencing token, which is higher than that of every earlier attempt of the job |
 //! | `WORK_JOB_ID`, `WORK_ATTEMPT`, `WORK_QUEUE`, `WORK_BATCH_ID`, `WORK_BATCH_INDEX` | IDs and numbers of the job; the last two only for jobs of batches |
 //! | `WORK_SCHEDULE`, `WORK_TICK` | for a job of a schedule: the name of the schedule and the time of the tick |
-//! | `TRACEPARENT` | W3C trace context of the enqueuer, if any |
+//! | `TRACEPARENT` | W3C trace context of the attempt or of the enqueuer, if any |
 //!
 //! Exit code 0 completes the job, 75 means that it cannot run now, and 65 that no attempt can succeed. Any other exit is a
 //! failed attempt. The exit code, the signal and the last 4 KiB of output are reported.
@@ -410,7 +410,7 @@ impl Handler for JobHandler {
             (Ok(()), Runner::Http(endpoint)) => endpoint.call(&lease, &context).await,
         };
         let settlement = result.unwrap_or_else(Settlement::Fail);
-        entry.end(&lease, &settlement, &context);
+        entry.end(&settlement, &context);
         if matches!(&settlement, Settlement::Fail(failure) if failure.is_release()) {
             context.pause_before_return().await;
         }

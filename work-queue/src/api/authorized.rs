@@ -337,7 +337,7 @@ impl Authorized {
         }
         let (role, operation) = (needs::of_command(&command).0, operation(&command));
         let objects = RequestContext::is_audited(role).then(|| objects(&command));
-        let execute = self.service.execute(caller, command);
+        let execute = crate::messaging::execute(&*self.service, caller, command);
         let mut reply = caller
             .audited(operation, role, objects.unwrap_or_default(), execute)
             .await?;
@@ -503,7 +503,7 @@ impl QueueService for Authorized {
         if caller.permissions.is_none()
             && !RequestContext::is_audited(needs::of_command(&command).0)
         {
-            return self.service.execute(caller, command);
+            return crate::messaging::execute(&*self.service, caller, command);
         }
         Box::pin(self.checked_execute(caller, command))
     }

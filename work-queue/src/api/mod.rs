@@ -90,6 +90,10 @@ impl Api {
 
 /// Copies the W3C trace context of a request to those of its jobs that have none.
 fn trace(command: &mut Command, context: Option<&Arc<str>>) {
+    let of_span = quorate_core::trace::Span::current()
+        .traceparent()
+        .map(Arc::from);
+    let context = of_span.as_ref().or(context);
     // The jobs that a schedule enqueues later do not belong to the trace of the request that stored the schedule.
     let Some(context) = context.filter(|_| !matches!(command, Command::PutSchedule { .. })) else {
         return;

@@ -239,7 +239,7 @@ impl Queue {
 
     async fn execute(&self, command: Command) -> Result<Reply, Error> {
         let (operation, caller) = (command.operation(), with_timeout(self.timeout));
-        let request = self.service.execute(&caller, command);
+        let request = crate::messaging::execute(&*self.service, &caller, command);
         self.call(operation, Kind::Unknown, request).await
     }
 

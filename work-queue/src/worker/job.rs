@@ -27,7 +27,7 @@ pub struct Job<T> {
     pub batch: Option<(BatchId, u32)>,
     /// For a join job: its batch. A `BatchResults` query returns the results of the children.
     pub joins: Option<BatchId>,
-    /// W3C trace context of the enqueuer. Jobs that the handler enqueues from its own task inherit it.
+    /// W3C trace context of the enqueuer, or of this attempt after [`enable_spans`](crate::enable_spans). Jobs that the handler enqueues from its own task inherit it.
     pub traceparent: Option<Arc<str>>,
 }
 

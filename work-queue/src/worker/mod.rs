@@ -334,14 +334,13 @@ where
     W: Future<Output = Result<R, E>> + Send,
 {
     async fn handle(&self, mut lease: Lease, context: Context) -> Settlement {
-        let traceparent = lease.traceparent.clone();
         // The span has the level `warn`, so that a log that contains only warnings still names the job.
         let span = tracing::warn_span!(
             "job",
             queue = %lease.queue,
             job = %lease.job,
             attempt = lease.attempt,
-            traceparent = traceparent.as_deref(),
+            traceparent = lease.traceparent.as_deref(),
         );
         if let Err(failure) = self.queue.load_payload(&mut lease).await {
             tracing::warn!(parent: &span, error = &*failure.error, "cannot load the payload");
@@ -364,10 +363,7 @@ where
                 _ => JobError::from(error),
             })
         };
-        match crate::with_traceparent(traceparent.as_deref(), attempt)
-            .instrument(span.clone())
-            .await
-        {
+        match attempt.instrument(span.clone()).await {
             Ok(completion) => Settlement::Complete(completion),
             // A handler that ends because it was asked to stop has not failed.
             Err(_) if context.is_cancelled() => Settlement::Release,

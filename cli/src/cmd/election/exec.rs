@@ -90,7 +90,7 @@ impl Exec {
         }
         // Logging is set up so that the user sees why a campaign waits.
         let settings = Settings::load(Pattern::LeaderElection, &client.values)?;
-        telemetry::init(&settings, Destination::Stderr)?;
+        telemetry::init(&settings, Destination::Stderr, "quorate-election-exec")?;
         supervisor::adopt_orphans().map_err(|error| cannot_start(&error))?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)

@@ -176,6 +176,8 @@ settings! {
     log_format: Option<LogFormat> { "QUORATE_LOG_FORMAT" "FORMAT" Fallback::None, ALL }
     /// log filter in the format of RUST_LOG: info, debug, quorate_core=trace, …
     log: String { "RUST_LOG" "FILTER" Fallback::Text("info"), ALL }
+    /// log each request to the API
+    access_log: bool { "QUORATE_ACCESS_LOG" "BOOL" Fallback::Text("0"), SERVE }
     /// limit on the duration of a graceful shutdown after SIGTERM
     shutdown_grace_ms: Millis { "QUORATE_SHUTDOWN_GRACE_MS" "MS" Fallback::Text("8000"), SERVE | WORK }
     /// candidate ID of the application (election sidecar)

@@ -30,6 +30,8 @@ pub(super) async fn run(handle: Election, election: Name, app: Arc<AppMonitor>) 
             }
         };
         backoff.reset();
+        let (candidate, token) = (guard.candidate(), guard.token());
+        tracing::info!(%election, %candidate, %token, "the application leads");
         let has_stopped = match guard.draining().await {
             Some(time) => {
                 let time = time.max(DRAIN_MIN);
@@ -38,6 +40,7 @@ pub(super) async fn run(handle: Election, election: Name, app: Arc<AppMonitor>) 
             None => false,
         };
         let relied_on_until = guard.end();
+        tracing::info!(%election, %candidate, %token, "the application no longer leads");
         if !has_stopped {
             app.gone_or(relied_on_until).await;
         }

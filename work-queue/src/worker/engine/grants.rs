@@ -122,7 +122,7 @@ impl Engine {
                 return;
             }
             let (queue, job, attempt) = (lease.queue.clone(), lease.job, lease.attempt);
-            let work = AssertUnwindSafe(handler.handle(*lease, context));
+            let work = AssertUnwindSafe(crate::messaging::process(&*handler, *lease, context));
             match work.catch_unwind().await {
                 // The last owner of `running` releases the lease.
                 Ok(Settlement::Release) => {}
