@@ -17,3 +17,4 @@ mod nodes;
 mod roles;
 mod source;
 mod support;
+mod telemetry;
