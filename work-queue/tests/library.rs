@@ -29,7 +29,7 @@ pub(crate) async fn both<T: PartialEq + std::fmt::Debug>(scenario: impl AsyncFn(
 }
 
 /// Starts a worker that returns its payload twice.
-fn double(queue: &Queue) -> WorkerHandle {
+pub(crate) fn double(queue: &Queue) -> WorkerHandle {
     Worker::new(queue, "q")
         .spawn(|job: Job<String>, _: Context| async move {
             assert!(job.inputs.is_empty());

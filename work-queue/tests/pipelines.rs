@@ -3,8 +3,8 @@
 use crate::library::both;
 use futures::TryStreamExt as _;
 use quorate_work_queue::{
-    Code, Context, Dead, Error, Item, Job, NewRun, PipelineSpec, Queue, Run, RunState, Worker,
-    WorkerHandle,
+    Blobs, Code, Context, Dead, Error, Item, Job, NewRun, PipelineSpec, Queue, Run, RunState,
+    Worker, WorkerHandle,
 };
 use std::time::Duration;
 
@@ -122,7 +122,7 @@ async fn an_input_of_several_requests_continues_where_it_stopped() {
         whole.key = Some("k".into());
         let mut part = whole.clone();
         part.fingerprint = Some(Item::fingerprint(&part.items));
-        part.items.truncate(1_200);
+        part.items.truncate(700);
         part.open = true;
         let first = queue.start_run("p", part).await.unwrap();
         assert_eq!(first.view().await.unwrap().state, RunState::Open);
@@ -137,6 +137,28 @@ async fn an_input_of_several_requests_continues_where_it_stopped() {
             assert_eq!(run.view().await.unwrap().state, RunState::Completed);
         }
         assert_eq!(results(&queue, &first).await, texts);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_large_result_is_the_payload_of_the_next_stage() {
+    both(async |queue| {
+        let dir = tempfile::tempdir().unwrap();
+        let queue = queue.blobs(Blobs::open(&format!("file://{}", dir.path().display())).unwrap());
+        let spec = "stages: [{name: a, queue: q}, {name: b, queue: q, from: [a]}]";
+        queue
+            .put_pipeline("p", PipelineSpec::from_yaml(spec).unwrap())
+            .await
+            .unwrap();
+        let _worker = crate::library::double(&queue);
+        let text = "x".repeat(100_000);
+        let run = queue
+            .start_run("p", NewRun::new(items(&queue, [&text]).await))
+            .await
+            .unwrap();
+        run.wait().await.unwrap();
+        assert!(results(&queue, &run).await == [text.repeat(4)]);
     })
     .await;
 }

@@ -107,7 +107,7 @@ pub(super) fn of_parts(command: &Command) -> Vec<Need<'_>> {
         Command::PutSchedule { schedule, .. } => of_job(&schedule.job)
             .chain([receiver(&schedule.queue)])
             .collect(),
-        // Whoever defines a pipeline lets its producers enqueue in the queues of its stages.
+        // The producers of a pipeline enqueue in the queues of its stages.
         Command::PutPipeline { spec, .. } => {
             let queues = spec.stages.iter().filter_map(|stage| stage.queue.as_ref());
             queues.map(receiver).collect()

@@ -88,9 +88,9 @@ impl Queue {
         new.fingerprint
             .get_or_insert_with(|| Item::fingerprint(&new.items));
         new.traceparent = new.traceparent.or_else(quorate_core::trace::traceparent);
-        let (close, mut rest) = (!new.open, item_requests(0, std::mem::take(&mut new.items)));
-        (_, new.items) = rest.remove(0);
-        new.open |= !rest.is_empty();
+        let (close, mut requests) = (!new.open, item_requests(0, std::mem::take(&mut new.items)));
+        new.items.clone_from(&requests[0].1);
+        new.open |= requests.len() > 1;
         let command = Command::StartRun {
             pipeline: pipeline.clone(),
             run: Box::new(new),
@@ -103,7 +103,11 @@ impl Queue {
             id,
             existing,
         };
-        match run.send(rest, close).await {
+        // An existing run may have been opened with fewer items than the first request has.
+        if !existing {
+            requests.remove(0);
+        }
+        match run.send(requests, close).await {
             // The key has outlived its run.
             Err(error) if existing && error.code == crate::Code::NotFound => Ok(run),
             sent => sent.map(|()| run),

@@ -80,6 +80,18 @@ async fn attack_queue(api: &Api) {
         ("PUT /v1/schedules/a-1", schedule("b-1")),
         ("PUT /v1/schedules/b-1", schedule("a-1")),
         (
+            "PUT /v1/pipelines/a-1",
+            json!({"stages": [{"name": "s", "queue": "b-1"}]}),
+        ),
+        (
+            "POST /v1/pipelines/a-1/runs",
+            json!({"items": [input("b-1/film")]}),
+        ),
+        (
+            &fill("POST /v1/leases/{lease}/emit", &a),
+            json!({"first": 0, "items": [input("b-1/film")]}),
+        ),
+        (
             "POST /v1/batches",
             json!({"queue": "a-1", "join": {"queue": "b-1", "payload": 1}}),
         ),

@@ -283,6 +283,102 @@ fn commands() -> Vec<(&'static str, Command)> {
     ]
 }
 
+/// Returns the commands of pipelines. The first two store a pipeline and start a run with an item in each kind of place.
+fn pipeline_commands() -> Vec<(&'static str, Command)> {
+    let spec = pipelines::spec(serde_json::json!([
+        {"name": "a", "kind": "sharder", "label": "k", "shards": 2},
+        {"name": "b", "kind": "splitter", "from": ["a"], "command": ["c"], "job": {"priority": 1, "requires": {"gpu": 1}}},
+        {"name": "c", "kind": "filter", "from": ["b"], "http": "h", "drop_exit_code": 1},
+        {"name": "d", "kind": "filter", "from": ["a"], "label": "k", "values": ["v"]},
+        {"name": "e", "kind": "reduce", "from": ["a"], "group": 3},
+    ]));
+    let (pipeline, run, lease) = (|| name("p"), RunId(8), LeaseId(300));
+    let items = || {
+        vec![Item {
+            inputs: vec![blob()],
+            ..pipelines::item("i", &[("k", "v")])
+        }]
+    };
+    let new = NewRun {
+        key: Some(text("k")),
+        items: items(),
+        open: true,
+        fingerprint: None,
+        key_window_ms: Some(9),
+        traceparent: Some(text("t")),
+    };
+    let handover = Handover {
+        drop: true,
+        routes: vec![text("r")],
+    }
+    .boxed();
+    let settlement = Settlement::Complete(Completion {
+        handover,
+        ..Completion::default()
+    });
+    let settle = vec![Settle {
+        lease,
+        session: None,
+        settlement,
+    }];
+    vec![
+        (
+            "put_pipeline",
+            Command::PutPipeline {
+                pipeline: pipeline(),
+                spec: spec.into(),
+            },
+        ),
+        (
+            "start_run",
+            Command::StartRun {
+                pipeline: pipeline(),
+                run: new.into(),
+            },
+        ),
+        (
+            "delete_pipeline",
+            Command::DeletePipeline {
+                pipeline: pipeline(),
+            },
+        ),
+        (
+            "feed_run",
+            Command::FeedRun {
+                pipeline: pipeline(),
+                run,
+                first: 1,
+                items: items(),
+                close: true,
+            },
+        ),
+        (
+            "cancel_run",
+            Command::CancelRun {
+                pipeline: pipeline(),
+                run,
+            },
+        ),
+        (
+            "retry_run",
+            Command::RetryRun {
+                pipeline: pipeline(),
+                run,
+            },
+        ),
+        (
+            "emit",
+            Command::Emit {
+                lease,
+                session: Some(SessionId(5)),
+                first: 1,
+                items: items(),
+            },
+        ),
+        ("hand_over", Command::Settle { settle, then: None }),
+    ]
+}
+
 fn replies() -> Vec<(&'static str, Reply)> {
     let lease = Lease {
         id: LeaseId(300),
@@ -319,6 +415,7 @@ fn replies() -> Vec<(&'static str, Reply)> {
         ("session", Reply::Session(SessionId(5))),
         ("batch", Reply::Batch(BatchId(7), true)),
         ("count", Reply::Count(300)),
+        ("run", Reply::Run(RunId(8), true)),
         ("redriven", Reply::Redriven(300, Some(JobId(6)))),
         (
             "kept",
@@ -402,13 +499,16 @@ fn inhabited() -> Rig {
     (sharing.concurrency_key, sharing.fairness_key) = (Some(text("c")), Some(text("f")));
     rig.enqueue(vec![keyed.clone(), keyed]);
     rig.lease(None, 9);
+    for (_, command) in pipeline_commands().into_iter().take(2) {
+        rig.run(command).unwrap();
+    }
     rig
 }
 
 #[test]
 fn commands_replies_and_snapshots_have_the_encoding_of_the_first_release() {
     let mut out = String::new();
-    for (title, command) in commands() {
+    for (title, command) in commands().into_iter().chain(pipeline_commands()) {
         line(&mut out, &format!("command {title}"), &command);
     }
     for (title, reply) in replies() {

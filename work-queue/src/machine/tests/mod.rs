@@ -12,6 +12,7 @@ mod golden;
 mod leader_state;
 mod leases;
 mod model;
+mod pipelines;
 mod restore;
 mod rules;
 mod schedules;

@@ -74,7 +74,7 @@ pub struct Stage {
     pub job: StageJob,
 }
 
-/// What a stage does with its items.
+/// The function of a stage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]

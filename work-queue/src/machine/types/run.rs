@@ -86,7 +86,7 @@ impl NewRun {
     }
 }
 
-/// What a completed job passes to the next stages, if that is not the default.
+/// The decision of a completed job about its item, if that differs from the default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Handover {
     /// A filter or splitter drops its item. In other stages, the result is not an item. It never is if the job has emitted items.

@@ -11,3 +11,53 @@ prop_compose! {
         Box::new(StageInfo { pipeline, version, run, name, kind, path, emitted, drop_exit_code })
     }
 }
+
+proptest! {
+    #[test]
+    fn pipelines_and_runs(
+        (pipeline, other, word) in (name(), name(), text()),
+        (payload, inputs, labels, requires) in (data(), blobs(), labels(), resources()),
+        (run, job, lease, created) in (number().prop_map(RunId), job_id(), lease_id(), time()),
+        ([first, limit], [a, b, c, d], flag) in any::<([u32; 2], [u64; 4], bool)>(),
+        counts in counts(),
+    ) {
+        let (name, key, kind) = (|| pipeline.clone(), Some(word.clone()), StageKind::Reduce);
+        let options = StageJob {
+            priority: Some(first), max_attempts: Some(limit), concurrency_key: key.clone(), fairness_key: None,
+            weight: None, requires, idempotent: flag,
+        };
+        let stage = Stage {
+            from: vec![name()], queue: Some(name()), command: vec![word.to_string()], http: Some("h".into()),
+            label: Some("l".into()), values: vec!["v".into()], drop_exit_code: Some(1), shards: Some(2), group: Some(3),
+            routes: [(word.to_string(), name())].into(), job: options, ..Stage::new(other.clone(), kind)
+        };
+        let spec = PipelineSpec { name: Some(name()), stages: vec![stage], retention_ms: Some(a) };
+        let item = Item { payload, payload_is_json: flag, inputs, labels };
+        let items = || vec![item.clone()];
+        let new = NewRun {
+            key: key.clone(), items: items(), open: flag, fingerprint: Some(a), key_window_ms: Some(b), traceparent: None,
+        };
+        check_method::<_, pb::PutPipelineRequest>(Command::PutPipeline { pipeline: name(), spec: spec.clone().into() });
+        check_method::<_, pb::StartRunRequest>(Command::StartRun { pipeline: name(), run: new.into() });
+        check_method::<_, pb::FeedRunRequest>(Command::FeedRun { pipeline: name(), run, first, items: items(), close: flag });
+        check_method::<_, pb::EmitRequest>(Command::Emit { lease, session: Some(SessionId(a)), first, items: items() });
+        check_method::<_, pb::StartRunResponse>(Reply::Run(run, flag));
+        let from = Some(ItemPosition(first, vec![limit, 0]));
+        check_method::<_, pb::GetRunRequest>(Query::Run { pipeline: name(), run, revision: Some(a), wait_ms: b });
+        check_method::<_, pb::JobItemsRequest>(Query::JobItems { job, from: from.clone(), limit });
+
+        let view = PipelineView { name: name(), version: a, spec, created };
+        check_method::<_, pb::ListPipelinesResponse>(Answer::Pipelines(vec![view], Some(name())));
+        let view = ItemView { stage: name(), path: vec![first, limit], item };
+        check_method::<_, pb::ListItemsResponse>(Answer::Items(vec![view], from));
+        let stages = vec![StageView {
+            name: other, kind, queue: Some(name()), state: StageState::Held, items_in: a, items_out: b, dropped: c, counts,
+            skipped: d, dead_jobs: vec![job], per_second: 0.5, eta_ms: Some(a),
+        }];
+        let view = RunView {
+            id: run, pipeline: name(), version: a, key, state: RunState::Held, items: first, open: flag, stages, created,
+            finished: None, eta_ms: Some(b), revision: c,
+        };
+        check_method::<_, pb::ListRunsResponse>(Answer::Runs(vec![view], Some(run)));
+    }
+}

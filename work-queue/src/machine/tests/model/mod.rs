@@ -4,6 +4,7 @@
 
 mod naive;
 mod pair;
+mod pipelines;
 mod rules;
 mod sharing;
 mod steps;
@@ -41,6 +42,14 @@ proptest! {
 fn each_planted_bug_of_the_machine_is_found() {
     use super::super::planted::Bug;
     use proptest::test_runner::{TestError, TestRunner};
+    let of_pipelines = [
+        Bug::ItemLostAfterRetry,
+        Bug::RouteIgnored,
+        Bug::EmittedAgain,
+        Bug::DeadJobLeftBehind,
+        Bug::RunJoinedTwice,
+        Bug::ReduceOutOfOrder,
+    ];
     let mut missed = Vec::new();
     for bug in Bug::ALL {
         if *bug == Bug::ExpiryTooEarly {
@@ -52,17 +61,25 @@ fn each_planted_bug_of_the_machine_is_found() {
             failure_persistence: None,
             ..ProptestConfig::default()
         };
-        let strategy = prop::collection::vec(step(), 100..120);
         let mut runner = TestRunner::new_with_rng(config, rng());
-        let check = |steps: Vec<_>| {
-            let mut pair = Pair::new();
-            for step in &steps {
-                pair.step(step);
+        let is_found = quorate_core::planted::with(bug, || {
+            if of_pipelines.contains(bug) {
+                let found = runner.run(&pipelines::case(), |case| {
+                    pipelines::check(case);
+                    Ok(())
+                });
+                return matches!(found, Err(TestError::Fail(..)));
             }
-            Ok(())
-        };
-        let found = quorate_core::planted::with(bug, || runner.run(&strategy, check));
-        if !matches!(found, Err(TestError::Fail(..))) {
+            let found = runner.run(&prop::collection::vec(step(), 100..120), |steps| {
+                let mut pair = Pair::new();
+                for step in &steps {
+                    pair.step(step);
+                }
+                Ok(())
+            });
+            matches!(found, Err(TestError::Fail(..)))
+        });
+        if !is_found {
             missed.push(*bug);
         }
     }
