@@ -31,7 +31,7 @@ pub(crate) struct Adapt {
 impl Adapt {
     pub(crate) fn run(self) -> Outcome {
         let settings = Settings::load(Pattern::Adapter, &self.flags.values)?;
-        telemetry::init(&settings, Destination::Stdout)?;
+        telemetry::init(&settings, Destination::Stdout, "quorate-adapter")?;
         tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()

@@ -91,7 +91,9 @@ impl Run {
                 "name the pattern of the sidecar, or pass --adapters-file without the options of a sidecar",
             ));
         }
-        let service = pattern.map_or("quorate-adapter".to_owned(), |it| format!("quorate-{it}-sidecar"));
+        let service = pattern.map_or("quorate-adapter".to_owned(), |it| {
+            format!("quorate-{it}-sidecar")
+        });
         // Stdout belongs to the application.
         telemetry::init(&settings, Destination::Stderr, &service)?;
         let code = tokio::runtime::Builder::new_multi_thread()

@@ -268,6 +268,9 @@ areas! {
         Gauge, "quorate_certificate_expiry_timestamp_seconds" [bounded("file", "the files in the settings")] "Unix time at which a certificate or authority expires." "Replace the file before that time, which needs no restart.";
         Gauge, "quorate_reload_rejected" [bounded("files", "the files in the settings")] "1 while the newest version of a certificate, token file or roles file is rejected." "Correct the file. The log has the reason.";
         Counter, "quorate_log_lines_dropped_total" [] "Log lines that were dropped because their reader was too slow." "Check the log collector, or lower the log level.";
+        Counter, "quorate_log_lines_suppressed_total" [] "Log lines that were left out because the same message was repeated too often." "Find the lines with the field `suppressed`, and remove their cause.";
+        Counter, "quorate_spans_exported_total" [] "Spans that the collector has acknowledged." "Sample less.";
+        Counter, "quorate_spans_dropped_total" [listed("reason", &["queue_full", "export_failed"])] "Spans that were not exported." "Check the collector, or sample less.";
         Gauge, "quorate_metrics_aggregated" [] "1 if some objects have no series of their own, because there are more than `QUORATE_METRICS_OBJECTS_MAX`." "Raise that setting, or delete objects.";
         Gauge, "quorate_metrics_incomplete" [] "1 if this scrape lacks the values of the replica, because it did not respond in time." "Give the process more CPU.";
         Counter, "process_cpu_seconds_total" [] "Processor time of the process." "Raise its CPU limit.";
