@@ -216,7 +216,7 @@ shows! {
         /// The ID of the job in the queue to which it has moved.
         moved_to: Option<JobId>,
         /// For a job of a run that is still stored: its stage.
-        #[serde(skip_serializing_if = "Option::is_none")] stage: Option<StageInfo> = view.stage.map(|stage| *stage),
+        #[serde(skip_serializing_if = "Option::is_none")] stage: Option<Box<StageInfo>>,
     }
 
     /// An attempt of a job.
@@ -310,7 +310,7 @@ shows! {
         /// For a join job: the batch whose results it joins.
         #[serde(skip_serializing_if = "Option::is_none")] joins: Option<BatchId>,
         /// For a job of a run: its stage.
-        #[serde(skip_serializing_if = "Option::is_none")] stage: Option<StageInfo> = lease.stage.map(|stage| *stage),
+        #[serde(skip_serializing_if = "Option::is_none")] stage: Option<Box<StageInfo>>,
     }
 
     /// The payload of a job.
