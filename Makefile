@@ -39,6 +39,7 @@ e2e: ## test real containers on the Docker engine of this host: faults, restarts
 	    BINARIES=$(BIN) $(MAKE) --no-print-directory images
 	    deploy/worker/image
 	    deploy/compose/election/image
+	    deploy/compose/pipeline/image
 	    TRANSCODE=$(BIN)/transcode deploy/compose/transcode/image
 	    SEARCH=$(BIN)/search deploy/compose/search/image
 	fi
@@ -71,6 +72,7 @@ test: ## run every test: units, models, sockets, killed processes, simulated clu
 	tests/openapi/check $(BIN)/quorate $(abspath $(TARGET))/schemathesis
 	clients/python/check $(BIN)/quorate $(abspath $(TARGET))/python
 	$(BIN)/chaos --seed 1 --seconds 45 --kills 8 --pauses 3 --partitions 4
+	$(BIN)/chaos --pattern pipeline --seed 1 --hundreds 10
 	$(BIN)/chaos --pattern election --seed 1 --faults 14
 	$(BIN)/fuzz --seconds 0
 	wait $$simulators || { cat $(TARGET)/simulate.log; exit 1; }
@@ -90,6 +92,7 @@ soak: features package deny ## run everything with large counts for about three 
 	$(TARGET)/release/simulate --from 100000 --seeds 50000
 	$(TARGET)/release/simulate --pattern election --from 100000 --seeds 50000
 	$(TARGET)/release/chaos --seed 7 --seconds 900 --kills 100 --pauses 40 --partitions 60
+	$(TARGET)/release/chaos --pattern pipeline --seed 7 --hundreds 100
 	$(TARGET)/release/chaos --pattern election --seed 7 --faults 200
 	$(MAKE) --no-print-directory fuzz SECONDS=60
 	$(MAKE) --no-print-directory images
@@ -102,6 +105,7 @@ bench: ## measure the work queue, with the Rust client, with HTTP, with its lead
 	$(TARGET)/release/quorate bench work-queue --kill-leader 10
 	$(TARGET)/release/quorate bench work-queue --deep
 	$(TARGET)/release/quorate bench work-queue --sharing
+	$(TARGET)/release/quorate bench work-queue --pipeline
 	$(TARGET)/release/quorate bench work-queue --sweep --plot $(TARGET)/sweep.svg
 	$(TARGET)/release/quorate bench election
 

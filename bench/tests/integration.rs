@@ -230,3 +230,10 @@ fn wrong_arguments_exit_2_and_name_the_limit() {
         assert!(errors.contains(text), "{args:?}: {errors}");
     }
 }
+
+#[test]
+fn a_pipeline_returns_each_item_once() {
+    let small = ["--nodes", "1", "--connections", "2", "--jobs", "500"];
+    let report = json(&[&["work-queue", "--pipeline"], &small[..]].concat());
+    assert_eq!(report["items"], 100);
+}

@@ -4,7 +4,7 @@ use crate::errors::{Failure, Outcome};
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::runtime::{Pattern, Settings};
 use quorate_leader_election::Election;
-use quorate_work_queue::Queue;
+use quorate_work_queue::{Blobs, Queue};
 
 /// Returns a client of the work queue. It connects with the first request.
 pub(crate) fn queue(flags: &ClientFlags) -> Outcome<Queue> {
@@ -14,6 +14,14 @@ pub(crate) fn queue(flags: &ClientFlags) -> Outcome<Queue> {
 /// Returns a client of the work queue, for settings that are already loaded.
 pub(crate) fn queue_of(settings: &Settings) -> Outcome<Queue> {
     Queue::connect_with(&settings.cluster()?).map_err(|error| wrong(&error))
+}
+
+/// Opens the blob store for writing, if the settings name one.
+pub(crate) fn blobs(settings: &Settings) -> Outcome<Option<Blobs>> {
+    let blobs = settings.blobs.as_ref().map(|url| Blobs::open(&url.0));
+    blobs
+        .transpose()
+        .map_err(|error| Failure::config(error.to_string()))
 }
 
 /// Returns a client of leader election. It connects with the first request.

@@ -13,6 +13,7 @@ mod errors;
 mod output;
 mod parse;
 mod pid1;
+mod pipeline;
 mod progress;
 mod source;
 mod submit;

@@ -34,18 +34,20 @@ const DEAD_MAX: usize = 3;
 const CHILDREN_MAX: usize = 10_000;
 
 /// The state of a job, a batch or a queue, and how it is shown.
-struct Snapshot<T> {
-    view: T,
+pub(crate) struct Snapshot<T> {
+    pub(crate) view: T,
     /// Number of units that are done, and of all units.
-    units: (u64, u64),
+    pub(crate) units: (u64, u64),
     /// Text next to the bar.
-    message: String,
+    pub(crate) message: String,
+    /// Lines that replace the bar and its message, unless they are empty.
+    pub(crate) screen: String,
     /// The reason why nothing runs, if there is one. It replaces the message.
-    waiting: String,
+    pub(crate) waiting: String,
     /// Text that stays above the bar.
-    notice: String,
+    pub(crate) notice: String,
     /// Whether the job, batch or queue has ended successfully. `None` until it has ended.
-    succeeded: Option<bool>,
+    pub(crate) succeeded: Option<bool>,
 }
 
 /// Shows a job, a batch or a queue until it is final. Fails unless it has ended successfully.
@@ -53,7 +55,7 @@ struct Snapshot<T> {
 /// A terminal shows a progress bar and then a table. With JSON or YAML output, a document is printed whenever the result of
 /// `change` differs from the previous one. `get` fetches the next snapshot. It receives the previous view, if there is one, and
 /// then waits for a change or for the next refresh.
-async fn watch<T: Render, C: PartialEq>(
+pub(crate) async fn watch<T: Render, C: PartialEq>(
     output: Output,
     subject: String,
     get: impl AsyncFn(Option<&T>) -> Result<Snapshot<T>, Error>,
@@ -64,9 +66,11 @@ async fn watch<T: Render, C: PartialEq>(
     } else {
         ProgressDrawTarget::hidden()
     };
-    let style = ProgressStyle::with_template("{pos}/{len} [{bar:16}] {wide_msg}");
+    let style = |template| {
+        ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar())
+    };
     let bar = ProgressBar::with_draw_target(Some(0), target)
-        .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
+        .with_style(style("{pos}/{len} [{bar:16}] {wide_msg}"));
     let (mut printed, mut responded) = (None, Instant::now());
     let (mut notice, mut previous) = (String::new(), None);
     let (mut moved, mut is_noted) = (Instant::now(), false);
@@ -79,8 +83,6 @@ async fn watch<T: Render, C: PartialEq>(
                     output.print_next(&snapshot.view)?;
                     printed = changed;
                 }
-                bar.set_length(snapshot.units.1);
-                bar.set_position(snapshot.units.0);
                 let is_waiting = !snapshot.waiting.is_empty();
                 let message = on_one_line(match is_waiting {
                     true => &snapshot.waiting,
@@ -95,7 +97,14 @@ async fn watch<T: Render, C: PartialEq>(
                     is_noted = true;
                     Destination::Stderr.line(format_args!("{subject} waits: {message}"));
                 }
-                bar.set_message(message);
+                if snapshot.screen.is_empty() {
+                    bar.set_length(snapshot.units.1);
+                    bar.set_position(snapshot.units.0);
+                    bar.set_message(message);
+                } else {
+                    bar.set_style(style("{msg}"));
+                    bar.set_message(snapshot.screen);
+                }
                 if notice != snapshot.notice {
                     notice = snapshot.notice;
                     let text = printable(&notice);
@@ -176,6 +185,7 @@ pub(crate) async fn watch_batch(queue: &Queue, batch: &Batch, context: Context) 
         Ok(Snapshot {
             units: (done, total(&view)),
             message: bar_line(&view),
+            screen: String::new(),
             waiting,
             notice: notice.borrow().1.clone(),
             succeeded: match view.state {
@@ -239,6 +249,7 @@ pub(crate) async fn watch_job(queue: &Queue, job: JobId, context: Context) -> Ou
         Ok(Snapshot {
             units,
             message,
+            screen: String::new(),
             waiting: details(&view.waiting),
             notice: String::new(),
             succeeded: match view.state {
@@ -278,6 +289,7 @@ pub(crate) async fn watch_queue(
         Ok(Snapshot {
             units: (done, done + left),
             message: format!("{leased} running, {dead} dead"),
+            screen: String::new(),
             waiting: details(&view.waiting),
             notice: String::new(),
             succeeded: (left == 0 || drains && !view.draining).then_some(dead == 0),

@@ -27,6 +27,7 @@ mod blobs;
 mod dir;
 mod follow;
 mod methods;
+mod pipeline;
 mod queue;
 #[cfg(feature = "testing")]
 pub mod testing;
@@ -68,6 +69,7 @@ pub use machine::types::{
     StageInfo, StageJob, StageKind, StageState, StageView, State, Tick, Waiting, WorkerJob,
     WorkerQueue, WorkerState, WorkerView, limits,
 };
+pub use pipeline::{Emitter, Flow, Pipeline, PipelineWorkers, StageContext, StageItem};
 #[doc(hidden)]
 pub use queue::requests;
 pub use queue::{

@@ -232,3 +232,115 @@ fn a_job_id_has_the_same_text_as_in_rest() {
     assert_eq!(json, r#""j1000000000000002a""#);
     assert_eq!(serde_json::from_str::<JobId>(&json).unwrap(), JobId(42));
 }
+
+#[tokio::test]
+async fn a_typed_pipeline_passes_on_payloads_files_and_labels() {
+    use quorate_work_queue::{Emitter, Fail, JobError, Pipeline, StageItem, StageKind};
+    both(async |queue| {
+        let dir = tempfile::tempdir().unwrap();
+        let queue =
+            queue.blobs(Blobs::open(&format!("file://{}/blobs", dir.path().display())).unwrap());
+        std::fs::write(dir.path().join("f"), "file").unwrap();
+        let file = queue.upload(&dir.path().join("f")).await.unwrap();
+        let routes = Pipeline::builder::<usize>("p")
+            .flat_map("emit", async |count, mut out: Emitter<usize>| {
+                let files = out.context().job().inputs.clone();
+                for n in 0..count {
+                    if n == 2 && out.context().job().attempt == 1 {
+                        return Err(JobError::from(Fail::new("halfway")));
+                    }
+                    let kept = if n == 4 { "no" } else { "yes" };
+                    out.emit(
+                        StageItem::from(n)
+                            .input(files[0].clone())
+                            .label("kept", kept),
+                    )
+                    .await?;
+                }
+                Ok(())
+            })
+            .stage::<usize>("rule", StageKind::Filter)
+            .configure(|stage| {
+                (stage.label, stage.values) = (Some("kept".into()), vec!["yes".into()])
+            })
+            .split("route", async |n, _| {
+                Ok::<_, JobError>(["large", "small", "other"].get(n))
+            });
+        // This result and the next payload are in the blob store.
+        let large = routes.route("large").map("large", async |_, context| {
+            context.attach(context.job().inputs[0].clone());
+            Ok::<_, JobError>("x".repeat(100_000))
+        });
+        let small = routes.route("*").shard("shard", 3, None);
+        let small = small.map("small", async |n, _| Ok::<_, JobError>("x".repeat(n)));
+        let pipeline = large
+            .merge("all", &[&small])
+            .join("join", async |items, _| {
+                let sizes = items
+                    .iter()
+                    .map(|item| (item.payload.len(), item.inputs.len(), item.labels.len()));
+                Ok::<_, JobError>(Vec::from_iter(sizes))
+            });
+        let pipeline = pipeline.build().unwrap();
+        pipeline.apply(&queue).await.unwrap();
+        let input = || [StageItem::from(5).input(file.clone()), 0.into()];
+        let run = pipeline.start(&queue, Some("k"), input()).await.unwrap();
+        assert_eq!(
+            pipeline
+                .start(&queue, Some("k"), input())
+                .await
+                .unwrap()
+                .id(),
+            run.id()
+        );
+        let workers = pipeline.spawn(&queue, 2).unwrap();
+        let results = pipeline.results(&queue, &run).await.unwrap();
+        assert_eq!(results[0].payload, [(100_000, 1, 1), (1, 0, 2), (2, 0, 2)]);
+        assert_eq!(workers.stop().await.unwrap().failed, 1);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_pipeline_reports_mistakes_dead_jobs_and_attempts_that_emit_less() {
+    use quorate_work_queue::{Emitter, Fail, JobError, Pipeline};
+    let copier = || Pipeline::builder::<u32>("p").copy("a");
+    let first = copier();
+    first.copy("b");
+    for (flow, reason) in [
+        (first, "last stage"),
+        (copier().copy("B"), "is not valid"),
+        (copier().copy("a"), "the same name"),
+        (
+            copier().merge("b", &[&copier()]),
+            "not a stage of this pipeline",
+        ),
+    ] {
+        let error = flow.build().unwrap_err();
+        assert!(error.detail.contains(reason), "{error}");
+    }
+    let fickle = async |_, mut out: Emitter<u32>| {
+        if out.context().job().attempt == 1 {
+            out.emit_all([1, 2]).await?;
+            return Err(JobError::from(Fail::new("crashed")));
+        }
+        out.emit(1).await
+    };
+    let pipeline = Pipeline::builder::<u32>("p").flat_map("a", fickle);
+    let pipeline = pipeline
+        .configure(|stage| stage.job.max_attempts = Some(2))
+        .build()
+        .unwrap();
+    let queue = Queue::in_memory().await.unwrap();
+    pipeline.apply(&queue).await.unwrap();
+    let _workers = pipeline.spawn(&queue, 1).unwrap();
+    let run = pipeline.start(&queue, None, [0]).await.unwrap();
+    let held = pipeline.results(&queue, &run).await;
+    assert!(
+        matches!(&held, Err(JobFailed::Dead { reason, .. }) if reason.contains("same items")),
+        "{held:?}"
+    );
+    run.cancel().await.unwrap();
+    let cancelled = pipeline.results(&queue, &run).await;
+    assert!(matches!(cancelled, Err(JobFailed::RunCancelled { .. })));
+}

@@ -11,6 +11,7 @@ mod http;
 mod kills;
 pub(crate) mod ledger;
 mod phases;
+mod pipeline;
 mod sharing;
 mod sweep;
 pub(crate) mod transport;
@@ -48,6 +49,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
   quorate bench work-queue --kill-leader 10
   quorate bench work-queue --deep
   quorate bench work-queue --sharing
+  quorate bench work-queue --pipeline
   quorate bench work-queue --sweep --plot sweep.svg
 
 Accounts for every acknowledged job, by the number in its payload.
@@ -66,6 +68,9 @@ pub(crate) struct Experiment {
     #[arg(long, value_name = "ROUNDS", num_args = 0..=1, default_missing_value = "3", value_parser = clap::value_parser!(u32).range(1..=100),
         conflicts_with_all = ["deep", "sweep", "seconds", "backlog", "kill_leader", "http", "grpc"])]
     sharing: Option<u32>,
+    /// Measure a pipeline of five stages, and compare it with plain enqueues
+    #[arg(long, conflicts_with_all = ["deep", "sweep", "sharing", "seconds", "backlog", "kill_leader", "http", "grpc"])]
+    pipeline: bool,
     /// Draw the results of --sweep into this SVG file
     #[arg(long, value_name = "FILE", requires = "sweep")]
     plot: Option<PathBuf>,
@@ -157,6 +162,9 @@ impl Experiment {
                 &crate::block_on(sharing::measure(load, rounds))?,
                 sharing::table,
             );
+        }
+        if self.pipeline {
+            return format.print(&crate::block_on(pipeline::measure(load))?, pipeline::table);
         }
         if let Some(point_ms) = self.sweep {
             let report = crate::block_on(sweep::measure(load, point_ms))?;

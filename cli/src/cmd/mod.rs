@@ -15,6 +15,7 @@ mod healthcheck;
 mod jobs;
 mod members;
 mod outputs;
+mod pipeline;
 mod queue;
 mod run;
 mod scatter;
@@ -22,6 +23,7 @@ mod schedule;
 mod sharing;
 mod source;
 mod submit;
+mod watch_dir;
 mod why;
 mod work;
 mod workers;
@@ -43,6 +45,8 @@ pub(crate) enum Command {
     Queue(queue::Queue),
     Jobs(jobs::Jobs),
     Batch(batch::Batch),
+    Pipeline(pipeline::Pipeline),
+    WatchDir(watch_dir::WatchDir),
     Schedule(schedule::Schedules),
     Workers(workers::Workers),
     Why(why::Diagnosis),
@@ -70,6 +74,8 @@ impl Command {
             Self::Queue(queue) => queue.run(context),
             Self::Jobs(jobs) => jobs.run(context),
             Self::Batch(batch) => batch.run(context),
+            Self::Pipeline(pipeline) => pipeline.run(context),
+            Self::WatchDir(watcher) => watcher.run(),
             Self::Election(election) => election.run(context),
             Self::Cluster(cluster) => cluster.run(context),
             Self::Scatter(scatter) => scatter.run(context),

@@ -51,7 +51,7 @@ pub(crate) struct Source {
     flags: WorkFlags,
 }
 
-fn positive_time(text: &str) -> Result<Duration, String> {
+pub(super) fn positive_time(text: &str) -> Result<Duration, String> {
     let time = parse::time(text)?;
     if time < Duration::from_millis(1) {
         return Err("the minimum is 1ms".to_owned());

@@ -11,8 +11,11 @@ use quorate_core::output::Destination;
 use quorate_core::runtime::settings::WorkFlags;
 use quorate_core::runtime::{ContainerSpec, Pattern, Settings, Shutdown, ops, telemetry};
 use quorate_core::types::Name;
-use quorate_work_queue::agent::{self, DisplayMode, JobExecutor, StdoutUse, User, supervisor};
+use quorate_work_queue::agent::{
+    self, DisplayMode, JobExecutor, StartError, StdoutUse, User, supervisor,
+};
 use quorate_work_queue::server::VERSION;
+use quorate_work_queue::{CancellationToken, Queue, WorkerReport};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
@@ -90,8 +93,15 @@ pub(crate) struct Work {
     )]
     command: Vec<OsString>,
     /// Post each payload to this endpoint on this host instead
-    #[arg(long, value_name = "URL")]
+    #[arg(long, value_name = "URL", conflicts_with_all = ["env", "user", "stdout"])]
     http: Option<String>,
+    #[command(flatten)]
+    options: WorkerOptions,
+}
+
+// The options of `quorate work` and `quorate pipeline work`.
+#[derive(Debug, Args)]
+pub(super) struct WorkerOptions {
     /// Jobs to execute concurrently
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     slots: u32,
@@ -105,15 +115,10 @@ pub(crate) struct Work {
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
     /// Pass this variable to the command, with the worker's value or this one; can be repeated
-    #[arg(long, value_name = "NAME[=VALUE]", conflicts_with = "http")]
+    #[arg(long, value_name = "NAME[=VALUE]")]
     env: Vec<OsString>,
     /// Run the command as this user, which requires root
-    #[arg(
-        long,
-        visible_alias = "uid",
-        value_name = "NAME|UID[:GID]",
-        conflicts_with = "http"
-    )]
+    #[arg(long, visible_alias = "uid", value_name = "NAME|UID[:GID]")]
     user: Option<User>,
     /// Parent of the directory of each attempt, which only this user may write to; by default in the system's directory for
     /// temporary files
@@ -123,7 +128,7 @@ pub(crate) struct Work {
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = crate::parse::time)]
     kill_grace: Duration,
     /// Use what the command writes to stdout
-    #[arg(long, value_name = "USE", value_enum, conflicts_with = "http")]
+    #[arg(long, value_name = "USE", value_enum)]
     stdout: Option<StdoutArg>,
     /// JSON pointer to the number of frames in the payload, for the progress that ffmpeg writes
     #[arg(long, value_name = "POINTER")]
@@ -145,6 +150,40 @@ enum StdoutArg {
 
 impl Work {
     pub(crate) fn run(self, context: Context) -> Outcome {
+        let task = match self.http {
+            Some(url) => JobExecutor::Http(url),
+            None => JobExecutor::Command(self.command),
+        };
+        self.options.run(
+            self.queue.as_str(),
+            task,
+            context,
+            async |queue, config, shutdown| {
+                // The note is printed only on a terminal. Elsewhere, stderr contains nothing but the log.
+                if context.output.interactive()
+                    && let Some(note) = note_if_queue_is_new(queue, &config.queue).await
+                {
+                    context.output.status(note);
+                }
+                agent::run(queue, config, shutdown).await
+            },
+        )
+    }
+}
+
+impl WorkerOptions {
+    /// Prepares the process, and calls `agent` with the configuration for this queue and task.
+    pub(super) fn run(
+        self,
+        name: &str,
+        task: JobExecutor,
+        context: Context,
+        agent: impl AsyncFnOnce(
+            &Queue,
+            agent::Config,
+            CancellationToken,
+        ) -> Result<WorkerReport, StartError>,
+    ) -> Outcome {
         let settings = Settings::load(Pattern::WorkQueue, &self.flags.values)?;
         telemetry::init(&settings, Destination::Stderr)?;
         let cannot_start = |error| Failure::new(Exit::Temporary, format!("cannot start: {error}"));
@@ -153,13 +192,24 @@ impl Work {
             .enable_all()
             .build()
             .map_err(cannot_start)?;
-        let ended = runtime.block_on(self.work(&settings, context));
+        let ended =
+            runtime.block_on(self.work(agent::Config::new(name, task), &settings, context, agent));
         // The shutdown does not wait for threads, because one may be blocked on a file system that does not respond.
         runtime.shutdown_background();
         ended
     }
 
-    async fn work(self, settings: &Settings, context: Context) -> Outcome {
+    async fn work(
+        self,
+        config: agent::Config,
+        settings: &Settings,
+        context: Context,
+        agent: impl AsyncFnOnce(
+            &Queue,
+            agent::Config,
+            CancellationToken,
+        ) -> Result<WorkerReport, StartError>,
+    ) -> Outcome {
         let shutdown = Shutdown::on_signals().map_err(|error| {
             Failure::new(
                 Exit::Temporary,
@@ -168,17 +218,11 @@ impl Work {
         })?;
         let queue = connect::queue_of(settings)?;
         let provides = self.provides.join(" ").parse()?;
-        let mut config = self.config(settings);
+        let mut config = self.config(config, settings);
         config.provides = provides;
         let spec = ContainerSpec::new(Pattern::WorkQueue, "work", VERSION);
         ops::serve_worker(spec, settings, config.status.subscribe(), shutdown.token());
-        // The note is printed only on a terminal. Elsewhere, stderr contains nothing but the log.
-        if context.output.interactive()
-            && let Some(note) = note_if_queue_is_new(&queue, &config.queue).await
-        {
-            context.output.status(note);
-        }
-        let report = agent::run(&queue, config, shutdown.token())
+        let report = agent(&queue, config, shutdown.token())
             .await
             .map_err(|error| Failure::config(error.to_string()))?;
         context.output.status(format!(
@@ -188,12 +232,7 @@ impl Work {
         Ok(())
     }
 
-    fn config(self, settings: &Settings) -> agent::Config {
-        let task = match self.http {
-            Some(url) => JobExecutor::Http(url),
-            None => JobExecutor::Command(self.command),
-        };
-        let mut config = agent::Config::new(self.queue.as_str(), task);
+    fn config(self, mut config: agent::Config, settings: &Settings) -> agent::Config {
         config.slots = self.slots as usize;
         config.lease = self.lease;
         config.grace = self.kill_grace;

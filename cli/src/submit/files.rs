@@ -18,22 +18,26 @@ pub(crate) async fn upload_files(
     items: &mut [Item],
 ) -> Outcome {
     let files = Vec::from_iter(items.iter_mut().filter_map(|item| item.file.as_mut()));
-    let store = match store {
-        _ if files.is_empty() => return Ok(()),
-        Some(store) => store,
-        None => {
-            return Err(Failure::config(
-                "workers fetch files from a blob store: set --blobs (QUORATE_BLOBS) to s3://BUCKET/PREFIX, or to file:///DIR, a \
-                 directory that workers share; files in it are not copied",
-            ));
-        }
-    };
+    if files.is_empty() {
+        return Ok(());
+    }
+    let store = require_store(store)?;
     let queue = queue.clone().blobs(store.clone());
     let uploads = Vec::from_iter(files.into_iter().map(|file| upload(&queue, store, file)));
     stream::iter(uploads)
         .buffer_unordered(UPLOADS_MAX)
         .try_collect()
         .await
+}
+
+/// Fails without a blob store.
+pub(crate) fn require_store<T>(store: Option<T>) -> Outcome<T> {
+    store.ok_or_else(|| {
+        Failure::config(
+            "workers fetch files from a blob store: set --blobs (QUORATE_BLOBS) to s3://BUCKET/PREFIX, or to file:///DIR, a \
+             directory that workers share; files in it are not copied",
+        )
+    })
 }
 
 async fn upload(queue: &Queue, store: &Blobs, file: &mut File) -> Outcome {

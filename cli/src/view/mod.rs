@@ -5,6 +5,7 @@ mod batch;
 mod cluster;
 mod election;
 mod job;
+mod pipeline;
 mod queue;
 mod reason;
 mod schedule;
@@ -15,6 +16,7 @@ pub(crate) use backup::{BackupDocument, NewClusterDocument, SurvivorDocument};
 pub(crate) use batch::{bar_line, total};
 pub(crate) use cluster::{ClusterDocument, LevelDocument, MembersDocument, NodeRow};
 pub(crate) use job::title;
+pub(crate) use pipeline::{nodes, run_line, stage_table};
 pub(crate) use queue::Redriven;
 pub(crate) use reason::{Reason, details};
 

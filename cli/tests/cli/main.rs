@@ -13,6 +13,7 @@ mod election;
 mod health;
 mod logs;
 mod nodes;
+mod pipeline;
 mod roles;
 mod source;
 mod support;

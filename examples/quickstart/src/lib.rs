@@ -9,6 +9,7 @@ mod careful;
 mod hello;
 mod lead;
 mod many;
+mod pipeline;
 mod scatter;
 
 pub use batch::batch;
@@ -16,6 +17,7 @@ pub use careful::careful;
 pub use hello::hello;
 pub use lead::lead;
 pub use many::many;
+pub use pipeline::pipeline;
 pub use scatter::scatter;
 
 use quorate_work_queue::{NodeConfig, Queue};

@@ -11,6 +11,8 @@ async fn main() -> anyhow::Result<()> {
     let lines = ["to be or not to be", "that is the question"];
     let words = quickstart::batch(&queue, "hamlet", &lines).await?;
     println!("{words} words, with one job per line");
+    let letters = quickstart::pipeline(&queue, &lines).await?;
+    println!("{letters} letters in long words, through four stages");
     println!("{} jobs are ready", quickstart::many(&queue, 1_000).await?);
     queue.shutdown().await;
     Ok(())

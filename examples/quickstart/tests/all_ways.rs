@@ -16,6 +16,7 @@ async fn all(queue: &Queue) {
         quickstart::batch(queue, "hamlet", &lines).await.unwrap(),
         10
     );
+    assert_eq!(quickstart::pipeline(queue, &lines).await.unwrap(), 18);
     assert_eq!(quickstart::many(queue, 2_500).await.unwrap(), 2_500);
 }
 
@@ -90,7 +91,7 @@ async fn a_scatter_over_leaves() {
 #[test]
 fn each_example_has_at_most_25_lines() {
     let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/src");
-    for name in ["hello", "careful", "batch", "many", "scatter"] {
+    for name in ["hello", "careful", "batch", "many", "pipeline", "scatter"] {
         let text = std::fs::read_to_string(format!("{dir}/{name}.rs")).unwrap();
         let mut longest = 0;
         let mut lines = 0;

@@ -4,7 +4,7 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command")]
 
 use clap::Parser;
-use quorate_tests::processes::{Chaos, Cluster, ElectionChaos};
+use quorate_tests::processes::{Chaos, Cluster, ElectionChaos, PipelineChaos};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -33,6 +33,9 @@ struct Arguments {
     /// Number of faults of elections; they kill, pause and disconnect the sidecar of the leader and the Raft leader
     #[arg(long, default_value_t = 14)]
     faults: u32,
+    /// Hundreds of items that pass through the five stages of a pipeline
+    #[arg(long, default_value_t = 100)]
+    hundreds: u32,
 }
 
 /// A pattern.
@@ -40,6 +43,8 @@ struct Arguments {
 enum Pattern {
     /// The work queue
     Queue,
+    /// A pipeline on the work queue
+    Pipeline,
     /// Leader election
     Election,
 }
@@ -59,6 +64,13 @@ async fn main() -> anyhow::Result<ExitCode> {
             let mut cluster = Cluster::start("work-queue", 3).await?;
             let outcome = chaos.run(&mut cluster).await?;
             (outcome.to_string(), outcome.is_good())
+        }
+        Pattern::Pipeline => {
+            let chaos = PipelineChaos {
+                seed: arguments.seed,
+                hundreds: arguments.hundreds,
+            };
+            (chaos.run().await?, true)
         }
         Pattern::Election => {
             let chaos = ElectionChaos {

@@ -38,6 +38,15 @@ pub(super) async fn beside(_: Images) -> anyhow::Result<String> {
     .await
 }
 
+pub(super) async fn pipeline(_: Images) -> anyhow::Result<String> {
+    finishes(&Example {
+        project: "quorate-e2e-pipeline",
+        files: &["work-queue/docker-compose.yml", "pipeline/pipeline.yml"],
+        finishes: &["producer"],
+    })
+    .await
+}
+
 pub(super) async fn election(_: Images) -> anyhow::Result<String> {
     finishes(&Example {
         project: "quorate-e2e-elected",

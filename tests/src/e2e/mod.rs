@@ -147,6 +147,12 @@ pub static SCENARIOS: &[Scenario] = &[
         "an unmodified application processes jobs through the worker agent next to it"
     ),
     scenario!(
+        "compose-pipeline",
+        180,
+        compose::pipeline,
+        "workers that share no directory run a pipeline over S3, and its result is correct"
+    ),
+    scenario!(
         "compose-election",
         180,
         compose::election,

@@ -37,7 +37,7 @@ impl Chaos {
         load.finish(Duration::from_secs(60), faults).await
     }
 
-    async fn inject_faults(&self, cluster: &mut Cluster) -> anyhow::Result<u32> {
+    pub(super) async fn inject_faults(&self, cluster: &mut Cluster) -> anyhow::Result<u32> {
         let total = self.kills + self.pauses + self.partitions;
         let mut rng = Rng::new(self.seed);
         let mut left = [self.kills, self.pauses, self.partitions];

@@ -5,7 +5,9 @@ mod chaos;
 mod cluster;
 mod election;
 mod link;
+mod pipeline;
 
 pub use chaos::Chaos;
 pub use cluster::{Cluster, binary};
 pub use election::{ElectionChaos, ElectionReport};
+pub use pipeline::PipelineChaos;

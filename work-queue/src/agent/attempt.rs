@@ -3,22 +3,26 @@
 use super::Setup;
 use super::checkpoint::{self, Checkpoints};
 use super::display::Entry;
+use super::emit::Emitter;
 use super::files::{self, io_failure};
 use super::process::Process;
 use super::progress::parse::Parser;
 use super::progress::tail::Tail;
+use super::stage;
 use super::workdir::{AttemptDir, PROGRESS};
 use crate::blobs::{BlobError, Blobs};
 use crate::dir::blocking;
-use crate::machine::{Blob, Failure, Lease, Settlement};
+use crate::machine::{Blob, Failure, Handover, Lease, Settlement, StageKind};
 use crate::queue::Queue;
 use crate::worker::{Context, StopReason};
+use futures::FutureExt as _;
 use quorate_core::supervisor::Exit;
 use std::io;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 /// Exit code of a command that cannot run now (EX_TEMPFAIL of sysexits.h).
 const EXIT_RETRY: i32 = 75;
@@ -70,6 +74,8 @@ impl Attempt<'_> {
             () = self.context.cancelled() => return Ok(Settlement::Release),
         };
         let mut checkpoints = Checkpoints::new(&dir.dir, &prefix).await;
+        let emitter =
+            Emitter::new(self, dir, &prefix).map_err(cannot_start("cannot watch for items"))?;
         let job = dir.env(self.lease).into_iter();
         let job = job.map(|(name, value)| (name.into(), value));
         let mut process = Process::start(
@@ -84,7 +90,22 @@ impl Attempt<'_> {
         .await
         .map_err(io_failure(&self.setup.argv[0].to_string_lossy()))
         .map_err(cannot_start("cannot start the command"))?;
-        let exit = self.attend(&mut process, dir, &mut checkpoints).await;
+        let succeeded = CancellationToken::new();
+        let emitting = async {
+            match emitter {
+                Some(emitter) => emitter.run(&succeeded).await,
+                None => Ok(false),
+            }
+        }
+        .boxed()
+        .shared();
+        let exit = tokio::select! {
+            exit = self.attend(&mut process, dir, &mut checkpoints) => exit,
+            // After a request to stop, the command still gets its grace period.
+            Some(failure) = emitting.clone().map(|ended| ended.err().filter(|_| !self.context.is_cancelled())) => {
+                return Err(failure);
+            }
+        };
         let exit =
             exit.map_err(|error| Failure::new(format!("cannot wait for the command: {error}")))?;
         let Some(exit) = exit else {
@@ -93,7 +114,22 @@ impl Attempt<'_> {
             self.save(&mut checkpoints, true).await;
             return Ok(Settlement::Release);
         };
-        if exit == Exit::Code(0) {
+        let stage = self.lease.stage.as_deref();
+        let is_dropped = stage.is_some_and(|stage| stage::drops(stage, exit));
+        if exit == Exit::Code(0) || is_dropped {
+            succeeded.cancel();
+            let has_emitted = tokio::select! {
+                biased;
+                () = self.context.cancelled(), if stage.is_some() => return Ok(Settlement::Release),
+                emitted = self.transfer(emitting) => emitted?,
+            };
+            let handover = match stage.map(|stage| stage.kind) {
+                Some(StageKind::Splitter) => stage::read_routes(dir).await?,
+                _ => Handover {
+                    drop: is_dropped || has_emitted,
+                    routes: Vec::new(),
+                },
+            };
             let blobs = self.setup.blobs.as_ref().map(Blobs::with_long_retries);
             let stored = files::store_outputs(blobs.as_ref(), &dir.dir, &prefix);
             let stored = self.transfer(stored).await;
@@ -104,6 +140,7 @@ impl Attempt<'_> {
                 (outcome.result, outcome.result_is_json) = files::result_of(&stdout)?;
             }
             outcome.log = self.store_log(process.log(), &prefix).await;
+            outcome.handover = handover.boxed();
             return Ok(Settlement::Complete(outcome));
         }
         self.transfer(self.save(&mut checkpoints, true)).await;
@@ -170,6 +207,17 @@ impl Attempt<'_> {
                 .await
                 .map_err(cannot_start("cannot fetch the results of the batch"))?;
         }
+        if self
+            .lease
+            .stage
+            .as_ref()
+            .is_some_and(|stage| stage.kind.combines())
+        {
+            let fetch = blobs.filter(|_| self.setup.config.fetch_children);
+            stage::fetch_items(self.queue, self.lease, dir, fetch)
+                .await
+                .map_err(cannot_start("cannot fetch the items"))?;
+        }
         if let Some(data) = &self.lease.checkpoint {
             checkpoint::restore(data, &dir.dir, blobs)
                 .await
@@ -225,6 +273,8 @@ impl Attempt<'_> {
     }
 
     async fn report(&self, tail: &Arc<Mutex<Tail>>) {
+        // The emitter does not read the events while it waits for room in the next queue.
+        self.setup.renames.poll();
         let tail = Arc::clone(tail);
         let read = move || tail.lock().unwrap_or_else(PoisonError::into_inner).poll();
         match blocking(read).await {

@@ -74,6 +74,12 @@ impl ProgressDisplay {
             title = on_one_line(file.uri.rsplit('/').next().unwrap_or_default());
             name = format!("{name} {title}");
         }
+        if let Some(stage) = &lease.stage {
+            (name, title) = (
+                format!("{} {name}", stage.name),
+                format!("{} {title}", stage.name),
+            );
+        }
         if lease.attempt > 1 {
             title = format!("{title}, attempt {}", lease.attempt);
         }

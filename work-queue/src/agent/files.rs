@@ -154,12 +154,12 @@ struct ManifestLine<'a> {
 }
 
 #[derive(Serialize)]
-struct ManifestBlob {
+pub(super) struct ManifestBlob {
     #[serde(flatten)]
-    blob: Blob,
+    pub(super) blob: Blob,
     /// The file in `WORK_INPUT_DIR` that contains the blob.
     #[serde(skip_serializing_if = "Option::is_none")]
-    path: Option<String>,
+    pub(super) path: Option<String>,
 }
 
 /// Writes the manifest of a join job: one JSON line for each child, by index. If `blobs` is given, also fetches the
@@ -185,7 +185,7 @@ pub(crate) async fn write_manifest(
             Failure::new(format!("the manifest of {batch} cannot be read: {error}"))
         })?;
         for child in &children {
-            let outputs = manifest_blobs(child, dir, blobs).await?;
+            let outputs = manifest_blobs(&child.outputs, child.index, dir, blobs).await?;
             write_line(&mut file, child, outputs).map_err(io_failure(MANIFEST))?;
         }
         if next.is_none() {
@@ -195,14 +195,16 @@ pub(crate) async fn write_manifest(
     }
 }
 
-async fn manifest_blobs(
-    child: &ChildView,
+/// Describes the files of a line of a manifest. If `blobs` is given, also fetches them as `INDEX-NAME`.
+pub(super) async fn manifest_blobs(
+    files: &[Blob],
+    index: u32,
     dir: &AttemptDir,
     blobs: Option<&Blobs>,
 ) -> Result<Vec<ManifestBlob>, Failure> {
-    let mut outputs = Vec::with_capacity(child.outputs.len());
-    let names = output_names(&child.outputs, Some(child.index));
-    for (blob, name) in child.outputs.iter().zip(names) {
+    let mut outputs = Vec::with_capacity(files.len());
+    let names = output_names(files, Some(index));
+    for (blob, name) in files.iter().zip(names) {
         let mut path = None;
         if let Some(blobs) = blobs {
             let file = format!("{INPUT}/{name}");
@@ -250,9 +252,19 @@ pub(crate) async fn store_outputs(
     dir: &Dir,
     prefix: &str,
 ) -> Result<Completion, Failure> {
+    store_folder(blobs, dir, OUTPUT, prefix).await
+}
+
+/// Stores a folder like [`store_outputs`].
+pub(super) async fn store_folder(
+    blobs: Option<&Blobs>,
+    dir: &Dir,
+    folder: &str,
+    prefix: &str,
+) -> Result<Completion, Failure> {
     let mut outcome = Completion::default();
-    for LocalFile { name, size, .. } in list(dir, OUTPUT, OUTPUTS_MAX + 1).await? {
-        let file = open(dir, OUTPUT, &name).await?;
+    for LocalFile { name, size, .. } in list(dir, folder, OUTPUTS_MAX + 1).await? {
+        let file = open(dir, folder, &name).await?;
         if name == RESULT && size <= limits::RESULT_BYTES_MAX as u64 {
             let result = read(file, size).await.map_err(io_failure(&name))?;
             // Some programs begin a file with a byte order mark.
@@ -266,7 +278,7 @@ pub(crate) async fn store_outputs(
             continue;
         }
         if outcome.outputs.len() == OUTPUTS_MAX {
-            return Err(too_many(OUTPUT, OUTPUTS_MAX, "files"));
+            return Err(too_many(folder, OUTPUTS_MAX, "files"));
         }
         let blobs = blobs.ok_or(BlobError::NoStore)?;
         let blob = blobs.store_file(file, &format!("{prefix}/{name}")).await?;
@@ -315,7 +327,7 @@ pub(crate) async fn read(file: File, size: u64) -> io::Result<Vec<u8>> {
 
 /// Removes the white space between the tokens of a JSON text. The text then fits on one line of a manifest, and REST
 /// can return it byte for byte.
-fn minified(json: &[u8]) -> Bytes {
+pub(super) fn minified(json: &[u8]) -> Bytes {
     let mut out = Vec::with_capacity(json.len());
     let (mut in_string, mut escaped) = (false, false);
     for byte in json {
@@ -333,9 +345,10 @@ fn minified(json: &[u8]) -> Bytes {
 }
 
 fn too_many(folder: &str, max: usize, items: &str) -> Failure {
+    let (folder, below) = folder.split_at(folder.find('/').unwrap_or(folder.len()));
     let folder = folder.to_uppercase();
     Failure::dead(format!(
-        "WORK_{folder}_DIR has more than {max} {items}; pack them into one file, or enqueue smaller jobs"
+        "WORK_{folder}_DIR{below} has more than {max} {items}; pack them into one file, or enqueue smaller jobs"
     ))
 }
 
@@ -350,13 +363,9 @@ pub(crate) struct LocalFile {
 }
 
 /// Returns all files in a folder of an attempt, sorted by name. Fails if there are more than `max`.
-pub(crate) async fn list(
-    dir: &Dir,
-    folder: &'static str,
-    max: usize,
-) -> Result<Vec<LocalFile>, Failure> {
-    let dir = dir.clone();
-    let listed = tokio::task::spawn_blocking(move || list_blocking(&dir, folder, max)).await;
+pub(crate) async fn list(dir: &Dir, folder: &str, max: usize) -> Result<Vec<LocalFile>, Failure> {
+    let (dir, folder) = (dir.clone(), folder.to_owned());
+    let listed = tokio::task::spawn_blocking(move || list_blocking(&dir, &folder, max)).await;
     listed.unwrap_or_else(|error| Err(Failure::new(error.to_string())))
 }
 

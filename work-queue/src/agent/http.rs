@@ -10,11 +10,18 @@
 //!
 //! The endpoint must be on this host, because the agent is a sidecar and not a gateway.
 
-use super::StartError;
-use crate::machine::{Completion, Failure, Lease, Settlement, limits};
+use super::emit::Outbox;
+use super::files::ManifestBlob;
+use super::{StartError, stage};
+use crate::machine::{
+    Completion, Failure, Handover, Lease, Settlement, StageInfo, StageKind, limits,
+};
+use crate::queue::Queue;
 use crate::worker::Context;
 use bytes::Bytes;
+use futures::TryStreamExt as _;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
+use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderMap, RETRY_AFTER};
 use hyper::{Request, StatusCode, Uri};
 use hyper_util::client::legacy::Client;
@@ -26,6 +33,11 @@ use std::time::Duration;
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// Maximum size of the stored body of an error response.
 const ERROR_BODY_MAX: usize = limits::LOG_TAIL_BYTES_MAX;
+
+/// Maximum size of the manifest of a join or reduce job, which is in memory during the request.
+const MANIFEST_BYTES_MAX: usize = 64 << 20;
+/// The content type of a manifest, and of a response whose lines are items.
+const LINES: &str = "application/x-ndjson";
 
 /// A valid endpoint.
 #[derive(Clone, Debug)]
@@ -65,20 +77,26 @@ impl Endpoint {
     /// Runs one job. If the job is asked to stop, its request is dropped, which closes the connection.
     pub(crate) async fn call(
         &self,
+        queue: &Queue,
         lease: &Lease,
         context: &Context,
     ) -> Result<Settlement, Failure> {
         tokio::select! {
-            completion = self.exchange(lease) => completion.map(Settlement::Complete),
+            completion = Box::pin(self.exchange(queue, lease, context)) => completion.map(Settlement::Complete),
             () = context.cancelled() => Ok(Settlement::Release),
         }
     }
 
-    async fn exchange(&self, lease: &Lease) -> Result<Completion, Failure> {
-        let content_type = if lease.payload_is_json {
-            "application/json"
-        } else {
-            "application/octet-stream"
+    async fn exchange(
+        &self,
+        queue: &Queue,
+        lease: &Lease,
+        context: &Context,
+    ) -> Result<Completion, Failure> {
+        let (content_type, payload) = match &lease.stage {
+            Some(stage) if stage.kind.combines() => (LINES, manifest(queue, lease).await?),
+            _ if lease.payload_is_json => ("application/json", lease.payload.clone()),
+            _ => ("application/octet-stream", lease.payload.clone()),
         };
         let mut request = Request::post(self.uri.clone())
             .header(CONTENT_TYPE, content_type)
@@ -89,7 +107,12 @@ impl Endpoint {
         if let Some(traceparent) = &lease.traceparent {
             request = request.header("traceparent", traceparent.as_ref());
         }
-        let request = request.body(Full::new(lease.payload.clone()));
+        if let Some(stage) = &lease.stage {
+            request = request
+                .header("work-run", stage.run.to_string())
+                .header("work-stage", stage.name.as_str());
+        }
+        let request = request.body(Full::new(payload));
         let request =
             request.map_err(|error| Failure::new(format!("cannot create the request: {error}")))?;
         let response = self.client.request(request).await.map_err(|error| {
@@ -104,6 +127,12 @@ impl Endpoint {
             }
         })?;
         let (head, body) = response.into_parts();
+        let emits = lease.stage.as_ref().filter(|stage| stage.kind.emits());
+        if let Some(stage) =
+            emits.filter(|_| head.status.is_success() && has_type(&head.headers, LINES))
+        {
+            return emit(body, Outbox::new(context, stage.emitted)).await;
+        }
         let body = Limited::new(body, limits::RESULT_BYTES_MAX).collect().await;
         let body = body.map(http_body_util::Collected::to_bytes);
         if !head.status.is_success() {
@@ -115,19 +144,90 @@ impl Endpoint {
                 "the response has more than {} bytes; store it as a blob and return the reference",
                 limits::RESULT_BYTES_MAX
             )),
-            None => Failure::new(format!(
-                "the response is incomplete: {error}; check the log of the application"
-            )),
+            None => incomplete(&error),
         })?;
-        Ok(complete(&head.headers, body))
+        let handover = lease.stage.as_ref().map(|stage| decision(stage, &body));
+        Ok(Completion {
+            handover: handover.transpose()?.and_then(Handover::boxed),
+            ..complete(&head.headers, body)
+        })
     }
 }
 
-fn complete(headers: &HeaderMap, body: Bytes) -> Completion {
-    let json = headers
+fn incomplete(error: &dyn std::fmt::Display) -> Failure {
+    Failure::new(format!(
+        "the response is incomplete: {error}; check the log of the application"
+    ))
+}
+
+async fn manifest(queue: &Queue, lease: &Lease) -> Result<Bytes, Failure> {
+    let (mut items, mut manifest) = (Box::pin(stage::items(queue, lease)), Vec::new());
+    while let Some((index, item)) = items.try_next().await? {
+        let inputs = Vec::from_iter(item.inputs.iter().map(|blob| ManifestBlob {
+            blob: blob.clone(),
+            path: None,
+        }));
+        if stage::write_line(&mut manifest, index, item, inputs).is_err()
+            || manifest.len() > MANIFEST_BYTES_MAX
+        {
+            return Err(Failure::dead(format!(
+                "the manifest has more than {MANIFEST_BYTES_MAX} bytes; use a command, or a reduce stage"
+            )));
+        }
+    }
+    Ok(manifest.into())
+}
+
+/// Emits each line of a response as soon as it arrives.
+async fn emit(mut body: Incoming, mut outbox: Outbox<'_>) -> Result<Completion, Failure> {
+    let mut text = Vec::new();
+    while let Some(frame) = body.frame().await {
+        text.extend(
+            frame
+                .map_err(|error| incomplete(&error))?
+                .into_data()
+                .unwrap_or_default(),
+        );
+        outbox.lines(&mut text, false).await?;
+    }
+    outbox.lines(&mut text, true).await?;
+    outbox.finish()?;
+    Ok(Completion {
+        handover: Handover {
+            drop: true,
+            routes: Vec::new(),
+        }
+        .boxed(),
+        ..Completion::default()
+    })
+}
+
+/// Returns the decision in the response for a filter or a splitter.
+fn decision(stage: &StageInfo, body: &[u8]) -> Result<Handover, Failure> {
+    match stage.kind {
+        StageKind::Splitter => Ok(stage::routes(body)),
+        StageKind::Filter => match serde_json::from_slice::<bool>(body) {
+            Ok(keeps) => Ok(Handover {
+                drop: !keeps,
+                routes: Vec::new(),
+            }),
+            Err(_) => Err(Failure::new(
+                "the response for a filter is neither true nor false; return one of them",
+            )),
+        },
+        _ => Ok(Handover::default()),
+    }
+}
+
+fn has_type(headers: &HeaderMap, content_type: &str) -> bool {
+    headers
         .get(CONTENT_TYPE)
         .and_then(|value| value.to_str().ok())
-        .is_some_and(|value| value.starts_with("application/json"));
+        .is_some_and(|value| value.starts_with(content_type))
+}
+
+fn complete(headers: &HeaderMap, body: Bytes) -> Completion {
+    let json = has_type(headers, "application/json");
     Completion {
         result_is_json: json && serde_json::from_slice::<serde::de::IgnoredAny>(&body).is_ok(),
         result: body,

@@ -18,6 +18,7 @@
 //! | `WORK_FENCING_TOKEN` | fencing token, which is higher than that of every earlier attempt of the job |
 //! | `WORK_JOB_ID`, `WORK_ATTEMPT`, `WORK_QUEUE`, `WORK_BATCH_ID`, `WORK_BATCH_INDEX` | IDs and numbers of the job; the last two only for jobs of batches |
 //! | `WORK_SCHEDULE`, `WORK_TICK` | for a job of a schedule: the name of the schedule and the time of the tick |
+//! | `WORK_RUN`, `WORK_STAGE`, `WORK_SHARD`, `WORK_EMIT_FILE`, `WORK_ROUTE_FILE` | for a job of a pipeline: see docs/pipelines.md |
 //! | `TRACEPARENT` | W3C trace context of the enqueuer, if any |
 //!
 //! Exit code 0 completes the job, 75 means that it cannot run now, and 65 that no attempt can succeed. Any other exit is a
@@ -35,11 +36,15 @@
 mod attempt;
 mod checkpoint;
 mod display;
+mod emit;
 mod files;
 mod http;
+mod pipeline;
 mod process;
 mod progress;
 mod quarantine;
+mod renames;
+mod stage;
 mod user;
 mod workdir;
 
@@ -47,6 +52,7 @@ mod workdir;
 pub use checkpoint::restore_in as restore_checkpoint;
 pub use display::DisplayMode;
 pub use files::output_names;
+pub use pipeline::run_stages;
 // For the fuzzer.
 #[doc(hidden)]
 pub use progress::parse::Parser as ProgressParser;
@@ -211,7 +217,7 @@ pub enum StartError {
     )]
     User,
     /// Another setting is wrong.
-    #[error("{0}")]
+    #[error("{}", .0.detail)]
     Setting(#[from] Error),
 }
 
@@ -226,6 +232,7 @@ struct Setup {
     dir: AgentDir,
     blobs: Option<Blobs>,
     shutdown: ShutdownTimes,
+    renames: renames::Renames,
 }
 
 impl Setup {
@@ -251,23 +258,18 @@ pub async fn run(
     config: Config,
     shutdown: CancellationToken,
 ) -> Result<WorkerReport, StartError> {
-    let task = match &config.task {
-        JobExecutor::Http(url) => Runner::Http(Box::new(Endpoint::new(url)?)),
-        JobExecutor::Command(argv) => Runner::Command(Box::new(setup(&config, argv)?)),
-    };
-    let blobs = match &task {
-        Runner::Command(setup) => setup.blobs.clone(),
-        Runner::Http(_) => config.blobs.as_deref().map(Blobs::open).transpose()?,
-    };
-    if let Some(blobs) = &blobs {
-        match shutdown.run_until_cancelled(blobs.check()).await {
-            // The worker starts, and requests jobs once the store is back.
-            None | Some(Err(BlobError::Unavailable { .. })) => {}
-            Some(checked) => checked?,
-        }
-    }
-    let queue = &blobs.map_or_else(|| queue.clone(), |blobs| queue.clone().blobs(blobs));
-    let board = ProgressDisplay::new(config.display);
+    let board = Arc::new(ProgressDisplay::new(config.display));
+    let handler = JobHandler::new(queue, &config, board, &shutdown).await?;
+    serve(&handler.queue.clone(), config, Arc::new(handler), shutdown).await
+}
+
+/// Passes the jobs of the configured queue to a handler.
+async fn serve(
+    queue: &Queue,
+    config: Config,
+    handler: Arc<dyn Handler>,
+    shutdown: CancellationToken,
+) -> Result<WorkerReport, StartError> {
     let drain = ShutdownTimes::new(&config).drain;
     let mut worker = Worker::new(queue, &config.queue)
         .name(&config.worker)
@@ -282,11 +284,6 @@ pub async fn run(
     if let Some(lease) = config.lease {
         worker = worker.lease(lease);
     }
-    let handler = Arc::new(JobHandler {
-        queue: queue.clone(),
-        task,
-        board,
-    });
     tokio::select! {
         report = worker.run_handler(handler) => Ok(report?),
         never = quarantine::log_changes(queue, &config.queue, &config.worker) => match never {},
@@ -334,6 +331,7 @@ fn setup(config: &Config, argv: &[OsString]) -> Result<Setup, StartError> {
         dir: AgentDir::create(&config.work_dir, config.user.as_ref())?,
         blobs: config.blobs.as_deref().map(Blobs::open).transpose()?,
         shutdown: ShutdownTimes::new(config),
+        renames: renames::Renames::default(),
         config: config.clone(),
     })
 }
@@ -387,7 +385,34 @@ fn find(command: &OsStr) -> Result<PathBuf, StartError> {
 struct JobHandler {
     queue: Queue,
     task: Runner,
-    board: ProgressDisplay,
+    board: Arc<ProgressDisplay>,
+}
+
+impl JobHandler {
+    async fn new(
+        queue: &Queue,
+        config: &Config,
+        board: Arc<ProgressDisplay>,
+        shutdown: &CancellationToken,
+    ) -> Result<Self, StartError> {
+        let task = match &config.task {
+            JobExecutor::Http(url) => Runner::Http(Box::new(Endpoint::new(url)?)),
+            JobExecutor::Command(argv) => Runner::Command(Box::new(setup(config, argv)?)),
+        };
+        let blobs = match &task {
+            Runner::Command(setup) => setup.blobs.clone(),
+            Runner::Http(_) => config.blobs.as_deref().map(Blobs::open).transpose()?,
+        };
+        if let Some(blobs) = &blobs {
+            match shutdown.run_until_cancelled(blobs.check()).await {
+                // The worker starts, and requests jobs once the store is back.
+                None | Some(Err(BlobError::Unavailable { .. })) => {}
+                Some(checked) => checked?,
+            }
+        }
+        let queue = blobs.map_or_else(|| queue.clone(), |blobs| queue.clone().blobs(blobs));
+        Ok(Self { queue, task, board })
+    }
 }
 
 enum Runner {
@@ -413,9 +438,9 @@ impl Handler for JobHandler {
                     lease: &lease,
                     context: &context,
                 };
-                attempt.run().await
+                Box::pin(attempt.run()).await
             }
-            (Ok(()), Runner::Http(endpoint)) => endpoint.call(&lease, &context).await,
+            (Ok(()), Runner::Http(endpoint)) => endpoint.call(&self.queue, &lease, &context).await,
         };
         let settlement = result.unwrap_or_else(Settlement::Fail);
         entry.end(&lease, &settlement, &context);

@@ -5,7 +5,7 @@
 
 use super::{StartError, User};
 use crate::dir::Dir;
-use crate::machine::Lease;
+use crate::machine::{Lease, Stage, StageKind};
 use rustix::fs::{FileType, FlockOperation, flock};
 use rustix::io::Errno;
 use rustix::process::{Gid, Uid};
@@ -18,10 +18,13 @@ const PREFIX: &str = "agent-";
 const LOCK: &str = "lock";
 
 pub(crate) const CHECKPOINT: &str = "checkpoint";
+pub(crate) const EMIT: &str = "emit";
 pub(crate) const INPUT: &str = "input";
+pub(crate) const ITEMS: &str = "output/items";
 pub(crate) const MANIFEST: &str = "manifest.jsonl";
 pub(crate) const OUTPUT: &str = "output";
 pub(crate) const PROGRESS: &str = "progress";
+pub(crate) const ROUTE: &str = "route";
 
 /// The directory of one agent. Dropping it removes the directory.
 #[derive(Debug)]
@@ -130,7 +133,8 @@ pub(crate) struct AttemptDir {
     path: PathBuf,
     parent: Dir,
     name: String,
-    item: &'static str,
+    /// The name of the file with the payload.
+    pub(crate) item: &'static str,
     pub(crate) dir: Dir,
 }
 
@@ -202,6 +206,21 @@ impl AttemptDir {
         if let Some(batch) = lease.joins {
             env.push(("WORK_BATCH_ID", text(&batch)));
             env.push(("WORK_MANIFEST_FILE", path(MANIFEST)));
+        }
+        if let Some(stage) = &lease.stage {
+            env.extend([
+                ("WORK_RUN", text(&stage.run)),
+                ("WORK_STAGE", text(&stage.name)),
+            ]);
+            let shard = lease.labels.iter().find(|label| *label.0 == *Stage::SHARD);
+            env.extend(shard.map(|(_, shard)| ("WORK_SHARD", text(shard))));
+            for (applies, name, file) in [
+                (stage.kind.emits(), "WORK_EMIT_FILE", EMIT),
+                (stage.kind == StageKind::Splitter, "WORK_ROUTE_FILE", ROUTE),
+                (stage.kind.combines(), "WORK_MANIFEST_FILE", MANIFEST),
+            ] {
+                env.extend(applies.then(|| (name, path(file))));
+            }
         }
         env
     }

@@ -217,7 +217,7 @@ impl Blobs {
     }
 
     /// Returns the name for a URL that begins with the location of the store.
-    pub(crate) fn name_of(&self, url: &str) -> Option<String> {
+    pub fn name_of(&self, url: &str) -> Option<String> {
         self.store.name_of(url).filter(|name| is_plain(name))
     }
 

@@ -11,6 +11,15 @@ use quorate_core::error::{Code, Error, Kind};
 /// The limit on a value in the blob store, because its readers keep it in memory.
 const VALUE_BYTES_MAX: usize = 256 << 20;
 
+/// Whether a file is a payload or a result. The directory `values/` distinguishes it from an ordinary input with the same name.
+pub(crate) fn is_value(file: &Blob) -> bool {
+    let own = file
+        .uri
+        .strip_prefix(OWN)
+        .and_then(|rest| rest.split_once('/'));
+    own.is_some_and(|(_, rest)| rest.starts_with("values/"))
+}
+
 impl Queue {
     /// Moves a large payload to the blob store.
     pub(super) async fn store_payload(&self, job: &mut NewJob) -> Result<(), Error> {
@@ -26,14 +35,6 @@ impl Queue {
     /// Reverses [`Queue::store_payload`]. A failure does not count as an attempt, because the blob store of this worker may be
     /// the wrong one. Only an invalid reference makes the job dead.
     pub(crate) async fn load_payload(&self, lease: &mut Lease) -> Result<(), Failure> {
-        // The directory `values/` distinguishes a stored payload from an ordinary input with the same file name.
-        let is_value = |file: &Blob| {
-            let own = file
-                .uri
-                .strip_prefix(OWN)
-                .and_then(|rest| rest.split_once('/'));
-            own.is_some_and(|(_, rest)| rest.starts_with("values/"))
-        };
         if lease.payload.is_empty() && lease.inputs.iter().any(is_value) {
             // In a pipeline, the result of one job is the payload of the next.
             let is_result = |file: &Blob| is_value(file) && file.uri.ends_with("/result.json");

@@ -15,6 +15,7 @@ mod schedules;
 pub use admin::JobFilter;
 pub use batch::{Batch, BatchBuilder};
 pub use jobs::{Enqueued, JobBuilder, requests};
+pub(crate) use large::is_value;
 pub use pipelines::Run;
 pub(crate) use pipelines::item_requests;
 pub use producer::{Producer, Receipt};

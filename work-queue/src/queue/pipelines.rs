@@ -235,6 +235,13 @@ impl Run {
         self.queue.query(self.query(None, 0)).await?.run()
     }
 
+    pub(crate) async fn view_through_outages(&self) -> Result<RunView, Error> {
+        self.queue
+            .query_through_outages(self.query(None, 0))
+            .await?
+            .run()
+    }
+
     /// Returns the state of the run as soon as it is final or differs from `seen`, or after `wait`. The wait is limited to one
     /// minute. This continues through outages of the cluster.
     pub async fn next_change(&self, seen: &RunView, wait: Duration) -> Result<RunView, Error> {

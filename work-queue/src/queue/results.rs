@@ -2,12 +2,12 @@
 
 use super::{Batch, Queue};
 use crate::follow::POLL_MS;
-use crate::machine::{Blob, JobId, Query, State};
+use crate::machine::{Blob, JobId, Query, RunId, State};
 use bytes::Bytes;
 use quorate_core::error::Error;
 use serde::de::DeserializeOwned;
 
-/// The reason why [`Queue::wait`] has no result.
+/// The reason why [`Queue::wait`] or [`Pipeline::results`](crate::Pipeline::results) has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum JobFailed {
@@ -26,6 +26,13 @@ pub enum JobFailed {
     Cancelled {
         /// The ID of the job.
         job: JobId,
+    },
+    /// The run of a pipeline was cancelled.
+    #[error("run {run} was cancelled")]
+    #[non_exhaustive]
+    RunCancelled {
+        /// The ID of the run.
+        run: RunId,
     },
     /// The job is completed, but its result has another type.
     #[error(

@@ -72,6 +72,17 @@ pub struct WorkerReport {
     pub lost: u64,
 }
 
+impl std::iter::Sum for WorkerReport {
+    fn sum<I: Iterator<Item = Self>>(reports: I) -> Self {
+        reports.fold(Self::default(), |sum, one| Self {
+            completed: sum.completed + one.completed,
+            failed: sum.failed + one.failed,
+            released: sum.released + one.released,
+            lost: sum.lost + one.lost,
+        })
+    }
+}
+
 /// A worker of one queue. It calls a handler for each job, renews the leases, and records the outcomes.
 ///
 /// A job may run more than once, because a worker can crash after the work and before its outcome is recorded. Only one
@@ -92,7 +103,7 @@ pub struct Worker {
     name: String,
     worker: String,
     slots: usize,
-    provides: Resources,
+    pub(crate) provides: Resources,
     lease: Option<Duration>,
     drain: Duration,
     grace: Duration,
@@ -247,11 +258,7 @@ impl Worker {
         W: Future<Output = Result<R, E>> + Send,
     {
         let queue = self.queue.clone();
-        self.start(Arc::new(Typed {
-            queue,
-            work,
-            types: PhantomData::<fn(T) -> R>,
-        }))
+        self.start(Arc::new(Typed::<F, T, R>::new(queue, work)))
     }
 
     /// Like [`Worker::run`], but with a handler that returns complete settlements.
@@ -260,7 +267,7 @@ impl Worker {
         self.start(handler)?.join().await
     }
 
-    fn start(self, handler: Arc<dyn Handler>) -> Result<WorkerHandle, Error> {
+    pub(crate) fn start(self, handler: Arc<dyn Handler>) -> Result<WorkerHandle, Error> {
         self.queue.check_running()?;
         let queue = Name::new(&self.name)?;
         ensure!(
@@ -290,7 +297,7 @@ impl Worker {
 #[derive(Debug)]
 pub struct WorkerHandle {
     shutdown: CancellationToken,
-    abort: CancellationToken,
+    pub(crate) abort: CancellationToken,
     task: JoinHandle<Result<Result<WorkerReport, Error>, JoinError>>,
 }
 
@@ -318,10 +325,18 @@ pub(crate) fn default_name() -> String {
     format!("{host}-{}", std::process::id())
 }
 
-struct Typed<F, T, R> {
+/// The handler that calls a closure with the decoded payload.
+pub(crate) struct Typed<F, T, R> {
     queue: Queue,
     work: F,
     types: PhantomData<fn(T) -> R>,
+}
+
+impl<F, T, R> Typed<F, T, R> {
+    pub(crate) fn new(queue: Queue, work: F) -> Self {
+        let types = PhantomData;
+        Self { queue, work, types }
+    }
 }
 
 /// The delay of a job whose result could not be stored.

@@ -1,0 +1,294 @@
+//! `quorate pipeline`: pipelines, their workers, and their runs.
+
+use super::work::WorkerOptions;
+use crate::confirm::confirm;
+use crate::connect;
+use crate::context::Context;
+use crate::errors::{Exit, Failure, Outcome};
+use crate::output::write_out;
+use crate::parse;
+use crate::pipeline::definition::{self, Definition};
+use crate::pipeline::input::Start;
+use crate::pipeline::results::Results;
+use crate::pipeline::{graph, watch::watch_run};
+use crate::view::{List, nodes};
+use clap::{Args, Subcommand};
+use quorate_core::runtime::settings::ClientFlags;
+use quorate_core::runtime::{Pattern, Settings};
+use quorate_work_queue::agent::{self, JobExecutor};
+use quorate_work_queue::{Name, Queue, Run, RunId, Stage};
+use std::path::PathBuf;
+
+/// Define pipelines, run their stages, and start and watch their runs
+#[derive(Debug, Args)]
+pub(crate) struct Pipeline {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Run a worker for the stages of a pipeline
+    #[command(after_help = "Examples:
+  quorate pipeline work words.toml --slots 4
+  quorate pipeline work film.toml --stage encode --provides gpu=2
+
+A stage is a command as for `quorate work`, whose result.json and output files are the next item.
+It also receives these variables:
+  WORK_RUN, WORK_STAGE    the run and the stage
+  WORK_EMIT_FILE          each line that the command appends becomes an item
+  WORK_OUTPUT_DIR/items/  each entry becomes an item, at once if it is renamed into place
+  WORK_ROUTE_FILE         a splitter writes the routes of its item here, one per line
+  WORK_MANIFEST_FILE      for a join or reduce stage: its items, whose payloads are the lines of
+                          WORK_ITEM_FILE, and whose files are in WORK_INPUT_DIR
+A filter keeps its item with exit code 0, and drops it with 1 or its drop_exit_code.")]
+    Work(Box<Work>),
+    /// Start a run, or continue the one that the same command has started
+    #[command(after_help = "Examples:
+  quorate pipeline run words.toml books/*.txt --watch
+  quorate pipeline run greet '{\"to\":\"ada\"}' --key monday
+  seq 1000 | quorate pipeline run numbers.toml --json-lines")]
+    Run(With<Start>),
+    /// Check a pipeline, and draw its stages
+    #[command(
+        after_help = "Examples:\n  quorate pipeline show words.toml\n  quorate pipeline show words --svg > words.svg"
+    )]
+    Show(With<Show>),
+    /// Store the file of a pipeline in the cluster; later runs use it
+    #[command(after_help = "Example:\n  quorate pipeline apply words.toml")]
+    Apply(With<Apply>),
+    /// List the stored pipelines
+    #[command(after_help = "Example:\n  quorate pipeline list")]
+    List(ClientFlags),
+    /// Delete a pipeline whose runs are all final; its queues remain
+    #[command(after_help = "Example:\n  quorate pipeline delete words")]
+    Delete(With<Delete>),
+    /// List the runs of a pipeline, oldest first
+    #[command(after_help = "Example:\n  quorate pipeline runs words")]
+    Runs(With<Runs>),
+    /// Show a run: the state, counts and rate of each stage, and the time left
+    #[command(after_help = "Example:\n  quorate pipeline get words r10000000000000003")]
+    Get(With<Latest>),
+    /// Watch a run until it is final; exits 0 only if it was completed
+    #[command(after_help = "Example:\n  quorate pipeline watch words && echo done")]
+    Watch(With<Latest>),
+    /// Show or copy the items that have left the last stages of a run; exits 0 only if it was completed
+    #[command(
+        after_help = "Examples:\n  quorate pipeline results words --lines\n  quorate pipeline results film r10000000000000003 --to out"
+    )]
+    Results {
+        #[command(flatten)]
+        run: With<Latest>,
+        #[command(flatten)]
+        results: Results,
+    },
+    /// Run the dead jobs of a run again
+    #[command(after_help = "Example:\n  quorate pipeline retry words r10000000000000003")]
+    Retry(With<Latest>),
+    /// Cancel a run and its jobs
+    #[command(
+        after_help = "Example:\n  quorate pipeline cancel words r10000000000000003",
+        mut_arg("run", |arg| arg.required(true).help("The run")),
+    )]
+    Cancel(With<Latest>),
+}
+
+/// Arguments with the settings of a client. A worker has other settings, so these cannot belong to the parent command.
+#[derive(Debug, Args)]
+#[group(skip)]
+struct With<T: Args> {
+    #[command(flatten)]
+    args: T,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+#[derive(Debug, Args)]
+struct Work {
+    /// The file of the pipeline; the worker runs only its commands
+    file: PathBuf,
+    /// Run only these stages, and those that share their queues
+    #[arg(long, value_name = "STAGE", num_args = 1.., value_delimiter = ',', value_parser = parse::name)]
+    stage: Vec<Name>,
+    /// Serve only these shards, from 0
+    #[arg(long, value_name = "N", num_args = 1.., value_delimiter = ',')]
+    shard: Vec<u32>,
+    #[command(flatten)]
+    options: WorkerOptions,
+}
+
+#[derive(Debug, Args)]
+struct Show {
+    /// The file of the pipeline, or the name of a stored one
+    #[arg(value_name = "FILE|NAME")]
+    pipeline: String,
+    /// Print a picture in SVG
+    #[arg(long)]
+    svg: bool,
+}
+
+#[derive(Debug, Args)]
+struct Apply {
+    /// The file of the pipeline, in TOML or YAML
+    file: PathBuf,
+}
+
+#[derive(Debug, Args)]
+struct Delete {
+    /// The pipeline
+    #[arg(value_name = "FILE|NAME")]
+    pipeline: String,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+}
+
+#[derive(Debug, Args)]
+struct Runs {
+    /// The pipeline
+    #[arg(value_name = "FILE|NAME")]
+    pipeline: String,
+    /// Maximum number of runs
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    limit: u32,
+}
+
+#[derive(Debug, Args)]
+struct Latest {
+    /// The pipeline
+    #[arg(value_name = "FILE|NAME")]
+    pipeline: String,
+    /// The run; by default the newest
+    run: Option<RunId>,
+}
+
+impl With<Latest> {
+    async fn open(&self) -> Outcome<(Queue, Run)> {
+        let (name, queue) = (
+            Definition::of(&self.args.pipeline)?.name,
+            connect::queue(&self.client)?,
+        );
+        let id = match self.args.run {
+            Some(id) => Some(id),
+            None => queue
+                .runs(name.as_str(), usize::MAX)
+                .await?
+                .pop()
+                .map(|run| run.id),
+        };
+        let none = format!("pipeline {name} has no run; start one with `quorate pipeline run`");
+        let run = queue.open_run(name.as_str(), id.ok_or(Failure::new(Exit::Refused, none))?)?;
+        Ok((queue, run))
+    }
+}
+
+impl Pipeline {
+    pub(crate) fn run(self, context: Context) -> Outcome {
+        let output = context.output;
+        let settings = |client: &ClientFlags| Settings::load(Pattern::WorkQueue, &client.values);
+        match self.command {
+            Command::Work(work) => work.run(context),
+            Command::Run(With { args, client }) => context.block_on(async {
+                let settings = settings(&client)?;
+                Box::pin(args.run(&connect::queue_of(&settings)?, &settings, context)).await
+            }),
+            Command::Show(With { args, client }) => context.block_on(async {
+                let Definition { name, spec } = Definition::of(&args.pipeline)?;
+                let spec = match spec {
+                    Some(spec) => spec,
+                    None => {
+                        connect::queue(&client)?
+                            .pipeline(name.as_str(), None)
+                            .await?
+                            .spec
+                    }
+                };
+                match args.svg {
+                    true => write_out(graph::svg(name.as_str(), &nodes(&spec)).as_bytes()),
+                    false => output.print(&spec),
+                }
+            }),
+            Command::Apply(With { args, client }) => context.block_on(async {
+                let (name, spec) = definition::read(&args.file)?;
+                let definition = Definition {
+                    name,
+                    spec: Some(spec),
+                };
+                output.print(&definition.apply(&connect::queue(&client)?).await?)
+            }),
+            Command::List(client) => context.block_on(async {
+                output.print(&List(connect::queue(&client)?.pipelines().await?))
+            }),
+            Command::Delete(With { args, client }) => context.block_on(async {
+                let name = Definition::of(&args.pipeline)?.name;
+                confirm(context, args.yes, &format!("Delete the pipeline {name}?"))?;
+                Ok(connect::queue(&client)?
+                    .delete_pipeline(name.as_str())
+                    .await?)
+            }),
+            Command::Runs(With { args, client }) => context.block_on(async {
+                let (name, queue) = (
+                    Definition::of(&args.pipeline)?.name,
+                    connect::queue(&client)?,
+                );
+                output.print(&List(queue.runs(name.as_str(), args.limit as usize).await?))
+            }),
+            Command::Get(run) => {
+                context.block_on(async { output.print(&run.open().await?.1.view().await?) })
+            }
+            Command::Watch(run) => context.block_on(async {
+                let (queue, run) = run.open().await?;
+                let again = "`quorate pipeline watch` shows it again";
+                watch_run(&queue, &run, &run.view().await?, again, context).await
+            }),
+            Command::Results { run, results } => context.block_on(async {
+                results
+                    .run(&run.open().await?.1, &settings(&run.client)?, output)
+                    .await
+            }),
+            Command::Retry(run) => context.block_on(async {
+                let (_, run) = run.open().await?;
+                run.retry().await?;
+                output.print(&run.view().await.map_err(|error| error.after_execution())?)
+            }),
+            Command::Cancel(run) => context.block_on(async {
+                let (_, run) = run.open().await?;
+                run.cancel().await?;
+                output.print(&run.view().await.map_err(|error| error.after_execution())?)
+            }),
+        }
+    }
+}
+
+impl Work {
+    fn run(self, context: Context) -> Outcome {
+        let (name, spec) = definition::read(&self.file)?;
+        let shards = spec
+            .stages
+            .iter()
+            .filter_map(|stage| stage.shards)
+            .max()
+            .unwrap_or(0);
+        if let Some(shard) = self.shard.iter().find(|shard| **shard >= shards) {
+            let text =
+                format!("--shard {shard}: the pipeline has {shards} shards, numbered from 0");
+            return Err(Failure::usage(text));
+        }
+        let dir = self.file.parent().unwrap_or(&self.file);
+        let task = JobExecutor::Command(Vec::new());
+        self.options.run(
+            name.as_str(),
+            task,
+            context,
+            async |queue, mut config, shutdown| {
+                if !self.shard.is_empty() {
+                    let shards = Vec::from_iter(self.shard.iter().map(u32::to_string));
+                    config.provides = config
+                        .provides
+                        .labels(Stage::SHARD, shards.iter().map(String::as_str));
+                }
+                agent::run_stages(queue, (&name, &spec, dir), &self.stage, config, shutdown).await
+            },
+        )
+    }
+}

@@ -1,0 +1,123 @@
+//! `quorate watch-dir`: starts a run of a pipeline for each new file.
+
+use super::source::positive_time;
+use crate::connect;
+use crate::errors::{Failure, Outcome};
+use crate::parse;
+use crate::pipeline::definition::Definition;
+use crate::pipeline::input::ItemOptions;
+use crate::pipeline::watcher::Watcher;
+use crate::submit::files::require_store;
+use clap::Args;
+use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
+use quorate_core::output::Destination;
+use quorate_core::retry::Backoff;
+use quorate_core::runtime::settings::WorkFlags;
+use quorate_core::runtime::{
+    self, ClusterInfo, ContainerSpec, Exit, Pattern, Settings, Shutdown, ops, telemetry,
+};
+use quorate_work_queue::server::VERSION;
+use quorate_work_queue::{Blobs, Kind, limits};
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// Watch a directory or a prefix of a bucket, and start a run of a pipeline for each file that no longer changes
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:
+  quorate watch-dir inbox --pipeline words --glob '*.txt'
+  quorate watch-dir s3://films/new --pipeline transcode --blobs s3://films
+
+Subdirectories are included, and names that begin with a dot are not. The cluster remembers
+each file by its name, size and time, so a watcher can restart, and several can run at once.
+A file that changes starts another run.",
+    // A watcher stops at once.
+    mut_arg("shutdown_grace_ms", |arg| arg.hide(true)),
+)]
+pub(crate) struct WatchDir {
+    /// A directory, or s3://BUCKET/PREFIX
+    #[arg(value_name = "DIR")]
+    dir: String,
+    /// The name of a stored pipeline, or a file, which is stored in the cluster
+    #[arg(long, value_name = "FILE|NAME")]
+    pipeline: String,
+    /// Only the files whose path below DIR matches this pattern; * also matches slashes
+    #[arg(long, value_name = "PATTERN")]
+    glob: Option<glob::Pattern>,
+    /// Time between two listings
+    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = positive_time)]
+    interval: Duration,
+    /// Time for which a file must be unchanged
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse::time)]
+    settle: Duration,
+    /// Time for which the cluster remembers a file, up to 366 days; older files are ignored
+    #[arg(long, value_name = "TIME", default_value = "365days", value_parser = positive_time)]
+    dedupe_window: Duration,
+    #[command(flatten)]
+    items: ItemOptions,
+    #[command(flatten)]
+    flags: WorkFlags,
+}
+
+impl WatchDir {
+    pub(crate) fn run(self) -> Outcome {
+        runtime::block_on(async |shutdown| {
+            // An interrupted start is safe, because the next watcher continues it with the same key.
+            let watched = shutdown
+                .token()
+                .run_until_cancelled_owned(Box::pin(self.watch(&shutdown)))
+                .await;
+            match watched {
+                Some(Err(Failure { exit, message })) => Err(runtime::Failure { exit, message }),
+                _ => Ok(Exit::Ok),
+            }
+        })?;
+        Ok(())
+    }
+
+    async fn watch(self, shutdown: &Shutdown) -> Outcome {
+        if self.dedupe_window > Duration::from_millis(limits::DELAY_MS_MAX) {
+            return Err(Failure::usage("--dedupe-window is at most 366 days"));
+        }
+        let settings = Settings::load(Pattern::WorkQueue, &self.flags.values)?;
+        telemetry::init(&settings, Destination::Stderr)?;
+        let (definition, items) = (Definition::of(&self.pipeline)?, self.items.parse()?);
+        let store = require_store(connect::blobs(&settings)?)?;
+        let queue = connect::queue_of(&settings)?.blobs(store.clone());
+        let url = match std::path::absolute(&self.dir) {
+            Ok(path) if !self.dir.contains("://") => {
+                let path = percent_encode(path.as_os_str().as_encoded_bytes(), NON_ALPHANUMERIC);
+                format!("file://{path}").replace("%2F", "/")
+            }
+            _ => self.dir.clone(),
+        };
+        let watched = Blobs::open_existing(&url);
+        let watched = watched
+            .map_err(|error| Failure::config(format!("cannot watch {}: {error}", self.dir)))?;
+        let (status, statuses) = watch::channel(ClusterInfo::unready("connecting"));
+        let spec = ContainerSpec::new(Pattern::WorkQueue, "watch-dir", VERSION);
+        ops::serve_worker(spec, &settings, statuses, shutdown.token());
+        let mut backoff = Backoff::default();
+        while let Err(error) = definition.apply(&queue).await {
+            if error.outcome == Kind::Rejected {
+                return Err(Failure::config(error.detail));
+            }
+            tokio::time::sleep(backoff.failed(&error, "cannot read the pipeline")).await;
+        }
+        tracing::info!(dir = self.dir, pipeline = %definition.name, "watching for files");
+        let watcher = Watcher {
+            watched,
+            pattern: self.glob,
+            queue,
+            store,
+            pipeline: definition.name,
+            items,
+            interval: self.interval,
+            settle: self.settle,
+            window: self.dedupe_window,
+            status,
+        };
+        watcher.run().await;
+        Ok(())
+    }
+}

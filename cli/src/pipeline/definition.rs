@@ -1,0 +1,85 @@
+//! Reads the file of a pipeline, and stores it in the cluster.
+
+use crate::errors::{Failure, Outcome};
+use quorate_work_queue::{Code, Error, Name, PipelineSpec, PipelineView, Queue};
+use std::io::Read as _;
+use std::path::Path;
+
+/// More of a file is not read. The parser rejects a text of this size.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// A pipeline on the command line: a file, or the name of a stored one.
+#[derive(Clone, Debug)]
+pub(crate) struct Definition {
+    pub(crate) name: Name,
+    /// The checked content of the file.
+    pub(crate) spec: Option<PipelineSpec>,
+}
+
+impl Definition {
+    /// Reads a file if the argument has a slash or the extension of one. Any other argument is a name.
+    pub(crate) fn of(argument: &str) -> Outcome<Self> {
+        let extensions = [".toml", ".yaml", ".yml", ".json"];
+        if argument.contains('/') || extensions.iter().any(|it| argument.ends_with(it)) {
+            let (name, spec) = read(Path::new(argument))?;
+            return Ok(Self {
+                name,
+                spec: Some(spec),
+            });
+        }
+        let name = Name::new(argument).map_err(Error::from)?;
+        Ok(Self { name, spec: None })
+    }
+
+    /// Stores the file unless the cluster has it already, because storing needs a higher role. Returns the current version.
+    pub(crate) async fn apply(&self, queue: &Queue) -> Result<PipelineView, Error> {
+        let name = self.name.as_str();
+        let stored = queue.pipeline(name, None).await;
+        let is_new = |spec: &&PipelineSpec| match &stored {
+            Ok(stored) => stored.spec != **spec,
+            Err(error) => error.code == Code::NotFound,
+        };
+        let Some(spec) = self.spec.as_ref().filter(is_new) else {
+            return stored;
+        };
+        queue.put_pipeline(name, spec.clone()).await?;
+        queue.pipeline(name, None).await
+    }
+}
+
+/// Reads and checks a file. Without the field `name`, the pipeline has the name of the file.
+pub(crate) fn read(path: &Path) -> Outcome<(Name, PipelineSpec)> {
+    let read = || -> Result<_, Box<dyn std::error::Error>> {
+        let mut text = String::new();
+        std::fs::File::open(path)?
+            .take(FILE_BYTES_MAX)
+            .read_to_string(&mut text)?;
+        let detail = |error: Error| error.detail;
+        let mut spec = match path.extension().and_then(|it| it.to_str()) {
+            Some("yaml" | "yml" | "json") => PipelineSpec::from_yaml(&text).map_err(detail)?,
+            _ => PipelineSpec::from_toml(&text).map_err(detail)?,
+        };
+        let name = match spec.name.clone() {
+            Some(name) => name,
+            None => Name::new(&path.file_stem().unwrap_or_default().to_string_lossy())
+                .map_err(|error| format!("{error}; rename the file, or set the field name"))?,
+        };
+        // The check fills in the default queues, so this comes first.
+        let unserved = spec.stages.iter().find(|stage| {
+            stage.has_jobs()
+                && stage.command.is_empty()
+                && stage.http.is_none()
+                && stage.queue.is_none()
+        });
+        let unserved = unserved.map(|stage| stage.name.clone());
+        spec.check(&name).map_err(detail)?;
+        match unserved {
+            None => Ok((name, spec)),
+            Some(stage) => Err(format!(
+                "stage {stage}: no worker would know how to run it; set command or http, or name the queue of its workers"
+            )
+            .into()),
+        }
+    };
+    read().map_err(|error| Failure::config(format!("{}: {error}", path.display())))
+}

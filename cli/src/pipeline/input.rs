@@ -1,0 +1,251 @@
+//! The input of runs. `quorate pipeline run` derives the key of a run from the definition and the input, so that the same command
+//! continues the same run.
+
+use super::definition::Definition;
+use super::watch::watch_run;
+use crate::connect;
+use crate::context::Context;
+use crate::errors::{Failure, Outcome};
+use crate::parse;
+use crate::submit::files::{require_store, upload_files};
+use crate::submit::template::Text;
+use crate::submit::{Item as Input, Jobs, Source, Template};
+use clap::Args;
+use quorate_core::output::Destination;
+use quorate_core::retry::Backoff;
+use quorate_core::runtime::Settings;
+use quorate_work_queue::{Code, Item, NewJob, NewRun, Queue, Run};
+use sha2::{Digest as _, Sha256};
+use std::path::Path;
+use std::sync::Arc;
+
+/// The number of inputs that are sent together. The first stage starts on them while later files are still uploaded.
+const FILES_AT_ONCE: usize = 8;
+const PAYLOADS_AT_ONCE: usize = 1_000;
+
+/// The options that turn an input into an item.
+#[derive(Debug, Args)]
+pub(crate) struct ItemOptions {
+    /// Payload of each item, with the placeholders of `quorate submit`; JSON, or any text
+    #[arg(long, value_name = "TEMPLATE")]
+    template: Option<String>,
+    /// Label of each item, with placeholders, such as type={ext}; can be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::label)]
+    label: Vec<(Arc<str>, Arc<str>)>,
+}
+
+/// Turns inputs into items.
+pub(crate) struct Items {
+    jobs: Jobs,
+    labels: Vec<(Arc<str>, Text)>,
+}
+
+impl ItemOptions {
+    pub(crate) fn parse(&self) -> Outcome<Items> {
+        let template = self.template.as_deref().map(Template::parse).transpose();
+        let labels = self
+            .label
+            .iter()
+            .map(|(key, value)| Ok((key.clone(), Text::parse(value)?)));
+        Ok(Items {
+            jobs: Jobs {
+                template: template.map_err(Failure::usage)?,
+                dedupe: None,
+                concurrency_key: None,
+                fairness_key: None,
+                common: NewJob::default(),
+            },
+            labels: labels
+                .collect::<Result<_, String>>()
+                .map_err(Failure::usage)?,
+        })
+    }
+}
+
+impl Items {
+    pub(crate) fn make(&self, inputs: &[Input]) -> Outcome<Vec<Item>> {
+        let jobs = self.jobs.make(inputs, None).map_err(Failure::usage)?;
+        let items = jobs.into_iter().zip(inputs).map(|(job, input)| {
+            let mut item = Item::default();
+            (item.payload, item.payload_is_json) = (job.payload, job.payload_is_json);
+            item.inputs = job.inputs;
+            for (key, value) in &self.labels {
+                let value = value
+                    .fill(input)
+                    .map_err(|error| Failure::usage(format!("{}: {error}", input.origin())))?;
+                item.labels.push((key.clone(), value.into()));
+            }
+            Ok(item)
+        });
+        items.collect()
+    }
+}
+
+/// The arguments of `quorate pipeline run`.
+#[derive(Debug, Args)]
+pub(crate) struct Start {
+    /// The file of the pipeline, which is stored in the cluster, or the name of a stored pipeline
+    #[arg(value_name = "FILE|NAME")]
+    pipeline: String,
+    /// The items: files, patterns for files, or JSON payloads
+    #[arg(value_name = "INPUT", group = "source", required_unless_present_any = ["lines", "json_lines"])]
+    inputs: Vec<String>,
+    /// One item for each line of stdin
+    #[arg(long, group = "source")]
+    lines: bool,
+    /// One item for each line of stdin, which are JSON documents
+    #[arg(long, group = "source")]
+    json_lines: bool,
+    #[command(flatten)]
+    items: ItemOptions,
+    /// If a run with this key exists, continue it; by default a hash of the pipeline and the input
+    #[arg(long, value_name = "KEY")]
+    key: Option<String>,
+    /// Show the stages until the run is final; exits 0 only if it was completed
+    #[arg(long)]
+    watch: bool,
+}
+
+impl Start {
+    /// Reads all inputs, in the order of the arguments.
+    fn inputs(&self) -> Result<Vec<Input>, String> {
+        let source = |text: &String| match serde_json::from_str::<serde::de::IgnoredAny>(text) {
+            Ok(_) if !Path::new(text).is_file() => Source::Arguments(vec![text.clone()]),
+            _ => Source::Files(vec![text.clone()]),
+        };
+        let sources = self.inputs.iter().map(source);
+        let sources = sources.chain(self.lines.then_some(Source::Lines));
+        let mut inputs = Vec::new();
+        for source in sources.chain(self.json_lines.then_some(Source::JsonLines)) {
+            for input in source
+                .items()
+                .map_err(|error| error.replace("--glob", "the input"))?
+            {
+                let index = u32::try_from(inputs.len()).map_err(|_| "there are too many inputs")?;
+                inputs.push(Input { index, ..input? });
+            }
+        }
+        Ok(inputs)
+    }
+
+    pub(crate) async fn run(self, queue: &Queue, settings: &Settings, context: Context) -> Outcome {
+        let (definition, items) = (Definition::of(&self.pipeline)?, self.items.parse()?);
+        let mut inputs = self.inputs().map_err(Failure::usage)?;
+        let has_files = inputs.iter().any(|input| input.file.is_some());
+        let blobs = match has_files {
+            true => Some(require_store(connect::blobs(settings)?)?),
+            false => None,
+        };
+        let fingerprint = fingerprint(&inputs, &items)?;
+        let stored = definition.apply(queue).await?;
+        let spec = serde_json::to_vec(&stored.spec).unwrap_or_default();
+        let derived = || key("input", &[&spec, &fingerprint.to_le_bytes()]);
+        let mut new = NewRun::default();
+        new.key = Some(self.key.unwrap_or_else(derived).into());
+        (new.open, new.fingerprint) = (true, Some(fingerprint));
+        let run = queue.start_run(stored.name.as_str(), new).await?;
+        let view = run.view().await?;
+        if run.is_existing() {
+            // This is printed even without a terminal, because a script may expect a new run.
+            Destination::Stderr.line(format_args!(
+                "run {} has the same key and is {}; to start another run, pass another --key",
+                view.id, view.state
+            ));
+        }
+        let feeding = async {
+            if !view.open || view.state.is_final() {
+                return Ok(());
+            }
+            let (total, mut first) = (inputs.len(), view.items);
+            loop {
+                let at_once = if has_files {
+                    FILES_AT_ONCE
+                } else {
+                    PAYLOADS_AT_ONCE
+                };
+                let end = total.min(first as usize + at_once);
+                let chunk = inputs.get_mut(first as usize..end).unwrap_or_default();
+                upload_files(queue, blobs.as_ref(), chunk).await?;
+                feed(&run, first, items.make(chunk)?, end == total).await?;
+                match chunk.last() {
+                    Some(last) if end < total => first = last.index + 1,
+                    _ => return Ok(()),
+                }
+            }
+        };
+        let feeding = async {
+            feeding.await.map_err(|failure: Failure| {
+                let next =
+                    "waits for the rest of its input; run the same command again to continue";
+                Failure::new(failure.exit, format!("{failure}\nRun {} {next}", view.id))
+            })
+        };
+        if self.watch {
+            let again = "the same command continues it";
+            return tokio::try_join!(feeding, watch_run(queue, &run, &view, again, context))
+                .map(drop);
+        }
+        feeding.await?;
+        context.output.print(&run.view().await?)
+    }
+}
+
+/// Adds items to a run, and waits while its first queue is full.
+async fn feed(run: &Run, first: u32, items: Vec<Item>, close: bool) -> Outcome {
+    let (mut backoff, mut is_noted) = (Backoff::default(), false);
+    loop {
+        match run.feed(first, items.clone(), close).await {
+            Err(error) if error.code == Code::OverQuota && error.retryable() => {
+                if !std::mem::replace(&mut is_noted, true) {
+                    Destination::Stderr.line(format_args!("waiting for room: {}", error.detail));
+                }
+                tokio::time::sleep(backoff.next(error.retry_after_ms)).await;
+            }
+            fed => return Ok(fed?),
+        }
+    }
+}
+
+/// Returns a hash of the items. A file counts with its path, size and modification time, because reading it would take too long.
+fn fingerprint(inputs: &[Input], items: &Items) -> Outcome<u64> {
+    let mut hash = Sha256::new();
+    for input in inputs {
+        let item = items.make(std::slice::from_ref(input))?;
+        let labels = item.iter().flat_map(|item| &item.labels);
+        let parts = item.iter().map(|item| &item.payload[..]);
+        let parts = parts.chain(labels.flat_map(|(key, value)| [key.as_bytes(), value.as_bytes()]));
+        let file = input.file.as_ref().map(|file| {
+            let modified = file.path.metadata().and_then(|it| it.modified()).ok();
+            let modified =
+                modified.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+            format!(
+                "{} {} {}",
+                input.text,
+                file.size,
+                modified.unwrap_or_default().as_nanos()
+            )
+        });
+        let parts = Vec::from_iter(parts.chain(file.as_ref().map(String::as_bytes)));
+        hash.update(key("", &parts));
+    }
+    Ok(hash
+        .finalize()
+        .iter()
+        .take(8)
+        .fold(0, |all, byte| all << 8 | u64::from(*byte)))
+}
+
+/// Returns the key `KIND-HASH` for these parts. The hash has 128 bits.
+pub(super) fn key(kind: &str, parts: &[&[u8]]) -> String {
+    let mut hash = Sha256::new();
+    for part in parts {
+        hash.update((part.len() as u64).to_le_bytes());
+        hash.update(part);
+    }
+    let hash = hash
+        .finalize()
+        .iter()
+        .take(16)
+        .fold(0, |all, byte| all << 8 | u128::from(*byte));
+    format!("{kind}-{hash:032x}")
+}

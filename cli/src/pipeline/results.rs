@@ -1,0 +1,97 @@
+//! `quorate pipeline results`: prints the items that have left a run, or copies them to a directory.
+
+use crate::errors::{Exit, Failure, Outcome};
+use crate::output::{Output, write_out};
+use crate::submit::files::require_store;
+use crate::view::List;
+use clap::Args;
+use futures::TryStreamExt as _;
+use quorate_core::runtime::Settings;
+use quorate_core::text::count;
+use quorate_work_queue::agent::output_names;
+use quorate_work_queue::{Blob, BlobError, Blobs, ItemView, Run, RunState};
+use std::path::{Path, PathBuf};
+
+#[derive(Debug, Args)]
+pub(crate) struct Results {
+    /// Print only the payloads, one per line
+    #[arg(long, conflicts_with = "to")]
+    lines: bool,
+    /// Copy the payloads and files to this directory, as INDEX-NAME
+    #[arg(long, value_name = "DIR")]
+    to: Option<PathBuf>,
+}
+
+impl Results {
+    /// Prints or copies the results so far, and then fails unless the run was completed.
+    pub(crate) async fn run(&self, run: &Run, settings: &Settings, output: Output) -> Outcome {
+        let state = run.view().await?.state;
+        let items: Vec<ItemView> = run.results().try_collect().await?;
+        if let Some(dir) = &self.to {
+            copy(&items, dir, settings).await?;
+            output.note(format!(
+                "{} in {}",
+                count(items.len() as u64, "result"),
+                dir.display()
+            ));
+        } else if self.lines {
+            items
+                .iter()
+                .try_for_each(|it| write_out(&[&it.item.payload[..], b"\n"].concat()))?;
+        } else {
+            output.print(&List(items))?;
+        }
+        if state != RunState::Completed {
+            let text = format!("run {} is {state}, so results may be missing", run.id());
+            return Err(Failure::new(Exit::Refused, text));
+        }
+        Ok(())
+    }
+}
+
+async fn copy(items: &[ItemView], dir: &Path, settings: &Settings) -> Outcome {
+    let in_dir = |error| Failure::config(format!("{}: {error}", dir.display()));
+    let in_store = |error: BlobError| match error {
+        BlobError::Unavailable { .. } => Failure::new(Exit::Temporary, error.to_string()),
+        _ => Failure::config(error.to_string()),
+    };
+    let store = settings
+        .blobs
+        .as_ref()
+        .map(|url| Blobs::open_existing(&url.0));
+    let store = store.transpose().map_err(in_store)?;
+    std::fs::create_dir_all(dir).map_err(in_dir)?;
+    for (index, ItemView { item, .. }) in (0..).zip(items) {
+        // The payload comes first, so that no file takes its name.
+        let payload = (!item.payload.is_empty()).then(|| Blob {
+            uri: if item.payload_is_json {
+                "result.json"
+            } else {
+                "result"
+            }
+            .into(),
+            sha256: "".into(),
+            size: 0,
+        });
+        let files = Vec::from_iter(payload.iter().chain(&item.inputs).cloned());
+        for (place, name) in output_names(&files, Some(index)).into_iter().enumerate() {
+            let path = dir.join(name);
+            if path.symlink_metadata().is_ok() {
+                let text = format!(
+                    "{} exists already; choose an empty directory",
+                    path.display()
+                );
+                return Err(Failure::config(text));
+            }
+            if place == 0 && payload.is_some() {
+                std::fs::write(&path, &item.payload).map_err(in_dir)?;
+            } else {
+                let fetched = require_store(store.as_ref())?
+                    .fetch(&files[place], &path)
+                    .await;
+                fetched.map_err(in_store)?;
+            }
+        }
+    }
+    Ok(())
+}

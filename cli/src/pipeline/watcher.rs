@@ -1,0 +1,241 @@
+//! Starts one run for each file in a directory or below a prefix of a bucket, once the file no longer changes.
+//!
+//! The watcher stores nothing. The cluster decides whether a file is new, by a key that it remembers for a *window*, even after
+//! the run is removed. Files that are older than the window are ignored, so no file outlives its key and starts a second run.
+
+use super::input::{Items, key};
+use crate::errors::{Failure, Outcome};
+use crate::submit::Item as Input;
+use crate::submit::files::upload_files;
+use crate::submit::source::File;
+use futures::TryStreamExt as _;
+use quorate_core::runtime::ClusterInfo;
+use quorate_work_queue::{Blob, BlobEntry, Blobs, Code, Error, Name, NewRun, Queue, Run};
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
+use std::time::{Duration, UNIX_EPOCH};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// Maximum number of files, whose names the watcher keeps in memory.
+const FILES_MAX: usize = 1_000_000;
+
+/// A running watcher.
+pub(crate) struct Watcher {
+    pub(crate) watched: Blobs,
+    pub(crate) pattern: Option<glob::Pattern>,
+    pub(crate) queue: Queue,
+    pub(crate) store: Blobs,
+    pub(crate) pipeline: Name,
+    pub(crate) items: Items,
+    pub(crate) interval: Duration,
+    pub(crate) settle: Duration,
+    pub(crate) window: Duration,
+    /// Receives whether the last scan has reached the directory and the cluster.
+    pub(crate) status: watch::Sender<ClusterInfo>,
+}
+
+/// A version of a file.
+struct Version {
+    entry: BlobEntry,
+    /// When the watcher first saw this version. The clock of the store may differ.
+    since: Instant,
+    /// The run, while it waits for the upload of the file.
+    open: Option<Run>,
+    is_done: bool,
+    is_logged: bool,
+}
+
+impl Watcher {
+    /// Scans until the future is dropped. A problem is logged when it begins and when it ends.
+    pub(crate) async fn run(self) {
+        let (mut files, mut last) = (BTreeMap::new(), None);
+        loop {
+            let problem = self.scan(&mut files).await.err();
+            match &problem {
+                _ if problem == last => {}
+                None => tracing::info!("the watcher works again"),
+                Some(error) => tracing::warn!(error, "cannot start runs; retrying"),
+            }
+            self.status.send_modify(|status| {
+                (status.ready, status.reason) =
+                    (problem.is_none(), problem.clone().unwrap_or_default());
+            });
+            last = problem;
+            tokio::time::sleep(self.interval).await;
+        }
+    }
+
+    async fn scan(&self, files: &mut BTreeMap<String, Version>) -> Result<(), String> {
+        let (began, mut listing, mut listed) =
+            (Instant::now(), self.watched.list(""), BTreeMap::new());
+        while let Some(entry) = listing
+            .try_next()
+            .await
+            .map_err(|error| error.to_string())?
+        {
+            if self.selects(&entry.name) {
+                listed.insert(entry.name.clone(), entry);
+            }
+            if listed.len() > FILES_MAX {
+                return Err(format!(
+                    "there are more than {FILES_MAX} files; remove old ones"
+                ));
+            }
+        }
+        let (now, mut earlier) = (Instant::now(), std::mem::take(files));
+        for (name, entry) in listed {
+            let is_same = earlier.get(&name).is_some_and(|file| file.entry == entry);
+            let same = is_same.then(|| earlier.remove(&name)).flatten();
+            let new = Version {
+                entry,
+                since: now,
+                open: None,
+                is_done: false,
+                is_logged: false,
+            };
+            files.insert(name, same.unwrap_or(new));
+        }
+        // These files have changed or disappeared before their upload.
+        for run in earlier.into_values().filter_map(|file| file.open) {
+            if let Err(error) = run.cancel().await {
+                tracing::warn!(run = %run.id(), %error, "this run has no file and stays open; cancel it");
+            }
+        }
+        for (name, file) in files.iter_mut().filter(|(_, file)| !file.is_done) {
+            // A file is compared with an earlier scan at least once.
+            if began
+                .checked_duration_since(file.since)
+                .is_none_or(|quiet| quiet < self.settle)
+            {
+                continue;
+            }
+            if file.open.is_none() {
+                file.open = self
+                    .start(&file.entry)
+                    .await
+                    .map_err(|error| error.detail)?;
+            }
+            if let Some(run) = &file.open {
+                if let Err(error) = self.feed(run, &file.entry).await {
+                    if !std::mem::replace(&mut file.is_logged, true) {
+                        tracing::warn!(file = name, %error, "cannot add this file to its run; retrying");
+                    }
+                    continue;
+                }
+                tracing::info!(file = name, run = %run.id(), "started a run");
+            }
+            (file.open, file.is_done) = (None, true);
+        }
+        Ok(())
+    }
+
+    /// Ignores hidden files, and those that Quorate has written, which would start runs without end.
+    fn selects(&self, name: &str) -> bool {
+        let in_store = self.store.name_of(&self.watched.url(name));
+        !name.split('/').any(|part| part.starts_with('.'))
+            && !in_store.is_some_and(|name| name.starts_with("quorate/"))
+            && self
+                .pattern
+                .as_ref()
+                .is_none_or(|pattern| pattern.matches(name))
+    }
+
+    /// Returns the run that waits for this file, if there is one. It is opened before the upload, so that a watcher that restarts
+    /// does not read the files of earlier runs.
+    async fn start(&self, entry: &BlobEntry) -> Result<Option<Run>, Error> {
+        // A local file keeps its modification time when it is moved into the directory, but not its status change time.
+        let local = self
+            .watched
+            .root()
+            .and_then(|root| root.join(&entry.name).metadata().ok());
+        let moved = local.map(|it| UNIX_EPOCH + Duration::from_secs(it.ctime().unsigned_abs()));
+        if moved
+            .unwrap_or(entry.modified)
+            .elapsed()
+            .is_ok_and(|age| age >= self.window)
+        {
+            tracing::info!(
+                file = entry.name,
+                "this file is older than --dedupe-window and is ignored"
+            );
+            return Ok(None);
+        }
+        // The version of a local file contains its inode number, which can change when a network file system is mounted again.
+        let modified = entry
+            .modified
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default()
+            .as_nanos()
+            .to_string();
+        let version = if self.watched.root().is_some() {
+            &modified
+        } else {
+            &entry.version
+        };
+        let parts = [
+            entry.name.as_bytes(),
+            &entry.size.to_le_bytes(),
+            version.as_bytes(),
+        ];
+        let mut new = NewRun::default();
+        new.key = Some(key("file", &parts).into());
+        new.key_window_ms = Some(self.window.as_millis().try_into().unwrap_or(u64::MAX));
+        new.open = true;
+        let run = self.queue.start_run(self.pipeline.as_str(), new).await?;
+        if !run.is_existing() {
+            return Ok(Some(run));
+        }
+        match run.view().await {
+            Err(error) if error.code == Code::NotFound => Ok(None),
+            view => Ok(view
+                .map(|view| view.open && !view.state.is_final())?
+                .then_some(run)),
+        }
+    }
+
+    async fn feed(&self, run: &Run, entry: &BlobEntry) -> Outcome {
+        let failed = |error: &dyn std::fmt::Display| Failure::config(error.to_string());
+        let (url, root) = (self.watched.url(&entry.name), self.watched.root());
+        let path = root.map_or_else(|| url.clone().into(), |root| root.join(&entry.name));
+        let blob = |uri: &str| Blob {
+            uri: uri.into(),
+            sha256: "".into(),
+            size: entry.size,
+        };
+        let mut input = [Input {
+            index: 0,
+            text: path.to_string_lossy().into_owned(),
+            is_json: false,
+            file: None,
+        }];
+        let mut file = File {
+            path: path.clone(),
+            size: entry.size,
+            blob: None,
+        };
+        if root.is_none() {
+            file.blob = Some(match self.store.name_of(&url) {
+                Some(name) => blob(&name),
+                None => {
+                    let dir = tempfile::tempdir().map_err(|error| failed(&error))?;
+                    let copy = dir.path().join(path.file_name().unwrap_or_default());
+                    let fetched = self.watched.fetch(&blob(&entry.name), &copy).await;
+                    fetched.map_err(|error| failed(&error))?;
+                    self.queue.upload(&copy).await?
+                }
+            });
+        }
+        input[0].file = Some(file);
+        if root.is_some() {
+            upload_files(&self.queue, Some(&self.store), &mut input).await?;
+            let now = path
+                .metadata()
+                .and_then(|it| Ok((it.len(), it.modified()?)));
+            if now.ok() != Some((entry.size, entry.modified)) {
+                return Err(failed(&"it has changed during the upload"));
+            }
+        }
+        Ok(run.feed(0, self.items.make(&input)?, true).await?)
+    }
+}

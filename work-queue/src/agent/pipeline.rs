@@ -1,0 +1,181 @@
+//! An agent for the stages of a pipeline. It runs only the commands of its own definition, and never one from the cluster.
+
+use super::display::ProgressDisplay;
+use super::{Config, JobExecutor, JobHandler, StartError, serve};
+use crate::machine::{Failure, Lease, PipelineSpec, Settlement, Stage};
+use crate::pipeline::{Dispatcher, provides};
+use crate::queue::Queue;
+use crate::worker::{Context, Handler, WorkerReport};
+use async_trait::async_trait;
+use quorate_core::error::{Code, Error, Kind};
+use quorate_core::types::Name;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use tokio_util::sync::CancellationToken;
+
+/// Runs the stages `names` of a checked definition, or all that have a command or an endpoint, like [`run`](super::run). Each
+/// queue has `config.slots` slots. `config.provides` adds to the resources that the stages need, or replaces them by name. The
+/// relative path of a program starts at `dir`.
+pub async fn run_stages(
+    queue: &Queue,
+    (pipeline, spec, dir): (&Name, &PipelineSpec, &Path),
+    names: &[Name],
+    mut config: Config,
+    shutdown: CancellationToken,
+) -> Result<WorkerReport, StartError> {
+    let stages = select(spec, names)?;
+    config.provides = provides(spec, &stages, config.provides)?;
+    let board = Arc::new(ProgressDisplay::new(config.display));
+    let (mut dispatcher, mut queues) = (Dispatcher::new(pipeline), BTreeMap::new());
+    for &stage in &stages {
+        config.task = match &stage.http {
+            Some(url) => JobExecutor::Http(url.clone()),
+            None => {
+                let mut argv = Vec::from_iter(stage.command.iter().map(OsString::from));
+                if stage.command[0].contains('/') {
+                    argv[0] = dir.join(&argv[0]).into();
+                }
+                JobExecutor::Command(argv)
+            }
+        };
+        let handler = JobHandler::new(queue, &config, Arc::clone(&board), &shutdown).await;
+        let handler =
+            handler.map_err(|error| Error::invalid(format!("stage {}: {error}", stage.name)))?;
+        queues.extend(stage.queue.iter().map(|name| (name, handler.queue.clone())));
+        let handler = Checked {
+            handler,
+            stage: stage.clone(),
+            version: AtomicU64::new(0),
+        };
+        dispatcher.add(stage, Arc::new(handler));
+    }
+    match shutdown
+        .run_until_cancelled(queue.pipeline(pipeline.as_str(), None))
+        .await
+    {
+        Some(Ok(stored)) => {
+            for stage in &stored.spec.stages {
+                let is_served = names.is_empty() || stages.iter().any(|own| own.name == stage.name);
+                if is_served {
+                    let own = spec.stages.iter().find(|own| own.name == stage.name);
+                    compare(stage, own, stored.version)?;
+                }
+            }
+        }
+        Some(Err(error)) if error.outcome == Kind::Rejected && error.code != Code::NotFound => {
+            return Err(error.into());
+        }
+        // The pipeline is not stored yet, or the cluster is down. The first job of each stage causes the comparison.
+        _ => {}
+    }
+    let dispatcher = Arc::new(dispatcher);
+    let workers = queues.into_iter().map(|(name, queue)| {
+        let config = Config {
+            queue: name.to_string(),
+            ..config.clone()
+        };
+        let (dispatcher, shutdown) = (Arc::clone(&dispatcher), shutdown.clone());
+        async move { serve(&queue, config, dispatcher, shutdown).await }
+    });
+    let reports = futures::future::try_join_all(workers).await?;
+    Ok(reports.into_iter().sum())
+}
+
+fn is_runnable(stage: &Stage) -> bool {
+    !stage.command.is_empty() || stage.http.is_some()
+}
+
+/// Returns the stages with these names, and those that share a queue with them, because a worker receives their jobs too.
+fn select<'a>(spec: &'a PipelineSpec, names: &[Name]) -> Result<Vec<&'a Stage>, Error> {
+    let mut stages = Vec::from_iter(spec.stages.iter().filter(|stage| is_runnable(stage)));
+    ensure!(
+        !stages.is_empty(),
+        InvalidArgument,
+        "no stage has a command or an HTTP endpoint; set command or http in a stage"
+    );
+    let mut queues = BTreeSet::new();
+    for name in names {
+        let Some(stage) = stages.iter().find(|stage| stage.name == *name) else {
+            let known = Vec::from_iter(stages.iter().map(|stage| stage.name.as_str()));
+            bail!(
+                InvalidArgument,
+                "there is no stage {name} with a command or an HTTP endpoint; choose from {}",
+                known.join(", ")
+            );
+        };
+        queues.insert(stage.queue.clone());
+    }
+    stages.retain(|stage| names.is_empty() || queues.contains(&stage.queue));
+    Ok(stages)
+}
+
+/// Fails if a stage in the cluster asks for other work than the stage of this worker does.
+fn compare(stored: &Stage, own: Option<&Stage>, version: u64) -> Result<(), Error> {
+    let work = |stage: &Stage| {
+        (
+            stage.command.clone(),
+            stage.http.clone(),
+            stage.queue.clone(),
+        )
+    };
+    let is_same = own.is_some_and(|own| work(own) == work(stored));
+    let what = stored
+        .http
+        .clone()
+        .unwrap_or_else(|| format!("{:?}", stored.command));
+    ensure!(
+        is_same || !is_runnable(stored),
+        InvalidArgument,
+        "in version {version} of the pipeline in the cluster, stage {} runs {what} for the queue {}, but the file of this worker \
+         differs; start the worker with the file of that version, or store this file with `quorate pipeline apply`",
+        stored.name,
+        stored.queue.as_ref().map_or("", Name::as_str)
+    );
+    Ok(())
+}
+
+/// Runs a job only if its version of the pipeline has the command of this worker.
+struct Checked {
+    handler: JobHandler,
+    stage: Stage,
+    /// The last version that has passed the comparison.
+    version: AtomicU64,
+}
+
+impl Checked {
+    async fn check(&self, lease: &Lease) -> Result<(), Error> {
+        let is_new = |version| version != self.version.load(Ordering::Relaxed);
+        if let Some(info) = lease.stage.as_ref().filter(|info| is_new(info.version)) {
+            let stored = self
+                .handler
+                .queue
+                .pipeline(info.pipeline.as_str(), Some(info.version));
+            for stage in stored
+                .await?
+                .spec
+                .stages
+                .iter()
+                .filter(|stage| stage.name == info.name)
+            {
+                compare(stage, Some(&self.stage), info.version)?;
+            }
+            self.version.store(info.version, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Handler for Checked {
+    async fn handle(&self, lease: Lease, context: Context) -> Settlement {
+        match self.check(&lease).await {
+            Ok(()) => self.handler.handle(lease, context).await,
+            Err(error) => {
+                crate::pipeline::decline(&lease, &context, Failure::new(error.detail)).await
+            }
+        }
+    }
+}
