@@ -3,6 +3,7 @@
 mod backup;
 mod batch;
 mod bench;
+mod blobs;
 mod certs;
 mod cluster;
 mod completions;
@@ -49,6 +50,7 @@ pub(crate) enum Command {
     WatchDir(watch_dir::WatchDir),
     Schedule(schedule::Schedules),
     Workers(workers::Workers),
+    Blobs(blobs::Blobs),
     Why(why::Diagnosis),
     Election(election::Election),
     Cluster(cluster::Cluster),
@@ -86,6 +88,7 @@ impl Command {
             Self::Completions(completions) => completions.run(),
             Self::Schedule(schedule) => schedule.run(context),
             Self::Workers(workers) => workers.run(context),
+            Self::Blobs(blobs) => blobs.run(context),
             Self::Why(why) => why.run(context),
         }
     }

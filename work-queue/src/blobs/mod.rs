@@ -64,7 +64,7 @@ pub struct BlobEntry {
     pub(crate) upload: Option<String>,
 }
 
-/// What a listing contains.
+/// The kinds of entries in a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Listing {
     Files,
@@ -265,7 +265,6 @@ impl Blobs {
     }
 
     /// Deletes an entry of a listing.
-    #[expect(dead_code, reason = "for the cleanup")]
     pub(crate) async fn delete(&self, entry: &BlobEntry) -> Result<(), BlobError> {
         self.store.delete(entry).await
     }
