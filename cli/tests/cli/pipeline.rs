@@ -1,5 +1,6 @@
 //! Tests pipelines of shell commands, with real workers and a real server.
 
+use crate::blobs::bucket::Bucket;
 use crate::chain::{PATIENCE, wait};
 use crate::support::{Dev, quorate, text};
 use quorate_bench::{Server, clean_command};
@@ -527,6 +528,62 @@ fn a_watched_file_starts_one_run_even_after_a_restart_and_the_retention_of_the_r
         bench.read(".read").contains("z.txt")
     });
     assert_eq!(bench.read(".read"), "sub/a.txt\nz.txt\n");
+}
+
+#[test]
+fn objects_start_runs_whether_or_not_they_are_in_the_blob_store() {
+    let Some(bucket) = Bucket::new("watched") else {
+        return;
+    };
+    let emit = stage("emit", "map", &[], r#"cp "$WORK_INPUT_DIR"/* "$out/items""#);
+    let read = stage(
+        "read",
+        "map",
+        &["emit"],
+        r#"cat "$WORK_INPUT_DIR"/* >> "$DIR/read""#,
+    );
+    let bench = Bench::new(Dev::start(), &[emit, read]);
+    let start = |log, args: &[&str]| {
+        let mut command = bench.command(args);
+        command.envs(bucket.env());
+        Server::start(log, command, bench.dev.path(log)).unwrap()
+    };
+    let _worker = start(
+        "worker.log",
+        &[
+            "pipeline",
+            "work",
+            &bench.file,
+            "--env",
+            "DIR",
+            "--work-dir",
+            "work",
+        ],
+    );
+    let _watcher = start(
+        "watcher.log",
+        &[
+            "watch-dir",
+            "s3://watched",
+            "--pipeline",
+            &bench.file,
+            "--interval",
+            "200ms",
+            "--settle",
+            "0s",
+        ],
+    );
+    for (key, body, read) in [
+        ("p/in/a", "1", "1"),
+        ("other/b", "2", "12"),
+        ("p/in/a", "3", "123"),
+    ] {
+        bucket.python(&format!(
+            "s3.put_object(Bucket=BUCKET, Key='{key}', Body=b'{body}')['ETag']"
+        ));
+        until(read, || bench.read("read") == read);
+    }
+    assert_eq!(bench.runs(), 3, "the files of Quorate start no run");
 }
 
 /// Saves the files of a page, runs its commands in one shell, and looks for each line of the output that the page shows.
