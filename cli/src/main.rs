@@ -14,6 +14,7 @@ mod errors;
 mod output;
 mod parse;
 mod pid1;
+mod pipeline;
 mod progress;
 mod rest;
 mod source;

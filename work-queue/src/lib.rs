@@ -28,6 +28,7 @@ mod dir;
 mod follow;
 mod messaging;
 mod methods;
+mod pipeline;
 mod queue;
 #[cfg(feature = "testing")]
 pub mod testing;
@@ -70,6 +71,7 @@ pub use machine::types::{
     StageState, StageView, State, Tick, Waiting, WorkerJob, WorkerQueue, WorkerState, WorkerView,
     limits,
 };
+pub use pipeline::{Emitter, Flow, Pipeline, PipelineWorkers, StageContext, StageItem};
 #[doc(hidden)]
 pub use queue::requests;
 pub use queue::{

@@ -11,6 +11,7 @@ mod http;
 mod kills;
 pub(crate) mod ledger;
 mod phases;
+mod pipeline;
 mod sharing;
 mod sweep;
 mod tracing;
@@ -50,6 +51,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
   quorate bench work-queue --deep
   quorate bench work-queue --sharing
   quorate bench work-queue --tracing
+  quorate bench work-queue --pipeline
   quorate bench work-queue --sweep --plot sweep.svg
 
 Accounts for every acknowledged job, by the number in its payload.
@@ -72,6 +74,9 @@ pub(crate) struct Experiment {
     #[arg(long, value_name = "ROUNDS", num_args = 0..=1, default_missing_value = "3", value_parser = clap::value_parser!(u32).range(1..=100),
         conflicts_with_all = ["deep", "sweep", "sharing", "seconds", "backlog", "kill_leader"])]
     tracing: Option<u32>,
+    /// Measure a pipeline of five stages, and compare it with plain enqueues
+    #[arg(long, conflicts_with_all = ["deep", "sweep", "sharing", "seconds", "backlog", "kill_leader", "http", "grpc"])]
+    pipeline: bool,
     /// Draw the results of --sweep into this SVG file
     #[arg(long, value_name = "FILE", requires = "sweep")]
     plot: Option<PathBuf>,
@@ -169,6 +174,9 @@ impl Experiment {
         if let Some(rounds) = self.tracing {
             let rates = crate::block_on(tracing::measure(load, rounds))?;
             return format.print(&rates, |rates| sharing::table(rates, None));
+        }
+        if self.pipeline {
+            return format.print(&crate::block_on(pipeline::measure(load))?, pipeline::table);
         }
         if let Some(point_ms) = self.sweep {
             let report = crate::block_on(sweep::measure(load, point_ms))?;

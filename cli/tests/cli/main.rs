@@ -14,6 +14,7 @@ mod election;
 mod health;
 mod logs;
 mod nodes;
+mod pipeline;
 mod roles;
 mod source;
 mod support;
