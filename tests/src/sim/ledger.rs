@@ -6,7 +6,7 @@
 use super::rng::Rng;
 use super::workload::Record;
 use quorate_core::types::{LogTime, Name};
-use quorate_work_queue::machine::{BatchId, JobId, LeaseId, State};
+use quorate_work_queue::machine::{BatchId, JobId, LeaseId, RunId, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -76,6 +76,8 @@ pub(crate) struct Ledger {
     pub(crate) copies: u64,
     /// Number of acknowledged deletions of a queue.
     pub(crate) deletions: u64,
+    /// The acknowledged runs of the pipeline, by their keys.
+    pub(crate) runs: BTreeMap<u64, RunId>,
     violations: BTreeSet<Violation>,
     /// Number of acknowledged enqueue requests.
     enqueued: u64,
@@ -102,6 +104,7 @@ impl Record for Ledger {
             ("quarantines", self.quarantines.len() as u64),
             ("copies", self.copies),
             ("deletions", self.deletions),
+            ("runs", self.runs.len() as u64),
             ("enqueued", self.enqueued),
             ("granted", self.granted),
             ("completed", self.completed),

@@ -1,10 +1,10 @@
 //! The simulation of the work queue. It has producers, workers, a client that builds batches, a planner, a tenant, an
-//! administrator, a reader, and a ledger that checks the promises.
+//! administrator, a client with a pipeline, a reader, and a ledger that checks the promises.
 
 use super::actors::{
     self, Actor, Batcher, Janitor, Marked, Marker, Producer, Reader, Tenant, Worker,
 };
-use super::actors::{admin, planner, tenant};
+use super::actors::{admin, pipeliner, planner, tenant};
 use super::audit::Audit;
 use super::ledger::{FinalJob, Ledger, SimTime};
 use super::node::Clock;
@@ -41,6 +41,7 @@ impl Workload for Queue {
         actors.push(Actor::Planner(Box::default()));
         actors.push(Actor::Tenant(Tenant::default()));
         actors.push(Actor::Admin(Box::default()));
+        actors.push(Actor::Pipeliner(Default::default()));
         actors
     }
 
@@ -77,13 +78,18 @@ impl Workload for Queue {
     }
 
     fn is_settled(machine: &QueueStateMachine) -> bool {
-        FinalState::of(machine).is_settled()
+        let leader_state = QueueLeaderState::new(machine, MonoInstant(0));
+        let runs = pipeliner::runs(|query| machine.query(&leader_state, LogTime(0), 1, query));
+        runs.iter().all(|run| run.state.is_final()) && FinalState::of(machine).is_settled()
     }
 
     fn check_final_state(ledger: &mut Ledger, machine: &QueueStateMachine) {
         let state = FinalState::of(machine);
         ledger.settle(&state.jobs, &state.joined);
         let leader_state = QueueLeaderState::new(machine, MonoInstant(0));
+        pipeliner::check_runs(ledger, |query| {
+            machine.query(&leader_state, LogTime(0), 1, query)
+        });
         let read = |queue| {
             let queue = planner::name(queue);
             let jobs = jobs(machine, &leader_state, &queue);

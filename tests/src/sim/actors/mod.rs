@@ -1,6 +1,6 @@
 //! The simulated clients of the queue: producers that retry with a key, workers with leases and heartbeats, a client
 //! that builds batches, a planner with schedules and dependencies, a tenant of queues with limits, an administrator
-//! who repairs and cancels batches, and a reader that looks for stale responses.
+//! who repairs and cancels batches, a client that runs a pipeline, and a reader that looks for stale responses.
 //!
 //! Each is a small state machine that receives a signal and returns [`Effects`]. It sees only its own clock. The faults
 //! of the run can crash it or lose its responses.
@@ -9,6 +9,7 @@ pub(crate) mod admin;
 mod batcher;
 mod janitor;
 mod marker;
+pub(crate) mod pipeliner;
 pub(crate) mod planner;
 mod producer;
 mod reader;
@@ -19,6 +20,7 @@ pub(crate) use admin::Admin;
 pub(crate) use batcher::Batcher;
 pub(crate) use janitor::Janitor;
 pub(crate) use marker::{Marked, Marker};
+pub(crate) use pipeliner::Pipeliner;
 pub(crate) use planner::Planner;
 pub(crate) use producer::Producer;
 pub(crate) use reader::Reader;
@@ -85,6 +87,7 @@ pub(crate) enum Actor {
     Planner(Box<Planner>),
     Tenant(Tenant),
     Admin(Box<Admin>),
+    Pipeliner(Pipeliner),
 }
 
 impl Actor {
@@ -100,6 +103,7 @@ impl Actor {
             Self::Planner(planner) => planner.signal(signal, effects),
             Self::Tenant(tenant) => tenant.signal(signal, effects),
             Self::Admin(admin) => admin.signal(signal, effects),
+            Self::Pipeliner(pipeliner) => pipeliner.signal(signal, effects),
         }
     }
 }
