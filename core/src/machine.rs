@@ -319,4 +319,7 @@ pub trait LeaderState<M: StateMachine>: Send + 'static {
 
     /// Returns the time at which [`LeaderState::take_due_commands`] next has commands.
     fn next_due(&self) -> Option<MonoInstant>;
+
+    /// Passes the time before each query, for answers that contain the time left on a timer.
+    fn query_received(&mut self, _now: MonoInstant) {}
 }

@@ -26,6 +26,8 @@ pub struct RequestContext {
     pub permissions: Option<Arc<Permissions>>,
     /// The address of the client, for the audit log.
     pub source: Option<IpAddr>,
+    /// Whether a person has sent it with a form of the dashboard. The audit log then contains it, whatever role it needs.
+    pub is_interactive: bool,
     /// The key that makes retries of the operation safe.
     pub key: Option<OpKey>,
     /// The time limit for the response. If it expires, the outcome of a command is unknown.
@@ -58,6 +60,7 @@ impl Default for RequestContext {
             principal: Principal::anonymous(),
             permissions: None,
             source: None,
+            is_interactive: false,
             key: None,
             timeout: Duration::from_secs(10),
             wait: Duration::ZERO,

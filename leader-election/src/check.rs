@@ -143,6 +143,7 @@ pub fn query(query: &Query) -> Result<(), Error> {
         Query::History { max, .. } => ("max", *max, limits::HISTORY_PAGE_MAX),
         Query::Election { .. }
         | Query::Check { .. }
+        | Query::Leaderships { .. }
         | Query::Owners { .. }
         | Query::LeaderOwner { .. } => return Ok(()),
     };

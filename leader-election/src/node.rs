@@ -84,7 +84,9 @@ impl Limits {
             | Query::Owners { .. }
             | Query::LeaderOwner { .. }
             | Query::Elections { page_size: 1, .. } => (&self.queries, 0),
-            Query::Election { .. } | Query::Elections { .. } => (&self.queries, 1),
+            Query::Election { .. } | Query::Elections { .. } | Query::Leaderships { .. } => {
+                (&self.queries, 1)
+            }
             Query::Session { .. } => (&self.sessions, 1),
             Query::History { .. } => (&self.observers, 1),
         };

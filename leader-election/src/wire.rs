@@ -364,6 +364,9 @@ requests! {
         let detail = "only the nodes of a cluster read its history; observe the election instead";
         Err(Error::new(Code::Unimplemented, detail))
     };
+    + Query::Leaderships { .. } => {
+        Err(Error::new(Code::Unimplemented, "only the nodes of a cluster list past leaderships; send the request to a server"))
+    };
     + Query::Owners { .. } | Query::LeaderOwner { .. } => {
         Err(Error::new(Code::Unimplemented, "only the nodes of a cluster look up the owners of sessions"))
     };

@@ -230,7 +230,7 @@ mod tests {
                 term,
                 commit: 9,
                 applied: 10 - id,
-                write_us: 0,
+                ..NodeState::default()
             }),
             ..Member::default()
         };

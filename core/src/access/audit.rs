@@ -80,8 +80,12 @@ fn shortened(object: &dyn Display) -> String {
 impl RequestContext {
     /// Whether the audit log contains the operations that need this role. Others than those of operators are frequent, and are
     /// logged only on request.
-    pub fn is_audited(role: Role) -> bool {
-        role >= Role::Operator || tracing::enabled!(target: "audit", Level::DEBUG)
+    pub fn is_audited(&self, role: Role) -> bool {
+        self.is_always_audited(role) || tracing::enabled!(target: "audit", Level::DEBUG)
+    }
+
+    fn is_always_audited(&self, role: Role) -> bool {
+        role >= Role::Operator || self.is_interactive
     }
 
     /// Writes to the audit log that an operation was denied, and returns the error.
@@ -123,7 +127,7 @@ impl RequestContext {
     ) -> Result<T, Error> {
         // A client that disconnects cancels this future, but the operation may still be executed.
         let mut outcome = scopeguard::guard("outcome_unknown", move |outcome| {
-            if role >= Role::Operator {
+            if self.is_always_audited(role) {
                 log!(INFO, self, operation, &object, outcome, "allowed");
             } else {
                 log!(DEBUG, self, operation, &object, outcome, "allowed");

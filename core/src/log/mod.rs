@@ -41,6 +41,7 @@ pub use disk::{Disk, DiskFile};
 pub use error::LogError;
 pub use identity::Identity;
 pub use memory::{MemDisk, MemFile};
+pub(crate) use names::snapshot_index;
 pub(crate) use real::is_shared;
 pub use real::{RealDisk, RealFile};
 pub use snapshot::{SLICE_BYTES_MAX, SnapshotReader, SnapshotWriter};

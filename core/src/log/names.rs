@@ -33,6 +33,14 @@ pub(super) fn snapshot(group: u32, index: u64, term: u64) -> String {
     format!("snapshot-{group:010}-{index:020}-{term:020}")
 }
 
+/// Returns the index of a complete snapshot with this name.
+pub(crate) fn snapshot_index(name: &str) -> Option<u64> {
+    match kind(name) {
+        Kind::Snapshot { index, .. } => Some(index),
+        _ => None,
+    }
+}
+
 /// Returns the temporary name of a file. `number` distinguishes concurrent writers of the same file.
 pub(super) fn temporary(name: &str, number: u32) -> String {
     format!("{name}.{number}{TEMPORARY}")

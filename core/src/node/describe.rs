@@ -46,9 +46,10 @@ impl<M: StateMachine> Node<M> {
         let membership = peers.membership().borrow();
         let describe = |member: &crate::replica::Member| {
             let (identity, state) = match answers.get(&member.node) {
-                _ if member.node == status.node => {
-                    (Some(membership.identity()), Some(membership.state(&status)))
-                }
+                _ if member.node == status.node => (
+                    Some(membership.identity()),
+                    Some(membership.state(&status, self.storage())),
+                ),
                 Some(Ok(answer)) => (answer.identity.clone(), answer.state.clone()),
                 _ => (None, None),
             };
@@ -70,6 +71,11 @@ impl<M: StateMachine> Node<M> {
                         commit: state.commit,
                         applied: state.applied,
                         write_us: state.write_us,
+                        free_bytes: state.free_bytes,
+                        total_bytes: state.total_bytes,
+                        snapshot_index: state.snapshot_index,
+                        snapshot_bytes: state.snapshot_bytes,
+                        snapshot_time_ms: state.snapshot_time_ms,
                     }),
                 levels: identity.as_ref().map(|identity| pb::Levels {
                     min: identity.machine_level_min,

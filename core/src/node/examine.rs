@@ -31,6 +31,8 @@ pub(super) struct Examiner {
     starts_alone: bool,
     /// The time and the size in milliseconds of the last step of the wall clock.
     step: watch::Sender<(MonoInstant, i64)>,
+    /// The fields of its state that describe its volume and its snapshot.
+    pub(super) storage: watch::Sender<quorate_proto::peer::NodeState>,
     /// Locked while facts are collected, so that many clients cannot use up the connections of the peer ports.
     collecting: Mutex<()>,
 }
@@ -53,6 +55,7 @@ impl Examiner {
             peers: config.peers.clone(),
             starts_alone: config.may_bootstrap() && config.peers.len() == 1,
             step: watch::Sender::default(),
+            storage: watch::Sender::default(),
             collecting: Mutex::default(),
         }
     }
@@ -90,6 +93,11 @@ fn step_ms(before: ClockReading, now: ClockReading) -> Option<i64> {
 }
 
 impl<M: StateMachine> Node<M> {
+    /// Returns the last measurement of the volume and the snapshot.
+    pub(super) fn storage(&self) -> quorate_proto::peer::NodeState {
+        self.shared.examiner.storage.borrow().clone()
+    }
+
     /// Returns the cluster and the facts of all members.
     pub(super) async fn examine_members(&self) -> pb::ExamineResponse {
         let _collecting = self.shared.examiner.collecting.lock().await;

@@ -27,6 +27,7 @@ mod peers;
 mod requests;
 mod start;
 mod status;
+mod storage;
 
 pub use crate::replica::Control;
 pub use config::{Config, StartError};

@@ -247,6 +247,9 @@ async fn start_on<M: StateMachine, D: Disk>(
     }
     let watched = Arc::clone(&shared);
     shared.spawn(async move { watched.examiner.watch_clock().await });
+    if let Some(dir) = config.data_dir.clone() {
+        shared.spawn(super::storage::watch(dir, shared.examiner.storage.clone()));
+    }
     if let Some(schedule) = config.backup.clone() {
         shared.spawn(schedule.run(internal.clone()));
     }

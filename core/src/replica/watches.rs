@@ -7,7 +7,7 @@
 use super::replica::Replica;
 use super::request::{RequestId, Response};
 use super::step::busy;
-use crate::machine::StateMachine;
+use crate::machine::{LeaderState as _, StateMachine};
 use crate::types::{ClockReading, MonoInstant};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,6 +62,9 @@ impl<M: StateMachine> Replica<M> {
         query: M::Query,
         until: Option<MonoInstant>,
     ) {
+        if let Some(term) = &mut self.leader_term {
+            term.leader_state.query_received(self.clock.reading());
+        }
         let machine = &self.state.machine;
         let until = until.filter(|until| *until > now.mono);
         let wait = until.and_then(|until| Some((machine.watch_key(&query)?, until)));

@@ -1,13 +1,18 @@
 //! The REST and gRPC API for operators of a cluster. It is the same for all replicated patterns.
 
+mod hints;
+mod page;
+
 use super::StartedService;
 use super::api::{MutationWithoutBody, QueryCaller, caller};
+use super::dashboard::Instant as _;
 use super::extract::{self, OptionalJson, Path, Query};
 use super::info::Leader;
+use super::monitor::Sampler;
 use crate::access::{Role, Scope};
 use crate::error::Error;
 use crate::service::{BackupStream, ClusterService, RequestContext};
-use crate::types::integer;
+use crate::types::{LogTime, integer};
 use axum::body::Body;
 use axum::extract::State;
 use axum::response::IntoResponse;
@@ -137,10 +142,21 @@ fn router(cluster: Cluster) -> Router {
 }
 
 impl StartedService {
-    /// Adds the routes of the cluster behind this service.
+    /// Adds the routes of the cluster behind this service, and its page and hints.
     #[must_use]
     pub fn with_cluster(mut self, cluster: impl ClusterService + 'static) -> Self {
-        self.api = self.api.merge(router(Cluster(Arc::new(cluster))));
+        let cluster = Cluster(Arc::new(cluster));
+        self.api = self.api.merge(router(cluster.clone()));
+        self.dashboard = self.dashboard.map(|mut dashboard| {
+            dashboard.routes = dashboard.routes.merge(page::routes(cluster.clone()));
+            dashboard.sections.push(("Cluster", "/ui/cluster"));
+            dashboard.cluster = Some(Arc::clone(&cluster.0));
+            let sample = move || {
+                let cluster = cluster.clone();
+                async move { cluster.describe().await }
+            };
+            dashboard.with_sampler(Sampler::new(hints::KINDS, sample, hints::examine))
+        });
         self.grpc_services.push(SERVICE.to_owned());
         self
     }
@@ -206,6 +222,34 @@ struct ClusterMember {
     lag_ms: Option<u64>,
     /// The time since the leader last received a message from the replica; null if it has received none.
     last_contact_ms: Option<u64>,
+    /// The median duration of its last writes to the log, including the sync; null if it is unknown.
+    write_us: Option<u64>,
+    /// The volume of its data directory; null if it has none or does not respond.
+    disk: Option<MemberDisk>,
+    /// Its newest snapshot; null if it has none or does not respond.
+    snapshot: Option<MemberSnapshot>,
+}
+
+/// The volume of a data directory, as measured within the last seconds.
+#[derive(Serialize, ToSchema)]
+struct MemberDisk {
+    free_bytes: u64,
+    total_bytes: u64,
+}
+
+/// A snapshot in a data directory.
+#[derive(Serialize, ToSchema)]
+struct MemberSnapshot {
+    /// The last entry that it contains.
+    index: u64,
+    bytes: u64,
+    #[serde(rename = "written_at", serialize_with = "rfc3339")]
+    #[schema(value_type = String)]
+    written: LogTime,
+}
+
+fn rfc3339<S: serde::Serializer>(time: &LogTime, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_str(&time.rfc3339())
 }
 
 /// The machine levels that a version supports.
@@ -241,6 +285,28 @@ impl From<pb::GetResponse> for ClusterView {
             last_contact_ms: member
                 .progress
                 .and_then(|progress| progress.last_contact_ms),
+            write_us: member
+                .state
+                .as_ref()
+                .map(|it| it.write_us)
+                .filter(|us| *us > 0),
+            disk: member
+                .state
+                .as_ref()
+                .filter(|it| it.total_bytes > 0)
+                .map(|it| MemberDisk {
+                    free_bytes: it.free_bytes,
+                    total_bytes: it.total_bytes,
+                }),
+            snapshot: member
+                .state
+                .as_ref()
+                .filter(|it| it.snapshot_index > 0)
+                .map(|it| MemberSnapshot {
+                    index: it.snapshot_index,
+                    bytes: it.snapshot_bytes,
+                    written: LogTime(it.snapshot_time_ms),
+                }),
             peer: member.peer,
             disk_id: member.disk_id,
             version: Some(member.version).filter(|version| !version.is_empty()),

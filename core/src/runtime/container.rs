@@ -1,11 +1,13 @@
 //! Runs a container: binds its listeners, starts the service of a pattern, serves requests until the shutdown signal,
 //! and shuts down gracefully.
 
+use super::dashboard::{Dashboard, Site};
 use super::exit::{Exit, Failure};
 use super::guard::Guard;
 use super::info::{self, Common, Condition, Phase};
 use super::ingress::Ingress;
 use super::listen::{self, BindPolicy};
+use super::monitor::{self, Monitor};
 use super::serve::Server;
 use super::settings::{Pattern, Settings};
 use super::shutdown::Shutdown;
@@ -92,6 +94,8 @@ pub struct StartedService {
     pub api: Router,
     /// The full names of the gRPC services, for `grpc.health.v1`.
     pub grpc_services: Vec<String>,
+    /// The pages below `/ui`. With them, the runtime also adds `/v1/hints` and `/v1/history`.
+    pub dashboard: Option<Dashboard>,
     /// The state of the service. The container stops when the sender is dropped.
     pub status: watch::Receiver<ClusterInfo>,
     /// Stops the service. Runs after the last response.
@@ -147,8 +151,9 @@ where
         condition: conditions.clone(),
     };
     let (health_reporter, health_routes) = health::grpc().await;
+    let guard = Guard::api(api, &settings)?;
     let ingress = Arc::new(Ingress::new(
-        Guard::api(api, &settings)?,
+        guard.clone(),
         problem::complete(info::router(common.clone()).merge(health_routes)),
         ALWAYS_SERVED,
         conditions.clone(),
@@ -175,7 +180,13 @@ where
     };
     tokio::spawn(server.run(api_listener));
     // The ops listener serves probes until the end of the graceful shutdown.
-    super::ops::serve((ops, ops_listener), &settings, common, metrics, &end)?;
+    super::ops::serve(
+        (ops, ops_listener),
+        &settings,
+        common.clone(),
+        metrics,
+        &end,
+    )?;
     if let Some(tls) = tls {
         let watch = async move { tls.watch().await };
         tokio::spawn(end.clone().run_until_cancelled_owned(watch));
@@ -191,12 +202,29 @@ where
         drain: drain.clone(),
     };
     let mut service = tokio::select! {
-        started = start(context) => started?,
+        started = start(context.clone()) => started?,
         () = shutdown.wait() => {
             tracing::info!("stopped before the service was started");
             return Ok(());
         }
     };
+    if let Some(mut dashboard) = service.dashboard {
+        let monitor = Monitor::new(spec.pattern);
+        let mut samplers = std::mem::take(&mut dashboard.samplers);
+        if spec.role == "sidecar" {
+            samplers.clear();
+        }
+        samplers.push(monitor::certificates(&settings));
+        for sampler in samplers {
+            let (mut conditions, sampling) = (conditions.clone(), sampler.run(&monitor));
+            tokio::spawn(drain.clone().run_until_cancelled_owned(async move {
+                let _ = conditions.wait_for(Condition::ready).await;
+                sampling.await;
+            }));
+        }
+        service.api = service.api.merge(monitor::router(monitor.clone()));
+        ingress.open_dashboard(Site::new(dashboard, (guard, common, monitor), &context));
+    }
     condition.send_modify(|condition| condition.phase = Phase::Running);
     metrics::gauge!("quorate_start_seconds").set(begin.elapsed().as_secs_f64());
     let reporting = health::report(health_reporter, service.grpc_services, conditions);

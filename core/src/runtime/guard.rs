@@ -3,7 +3,7 @@
 //! On loopback every process of the host may send requests, but web pages may not. A web page reaches 127.0.0.1 with a
 //! foreign host name (DNS rebinding), with an `Origin` header, or, for images and links, with `Sec-Fetch-Site`. All such requests
 //! are rejected. There is no CORS. A listener with a token file or a roles file requires credentials for every request. The
-//! only exception is the gRPC health check.
+//! only exception is the gRPC health check. The dashboard has its own rule for web pages, and uses the other checks.
 
 use super::exit::Failure;
 use super::roles::{RolesFile, token_hash};
@@ -31,7 +31,7 @@ pub struct Guard {
 }
 
 /// The sender of a request.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Identity {
     pub(super) principal: Principal,
     /// Its roles. Without them, it may do everything.
@@ -109,9 +109,7 @@ impl Guard {
         headers: &HeaderMap,
         certified: Option<&Principal>,
     ) -> Result<Identity, Error> {
-        if let Some(hosts) = &self.hosts {
-            hosts.check(uri, headers)?;
-        }
+        self.check_host(uri, headers)?;
         if self.refuse_pages && is_of_foreign_page(headers) {
             return Err(Error::new(
                 Code::Forbidden,
@@ -119,12 +117,33 @@ impl Guard {
                  listener; send the request from a program, or enter the address in the browser",
             ));
         }
-        if !self.requires_credentials() || uri.path() == OPEN_PATH {
-            return Ok(Identity {
-                principal: certified.unwrap_or(&self.anonymous).clone(),
-                permissions: None,
-                credential: None,
-            });
+        match uri.path() {
+            OPEN_PATH => Ok(self.without_credential(certified)),
+            _ => self.identify(headers, certified),
+        }
+    }
+
+    /// Rejects a request for a host name that is not one of this listener.
+    pub(super) fn check_host(&self, uri: &Uri, headers: &HeaderMap) -> Result<(), Error> {
+        self.hosts.iter().try_for_each(|it| it.check(uri, headers))
+    }
+
+    fn without_credential(&self, certified: Option<&Principal>) -> Identity {
+        Identity {
+            principal: certified.unwrap_or(&self.anonymous).clone(),
+            permissions: None,
+            credential: None,
+        }
+    }
+
+    /// Returns the owner of the token or the certificate of a request.
+    pub(super) fn identify(
+        &self,
+        headers: &HeaderMap,
+        certified: Option<&Principal>,
+    ) -> Result<Identity, Error> {
+        if !self.requires_credentials() {
+            return Ok(self.without_credential(certified));
         }
         // A token identifies the client better than the certificate of the connection, which may belong to a proxy.
         let identity = match headers.contains_key(AUTHORIZATION) {
@@ -147,11 +166,22 @@ impl Guard {
         })
     }
 
+    /// Whether [`Guard::owner_of`] would still return this identity for the token with this hash.
+    pub(super) fn is_current(&self, identity: &Identity, hash: &str) -> bool {
+        identity.credential.as_ref().is_some_and(self.validator())
+            && (identity.permissions.is_some()
+                || !self.roles.as_ref().is_some_and(|it| it.has_listed(hash)))
+    }
+
     /// Returns the owner of a token. One that has had roles never gets the rights of the token file.
-    fn owner_of(&self, token: &[u8]) -> Option<Identity> {
+    pub(super) fn owner_of(&self, token: &[u8]) -> Option<Identity> {
         self.listed(|| token_hash(token)).or_else(|| {
             let principal = self.tokens.as_ref()?.principal(token)?;
-            if self.roles.as_ref().is_some_and(|it| it.has_listed(token)) {
+            if self
+                .roles
+                .as_ref()
+                .is_some_and(|it| it.has_listed(&token_hash(token)))
+            {
                 return None;
             }
             Some(Identity {

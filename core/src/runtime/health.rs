@@ -86,6 +86,10 @@ async fn page(State(common): State<Common>) -> Response {
         ("node", known(info.node_id.map(|id| id.to_string()))),
         ("leader", known(leader)),
     ];
+    let dashboard = match (common.pattern, common.role) {
+        (_, "work") | (super::Pattern::ScatterGather, "sidecar") => "",
+        _ => "<p>The dashboard is at <code>/ui</code> on the API listener.</p>",
+    };
     let mut table = String::new();
     for (name, value) in rows {
         // Writing to a string never fails.
@@ -97,7 +101,7 @@ async fn page(State(common): State<Common>) -> Response {
          <title>quorate {title}</title>\
          <style>body{{font:16px system-ui;margin:2em}}th{{text-align:left;padding-right:2em}}</style>\
          <h1>quorate {title}</h1><table>{table}</table>\
-         <p><a href=/metrics>metrics</a> <a href=/readyz>readyz</a></p></html>"
+         <p><a href=/metrics>metrics</a> <a href=/readyz>readyz</a></p>{dashboard}</html>"
     ));
     let headers = [
         (

@@ -1,6 +1,7 @@
 //! The entry point of a listener. It checks each request, rejects requests for a service that is not ready, and catches panics.
 //! REST and gRPC requests pass through it before routing, so that no route can bypass it.
 
+use super::dashboard::{Site, is_page};
 use super::guard::Guard;
 use super::info::Condition;
 use super::{api, problem};
@@ -40,6 +41,8 @@ pub(super) struct Ingress {
     always: Router,
     always_paths: &'static [&'static str],
     service: OnceLock<Router>,
+    /// Serves everything below `/ui`, also while the service is not ready.
+    dashboard: OnceLock<Arc<Site>>,
     condition: watch::Receiver<Condition>,
 }
 
@@ -57,6 +60,7 @@ impl Ingress {
             always,
             always_paths,
             service: OnceLock::new(),
+            dashboard: OnceLock::new(),
             condition,
         }
     }
@@ -74,6 +78,16 @@ impl Ingress {
         let _ = self.service.set(service);
     }
 
+    /// Lets requests below `/ui` through to a dashboard. Only the first call has an effect.
+    pub(super) fn open_dashboard(&self, site: Site) {
+        let _ = self.dashboard.set(Arc::new(site));
+    }
+
+    fn dashboard<B>(&self, request: &Request<B>) -> Option<&Arc<Site>> {
+        let dashboard = self.dashboard.get();
+        dashboard.filter(|_| is_page(request.uri().path()))
+    }
+
     /// Checks a request before it is queued, so that rejected requests occupy no memory.
     ///
     /// # Errors
@@ -81,8 +95,13 @@ impl Ingress {
     pub(super) fn admit<B>(&self, mut request: Request<B>) -> Result<Request<B>, Error> {
         let certified = request.extensions_mut().remove::<Certified>();
         let certified = certified.map(|Certified(principal)| principal);
-        let (uri, headers) = (request.uri(), request.headers());
-        let identity = self.guard.check(uri, headers, certified.as_ref());
+        let identity = match self.dashboard(&request) {
+            Some(site) => site.admit(&mut request, certified.as_ref()),
+            None => (self
+                .guard
+                .check(request.uri(), request.headers(), certified.as_ref()))
+            .map(Some),
+        };
         let identity = identity.map_err(|error| {
             metrics::counter!("quorate_http_refused_total", "code" => error.code.as_str())
                 .increment(1);
@@ -93,6 +112,10 @@ impl Ingress {
             caller.principal = certified.unwrap_or(caller.principal);
             caller.deny("authenticate", "", error)
         })?;
+        // The dashboard responds with the form to sign in.
+        let Some(identity) = identity else {
+            return Ok(request);
+        };
         if let Some(connection) = request.extensions().get::<Arc<Connection>>() {
             match &identity.credential {
                 Some(credential) => connection.authorize_token(credential),
@@ -120,6 +143,10 @@ impl Ingress {
     /// Responds to a request that was admitted.
     pub(super) async fn respond(&self, request: Request<Body>) -> Response {
         let grpc = problem::is_grpc(request.headers());
+        if let Some(site) = self.dashboard(&request) {
+            let page = AssertUnwindSafe(Box::pin(site.respond(request))).catch_unwind();
+            return page.await.unwrap_or_else(|_panic| bug(false));
+        }
         let mut router = if self.always_paths.contains(&request.uri().path()) {
             self.always.clone()
         } else {
@@ -137,15 +164,7 @@ impl Ingress {
                 response
             }
             Ok(Err(never)) => match never {},
-            // The panic hook has logged the location.
-            Err(_panic) => problem::refuse(
-                grpc,
-                Error::new(
-                    Code::Internal,
-                    "this is a bug in Quorate; the log of this container has the location; the outcome of the request is \
-                     unknown",
-                ),
-            ),
+            Err(_panic) => bug(grpc),
         }
     }
 
@@ -154,6 +173,12 @@ impl Ingress {
         Error::new(Code::NoQuorum, format!("not ready: {}", condition.reason()))
             .retry_after_ms(RETRY_AFTER_MS)
     }
+}
+
+/// Returns the response after a panic, whose location the panic hook has logged.
+fn bug(is_grpc: bool) -> Response {
+    let detail = "this is a bug in Quorate; the log of this container has the location; the outcome of the request is unknown";
+    problem::refuse(is_grpc, Error::new(Code::Internal, detail))
 }
 
 /// Returns the value of [`LEADER`] if this container is a replica that knows the leader.

@@ -89,11 +89,11 @@ impl RolesFile {
     }
 
     /// Whether this token has had roles since the start.
-    pub(super) fn has_listed(&self, token: &[u8]) -> bool {
-        let (hash, listed) = (token_hash(token), self.ever_listed.lock());
+    pub(super) fn has_listed(&self, hash: &str) -> bool {
+        let listed = self.ever_listed.lock();
         listed
             .unwrap_or_else(PoisonError::into_inner)
-            .contains(&hash)
+            .contains(hash)
     }
 }
 

@@ -141,6 +141,7 @@ pub(crate) fn launch(settings: Settings, first: ClusterInfo) -> Running {
     let service = async move |_: StartContext| {
         let _ = may_start.await;
         Ok::<_, Failure>(StartedService {
+            dashboard: None,
             api: service(held),
             grpc_services: vec!["quorate.test.v1.Test".into()],
             status: watching,

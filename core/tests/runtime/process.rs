@@ -59,6 +59,7 @@ fn child() {
             }
             let (status, watching) = tokio::sync::watch::channel(ready());
             Ok::<_, Failure>(StartedService {
+                dashboard: None,
                 api: axum::Router::new(),
                 grpc_services: Vec::new(),
                 status: watching,

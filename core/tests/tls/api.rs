@@ -58,6 +58,7 @@ fn launch(variables: &[(&str, &Path)]) -> Running {
     });
     let service = async move |_: StartContext| {
         Ok::<_, Failure>(StartedService {
+            dashboard: None,
             api: Router::new().route(
                 "/whoami",
                 get(async |axum::Extension(who): axum::Extension<Principal>| who.0.to_string()),

@@ -206,6 +206,11 @@ impl Authorized {
             Query::Election { election } => ("get", Role::Reader, election.into()),
             Query::Check { election, .. } => ("check", Role::Reader, election.into()),
             Query::History { election, .. } => ("observe", Role::Reader, election.into()),
+            Query::Leaderships { election, .. } => (
+                "list_leaderships",
+                Role::Reader,
+                election.as_ref().map_or(Scope::All, Scope::from),
+            ),
             Query::Elections { .. } => ("list", Role::Reader, Scope::Any),
             Query::Session { .. } => ("get_session", Role::Candidate, Scope::Any),
             Query::Owners { .. } | Query::LeaderOwner { .. } => ("owners", Role::Admin, Scope::All),
@@ -283,14 +288,14 @@ impl Authorized {
 #[async_trait]
 impl ElectionService for Authorized {
     async fn execute(&self, caller: &RequestContext, command: Command) -> Result<Executed, Error> {
-        if caller.permissions.is_none() && !RequestContext::is_audited(needs(&command).1) {
+        if caller.permissions.is_none() && !caller.is_audited(needs(&command).1) {
             return self.service.execute(caller, command).await;
         }
         Box::pin(self.checked_execute(caller, command)).await
     }
 
     async fn query(&self, caller: &RequestContext, query: Query) -> Result<Answer, Error> {
-        if caller.permissions.is_none() && !RequestContext::is_audited(Role::Reader) {
+        if caller.permissions.is_none() && !caller.is_audited(Role::Reader) {
             return self.service.query(caller, query).await;
         }
         Box::pin(self.checked_query(caller, query)).await

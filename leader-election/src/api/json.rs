@@ -229,6 +229,47 @@ impl From<ElectionPage> for Elections {
     }
 }
 
+/// A past or current leadership.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub(super) struct Tenure {
+    /// The ID of the leader.
+    leader: String,
+    fencing_token: u64,
+    began_at: String,
+    /// Null while it lasts.
+    ended_at: Option<String>,
+    /// `resigned`, `drained`, `left`, `closed`, `expired`, `revoked` or `forced`; null while it lasts.
+    cause: Option<&'static str>,
+}
+
+/// The recent leaderships of an election.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub(super) struct Leaderships {
+    /// Up to 100 leaderships, newest first.
+    items: Vec<Tenure>,
+    /// The lease of the current leader.
+    lease: Option<machine::LeaseLeft>,
+    /// The time at which this state was read.
+    as_of: String,
+}
+
+impl From<machine::Leaderships> for Leaderships {
+    fn from(recent: machine::Leaderships) -> Self {
+        let tenure = |tenure: machine::Tenure| Tenure {
+            leader: tenure.candidate.into(),
+            fencing_token: tenure.token.0,
+            began_at: instant(tenure.since),
+            ended_at: tenure.ended.map(|(end, _)| instant(end)),
+            cause: tenure.ended.map(|(_, cause)| cause.as_str()),
+        };
+        Self {
+            items: recent.items.into_iter().map(tenure).collect(),
+            lease: recent.lease,
+            as_of: instant(recent.as_of),
+        }
+    }
+}
+
 /// A change of an election.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct Change {

@@ -11,9 +11,11 @@ pub mod rest;
 
 mod answer;
 mod authorized;
+mod dashboard;
 mod watch;
 
 use crate::election::SessionManager;
+use crate::machine::{Leaderships, Query};
 use crate::service::{ElectionService, Observation, RequestContext};
 use authorized::Authorized;
 use futures::StreamExt as _;
@@ -84,6 +86,19 @@ impl Api {
             let _until_the_stream_ends = &reserved;
         });
         Ok(observation.boxed())
+    }
+
+    /// Returns the recent leaderships of an election.
+    async fn leaderships(
+        &self,
+        caller: &RequestContext,
+        election: Name,
+    ) -> Result<Leaderships, Error> {
+        let query = Query::Leaderships {
+            election: Some(election),
+            within_ms: u64::MAX,
+        };
+        self.service.query(caller, query).await?.try_into()
     }
 
     /// Returns one router for the REST API, `/openapi.json`, the gRPC API and gRPC reflection. The container runtime adds

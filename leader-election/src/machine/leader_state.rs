@@ -26,6 +26,8 @@ const CANDIDACIES_DUE_MAX: usize = 10_000;
 /// The expiry timers of the Raft leader. The IDs of sessions never equal fencing tokens, so one set of timers contains both.
 #[derive(Debug, Default)]
 pub struct ElectionLeaderState {
+    /// The time of the query that is being answered.
+    queried: MonoInstant,
     timers: LeaseTimers<u64>,
 }
 
@@ -35,6 +37,15 @@ impl ElectionLeaderState {
             terms.lease_ms /= 2;
         }
         self.timers.start(session.0, terms, now);
+    }
+
+    /// Returns the time until the first of these timers ends, in milliseconds.
+    pub(super) fn left_ms(&self, timers: [u64; 2]) -> Option<u64> {
+        let end = timers
+            .into_iter()
+            .filter_map(|it| self.timers.end_of(it))
+            .min()?;
+        u64::try_from(end.saturating_duration_since(self.queried).as_millis()).ok()
     }
 
     fn start_revoked(&mut self, machine: &ElectionStateMachine, election: &Name, now: MonoInstant) {
@@ -165,5 +176,9 @@ impl LeaderState<ElectionStateMachine> for ElectionLeaderState {
 
     fn next_due(&self) -> Option<MonoInstant> {
         self.timers.next_due()
+    }
+
+    fn query_received(&mut self, now: MonoInstant) {
+        self.queried = now;
     }
 }

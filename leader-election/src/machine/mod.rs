@@ -15,6 +15,7 @@
 mod commands;
 mod election;
 mod leader_state;
+mod leaderships;
 #[cfg(feature = "next-level")]
 mod next_level;
 pub mod planted;
@@ -85,12 +86,12 @@ impl StateMachine for ElectionStateMachine {
 
     fn query(
         &self,
-        _: &ElectionLeaderState,
+        leader_state: &ElectionLeaderState,
         now: LogTime,
         _level: u16,
         query: Query,
     ) -> Result<Answer, Error> {
-        let answer = self.answer(now, query);
+        let answer = self.answer(leader_state, now, query);
         #[cfg(feature = "next-level")]
         let answer = answer.map(|mut answer| {
             next_level::complete(&mut answer, _level);

@@ -1,5 +1,6 @@
 //! Answers queries: the state of an election, the list of elections, the candidacies of a session, and the history of changes.
 
+use super::leader_state::ElectionLeaderState;
 use super::store::ElectionStateMachine;
 use super::types::{
     Answer, Candidacy, Candidate, ElectionPage, ElectionSummary, ElectionView, History, Query,
@@ -11,7 +12,12 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 impl ElectionStateMachine {
-    pub(super) fn answer(&self, now: LogTime, query: Query) -> Result<Answer, Error> {
+    pub(super) fn answer(
+        &self,
+        leader_state: &ElectionLeaderState,
+        now: LogTime,
+        query: Query,
+    ) -> Result<Answer, Error> {
         Ok(match query {
             Query::Election { election } => Answer::Election(self.state(&election, now)),
             Query::Elections {
@@ -45,6 +51,15 @@ impl ElectionStateMachine {
                 let max = page(max, limits::HISTORY_PAGE_MAX);
                 Answer::History(self.history_page(&election, after, state, max, now))
             }
+            Query::Leaderships {
+                election,
+                within_ms,
+            } => Answer::Leaderships(self.leaderships(
+                leader_state,
+                now,
+                election.as_ref(),
+                within_ms,
+            )),
             Query::Owners { sessions } => {
                 Answer::Owners(sessions.iter().map(|id| self.owner(*id)).collect())
             }

@@ -10,7 +10,7 @@ mod sidecar;
 pub use replica::{dev_replica, replica};
 pub use sidecar::sidecar;
 
-use crate::api::grpc;
+use crate::api::{Api, grpc};
 use futures::future::BoxFuture;
 use quorate_core::runtime::{ClusterInfo, Failure, Pattern, Program, Role, StartedService};
 use quorate_core::types::Name;
@@ -39,12 +39,14 @@ pub const PROGRAM: Program = Program {
 };
 
 fn started(
-    api: axum::Router,
+    api: &Api,
+    routes: axum::Router,
     status: watch::Receiver<ClusterInfo>,
     stop: BoxFuture<'static, ()>,
 ) -> StartedService {
     StartedService {
-        api,
+        api: routes,
+        dashboard: Some(api.dashboard()),
         grpc_services: vec![grpc::SERVICE.to_owned()],
         status,
         stop,

@@ -45,6 +45,6 @@ async fn start(
         Box::pin(async move { node.shutdown().await })
     };
     let elections = Arc::new(ElectionNode::new(node.clone()));
-    let api = Api::new(elections, role, candidate, starting.drain).router()?;
-    Ok(started(api, status, stop).with_cluster(node))
+    let api = Api::new(elections, role, candidate, starting.drain);
+    Ok(started(&api, api.router()?, status, stop).with_cluster(node))
 }

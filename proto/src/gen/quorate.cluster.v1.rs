@@ -95,6 +95,18 @@ pub struct NodeState {
     /// The median duration of its last writes to the log, including the sync. 0 if it is unknown.
     #[prost(uint64, tag = "6")]
     pub write_us: u64,
+    /// The free and the total space of the volume of its data directory. 0 if it has none.
+    #[prost(uint64, tag = "7")]
+    pub free_bytes: u64,
+    #[prost(uint64, tag = "8")]
+    pub total_bytes: u64,
+    /// The last log entry in its newest snapshot, the size of the file, and when it was written. 0 if it has none.
+    #[prost(uint64, tag = "9")]
+    pub snapshot_index: u64,
+    #[prost(uint64, tag = "10")]
+    pub snapshot_bytes: u64,
+    #[prost(uint64, tag = "11")]
+    pub snapshot_time_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Levels {

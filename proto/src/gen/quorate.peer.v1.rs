@@ -83,6 +83,16 @@ pub struct NodeState {
     pub applied: u64,
     #[prost(uint64, tag = "6")]
     pub write_us: u64,
+    #[prost(uint64, tag = "7")]
+    pub free_bytes: u64,
+    #[prost(uint64, tag = "8")]
+    pub total_bytes: u64,
+    #[prost(uint64, tag = "9")]
+    pub snapshot_index: u64,
+    #[prost(uint64, tag = "10")]
+    pub snapshot_bytes: u64,
+    #[prost(uint64, tag = "11")]
+    pub snapshot_time_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RaftFrame {

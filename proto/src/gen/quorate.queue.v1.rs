@@ -161,6 +161,9 @@ pub struct Waiting {
     /// Milliseconds since the Unix epoch.
     #[prost(uint64, tag = "3")]
     pub since_ms: u64,
+    /// Among the reasons of a queue: the rule holds back at least this number of jobs. Otherwise 0.
+    #[prost(uint64, tag = "4")]
+    pub jobs: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Counts {

@@ -127,7 +127,11 @@ async fn targets(
 }
 
 impl Api {
-    async fn read(&self, caller: &RequestContext, name: &Name) -> Result<Arc<Fanout>, Error> {
+    pub(super) async fn read(
+        &self,
+        caller: &RequestContext,
+        name: &Name,
+    ) -> Result<Arc<Fanout>, Error> {
         let fanout = async { self.root.fanout(name) };
         caller
             .authorized("get_fanout", Role::Reader, name.into(), fanout)

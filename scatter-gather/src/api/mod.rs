@@ -3,6 +3,7 @@
 //! Every path that is not part of the API is looked up in the routes of the fan-outs, so that clients do not need to
 //! know that a request is scattered.
 
+mod dashboard;
 mod fanouts;
 mod gate;
 pub mod grpc;
@@ -51,10 +52,11 @@ impl Api {
 
     /// Returns all routes. The container runtime adds `/v1/info`, `/v1/wait`, `grpc.health.v1` and the fallbacks.
     pub fn router(&self) -> Result<Router, Error> {
-        let (routes, openapi) = OpenApiRouter::with_openapi(Head::openapi())
+        let (routes, mut openapi) = OpenApiRouter::with_openapi(Head::openapi())
             .merge(fanouts::routes())
             .merge(query::routes())
             .split_for_parts();
+        openapi.merge(quorate_core::runtime::monitor::ApiDoc::openapi());
         Ok(routes
             .route("/openapi.json", openapi_json(openapi)?)
             .route("/", any(query::route))

@@ -268,7 +268,8 @@ impl FanoutSpec {
                 return reject(&field, "write /path, or /prefix/* for everything below");
             }
             let reserved = ["/v1", "/quorate.", "/grpc.", "/openapi.json"];
-            if reserved.iter().any(|own| path.starts_with(own)) {
+            let is_page = path == "/ui" || path.starts_with("/ui/");
+            if is_page || reserved.iter().any(|own| path.starts_with(own)) {
                 return reject(
                     &field,
                     "the container uses this path itself: choose another one",

@@ -1,5 +1,6 @@
 //! A fan-out at run time: its definition with replicas, budgets and a merger.
 
+use super::activity::{Activity, ActivityView};
 use super::metrics::FanoutMetrics;
 use super::{Origin, Root, next_version};
 use crate::definition::{Discovery, FanoutSpec, Keys, LeafKind, ReplicaSource, Template, Values};
@@ -44,6 +45,7 @@ pub struct Fanout {
     retries: Arc<Budget>,
     merger: Arc<dyn Merger>,
     metrics: FanoutMetrics,
+    pub(super) activity: Activity,
     pub(super) request: RequestTemplate,
     /// The token for the leaves.
     pub(super) token: Option<BearerToken>,
@@ -107,7 +109,7 @@ pub struct ShardView {
 
 /// The replicas and budgets of a fan-out.
 #[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 #[non_exhaustive]
 pub struct TargetsView {
     /// The name of the fan-out.
@@ -128,6 +130,8 @@ pub struct TargetsView {
     pub calls_in_flight: u64,
     /// The answers in memory of all fan-outs of this process, in bytes.
     pub bytes_in_flight: u64,
+    /// The requests and calls of this fan-out.
+    pub activity: ActivityView,
 }
 
 impl Fanout {
@@ -180,6 +184,7 @@ impl Fanout {
         let fanout = Arc::new(Self {
             keys: Keys::new(&spec.shards),
             metrics: FanoutMetrics::new(name.as_str()),
+            activity: Activity::default(),
             merger,
             request: RequestTemplate::new(&spec)?,
             token: root.token.clone().filter(|_| origin == Origin::File),
@@ -292,6 +297,7 @@ impl Fanout {
             retry_budget: self.retries.ratio().fraction(),
             calls_in_flight: self.hosts.admission().calls(),
             bytes_in_flight: self.hosts.admission().bytes(),
+            activity: self.activity.view(),
         }
     }
 

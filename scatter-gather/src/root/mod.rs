@@ -4,6 +4,7 @@
 //! The request is admitted as a whole, executed by one [`crate::gather::Gather`], and returns an [`Answer`] with the
 //! outcome of every shard.
 
+mod activity;
 mod answer;
 mod fanout;
 mod leaf;
@@ -11,6 +12,7 @@ mod metrics;
 mod request;
 mod run;
 
+pub use activity::{ActivityView, IncompleteRequest};
 pub use answer::{Answer, AttemptEntry, Envelope, Explanation, ShardEntry};
 pub use fanout::{Fanout, ShardView, TargetsView};
 pub use leaf::ENVELOPE;

@@ -56,6 +56,8 @@ impl Root {
         let outcome = drive(plan, fanout.budgets(), &mut run, Run::send).await;
         drop(permit);
         fanout.metrics().count(&outcome);
+        let shard_id = |at: usize| &**fanout.shard_id(run.record.shards[at]);
+        fanout.activity.count(&outcome, shard_id);
         let report = outcome.report;
         let merged = match outcome.verdict {
             Verdict::Failed(failure) => Err(run.record.error(failure, &report)),

@@ -30,6 +30,8 @@ pub async fn gate(starting: StartContext) -> Result<StartedService, Failure> {
     });
     Ok(StartedService {
         api: gate_router(gate, settings.requires_credentials(), token)?,
+        // All paths belong to the leaf.
+        dashboard: None,
         grpc_services: Vec::new(),
         status: seen,
         stop: Box::pin(async move { drop(status) }),

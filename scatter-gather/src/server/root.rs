@@ -38,8 +38,10 @@ pub async fn root(starting: StartContext) -> Result<StartedService, Failure> {
         }
     }
     let definable = settings.fanouts_api || starting.api.ip().is_loopback();
+    let api = Api::new(root, definable);
     Ok(StartedService {
-        api: Api::new(root, definable).router()?,
+        api: api.router()?,
+        dashboard: Some(api.dashboard()),
         grpc_services: vec![SERVICE.to_owned()],
         status: seen,
         stop: Box::pin(async move { drop(status) }),

@@ -336,7 +336,7 @@ impl Authorized {
             _ => {}
         }
         let (role, operation) = (needs::of_command(&command).0, operation(&command));
-        let objects = RequestContext::is_audited(role).then(|| objects(&command));
+        let objects = caller.is_audited(role).then(|| objects(&command));
         let execute = self.service.execute(caller, command);
         let mut reply = caller
             .audited(operation, role, objects.unwrap_or_default(), execute)
@@ -500,16 +500,14 @@ impl QueueService for Authorized {
         'caller: 'future,
         Self: 'future,
     {
-        if caller.permissions.is_none()
-            && !RequestContext::is_audited(needs::of_command(&command).0)
-        {
+        if caller.permissions.is_none() && !caller.is_audited(needs::of_command(&command).0) {
             return self.service.execute(caller, command);
         }
         Box::pin(self.checked_execute(caller, command))
     }
 
     async fn query(&self, caller: &RequestContext, query: Query) -> Result<Answer, Error> {
-        if caller.permissions.is_none() && !RequestContext::is_audited(Role::Reader) {
+        if caller.permissions.is_none() && !caller.is_audited(Role::Reader) {
             return self.service.query(caller, query).await;
         }
         Box::pin(self.checked_query(caller, query)).await

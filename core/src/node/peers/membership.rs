@@ -85,8 +85,12 @@ impl ClusterMembership {
         u64::try_from(self.write_time.as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// Returns the state of this node for operators.
-    pub(in crate::node) fn state(&self, node: &NodeStatus) -> peer::NodeState {
+    /// Returns the state of this node for operators, with the fields about its storage from `storage`.
+    pub(in crate::node) fn state(
+        &self,
+        node: &NodeStatus,
+        storage: peer::NodeState,
+    ) -> peer::NodeState {
         let status = &node.replica;
         peer::NodeState {
             ready: status.ready,
@@ -95,6 +99,7 @@ impl ClusterMembership {
             commit: status.commit.0,
             applied: status.applied.0,
             write_us: self.write_us(),
+            ..storage
         }
     }
 

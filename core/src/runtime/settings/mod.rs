@@ -18,7 +18,7 @@ pub use load::Origin;
 pub use table::{DEFINITIONS, Definition, Fallback, Settings};
 pub use values::{
     Address, AllowedHosts, BackupLocation, BlobsUrl, Endpoints, HttpUrl, JoinAddresses, LogFormat,
-    Millis, PeerAddresses, Value,
+    Millis, PeerAddresses, TraceUrl, Value,
 };
 
 /// The pattern that a container serves. It determines the default ports.

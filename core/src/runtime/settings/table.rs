@@ -8,7 +8,7 @@ use super::Pattern;
 use super::load::{self, Given};
 use super::values::{
     Address, AllowedHosts, BackupLocation, BlobsUrl, Endpoints, HttpUrl, JoinAddresses, LogFormat,
-    Millis, PeerAddresses, Value,
+    Millis, PeerAddresses, TraceUrl, Value,
 };
 use crate::types::NodeId;
 use std::path::PathBuf;
@@ -168,6 +168,10 @@ settings! {
     insecure_peers: bool { "QUORATE_INSECURE_PEERS" "BOOL" Fallback::Text("0"), SERVE }
     /// allowed host names in requests, separated by commas
     allowed_hosts: Option<AllowedHosts> { "QUORATE_ALLOWED_HOSTS" "HOSTS" Fallback::None, SERVE }
+    /// time after which a user of the dashboard has to sign in again
+    dashboard_session_ms: u64 { "QUORATE_DASHBOARD_SESSION_MS" "MS" Fallback::Text("28800000"), SERVE }
+    /// address of a trace in your tracing system, for links in the dashboard: `https://jaeger.example/trace/{trace_id}`
+    trace_url: Option<TraceUrl> { "QUORATE_TRACE_URL" "URL" Fallback::None, SERVE }
     /// limit on open API connections; further ones replace idle ones or wait
     max_connections: u32 { "QUORATE_MAX_CONNECTIONS" "N" Fallback::Text("1024"), SERVE }
     /// directory for the files of jobs, which all hosts share: file:///path

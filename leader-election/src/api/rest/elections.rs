@@ -1,7 +1,7 @@
 //! The REST routes that read and configure elections and check fencing tokens, and the routes for the commands of operators.
 
 use crate::api::Api;
-use crate::api::json::{Election, Elections};
+use crate::api::json::{Election, Elections, Leaderships};
 use crate::check;
 use crate::machine::{Command, Query, Settings, TransferStarted};
 use crate::service::RequestContext;
@@ -22,6 +22,7 @@ pub(super) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
         .routes(routes!(list))
         .routes(routes!(get, configure))
+        .routes(routes!(leaderships))
         .routes(routes!(check_token))
         .routes(routes!(transfer))
         .routes(routes!(revoke))
@@ -120,6 +121,20 @@ async fn get(
         .read_election(&caller, election, query.candidate)
         .await?;
     Ok(Json(answer.without_validity().into()))
+}
+
+/// Returns the recent leaderships of an election, and the time that is left of the current lease.
+///
+/// They come from the last 16,384 changes of all elections. Only servers support this request, and sidecars do not.
+#[utoipa::path(get, path = "/v1/elections/{election}/leaderships", tag = "elections",
+    params(("election" = Name, Path)),
+    responses((status = 200, body = Leaderships)))]
+async fn leaderships(
+    State(api): State<Api>,
+    QueryCaller(caller): QueryCaller,
+    Path(election): Path<Name>,
+) -> Result<Json<Leaderships>, Error> {
+    Ok(Json(api.leaderships(&caller, election).await?.into()))
 }
 
 impl Api {

@@ -47,6 +47,7 @@ pub(super) fn router(api: Api) -> Result<Router, Error> {
         .merge(events::routes())
         .split_for_parts();
     openapi.merge(quorate_core::runtime::cluster::ApiDoc::openapi());
+    openapi.merge(quorate_core::runtime::monitor::ApiDoc::openapi());
     #[cfg(feature = "next-level")]
     let routes = routes.merge(next_level::routes());
     let routes = routes.route("/openapi.json", openapi_json(openapi)?);

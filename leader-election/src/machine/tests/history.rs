@@ -10,7 +10,7 @@ fn past(rig: &Rig, election: &str, after: Option<u64>, state: bool, max: u32) ->
         max,
     };
     rig.machine
-        .answer(rig.now, query)
+        .answer(&Default::default(), rig.now, query)
         .unwrap()
         .try_into()
         .unwrap()
@@ -116,7 +116,7 @@ fn lists_are_sorted_by_name_and_have_pages_and_prefixes() {
             prefix: text(prefix),
             page_size: max,
         };
-        match rig.machine.answer(rig.now, query) {
+        match rig.machine.answer(&Default::default(), rig.now, query) {
             Ok(Answer::Elections(page)) => {
                 let names = page.items.iter().map(|item| item.election.to_string());
                 (names.collect::<Vec<_>>().join(" "), page.next.is_some())
@@ -148,7 +148,7 @@ fn a_session_view_contains_its_candidacies_and_leaderships() {
             page_token: after.map(name),
             page_size: max,
         };
-        rig.machine.answer(rig.now, query)
+        rig.machine.answer(&Default::default(), rig.now, query)
     };
     let Ok(Answer::Session(view)) = query(a, None, 2) else {
         panic!()
@@ -187,7 +187,7 @@ fn only_the_current_token_passes_a_check() {
             token,
         };
         matches!(
-            rig.machine.answer(rig.now, query),
+            rig.machine.answer(&Default::default(), rig.now, query),
             Ok(Answer::Current(true))
         )
     };
@@ -202,7 +202,7 @@ fn only_the_current_token_passes_a_check() {
     };
     assert!(
         matches!(
-            rig.machine.answer(rig.now, gone),
+            rig.machine.answer(&Default::default(), rig.now, gone),
             Ok(Answer::Current(false))
         ),
         "an election that vanished has no current token"

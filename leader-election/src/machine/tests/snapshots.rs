@@ -123,6 +123,11 @@ fn after_a_restore_and_a_raised_counter_no_number_is_used_again() {
         state: false,
         max: 0,
     };
-    let history = History::try_from(old.machine.answer(old.now, query).unwrap()).unwrap();
+    let history = History::try_from(
+        old.machine
+            .answer(&Default::default(), old.now, query)
+            .unwrap(),
+    )
+    .unwrap();
     assert_eq!(history.state, Some(old.view("e1")));
 }

@@ -10,7 +10,10 @@ mod view;
 pub use command::{
     Campaign, Campaigned, Command, Done, OpenedSession, Reply, Settings, TransferStarted,
 };
-pub use query::{Answer, ElectionPage, History, Query, Renewal, Renewed, RenewedSession};
+pub use query::{
+    Answer, ElectionPage, History, Leaderships, LeaseLeft, Query, Renewal, Renewed, RenewedSession,
+    Tenure,
+};
 pub use view::{
     Candidacy, Candidate, Cause, Change, ChangeKind, ElectionSummary, ElectionView, Leadership,
     OperatorAction, Phase, SessionView,
@@ -87,6 +90,7 @@ responses! {
         Current(bool),
         Session(SessionView),
         History(History),
+        Leaderships(Leaderships),
         Owners(Vec<Option<Principal>>),
     }
 }

@@ -1,8 +1,8 @@
 //! Linearizable queries and renewals, and the responses to them.
 
-use super::{Change, ElectionSummary, ElectionView, SessionId, SessionView};
+use super::{Cause, Change, ElectionSummary, ElectionView, SessionId, SessionView};
 use quorate_core::lease::LeaseParams;
-use quorate_core::types::{FencingToken, Name, Principal};
+use quorate_core::types::{FencingToken, LogTime, Name, Principal};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -64,6 +64,49 @@ pub enum Query {
         /// The token.
         token: FencingToken,
     },
+    /// The recent leaderships in the history of changes. Only nodes send it, for operators.
+    Leaderships {
+        /// Only those of this election. Its current leadership is always included.
+        election: Option<Name>,
+        /// Only those that have begun within this time.
+        within_ms: u64,
+    },
+}
+
+/// Recent leaderships.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Leaderships {
+    /// The newest first: at most `limits::PAGE_DEFAULT` of one election, or `limits::HISTORY_PAGE_MAX` of all.
+    pub items: Vec<Tenure>,
+    /// The lease of the current leader, if the query names an election.
+    pub lease: Option<LeaseLeft>,
+    /// The log time of the answer.
+    pub as_of: LogTime,
+}
+
+/// A past or current leadership.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tenure {
+    /// The election.
+    pub election: Name,
+    /// The leader.
+    pub candidate: Name,
+    /// The fencing token.
+    pub token: FencingToken,
+    /// The log time at which it began.
+    pub since: LogTime,
+    /// The log time and the cause of its end.
+    pub ended: Option<(LogTime, Cause)>,
+}
+
+/// The lease of a leader as the cluster sees it. It is no permission to act, because the holder must stop earlier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
+pub struct LeaseLeft {
+    /// The length of the leader's session.
+    pub ttl_ms: u64,
+    /// The time after which the cluster ends the leadership, unless it is renewed.
+    pub expires_in_ms: u64,
 }
 
 /// The changes of an election after a revision, and then its present state.
@@ -105,6 +148,8 @@ pub enum Answer {
     History(History),
     /// The response to `Owners` and `LeaderOwner`. `None` if the session does not exist, or no client in the roles file opened it.
     Owners(Vec<Option<Principal>>),
+    /// The response to `Leaderships`.
+    Leaderships(Leaderships),
 }
 
 /// A renewal of sessions. It is never logged. The holder reads its clock **before** it sends one.

@@ -80,5 +80,5 @@ pub async fn sidecar(starting: StartContext) -> Result<StartedService, Failure> 
         service.stop().await;
         background.cancel();
     });
-    Ok(started(router, status, stop).with_cluster(nodes))
+    Ok(started(&api, router, status, stop).with_cluster(nodes))
 }

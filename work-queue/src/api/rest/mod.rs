@@ -76,6 +76,7 @@ fn openapi() -> OpenApi {
         }
     }
     openapi.merge(quorate_core::runtime::cluster::ApiDoc::openapi());
+    openapi.merge(quorate_core::runtime::monitor::ApiDoc::openapi());
     open_parts(openapi.components.get_or_insert_default());
     openapi
 }

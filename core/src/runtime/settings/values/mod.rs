@@ -9,7 +9,7 @@ mod urls;
 
 pub use network::{Address, AllowedHosts};
 pub use node::PeerAddresses;
-pub use urls::{BackupLocation, BlobsUrl, Endpoints, HttpUrl, JoinAddresses};
+pub use urls::{BackupLocation, BlobsUrl, Endpoints, HttpUrl, JoinAddresses, TraceUrl};
 
 use std::path::PathBuf;
 

@@ -138,6 +138,26 @@ impl Value for HttpUrl {
     }
 }
 
+/// The address of a trace in a tracing system, with `{trace_id}` in place of its ID.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TraceUrl(pub String);
+
+impl Value for TraceUrl {
+    fn parse(text: &str) -> Result<Self, String> {
+        let is_web = text.starts_with("http://") || text.starts_with("https://");
+        match is_web && text.contains("{trace_id}") {
+            true => Ok(Self(text.to_owned())),
+            false => Err(format!(
+                "{:?} is not an http:// or https:// address that contains {{trace_id}}",
+                redact(text)
+            )),
+        }
+    }
+    fn show(text: &str) -> String {
+        redact(text)
+    }
+}
+
 /// Replaces the credentials in a URL.
 fn redact(url: &str) -> String {
     match url.rsplit_once('@') {

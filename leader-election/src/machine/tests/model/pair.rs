@@ -272,7 +272,11 @@ impl Pair {
                     state: false,
                     max: 0,
                 };
-                match self.rig.machine.answer(self.rig.now, query) {
+                match self
+                    .rig
+                    .machine
+                    .answer(&Default::default(), self.rig.now, query)
+                {
                     Ok(Answer::History(history)) => history,
                     other => panic!("{other:?}"),
                 }

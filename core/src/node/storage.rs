@@ -1,0 +1,57 @@
+//! Measures the volume and the snapshot of a node for operators. It runs in the background, because a disk may not respond.
+
+use crate::log::snapshot_index;
+use quorate_proto::peer::NodeState;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+use tokio::sync::watch;
+
+/// The time between two measurements.
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// Keeps the fields about storage in `state` current. Never returns.
+pub(super) async fn watch(dir: PathBuf, state: watch::Sender<NodeState>) {
+    loop {
+        let dir = dir.clone();
+        if let Ok(Ok(measured)) = tokio::task::spawn_blocking(move || measure(&dir)).await {
+            state.send_replace(measured);
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+fn measure(dir: &Path) -> io::Result<NodeState> {
+    let volume = rustix::fs::statvfs(dir)?;
+    let mut state = NodeState {
+        free_bytes: volume.f_bavail.saturating_mul(volume.f_frsize),
+        total_bytes: volume.f_blocks.saturating_mul(volume.f_frsize),
+        ..NodeState::default()
+    };
+    let files = std::fs::read_dir(dir)?.flatten();
+    let snapshots = files.filter_map(|it| Some((snapshot_index(it.file_name().to_str()?)?, it)));
+    if let Some((index, file)) = snapshots.max_by_key(|(index, _)| *index) {
+        let file = file.metadata()?;
+        let written = file.modified()?.duration_since(UNIX_EPOCH);
+        (state.snapshot_index, state.snapshot_bytes) = (index, file.len());
+        state.snapshot_time_ms = written.map_or(0, |time| time.as_millis() as u64);
+    }
+    Ok(state)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_complete_snapshot_is_reported() {
+        let dir = tempfile::tempdir().unwrap();
+        for (index, suffix) in [(3, ""), (7, ""), (9, ".1.tmp")] {
+            let name = format!("snapshot-{:010}-{index:020}-{:020}{suffix}", 0, 1);
+            std::fs::write(dir.path().join(name), vec![0; index]).unwrap();
+        }
+        let state = measure(dir.path()).unwrap();
+        assert_eq!((state.snapshot_index, state.snapshot_bytes), (7, 7));
+        assert!(state.total_bytes >= state.free_bytes && state.snapshot_time_ms > 0);
+    }
+}

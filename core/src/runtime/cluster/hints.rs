@@ -1,0 +1,164 @@
+//! The rules for the disks of a cluster.
+#![cfg_attr(not(test), deny(clippy::disallowed_methods))]
+
+use crate::runtime::dashboard::Number as _;
+use crate::runtime::monitor::{
+    Hint, History, MINUTE_MS, MINUTES, Sample, Series, SeriesKey, last, median,
+};
+use quorate_proto::cluster as pb;
+
+pub(super) const KINDS: &[&str] = &["slow_disk", "free_space"];
+
+/// A disk is slow if, in each of the last minutes, its writes took a multiple of the usual time and at least `SLOW_US_MIN`.
+const SLOW_MINUTES: usize = 3;
+const SLOW_FACTOR: u64 = 4;
+const SLOW_US_MIN: u64 = 10_000;
+
+/// A volume is almost full if less than a tenth is free, within these limits. A node stops accepting writes at half the lower one.
+const FREE_BYTES_MIN: u64 = 128 << 20;
+const FREE_BYTES_MAX: u64 = 10 << 30;
+
+/// The minutes from which the time until a volume is full is estimated.
+const TREND_MINUTES: usize = 10;
+
+/// Records the members of a cluster, and returns the hints about them.
+pub(super) fn examine(cluster: &pb::GetResponse, history: &mut History) -> Vec<Hint> {
+    let members = cluster.members.iter();
+    let members = members.filter_map(|member| Some((member, member.state.as_ref()?)));
+    let write_times = members.clone().map(|(_, state)| state.write_us);
+    let fastest_us = write_times.filter(|us| *us > 0).min();
+    let mut hints = Vec::new();
+    for (member, state) in members {
+        let lag_ms = member.progress.map_or(0, |progress| progress.lag_ms);
+        let sample = [
+            ("lag_ms", Sample::Level(lag_ms)),
+            ("write_us", Sample::Level(state.write_us)),
+            ("free_bytes", Sample::Level(state.free_bytes)),
+        ];
+        let key = SeriesKey::new("node", "", &member.node_id.to_string());
+        let Some(series) = history.record(key, &sample) else {
+            continue;
+        };
+        let found = [slow_disk(&series, fastest_us), free_space(&series, state)];
+        hints.extend(found.into_iter().flatten().map(|hint| Hint {
+            subject: format!("node {}", member.node_id),
+            page: "/ui/cluster".to_owned(),
+            ..hint
+        }));
+    }
+    hints
+}
+
+fn slow_disk(series: &Series, fastest_us: Option<u64>) -> Option<Hint> {
+    let write_us = |minute| series.value("write_us", minute).filter(|us| *us > 0);
+    let earlier_us = median((0..MINUTES - SLOW_MINUTES).filter_map(write_us));
+    let usual_us = earlier_us.into_iter().chain(fastest_us).min()?;
+    let is_slow = |us| us >= SLOW_US_MIN.max(usual_us.saturating_mul(SLOW_FACTOR));
+    let now_us = write_us(MINUTES - 1)?;
+    let usual = match Some(usual_us) == earlier_us {
+        true => "earlier in this hour",
+        false => "on the fastest node",
+    };
+    let is_slow = last(SLOW_MINUTES).all(|minute| write_us(minute).is_some_and(is_slow));
+    is_slow.then(|| Hint {
+        kind: "slow_disk",
+        problem: "has a disk that has become slow".to_owned(),
+        detail: format!(
+            "A write takes {}, compared with {} {usual}.",
+            now_us.micros(),
+            usual_us.micros()
+        ),
+        remedy: "find other users of the disk with `iostat -x 1`, or replace the node",
+        evidence: vec![("write_us", now_us), ("usual_write_us", usual_us)],
+        ..Hint::default()
+    })
+}
+
+fn free_space(series: &Series, state: &pb::NodeState) -> Option<Hint> {
+    let (free, total) = (state.free_bytes, state.total_bytes);
+    if total == 0 || free >= (total / 10).clamp(FREE_BYTES_MIN, FREE_BYTES_MAX) {
+        return None;
+    }
+    let mut detail = format!("Only {} of {} are free.", free.size(), total.size());
+    let mut evidence = vec![("free_bytes", free), ("total_bytes", total)];
+    let before = series.value("free_bytes", MINUTES - 1 - TREND_MINUTES);
+    let used = before.map_or(0, |before| before.saturating_sub(free));
+    if let Some(minutes) = free.saturating_mul(TREND_MINUTES as u64).checked_div(used) {
+        let full_in_ms = minutes.max(1).saturating_mul(MINUTE_MS);
+        detail += &format!(
+            " At the present rate, it is full in {}.",
+            full_in_ms.duration()
+        );
+        evidence.push(("full_in_ms", full_in_ms));
+    }
+    Some(Hint {
+        kind: "free_space",
+        problem: "has a volume that is almost full".to_owned(),
+        detail,
+        remedy: "enlarge the volume, or remove other files from it",
+        evidence,
+        ..Hint::default()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::LogTime;
+
+    /// Returns the hints after 20 minutes, in which each node reports a write time and its free MiB of 10 GiB.
+    fn replay(nodes: u64, state: impl Fn(u64, u64) -> (u64, u64)) -> Vec<String> {
+        let (mut history, mut hints) = (History::default(), Vec::new());
+        for minute in 0..20 {
+            let member = |node_id| pb::Member {
+                node_id,
+                state: Some(pb::NodeState {
+                    write_us: state(node_id, minute).0,
+                    free_bytes: state(node_id, minute).1 << 20,
+                    total_bytes: 10 << 30,
+                    ..Default::default()
+                }),
+                ..Default::default()
+            };
+            let cluster = pb::GetResponse {
+                members: (1..=nodes).map(member).collect(),
+                ..Default::default()
+            };
+            history.advance(LogTime(minute * MINUTE_MS));
+            hints = examine(&cluster, &mut history);
+        }
+        Vec::from_iter(
+            hints
+                .iter()
+                .map(|it| format!("{}: {}", it.subject, it.detail)),
+        )
+    }
+
+    #[test]
+    fn a_disk_is_slow_compared_with_its_past_or_its_peers() {
+        let from = |first| move |_, minute| (if minute < first { 2_000 } else { 30_000 }, 5_000);
+        assert_eq!(
+            replay(1, from(17)),
+            ["node 1: A write takes 30 ms, compared with 2 ms earlier in this hour."]
+        );
+        assert!(replay(1, from(18)).is_empty(), "a short peak");
+        assert!(replay(3, from(0)).is_empty(), "slow disks everywhere");
+        assert!(
+            replay(3, |node, _| (node * node * 500, 5_000)).is_empty(),
+            "fast disks"
+        );
+        assert_eq!(
+            replay(3, |node, _| (if node == 2 { 40_000 } else { 3_000 }, 5_000)),
+            ["node 2: A write takes 40 ms, compared with 3 ms on the fastest node."]
+        );
+    }
+
+    #[test]
+    fn a_volume_that_fills_up_is_reported_with_the_time_left() {
+        assert!(replay(1, |_, minute| (0, 5_000 - 100 * minute)).is_empty());
+        assert_eq!(
+            replay(1, |_, minute| (0, 2_400 - 100 * minute)),
+            ["node 1: Only 500 MiB of 10 GiB are free. At the present rate, it is full in 5 min."]
+        );
+    }
+}

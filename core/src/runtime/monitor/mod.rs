@@ -1,0 +1,239 @@
+//! The history of the last hour, and *hints*: the anomalies that simple rules find in it.
+//!
+//! A server takes a sample every ten seconds with the queries that clients use, so requests do no additional work. The rules
+//! are pure functions of a sample and the [`History`]. Both the history and the hints are in the memory of one process, and
+//! begin again when it restarts.
+
+mod certificates;
+mod history;
+mod rest;
+
+pub(super) use certificates::certificates;
+pub use history::{History, MINUTE_MS, MINUTES, SERIES_MAX, Sample, Series, SeriesKey, last};
+pub use rest::ApiDoc;
+pub(super) use rest::router;
+
+use super::Pattern;
+use crate::access::{Role, Scope};
+use crate::clock;
+use crate::error::Error;
+use crate::service::RequestContext;
+use crate::text::on_one_line;
+use crate::types::LogTime;
+use futures::future::BoxFuture;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// The time between two samples.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The hints of a sampler end after this number of failed samples in a row, because their evidence is stale.
+const FAILURES_MAX: u32 = 3;
+
+/// The limit on the hints of one kind. A person reads no more.
+const HINTS_MAX: usize = 50;
+
+/// An anomaly with its evidence.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Hint {
+    /// The name of the rule.
+    pub kind: &'static str,
+    /// The name for which a client needs the role reader. Empty if any name suffices.
+    pub name: String,
+    /// The thing that behaves strangely, such as `queue emails`.
+    pub subject: String,
+    /// A predicate that continues the subject, such as `has started no job for 2 min`.
+    pub problem: String,
+    /// The evidence in a sentence.
+    pub detail: String,
+    /// The advice for an operator.
+    pub remedy: &'static str,
+    /// The numbers that the rule has compared.
+    pub evidence: Vec<(&'static str, u64)>,
+    /// The path of the page with more information.
+    pub page: String,
+    /// The time of the first sample that showed it. The monitor sets it.
+    pub since: LogTime,
+}
+
+/// Takes samples of one source and applies its rules, for as long as it is polled.
+pub struct Sampler(Box<dyn FnOnce(Monitor) -> BoxFuture<'static, ()> + Send>);
+
+impl Sampler {
+    /// Returns a sampler that passes each result of `sample` to `examine`, which records it and returns hints of these `kinds`.
+    pub fn new<T: Send + 'static, F: Future<Output = Result<T, Error>> + Send + 'static>(
+        kinds: &'static [&'static str],
+        sample: impl Fn() -> F + Send + 'static,
+        examine: fn(&T, &mut History) -> Vec<Hint>,
+    ) -> Self {
+        Self(Box::new(move |monitor| {
+            Box::pin(async move {
+                let mut failures = 0;
+                monitor.replace(kinds, &[]);
+                loop {
+                    let next = sample();
+                    match next.await {
+                        Ok(sample) => {
+                            failures = 0;
+                            let hints = examine(&sample, monitor.lock().advance());
+                            monitor.replace(kinds, &hints);
+                        }
+                        Err(error) => {
+                            tracing::debug!(%error, "a sample for the history has failed");
+                            failures = FAILURES_MAX.min(failures + 1);
+                            if failures == FAILURES_MAX {
+                                monitor.replace(kinds, &[]);
+                            }
+                        }
+                    }
+                    tokio::time::sleep(SAMPLE_INTERVAL).await;
+                }
+            })
+        }))
+    }
+
+    pub(super) fn run(self, monitor: &Monitor) -> BoxFuture<'static, ()> {
+        (self.0)(monitor.clone())
+    }
+}
+
+/// The history and the hints of a container. Clones share them.
+#[derive(Clone, Debug)]
+pub struct Monitor {
+    pattern: Pattern,
+    started: LogTime,
+    state: Arc<Mutex<Observations>>,
+}
+
+#[derive(Debug, Default)]
+struct Observations {
+    history: History,
+    hints: BTreeMap<&'static str, Vec<Hint>>,
+}
+
+impl Observations {
+    /// Returns the history, which ends with the present minute.
+    fn advance(&mut self) -> &mut History {
+        self.history.advance(LogTime(clock::wall_ms()));
+        &mut self.history
+    }
+}
+
+fn may_read(caller: &RequestContext, name: &str) -> bool {
+    let scope = match name {
+        "" => Scope::Any,
+        name => Scope::Name(name),
+    };
+    caller.may(Role::Reader, scope)
+}
+
+impl Monitor {
+    pub(super) fn new(pattern: Pattern) -> Self {
+        Self {
+            pattern,
+            started: LogTime(clock::wall_ms()),
+            state: Arc::default(),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Observations> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the time at which this process began to take samples.
+    pub(super) fn started(&self) -> LogTime {
+        self.started
+    }
+
+    /// Returns the hints that a caller may read, oldest first.
+    pub(super) fn hints(&self, caller: &RequestContext) -> Vec<Hint> {
+        let mut hints = Vec::from_iter(self.lock().hints.values().flatten().cloned());
+        hints.retain(|hint| may_read(caller, &hint.name));
+        hints.sort_by_key(|hint| hint.since);
+        hints
+    }
+
+    /// Returns the selected series that a caller may read, and a time in their last minute.
+    pub(super) fn series(
+        &self,
+        caller: &RequestContext,
+        is_selected: impl Fn(&SeriesKey) -> bool,
+    ) -> (Vec<Arc<Series>>, LogTime) {
+        let mut state = self.lock();
+        let history = state.advance();
+        let all = history.all();
+        let all = all.filter(|it| is_selected(&it.key) && may_read(caller, &it.key.name));
+        (all.cloned().collect(), history.now())
+    }
+
+    /// Replaces the hints of some kinds, logs those that begin or end, and updates the metric.
+    fn replace(&self, kinds: &[&'static str], found: &[Hint]) {
+        let mut state = self.lock();
+        let now = state.advance().now();
+        let is_same = |a: &Hint, b: &Hint| a.name == b.name && a.subject == b.subject;
+        for &kind in kinds {
+            let old = state.hints.remove(kind).unwrap_or_default();
+            let of_kind = || found.iter().filter(|hint| hint.kind == kind);
+            let mut new = Vec::from_iter(of_kind().take(HINTS_MAX).cloned());
+            for hint in &mut new {
+                let known = old.iter().find(|old| is_same(old, hint));
+                hint.since = known.map_or(now, |known| known.since);
+                if known.is_none() {
+                    let [subject, problem, detail] =
+                        [&hint.subject, &hint.problem, &hint.detail].map(|it| on_one_line(it));
+                    tracing::warn!(target: "hint", kind, subject, problem, detail, "anomaly found");
+                }
+            }
+            for hint in &old {
+                if !new.iter().any(|new| is_same(new, hint)) {
+                    let subject = on_one_line(&hint.subject);
+                    tracing::info!(target: "hint", kind, subject, "anomaly no longer found");
+                }
+            }
+            metrics::gauge!("quorate_hints", "pattern" => self.pattern.as_str(), "kind" => kind)
+                .set(of_kind().count() as f64);
+            state.hints.insert(kind, new);
+        }
+    }
+}
+
+/// Returns the median of some numbers. Of two in the middle, it returns the lower one.
+pub fn median(numbers: impl IntoIterator<Item = u64>) -> Option<u64> {
+    let mut numbers = Vec::from_iter(numbers);
+    let middle = numbers.len().checked_sub(1)? / 2;
+    Some(*numbers.select_nth_unstable(middle).1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::Code;
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_hint_survives_two_failed_samples_but_not_three() {
+        let taken = AtomicU32::new(0);
+        let sample = move || {
+            std::future::ready(match taken.fetch_add(1, Ordering::Relaxed) {
+                0 => Ok(()),
+                _ => Err(Error::new(Code::NoQuorum, "")),
+            })
+        };
+        let examine = |(): &(), _: &mut History| {
+            let hint = |n: usize| Hint {
+                kind: "test",
+                subject: n.to_string(),
+                ..Hint::default()
+            };
+            Vec::from_iter((0..2 * HINTS_MAX).map(hint))
+        };
+        let monitor = Monitor::new(Pattern::WorkQueue);
+        tokio::spawn(Sampler::new(&["test"], sample, examine).run(&monitor));
+        tokio::time::sleep(SAMPLE_INTERVAL / 2).await;
+        for expected in [HINTS_MAX, HINTS_MAX, HINTS_MAX, 0] {
+            assert_eq!(monitor.hints(&RequestContext::default()).len(), expected);
+            tokio::time::sleep(SAMPLE_INTERVAL).await;
+        }
+    }
+}

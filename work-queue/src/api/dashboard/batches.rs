@@ -1,0 +1,76 @@
+//! The list of batches, and the page of a batch.
+
+use super::{Paging, ROWS, by_state, class, optional, word};
+use crate::api::Api;
+use crate::machine::{BatchId, BatchView, ChildView, Command, Query};
+use askama::Template;
+use axum::extract::State as With;
+use axum::response::Response;
+use quorate_core::access::Role;
+use quorate_core::error::Error;
+use quorate_core::runtime::dashboard::{Instant as _, Number as _, Visit, bar};
+use quorate_core::runtime::extract::{Path, Query as Params};
+
+/// Returns the number of jobs that a batch has, or expects.
+fn total(batch: &BatchView) -> u64 {
+    let present = by_state(&batch.counts).map(|(_, count)| count).iter().sum();
+    batch.expected.map_or(present, u64::from)
+}
+
+#[derive(Template)]
+#[template(path = "batches.html")]
+struct List {
+    batches: Vec<BatchView>,
+    next: Option<BatchId>,
+}
+
+pub(super) async fn list(
+    With(api): With<Api>,
+    visit: Visit,
+    Params(paging): Params<Paging>,
+) -> Result<Response, Error> {
+    let after = optional("page_token", &paging.page_token)?;
+    let query = Query::Batches { after, limit: ROWS };
+    let (batches, next) = api.query(&visit.caller, query).await?.batches()?;
+    Ok(visit.page("Batches", "Batches", &["/v1/batches".to_owned()], &List { batches, next }))
+}
+
+#[derive(Template)]
+#[template(path = "batch.html")]
+struct Page<'a> {
+    visit: &'a Visit,
+    batch: &'a BatchView,
+    children: Vec<ChildView>,
+    next: Option<u32>,
+    can_cancel: bool,
+}
+
+pub(super) async fn show(
+    With(api): With<Api>,
+    visit: Visit,
+    Path(id): Path<BatchId>,
+    Params(paging): Params<Paging>,
+) -> Result<Response, Error> {
+    let batch = api.query(&visit.caller, Query::Batch { batch: id }).await?.batch()?;
+    let from = optional("page_token", &paging.page_token)?;
+    let query = Query::BatchResults { batch: id, from, limit: ROWS / 2 };
+    let (children, next) = api.query(&visit.caller, query).await?.results()?;
+    let page = Page {
+        visit: &visit,
+        batch: &batch,
+        children,
+        next,
+        can_cancel: !batch.state.is_final() && visit.may(Role::Producer, batch.queue.as_str()),
+    };
+    let json = ["", "/results"].map(|end| format!("/v1/batches/{id}{end}"));
+    Ok(visit.page(&format!("Batch of {}", batch.queue), "Batches", &json, &page))
+}
+
+pub(super) async fn cancel(
+    With(api): With<Api>,
+    visit: Visit,
+    Path(batch): Path<BatchId>,
+) -> Result<Response, Error> {
+    api.execute(&visit.caller, Command::CancelBatch { batch }).await?;
+    Ok(visit.done("The batch is cancelled.".to_owned(), &format!("/ui/batches/{batch}")))
+}

@@ -1,0 +1,136 @@
+//! The pages of the work queue in the dashboard. Like REST, they reach the service only through `authorized`.
+//!
+//! A page shows counts and at most one page of a list, so its cost does not depend on the number of jobs.
+
+mod batches;
+mod jobs;
+mod pipelines;
+mod queues;
+mod workers;
+
+use super::Api;
+use crate::machine::{BatchId, Counts, JobId, State};
+use axum::Router;
+use axum::response::Redirect;
+use axum::routing::{get, post};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use quorate_core::error::Error;
+use quorate_core::runtime::dashboard::Dashboard;
+use quorate_core::runtime::extract::Query as Params;
+use quorate_core::types::Name;
+use serde::Deserialize;
+use std::fmt::Display;
+use std::str::FromStr;
+
+/// The number of rows in a list.
+const ROWS: u32 = 100;
+
+impl Api {
+    /// Returns the pages of this API.
+    pub fn dashboard(&self) -> Dashboard {
+        let routes = Router::new()
+            .route("/ui", get(queues::overview))
+            .route("/ui/find", get(find))
+            .route("/ui/queues", get(queues::list))
+            .route("/ui/queues/{queue}", get(queues::show))
+            .route("/ui/queues/{queue}/{action}", post(queues::act))
+            .route("/ui/queues/{queue}/jobs", get(jobs::list))
+            .route("/ui/queues/{queue}/redrive", post(jobs::redrive))
+            .route("/ui/queues/{queue}/cancel", post(jobs::cancel))
+            .route("/ui/jobs/{job}", get(jobs::show))
+            .route("/ui/jobs/{job}/{action}", post(jobs::act))
+            .route("/ui/workers", get(workers::list))
+            .route("/ui/worker", get(workers::show))
+            .route("/ui/worker/{action}", post(workers::act))
+            .route("/ui/batches", get(batches::list))
+            .route("/ui/batches/{batch}", get(batches::show))
+            .route("/ui/batches/{batch}/cancel", post(batches::cancel))
+            .route("/ui/pipelines", get(pipelines::list))
+            .route("/ui/pipelines/{pipeline}", get(pipelines::show))
+            .route("/ui/pipelines/{pipeline}/runs/{run}", get(pipelines::show_run))
+            .route("/ui/pipelines/{pipeline}/runs/{run}/{action}", post(pipelines::act));
+        let sections = [
+            ("Overview", "/ui"),
+            ("Queues", "/ui/queues"),
+            ("Workers", "/ui/workers"),
+            ("Batches", "/ui/batches"),
+            ("Pipelines", "/ui/pipelines"),
+        ];
+        Dashboard::new(routes.with_state(self.clone()), &sections, "a queue, job or batch")
+    }
+}
+
+/// Selects a page of a list.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Paging {
+    page_token: String,
+}
+
+/// Parses a field that may be empty.
+fn optional<T: FromStr<Err: Display>>(field: &str, text: &str) -> Result<Option<T>, Error> {
+    let value = Some(text.trim()).filter(|text| !text.is_empty());
+    let value = value.map(str::parse).transpose();
+    value.map_err(|error| Error::invalid(format!("{field}: {error}")))
+}
+
+/// Returns a text for use in a URL.
+fn encoded(text: &str) -> String {
+    utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
+}
+
+/// Returns the path of the page of a worker. Its name is in the query, because it can be any text, such as `..`.
+pub(crate) fn worker_page(name: &str) -> String {
+    format!("/ui/worker?name={}", encoded(name))
+}
+
+/// Returns the counts in the order of the pages.
+fn by_state(counts: &Counts) -> [(State, u64); 7] {
+    [
+        (State::Ready, counts.ready),
+        (State::Delayed, counts.delayed),
+        (State::Blocked, counts.blocked),
+        (State::Leased, counts.leased),
+        (State::Dead, counts.dead),
+        (State::Completed, counts.completed),
+        (State::Cancelled, counts.cancelled),
+    ]
+}
+
+/// Returns the name of a value in the API, in separate words.
+fn word(value: &impl serde::Serialize) -> String {
+    let name = serde_json::to_string(value).unwrap_or_default();
+    name.trim_matches('"').replace('_', " ")
+}
+
+/// Returns the class of the state of a batch, run or stage.
+fn class(state: &impl serde::Serialize) -> &'static str {
+    match &*word(state) {
+        "running" | "joining" => "leased",
+        "held" => "warn",
+        "completed" => "completed",
+        "dead" => "dead",
+        "cancelled" => "cancelled",
+        _ => "ready",
+    }
+}
+
+fn no_such_action() -> Error {
+    Error::not_found("there is no such action")
+}
+
+#[derive(Deserialize)]
+struct Find {
+    q: String,
+}
+
+async fn find(Params(Find { q }): Params<Find>) -> Result<Redirect, Error> {
+    let text = q.trim();
+    let path = match (text.parse::<JobId>(), text.parse::<BatchId>(), Name::new(text)) {
+        (Ok(job), ..) => format!("/ui/jobs/{job}"),
+        (_, Ok(batch), _) => format!("/ui/batches/{batch}"),
+        (.., Ok(queue)) => format!("/ui/queues/{queue}"),
+        _ => bail!(InvalidArgument, "enter the name of a queue, or the ID of a job or batch"),
+    };
+    Ok(Redirect::to(&path))
+}

@@ -1,0 +1,174 @@
+//! The list of pipelines, and the pages of a pipeline and of a run.
+
+use super::{Paging, ROWS, class, no_such_action, optional};
+use crate::api::Api;
+use crate::graph::Layout;
+use crate::machine::{Command, PipelineView, Query, RunId, RunView, StageState};
+use askama::Template;
+use axum::extract::State as With;
+use axum::response::Response;
+use quorate_core::access::Role;
+use quorate_core::error::Error;
+use quorate_core::runtime::dashboard::{Html, Instant as _, Number as _, Visit};
+use quorate_core::runtime::extract::{Path, Query as Params};
+use quorate_core::types::Name;
+
+/// The size of a box in the graph, and the distance from one box to the next, in pixels.
+const WIDTH: usize = 160;
+const HEIGHT: usize = 68;
+const STEP_X: usize = WIDTH + 44;
+const STEP_Y: usize = HEIGHT + 20;
+
+/// The limit on the characters of a name in a box.
+const NAME_CHARS_MAX: usize = 18;
+
+#[derive(Template)]
+#[template(path = "graph.html")]
+struct Graph {
+    width: usize,
+    height: usize,
+    edges: String,
+    nodes: Vec<Node>,
+}
+
+struct Node {
+    x: usize,
+    y: usize,
+    name: String,
+    lines: [String; 2],
+    is_held: bool,
+}
+
+/// Returns the graph of a pipeline, with the numbers of a run if there is one.
+fn graph(pipeline: &PipelineView, run: Option<&RunView>) -> Html {
+    let stages = &pipeline.spec.stages;
+    let sources = (0..stages.len()).map(|stage| pipeline.spec.sources(stage).collect());
+    let layout = Layout::new(&Vec::from_iter(sources));
+    let corner = |cell: usize| {
+        let cell = &layout.cells[cell];
+        (1 + cell.column * STEP_X, 1 + cell.half_rows * STEP_Y / 2)
+    };
+    let (mut edges, mut nodes) = (String::new(), Vec::new());
+    for (at, cell) in layout.cells.iter().enumerate() {
+        let (x, y) = corner(at);
+        for (from, _) in &cell.from {
+            let (left, from) = (x + WIDTH - STEP_X, corner(*from).1 + HEIGHT / 2);
+            let (middle, to) = (left.midpoint(x), y + HEIGHT / 2);
+            edges += &format!("M{left} {from}C{middle} {from} {middle} {to} {} {to}H{x}", x - 6);
+            edges += &cell.node.map_or_else(|| format!("h{WIDTH}"), |_| "m-6 -4l6 4l-6 4".to_owned());
+        }
+        let Some(index) = cell.node else { continue };
+        let (stage, status) = (&stages[index], run.and_then(|run| run.stages.get(index)));
+        let lines = match status {
+            Some(it) => [
+                format!("{}, {}", it.kind, it.state),
+                format!("{} in, {} out", it.items_in.number(), it.items_out.number()),
+            ],
+            None if stage.has_jobs() => [stage.kind.to_string(), "runs on workers".to_owned()],
+            None => [stage.kind.to_string(), "runs in the cluster".to_owned()],
+        };
+        let mut name = stage.name.to_string();
+        if name.len() > NAME_CHARS_MAX {
+            name.replace_range(NAME_CHARS_MAX - 1.., "…");
+        }
+        let is_held = status.is_some_and(|it| it.state == StageState::Held);
+        nodes.push(Node { x, y, name, lines, is_held });
+    }
+    Html::of(&Graph {
+        width: 2 + (layout.columns - 1) * STEP_X + WIDTH,
+        height: 2 + (layout.rows - 1) * STEP_Y + HEIGHT,
+        edges,
+        nodes,
+    })
+}
+
+#[derive(Template)]
+#[template(path = "pipelines.html")]
+struct List {
+    pipelines: Vec<PipelineView>,
+    next: Option<Name>,
+}
+
+pub(super) async fn list(
+    With(api): With<Api>,
+    visit: Visit,
+    Params(paging): Params<Paging>,
+) -> Result<Response, Error> {
+    let after = optional("page_token", &paging.page_token)?;
+    let query = Query::Pipelines { after, limit: ROWS };
+    let (pipelines, next) = api.query(&visit.caller, query).await?.pipelines()?;
+    let json = ["/v1/pipelines".to_owned()];
+    Ok(visit.page("Pipelines", "Pipelines", &json, &List { pipelines, next }))
+}
+
+#[derive(Template)]
+#[template(path = "pipeline.html")]
+struct Page {
+    pipeline: PipelineView,
+    graph: Html,
+    runs: Vec<RunView>,
+    next: Option<RunId>,
+}
+
+pub(super) async fn show(
+    With(api): With<Api>,
+    visit: Visit,
+    Path(name): Path<Name>,
+    Params(paging): Params<Paging>,
+) -> Result<Response, Error> {
+    let query = Query::Pipeline { pipeline: name.clone(), version: None };
+    let pipeline = api.query(&visit.caller, query).await?.pipeline()?;
+    let after = optional("page_token", &paging.page_token)?;
+    let query = Query::Runs { pipeline: name.clone(), after, limit: ROWS / 2 };
+    let (runs, next) = api.query(&visit.caller, query).await?.runs()?;
+    let graph = graph(&pipeline, None);
+    let json = ["", "/runs"].map(|end| format!("/v1/pipelines/{name}{end}"));
+    Ok(visit.page(name.as_str(), "Pipelines", &json, &Page { pipeline, graph, runs, next }))
+}
+
+#[derive(Template)]
+#[template(path = "run.html")]
+struct RunPage<'a> {
+    visit: &'a Visit,
+    run: &'a RunView,
+    graph: Html,
+    /// The number of jobs that wait or run, and of dead jobs that hold the run.
+    unfinished: u64,
+    dead: u64,
+    can_act: bool,
+}
+
+pub(super) async fn show_run(
+    With(api): With<Api>,
+    visit: Visit,
+    Path((name, id)): Path<(Name, RunId)>,
+) -> Result<Response, Error> {
+    let run = api.query(&visit.caller, Query::run(name.clone(), id)).await?.run()?;
+    let query = Query::Pipeline { pipeline: name.clone(), version: Some(run.version) };
+    let pipeline = api.query(&visit.caller, query).await?.pipeline()?;
+    let page = RunPage {
+        visit: &visit,
+        run: &run,
+        graph: graph(&pipeline, Some(&run)),
+        unfinished: run.stages.iter().map(|it| it.counts.unfinished()).sum(),
+        dead: run.stages.iter().map(|it| it.counts.dead.saturating_sub(it.skipped)).sum(),
+        can_act: !run.state.is_final() && visit.may(Role::Producer, name.as_str()),
+    };
+    let json = [format!("/v1/pipelines/{name}/runs/{id}")];
+    Ok(visit.page(&format!("Run of {name}"), "Pipelines", &json, &page))
+}
+
+pub(super) async fn act(
+    With(api): With<Api>,
+    visit: Visit,
+    Path((pipeline, run, action)): Path<(Name, RunId, String)>,
+) -> Result<Response, Error> {
+    let path = format!("/ui/pipelines/{pipeline}/runs/{run}");
+    let (command, outcome) = match &*action {
+        "cancel" => (Command::CancelRun { pipeline, run }, "The run is cancelled."),
+        "retry" => (Command::RetryRun { pipeline, run }, "The dead jobs run again."),
+        _ => return Err(no_such_action()),
+    };
+    api.execute(&visit.caller, command).await?;
+    Ok(visit.done(outcome.to_owned(), &path))
+}

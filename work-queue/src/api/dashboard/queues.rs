@@ -1,0 +1,282 @@
+//! The overview, the list of queues, and the page of a queue with its actions.
+
+use super::jobs::Table as JobTable;
+use super::workers::state as worker_state;
+use super::{Paging, ROWS, no_such_action, optional, word, worker_page};
+use crate::api::Api;
+use crate::machine::{Command, Query, QueueView, Rule, State, WorkerQueue, WorkerView, limits};
+use askama::Template;
+use axum::extract::State as With;
+use axum::response::Response;
+use quorate_core::access::Role;
+use quorate_core::error::Error;
+use quorate_core::runtime::dashboard::{
+    Form, Html, Instant as _, Number as _, Plot, Shape, Visit, chart, sentence, spark,
+};
+use quorate_core::runtime::extract::{Path, Query as Params};
+use quorate_core::runtime::monitor::{Hint, MINUTES, Series, last};
+use quorate_core::types::{LogTime, Name};
+use serde::Deserialize;
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+/// The limit on the queues of the overview, and on the workers and jobs on the page of a queue.
+const PREVIEW_ROWS: usize = 12;
+
+#[derive(Template)]
+#[template(path = "queue-table.html")]
+struct Table {
+    queues: Vec<QueueView>,
+    series: Vec<Arc<Series>>,
+    hints: Vec<Hint>,
+}
+
+impl Table {
+    fn series(&self, queue: &QueueView) -> Option<&Series> {
+        let found = (self.series).binary_search_by(|it| it.key.name.as_str().cmp(queue.name.as_str()));
+        found.ok().map(|at| &*self.series[at])
+    }
+
+    fn spark(&self, queue: &QueueView) -> Html {
+        self.series(queue).map_or_else(Html::default, |it| spark(&it.levels("ready")))
+    }
+
+    fn completed(&self, queue: &QueueView) -> Option<f64> {
+        self.series(queue)?.rate("completed", last(2))
+    }
+
+    fn class(&self, queue: &QueueView) -> &'static str {
+        match () {
+            () if self.hints.iter().any(|it| it.name == queue.name.as_str()) => "warn",
+            () if queue.paused => "paused",
+            () if queue.counts.dead > 0 => "dead",
+            () if queue.counts.unfinished() == 0 => "ready",
+            () => "held",
+        }
+    }
+}
+
+impl Api {
+    async fn queue_table(&self, visit: &Visit, after: Option<Name>) -> Result<(Table, Option<Name>), Error> {
+        let query = Query::Queues { after, limit: ROWS };
+        let (queues, next) = self.query(&visit.caller, query).await?.queues()?;
+        let table = Table {
+            queues,
+            series: visit.series("queue", None),
+            hints: visit.hints(None),
+        };
+        Ok((table, next))
+    }
+
+    pub(super) async fn queue(&self, visit: &Visit, queue: &Name) -> Result<QueueView, Error> {
+        let query = Query::Queue { queue: queue.clone() };
+        self.query(&visit.caller, query).await?.queue()
+    }
+}
+
+/// Returns the sum of a column of several series for each minute.
+fn total(series: &[Arc<Series>], values: impl Fn(&Series) -> Vec<Option<f64>>) -> Vec<Option<f64>> {
+    let mut sums = vec![None; MINUTES];
+    for series in series {
+        for (sum, value) in sums.iter_mut().zip(values(series)) {
+            *sum = value.map(|value| value + sum.unwrap_or(0.0)).or(*sum);
+        }
+    }
+    sums
+}
+
+fn rates(series: &[Arc<Series>]) -> Html {
+    let rates = |column| total(series, |it| it.rates(column));
+    let plots = [
+        Plot("enqueued", "l-ink", Shape::Line, rates("enqueued")),
+        Plot("completed", "f-ready", Shape::Bars, rates("completed")),
+        Plot("failed or lost", "f-dead", Shape::Bars, rates("failed")),
+    ];
+    chart("Jobs per minute", "", &plots)
+}
+
+fn states(series: &[Arc<Series>]) -> Html {
+    let states = [
+        ("leased", "f-leased"),
+        ("ready", "f-ready"),
+        ("delayed", "f-delayed"),
+        ("blocked", "f-blocked"),
+    ];
+    let plot = |(state, class)| Plot(state, class, Shape::Area, total(series, |it| it.levels(state)));
+    chart("Jobs by state", "", &states.map(plot))
+}
+
+#[derive(Template)]
+#[template(path = "overview.html")]
+struct Overview<'a> {
+    visit: &'a Visit,
+    hints: &'a [Hint],
+    rates: Html,
+    table: Html,
+    has_more: bool,
+    /// The queues whose ready jobs have waited longest.
+    oldest: Vec<QueueView>,
+    cluster: Html,
+}
+
+pub(super) async fn overview(With(api): With<Api>, visit: Visit) -> Result<Response, Error> {
+    let (table, cluster) = futures::join!(api.queue_table(&visit, None), visit.cluster_summary());
+    let (mut table, next) = table?;
+    let mut queues = std::mem::take(&mut table.queues);
+    let mut oldest = Vec::from_iter(queues.iter().filter(|it| it.counts.ready > 0).cloned());
+    oldest.sort_by_key(|queue| Reverse(queue.oldest_age_ms));
+    oldest.truncate(5);
+    queues.sort_by_key(|it| (table.class(it) != "warn", it.counts.dead == 0, it.counts.unfinished() == 0));
+    let has_more = next.is_some() || queues.len() > PREVIEW_ROWS;
+    queues.truncate(PREVIEW_ROWS);
+    table.queues = queues;
+    let page = Overview {
+        visit: &visit,
+        hints: &table.hints,
+        rates: rates(&table.series),
+        table: Html::of(&table),
+        has_more,
+        oldest,
+        cluster,
+    };
+    let json = ["/v1/hints", "/v1/queues", "/v1/history?kind=queue"].map(String::from);
+    Ok(visit.page("Overview", "Overview", &json, &page))
+}
+
+#[derive(Template)]
+#[template(path = "queues.html")]
+struct List {
+    table: Html,
+    next: Option<Name>,
+}
+
+pub(super) async fn list(
+    With(api): With<Api>,
+    visit: Visit,
+    Params(paging): Params<Paging>,
+) -> Result<Response, Error> {
+    let after = optional("page_token", &paging.page_token)?;
+    let (table, next) = api.queue_table(&visit, after).await?;
+    let table = Html::of(&table);
+    let json = ["/v1/queues", "/v1/history?kind=queue"].map(String::from);
+    Ok(visit.page("Queues", "Queues", &json, &List { table, next }))
+}
+
+#[derive(Template)]
+#[template(path = "queue.html")]
+struct Page<'a> {
+    visit: &'a Visit,
+    queue: &'a QueueView,
+    hints: Vec<Hint>,
+    charts: [Html; 2],
+    jobs: Html,
+    workers: Vec<(&'a WorkerView, &'a WorkerQueue)>,
+    has_more_workers: bool,
+    is_operator: bool,
+}
+
+/// A rule that holds jobs back.
+struct Reason {
+    jobs: u64,
+    rule: String,
+    detail: String,
+    since: Option<LogTime>,
+}
+
+impl Page<'_> {
+    fn is_idle(&self) -> bool {
+        self.queue.counts.leased == 0 && (self.queue.counts.ready > 0 || self.queue.paused)
+    }
+
+    /// Returns the waiting jobs by rule. While other jobs run, the queue reports delayed and blocked jobs only as counts.
+    fn reasons(&self) -> Vec<Reason> {
+        let (counts, waiting) = (self.queue.counts, &self.queue.waiting);
+        let mut reasons = Vec::from_iter(waiting.iter().map(|it| Reason {
+            jobs: it.jobs,
+            rule: word(&it.rule),
+            detail: sentence(&it.detail),
+            since: Some(it.since),
+        }));
+        for (rule, jobs, detail) in [
+            (Rule::Delayed, counts.delayed, "They wait for their start time or for a retry."),
+            (Rule::Dependency, counts.blocked, "They wait for other jobs or batches."),
+        ] {
+            if jobs > 0 && waiting.iter().all(|it| it.rule != rule) {
+                let (rule, detail) = (word(&rule), detail.to_owned());
+                reasons.push(Reason { jobs, rule, detail, since: None });
+            }
+        }
+        reasons
+    }
+}
+
+pub(super) async fn show(
+    With(api): With<Api>,
+    visit: Visit,
+    Path(name): Path<Name>,
+) -> Result<Response, Error> {
+    let queue = api.queue(&visit, &name).await?;
+    let state = [State::Ready, State::Leased, State::Dead, State::Delayed, State::Blocked];
+    let counts = super::by_state(&queue.counts);
+    let has_jobs = |state: &State| counts.iter().any(|it| it.0 == *state && it.1 > 0);
+    let state = state.into_iter().find(has_jobs).unwrap_or(State::Completed);
+    let query = Query::Jobs {
+        queue: name.clone(),
+        state: Some(state),
+        label: None,
+        after: None,
+        limit: PREVIEW_ROWS as u32 / 2,
+    };
+    let (jobs, _) = api.query(&visit.caller, query).await?.jobs()?;
+    let query = Query::Workers { after: None, limit: limits::PAGE_MAX };
+    let (all_workers, next) = api.query(&visit.caller, query).await?.workers()?;
+    let workers = all_workers.iter();
+    let workers = workers.filter_map(|it| Some((it, it.queues.iter().find(|it| it.queue == name)?)));
+    let mut workers = Vec::from_iter(workers);
+    workers.sort_by_key(|(worker, record)| (record.reason.is_empty(), worker.sessions == 0));
+    let has_more_workers = next.is_some() || workers.len() > PREVIEW_ROWS;
+    workers.truncate(PREVIEW_ROWS);
+    let series = visit.series("queue", Some(name.as_str()));
+    let page = Page {
+        visit: &visit,
+        queue: &queue,
+        hints: visit.hints(Some(name.as_str())),
+        charts: [states(&series), rates(&series)],
+        jobs: Html::of(&JobTable { queue: &queue, state, label: "", jobs }),
+        workers,
+        has_more_workers,
+        is_operator: visit.may(Role::Operator, name.as_str()),
+    };
+    let json = [
+        format!("/v1/queues/{name}"),
+        format!("/v1/history?name={name}"),
+        "/v1/workers".to_owned(),
+    ];
+    Ok(visit.page(name.as_str(), "Queues", &json, &page))
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Confirmation {
+    confirm: String,
+}
+
+pub(super) async fn act(
+    With(api): With<Api>,
+    visit: Visit,
+    Path((name, action)): Path<(Name, String)>,
+    Form(form): Form<Confirmation>,
+) -> Result<Response, Error> {
+    let queue = name.clone();
+    let (command, outcome) = match &*action {
+        "pause" => (Command::Pause { queue }, "is paused"),
+        "resume" => (Command::Resume { queue }, "accepts and grants jobs"),
+        "drain" => (Command::Drain { queue }, "rejects new jobs until it is empty"),
+        "purge" if form.confirm == name.as_str() => (Command::Purge { queue }, "is purged"),
+        "purge" => bail!(InvalidArgument, "nothing was cancelled; type {name} to confirm the purge"),
+        _ => return Err(no_such_action()),
+    };
+    let count = api.execute(&visit.caller, command).await?.count();
+    let count = count.map_or_else(|_| String::new(), |count| format!(" Cancelled {}.", count.of("job")));
+    Ok(visit.done(format!("The queue {name} {outcome}.{count}"), &format!("/ui/queues/{name}")))
+}

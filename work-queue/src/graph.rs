@@ -1,0 +1,81 @@
+//! Arranges the stages of a pipeline in columns, for the pictures of the dashboard and the command line.
+
+/// A place in a column: a stage, or the space through which an edge passes the column.
+#[derive(Debug)]
+pub struct Cell {
+    /// The index of the stage.
+    pub node: Option<usize>,
+    /// The column, from the left.
+    pub column: usize,
+    /// The distance from the top, in halves of a row. Each column is centered.
+    pub half_rows: usize,
+    /// The cells in the previous column that lead here. The first part of an edge also has the index of the stage at its end, and
+    /// its position among the sources of that stage.
+    pub from: Vec<(usize, Option<(usize, usize)>)>,
+}
+
+/// The places of the stages and edges of a pipeline.
+#[derive(Debug)]
+pub struct Layout {
+    /// The cells. Each follows those that lead to it.
+    pub cells: Vec<Cell>,
+    /// The number of columns, at least one.
+    pub columns: usize,
+    /// The number of cells in the fullest column, at least one.
+    pub rows: usize,
+}
+
+impl Layout {
+    /// Puts each stage in the column after its last source. `sources` has the indexes of the sources of each stage, which must
+    /// precede it.
+    pub fn new(sources: &[Vec<usize>]) -> Self {
+        let (mut cells, mut cell_of) = (Vec::<Cell>::new(), Vec::<usize>::new());
+        let cell = |node, column, from| Cell { node, column, half_rows: 0, from };
+        for (stage, sources) in sources.iter().enumerate() {
+            let starts = Vec::from_iter(sources.iter().filter_map(|it| cell_of.get(*it).copied()));
+            let column = starts.iter().map(|it| cells[*it].column + 1).max().unwrap_or(0);
+            let mut from = Vec::new();
+            for (position, start) in starts.into_iter().enumerate() {
+                let mut edge = (start, Some((stage, position)));
+                for passed in cells[start].column + 1..column {
+                    let edge = std::mem::replace(&mut edge, (cells.len(), None));
+                    cells.push(cell(None, passed, vec![edge]));
+                }
+                from.push(edge);
+            }
+            cell_of.push(cells.len());
+            cells.push(cell(Some(stage), column, from));
+        }
+        let mut columns = vec![Vec::new(); cells.iter().map(|it| it.column + 1).max().unwrap_or(1)];
+        for (at, cell) in cells.iter().enumerate() {
+            columns[cell.column].push(at);
+        }
+        let rows = columns.iter().map(Vec::len).max().unwrap_or(0).max(1);
+        for column in &mut columns {
+            // A cell is near its sources, so that few edges cross.
+            column.sort_by_key(|at| {
+                let from = &cells[*at].from;
+                from.iter().map(|it| cells[it.0].half_rows * 100).sum::<usize>() / from.len().max(1)
+            });
+            for (row, at) in column.iter().enumerate() {
+                cells[*at].half_rows = rows - column.len() + 2 * row;
+            }
+        }
+        Self { cells, columns: columns.len(), rows }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_edge_that_skips_a_column_has_its_own_space() {
+        let layout = Layout::new(&[vec![], vec![0], vec![1, 0]]);
+        let places = layout.cells.iter().map(|it| (it.node, it.column, it.half_rows));
+        assert_eq!(
+            Vec::from_iter(places),
+            [(Some(0), 0, 1), (Some(1), 1, 0), (None, 1, 2), (Some(2), 2, 1)]
+        );
+    }
+}

@@ -1,0 +1,379 @@
+//! The rules for queues, jobs and workers that behave strangely.
+#![cfg_attr(not(test), deny(clippy::disallowed_methods))]
+
+use crate::api::worker_page;
+use crate::machine::{Flow, NO_PROVIDER, QueueView, Rule, WorkerJob, WorkerView};
+use quorate_core::runtime::dashboard::{Number as _, sentence};
+use quorate_core::runtime::monitor::{
+    Hint, History, MINUTE_MS, MINUTES, Sample, Series, SeriesKey, last, median,
+};
+use quorate_core::types::{LogTime, Name};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub(super) const KINDS: &[&str] = &["stuck_queue", "growing_queue", "slow_job", "failing_worker", "slow_worker"];
+
+/// A queue is stuck if no worker has been able to run its ready jobs for this long.
+const STUCK_MS: u64 = MINUTE_MS;
+
+/// A queue grows if its ready jobs have increased in each of the last whole minutes, and together by at least a number of jobs and
+/// a tenth of those that were enqueued.
+const GROWTH_MINUTES: usize = 3;
+const GROWTH_JOBS_MIN: u64 = 30;
+
+/// The minutes within which jobs and workers are compared, and the number of attempts from which their peers count.
+const COMPARED_MINUTES: usize = 10;
+const ATTEMPTS_MIN: u64 = 10;
+
+/// A job is slow if it has run for a multiple of the mean time of completed jobs, and for at least a minute.
+const SLOW_JOB_FACTOR: u64 = 10;
+
+/// A worker stands out if its share of failures, or its time for an attempt, is a multiple of that of the others.
+const WORKER_FACTOR: u64 = 3;
+
+/// A worker fails often if at least this number and a fifth of its attempts have failed.
+const FAILURES_MIN: u64 = 5;
+
+/// The state of the first queues and workers, and the events that this replica has applied.
+#[derive(Default)]
+pub(super) struct Observed {
+    pub(super) queues: Vec<QueueView>,
+    pub(super) workers: Vec<WorkerView>,
+    pub(super) flows: BTreeMap<Name, Flow>,
+}
+
+/// Records the queues and workers, and returns the hints about them.
+pub(super) fn examine(observed: &Observed, history: &mut History) -> Vec<Hint> {
+    let (mut workers, mut oldest) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
+    for worker in &observed.workers {
+        // Workers that have stopped must not use up the limit on series.
+        for record in worker.queues.iter().filter(|it| worker.sessions > 0 || it.running > 0) {
+            let sample = [
+                ("completed", Sample::Total(record.completed)),
+                ("failed", Sample::Total(record.failed + record.lost)),
+                ("busy_ms", Sample::Busy(record.running.into())),
+            ];
+            let key = SeriesKey::new("worker", record.queue.as_str(), &worker.name);
+            workers.entry(&record.queue).or_default().extend(history.record(key, &sample));
+        }
+        for job in &worker.jobs {
+            let known = oldest.entry(&job.queue).or_insert((job, &*worker.name));
+            if job.started < known.0.started {
+                *known = (job, &*worker.name);
+            }
+        }
+    }
+    let (now, mut hints) = (history.now(), Vec::new());
+    for queue in &observed.queues {
+        let (name, counts) = (&queue.name, queue.counts);
+        let Some(flow) = observed.flows.get(name) else { continue };
+        let sample = [
+            ("ready", Sample::Level(counts.ready)),
+            ("delayed", Sample::Level(counts.delayed)),
+            ("blocked", Sample::Level(counts.blocked)),
+            ("leased", Sample::Level(counts.leased)),
+            ("dead", Sample::Level(counts.dead)),
+            ("enqueued", Sample::Total(flow.enqueued)),
+            ("completed", Sample::Total(flow.completed)),
+            ("failed", Sample::Total(flow.failed)),
+            ("run_ms", Sample::Total(flow.run_ms)),
+        ];
+        let Some(series) = history.record(SeriesKey::new("queue", name.as_str(), ""), &sample) else {
+            continue;
+        };
+        let of_queue = [stuck(queue, now), growing(queue, &series)].into_iter().flatten();
+        let of_queue = of_queue.map(|hint| Hint {
+            subject: format!("queue {name}"),
+            page: format!("/ui/queues/{name}"),
+            ..hint
+        });
+        let of_job = oldest.get(name).and_then(|(job, worker)| slow_job(job, worker, &series, now));
+        let of_workers = unusual_workers(workers.get(name).map_or(&[], Vec::as_slice));
+        let all = of_queue.chain(of_job).chain(of_workers);
+        hints.extend(all.map(|hint| Hint { name: name.to_string(), ..hint }));
+    }
+    hints
+}
+
+fn stuck(queue: &QueueView, now: LogTime) -> Option<Hint> {
+    let reason = queue.waiting.iter().find(|it| {
+        let has_no_worker = match it.rule {
+            Rule::NoWorker | Rule::Quarantine => true,
+            // Otherwise, other jobs use the resources.
+            Rule::Resources => it.detail.starts_with(NO_PROVIDER),
+            _ => false,
+        };
+        has_no_worker && !queue.paused && now.saturating_ms_since(it.since) >= STUCK_MS
+    })?;
+    let waited_ms = now.saturating_ms_since(reason.since);
+    let (cause, _advice) = reason.detail.rsplit_once("; ").unwrap_or((&reason.detail, ""));
+    Some(Hint {
+        kind: "stuck_queue",
+        problem: format!("has {} that no worker takes, for {} now", reason.jobs.of("ready job"), waited_ms.duration()),
+        detail: sentence(cause),
+        remedy: match reason.rule {
+            Rule::Quarantine => "release the worker, or start another one",
+            _ => "start a worker that can run them",
+        },
+        evidence: vec![("jobs", reason.jobs), ("waited_ms", waited_ms)],
+        ..Hint::default()
+    })
+}
+
+fn growing(queue: &QueueView, series: &Series) -> Option<Hint> {
+    let levels = (MINUTES - 2 - GROWTH_MINUTES..MINUTES - 1).map(|at| series.value("ready", at));
+    let levels: Vec<u64> = levels.collect::<Option<_>>()?;
+    let (minutes, ready) = (last(GROWTH_MINUTES + 1), queue.counts.ready);
+    let growth = ready.saturating_sub(levels[0]);
+    if !levels.is_sorted_by(|a, b| a < b)
+        || ready < levels[GROWTH_MINUTES - 1]
+        || growth < GROWTH_JOBS_MIN.max(series.sum("enqueued", minutes.clone()) / 10)
+    {
+        return None;
+    }
+    let rate = |column| series.rate(column, minutes.clone()).map(|rate| rate.whole());
+    let (enqueued, completed) = (rate("enqueued")?, rate("completed")?);
+    let (held, settings) = (queue.counts.unfinished() + queue.counts.dead, &queue.settings);
+    let by_bytes = settings.max_bytes.saturating_sub(queue.bytes) / (queue.bytes / held.max(1)).max(1);
+    let room = settings.max_jobs.saturating_sub(held).min(by_bytes);
+    let minutes_left = room.saturating_mul(series.sampled_ms(minutes.clone())) / growth / MINUTE_MS;
+    let quota_in_ms = minutes_left.max(1).saturating_mul(MINUTE_MS);
+    Some(Hint {
+        kind: "growing_queue",
+        problem: format!("grows faster than it drains, and reaches its quota in about {}", quota_in_ms.duration()),
+        detail: format!(
+            "In a minute, {} jobs are enqueued and {} are completed. {} are ready.",
+            enqueued.number(),
+            completed.number(),
+            ready.number()
+        ),
+        remedy: "add workers, or slow the producers down",
+        evidence: vec![
+            ("enqueued_per_minute", enqueued),
+            ("completed_per_minute", completed),
+            ("ready", ready),
+            ("quota_in_ms", quota_in_ms),
+        ],
+        ..Hint::default()
+    })
+}
+
+fn slow_job(job: &WorkerJob, worker: &str, series: &Series, now: LogTime) -> Option<Hint> {
+    // The whole hour counts, because the last job of a batch may run long after its peers.
+    let completed = Some(series.sum("completed", last(MINUTES))).filter(|it| *it >= ATTEMPTS_MIN)?;
+    let mean_ms = series.sum("run_ms", last(MINUTES)) / completed;
+    let running_ms = now.saturating_ms_since(job.started);
+    (running_ms >= mean_ms.saturating_mul(SLOW_JOB_FACTOR).max(MINUTE_MS)).then(|| Hint {
+        kind: "slow_job",
+        subject: format!("job {} of {}", job.job, job.queue),
+        problem: "runs far longer than its peers".to_owned(),
+        detail: format!(
+            "It has run for {} on {worker}. The last {} took {} on average.",
+            running_ms.duration(),
+            completed.of("job"),
+            mean_ms.duration()
+        ),
+        remedy: "check its progress and its worker; `stall_ms` ends attempts that make no progress",
+        evidence: vec![("running_ms", running_ms), ("mean_ms", mean_ms), ("completed", completed)],
+        page: format!("/ui/jobs/{}", job.job),
+        ..Hint::default()
+    })
+}
+
+/// Compares the workers of one queue.
+fn unusual_workers(workers: &[Arc<Series>]) -> Vec<Hint> {
+    let sum = |worker: &Series, column| worker.sum(column, last(COMPARED_MINUTES));
+    let attempts_of = |worker: &Series| sum(worker, "completed") + sum(worker, "failed");
+    // By Little's law, an attempt takes the busy time divided by the number of attempts. Samples show that time only for a worker
+    // that is busy regularly.
+    let mean_of = |worker: &Series| {
+        let is_busy = (MINUTES - 4..MINUTES - 1).all(|at| worker.value("busy_ms", at) > Some(0));
+        (is_busy && attempts_of(worker) >= ATTEMPTS_MIN).then(|| sum(worker, "busy_ms") / attempts_of(worker))
+    };
+    let all_attempts: u64 = workers.iter().map(|it| attempts_of(it)).sum();
+    let all_failed: u64 = workers.iter().map(|it| sum(it, "failed")).sum();
+    let usual_ms = median(workers.iter().filter_map(|it| mean_of(it))).unwrap_or(0).max(1);
+    let mut hints = Vec::new();
+    for worker in workers {
+        let about = || Hint {
+            subject: format!("worker {} of {}", worker.key.part, worker.key.name),
+            remedy: "check its host and its log, or quarantine it",
+            page: worker_page(&worker.key.part),
+            ..Hint::default()
+        };
+        let (attempts, failed) = (attempts_of(worker), sum(worker, "failed"));
+        let (others, others_failed) = (all_attempts - attempts, all_failed - failed);
+        if failed >= FAILURES_MIN.max(attempts / 5)
+            && others >= ATTEMPTS_MIN
+            && failed.saturating_mul(others) >= WORKER_FACTOR * others_failed.saturating_mul(attempts)
+        {
+            hints.push(Hint {
+                kind: "failing_worker",
+                problem: "fails more often than the others".to_owned(),
+                detail: format!(
+                    "{} of its last {} have failed, and {} of those of the other workers.",
+                    failed.number(),
+                    attempts.of("attempt"),
+                    others_failed.share_of(others)
+                ),
+                evidence: vec![
+                    ("failed", failed),
+                    ("attempts", attempts),
+                    ("others_failed", others_failed),
+                    ("others_attempts", others),
+                ],
+                ..about()
+            });
+        }
+        if let Some(mean_ms) = mean_of(worker).filter(|ms| *ms >= WORKER_FACTOR * usual_ms) {
+            hints.push(Hint {
+                kind: "slow_worker",
+                problem: "is slower than the others".to_owned(),
+                detail: format!("It holds a job for about {}, and the median worker for {}.", mean_ms.duration(), usual_ms.duration()),
+                evidence: vec![("mean_ms", mean_ms), ("median_ms", usual_ms)],
+                ..about()
+            });
+        }
+    }
+    hints
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::machine::{Counts, JobId, LeaseId, Settings, Waiting, WorkerQueue, WorkerState};
+
+    /// A queue whose three workers each complete six jobs in ten seconds, as fast as jobs arrive. `step` counts the samples.
+    fn healthy(step: u64) -> Observed {
+        let name = Name::new("q").unwrap();
+        let worker = |worker: &str| WorkerView {
+            name: worker.into(),
+            provides: Default::default(),
+            used: Default::default(),
+            sessions: 1,
+            started: LogTime(0),
+            seen: LogTime(0),
+            jobs: vec![WorkerJob {
+                job: JobId(1),
+                lease: LeaseId(1),
+                queue: name.clone(),
+                started: LogTime(step * 10_000),
+            }],
+            queues: vec![WorkerQueue {
+                queue: name.clone(),
+                state: WorkerState::Active,
+                reason: String::new(),
+                since: LogTime(0),
+                until: None,
+                running: 1,
+                completed: 6 * step,
+                failed: 0,
+                lost: 0,
+            }],
+        };
+        let queue = QueueView {
+            name: name.clone(),
+            settings: Settings { max_jobs: 10_000, ..Settings::default() },
+            paused: false,
+            counts: Counts { ready: 40 + step * 37 % 50, leased: 3, ..Counts::default() },
+            bytes: 1_000,
+            oldest_age_ms: 0,
+            waiting: Vec::new(),
+            draining: false,
+        };
+        let flow = Flow { enqueued: 18 * step, completed: 18 * step, failed: 0, run_ms: 30_000 * step };
+        Observed {
+            queues: vec![queue],
+            workers: ["a", "b", "c"].map(worker).into(),
+            flows: BTreeMap::from([(name.clone(), flow)]),
+        }
+    }
+
+    /// Returns the hints after each sample of ten minutes in which `change` has altered the healthy queue.
+    fn replay(change: impl Fn(u64, &mut Observed)) -> Vec<Vec<String>> {
+        let mut history = History::default();
+        let sample = |step| {
+            let mut observed = healthy(step);
+            change(step, &mut observed);
+            history.advance(LogTime(step * 10_000));
+            let hints = examine(&observed, &mut history);
+            assert!(hints.iter().all(|it| KINDS.contains(&it.kind) && it.name == "q"));
+            Vec::from_iter(hints.iter().map(|it| format!("{} {}. {}", it.subject, it.problem, it.detail)))
+        };
+        (0..60).map(sample).collect()
+    }
+
+    fn finds(change: impl Fn(u64, &mut Observed)) -> String {
+        replay(change).pop().unwrap().join("\n")
+    }
+
+    #[track_caller]
+    fn never_finds(change: impl Fn(u64, &mut Observed)) {
+        assert_eq!(replay(change).concat(), [""; 0]);
+    }
+
+    #[test]
+    fn a_queue_that_grows_has_a_time_until_its_quota_and_a_burst_has_none() {
+        never_finds(|_, _| {});
+        never_finds(|step, it| it.queues[0].counts.ready = if step < 20 { 0 } else { 5_000 - step * 20 });
+        let grow = |step, it: &mut Observed| {
+            it.queues[0].counts.ready = step * 20;
+            it.flows.values_mut().for_each(|flow| flow.enqueued += step * 20);
+        };
+        assert_eq!(
+            finds(grow),
+            "queue q grows faster than it drains, and reaches its quota in about 1 h 13 min. In a minute, 228 jobs are enqueued and 108 are completed. 1,180 are ready."
+        );
+        let large = finds(|step, it| {
+            grow(step, it);
+            it.queues[0].bytes = it.queues[0].settings.max_bytes / 2;
+        });
+        assert!(large.contains("in about 9 min"), "{large}");
+    }
+
+    #[test]
+    fn a_queue_is_stuck_without_a_worker_but_not_if_it_is_paused_or_busy() {
+        let wait = |rule, detail: &'static str, paused| {
+            move |_, it: &mut Observed| {
+                let (detail, since) = (detail.to_owned(), LogTime(0));
+                it.queues[0].waiting = vec![Waiting { rule, detail, since, jobs: 7 }];
+                it.queues[0].paused = paused;
+            }
+        };
+        let hints = replay(wait(Rule::Resources, "no worker provides gpu=1; start one that does", false));
+        assert!(hints[5].is_empty());
+        assert_eq!(hints[6], ["queue q has 7 ready jobs that no worker takes, for 1 min now. No worker provides gpu=1."]);
+        never_finds(wait(Rule::NoWorker, "", true));
+        never_finds(wait(Rule::Rate, "", false));
+        never_finds(wait(Rule::Resources, "other jobs use the gpu=1 of 2 workers", false));
+    }
+
+    #[test]
+    fn a_job_is_slow_only_compared_with_its_peers() {
+        let hang = |_, it: &mut Observed| it.workers[1].jobs[0].started = LogTime(0);
+        let found = finds(hang);
+        assert!(found.ends_with("It has run for 9 min 50 s on b. The last 1,062 jobs took 1.6 s on average."), "{found}");
+        never_finds(|step, it| {
+            hang(step, it);
+            it.flows.values_mut().for_each(|flow| flow.run_ms *= 100);
+        });
+    }
+
+    #[test]
+    fn a_worker_stands_out_only_if_the_others_do_better() {
+        assert_eq!(
+            finds(|step, it| it.workers[0].queues[0].failed = 3 * step),
+            "worker a of q fails more often than the others. 177 of its last 531 attempts have failed, and 0% of those of the other workers."
+        );
+        never_finds(|step, it| it.workers.iter_mut().for_each(|it| it.queues[0].failed = 3 * step));
+        never_finds(|step, it| it.workers[0].queues[0].failed = step / 2);
+        assert_eq!(
+            finds(|step, it| it.workers[2].queues[0].completed = step),
+            "worker c of q is slower than the others. It holds a job for about 10 s, and the median worker for 1.6 s."
+        );
+        never_finds(|step, it| {
+            let larger = &mut it.workers[0].queues[0];
+            (larger.running, larger.completed) = (8, 48 * step);
+        });
+    }
+}
