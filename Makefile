@@ -69,6 +69,7 @@ test: ## run every test: units, models, sockets, killed processes, simulated clu
 	$(CARGO) test --workspace --all-features --no-fail-fast
 	if command -v python3 > /dev/null; then tests/crates/check archives; else echo 'not checked: the packages; install Python' >&2; fi
 	tests/openapi/check $(BIN)/quorate $(abspath $(TARGET))/schemathesis
+	tests/browser/check $(BIN)/quorate
 	clients/python/check $(BIN)/quorate $(abspath $(TARGET))/python
 	$(BIN)/chaos --seed 1 --seconds 45 --kills 8 --pauses 3 --partitions 4
 	$(BIN)/chaos --pattern election --seed 1 --faults 14
@@ -122,6 +123,7 @@ bench-etcd: ## compare the failover with etcd; needs etcd-server
 
 lint: ## check the format, and run clippy and rustdoc with every warning as an error
 	$(CARGO) fmt --all --check
+	$(CARGO) fmt --manifest-path tests/browser/Cargo.toml --check
 	$(CARGO) clippy --workspace --all-targets --all-features -- -D warnings
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --all-features --no-deps
 
@@ -138,6 +140,7 @@ deny: ## check the licenses, sources and known vulnerabilities of dependencies w
 	    || micromamba create --quiet --yes --prefix $(abspath $(TARGET))/cargo-deny --channel conda-forge cargo-deny || true
 	command -v cargo-deny > /dev/null || $(CARGO) install --locked cargo-deny
 	$(CARGO) deny check licenses bans sources
+	$(CARGO) deny --manifest-path tests/browser/Cargo.toml check --allow unused-license-exception licenses bans sources
 	if $(CARGO) deny fetch db; then
 	    $(CARGO) deny check advisories
 	else

@@ -30,10 +30,19 @@ impl Layout {
     /// precede it.
     pub fn new(sources: &[Vec<usize>]) -> Self {
         let (mut cells, mut cell_of) = (Vec::<Cell>::new(), Vec::<usize>::new());
-        let cell = |node, column, from| Cell { node, column, half_rows: 0, from };
+        let cell = |node, column, from| Cell {
+            node,
+            column,
+            half_rows: 0,
+            from,
+        };
         for (stage, sources) in sources.iter().enumerate() {
             let starts = Vec::from_iter(sources.iter().filter_map(|it| cell_of.get(*it).copied()));
-            let column = starts.iter().map(|it| cells[*it].column + 1).max().unwrap_or(0);
+            let column = starts
+                .iter()
+                .map(|it| cells[*it].column + 1)
+                .max()
+                .unwrap_or(0);
             let mut from = Vec::new();
             for (position, start) in starts.into_iter().enumerate() {
                 let mut edge = (start, Some((stage, position)));
@@ -55,13 +64,20 @@ impl Layout {
             // A cell is near its sources, so that few edges cross.
             column.sort_by_key(|at| {
                 let from = &cells[*at].from;
-                from.iter().map(|it| cells[it.0].half_rows * 100).sum::<usize>() / from.len().max(1)
+                from.iter()
+                    .map(|it| cells[it.0].half_rows * 100)
+                    .sum::<usize>()
+                    / from.len().max(1)
             });
             for (row, at) in column.iter().enumerate() {
                 cells[*at].half_rows = rows - column.len() + 2 * row;
             }
         }
-        Self { cells, columns: columns.len(), rows }
+        Self {
+            cells,
+            columns: columns.len(),
+            rows,
+        }
     }
 }
 
@@ -72,10 +88,18 @@ mod tests {
     #[test]
     fn an_edge_that_skips_a_column_has_its_own_space() {
         let layout = Layout::new(&[vec![], vec![0], vec![1, 0]]);
-        let places = layout.cells.iter().map(|it| (it.node, it.column, it.half_rows));
+        let places = layout
+            .cells
+            .iter()
+            .map(|it| (it.node, it.column, it.half_rows));
         assert_eq!(
             Vec::from_iter(places),
-            [(Some(0), 0, 1), (Some(1), 1, 0), (None, 1, 2), (Some(2), 2, 1)]
+            [
+                (Some(0), 0, 1),
+                (Some(1), 1, 0),
+                (None, 1, 2),
+                (Some(2), 2, 1)
+            ]
         );
     }
 }

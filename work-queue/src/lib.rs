@@ -26,6 +26,8 @@ mod blobs;
 )]
 mod dir;
 mod follow;
+#[doc(hidden)]
+pub mod graph;
 mod methods;
 mod queue;
 #[cfg(feature = "testing")]

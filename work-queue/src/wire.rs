@@ -329,7 +329,7 @@ messages! {
     }
     Counts = Counts { ready delayed leased completed dead cancelled blocked }
     QueueView = Queue { name settings paused counts bytes oldest_age_ms waiting draining }
-    Waiting = Waiting { rule detail, since = since_ms }
+    Waiting = Waiting { rule detail jobs, since = since_ms }
     JobRules = JobRules { dedupe depends_on, deadline = deadline_ms }
     Sharing = Sharing { concurrency_key fairness_key weight requires idempotent }
     WorkerView = Worker { name provides used sessions jobs queues, started = started_ms, seen = seen_ms }

@@ -95,12 +95,14 @@ async fn greet(pattern: Pattern, starting: StartContext, mut status: watch::Rece
         Pattern::ScatterGather => format!(
             "scatter/gather is ready
 
-  API      http://{api}      PUT /v1/fanouts/NAME defines a fan-out"
+  API      http://{api}      PUT /v1/fanouts/NAME defines a fan-out
+  browser  http://{api}/ui"
         ),
         Pattern::LeaderElection => format!(
             "leader election is ready
 
   API      http://{api}      REST and gRPC; http://{api}/openapi.json
+  browser  http://{api}/ui
 
 Become the leader, and show the current leader:
 
@@ -122,6 +124,7 @@ Become the leader, and show the current leader:
                 "the work queue is ready ({data})
 
   API      http://{api}      REST and gRPC; http://{api}/openapi.json
+  browser  http://{api}/ui
   health   http://{ops}/readyz, metrics http://{ops}/metrics
 
 Enqueue a job, lease it, look at the queue:

@@ -1,7 +1,7 @@
 //! `quorate doctor`: collects the facts about this host, the servers and their cluster. `crate::doctor` has the rules.
 
 use crate::context::Context;
-use crate::doctor::Report;
+use crate::doctor::{Hint, Report};
 use crate::errors::{Exit, Failure, Outcome};
 use crate::output::{Document, Render};
 use crate::table::Table;
@@ -13,13 +13,19 @@ use quorate_core::node::HostSettings;
 use quorate_core::runtime::settings::{Origin, ServeFlags};
 use quorate_core::runtime::{Pattern, Settings};
 use quorate_core::service::ClusterService as _;
-use serde::Serialize;
+use quorate_scatter_gather::pool::{Call, LeafUrl, Protocol};
+use quorate_scatter_gather::server::upstream;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 
 /// The limit on the response time of a server or a peer.
 const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The limit on the size of the hints of a server.
+const HINTS_BYTES_MAX: u64 = 16 << 20;
 
 /// The subject of the findings about the settings and the host of this process.
 const HERE: &str = "this host";
@@ -32,7 +38,8 @@ const HERE: &str = "this host";
   quorate doctor --config /etc/quorate.toml --data-dir /var/lib/quorate
 
 With a data directory, it examines this host with the settings of a node, which need not run. Without one, or if servers
-are set, it examines the connection to each server, and all members of their cluster. Each node measures its disk for a second."
+are set, it examines the connection to each server, all members of their cluster, and the hints of
+the servers about queues, workers, elections and shards. Each node measures its disk for a second."
 )]
 pub(crate) struct Doctor {
     #[command(flatten)]
@@ -87,7 +94,12 @@ async fn examine(settings: &Settings, report: &mut Report) {
             .any(|(row, _, origin)| row.name == "servers" && *origin != Origin::Default)
     {
         match settings.cluster() {
-            Ok(config) => examine_servers(&config, report).await,
+            Ok(config) => {
+                let hints = config.servers.iter().map(|server| hints(settings, server));
+                let hints = join_all(hints).await;
+                examine_servers(&config, &hints, report).await;
+                hints.iter().flatten().for_each(|hints| report.hints(hints));
+            }
             Err(failure) => wrong_settings(&failure.message, report),
         }
     }
@@ -128,8 +140,41 @@ async fn examine_peers(settings: &Settings, report: &mut Report) {
     }
 }
 
-/// Checks the connection to each server, and then their cluster.
-async fn examine_servers(config: &client::Config, report: &mut Report) {
+/// Returns the hints of a server, unless it cannot be reached or the client lacks the role.
+async fn hints(settings: &Settings, server: &str) -> Option<Vec<Hint>> {
+    #[derive(Deserialize)]
+    struct Page {
+        items: Vec<Hint>,
+    }
+    let url = LeafUrl::parse(server).ok()?;
+    let token = settings.servers_token().ok()?;
+    let headers = token.map(|token| (http::header::AUTHORIZATION, token.authorization()));
+    let call = Call {
+        headers: Arc::new(headers.into_iter().collect()),
+        ..Call::new(
+            http::Method::GET,
+            "/v1/hints".parse().ok()?,
+            HINTS_BYTES_MAX,
+        )
+    };
+    let host = upstream::hosts(settings, Some(("servers", &url)))
+        .ok()?
+        .host(&url, Protocol::Http2);
+    let reply = tokio::time::timeout(TIMEOUT, host.call(&call))
+        .await
+        .ok()?
+        .ok()?;
+    serde_json::from_slice(&reply.body)
+        .ok()
+        .map(|page: Page| page.items)
+}
+
+/// Checks the connection to each server, and then their cluster. `hints` has those of each server.
+async fn examine_servers(
+    config: &client::Config,
+    hints: &[Option<Vec<Hint>>],
+    report: &mut Report,
+) {
     let requests = config.servers.iter().map(async |server| {
         let mut config = config.clone();
         config.servers = vec![server.clone()];
@@ -138,7 +183,8 @@ async fn examine_servers(config: &client::Config, report: &mut Report) {
         Ok::<_, Error>((client, cluster))
     });
     let mut clusters = BTreeMap::new();
-    for (server, response) in config.servers.iter().zip(join_all(requests).await) {
+    let responses = join_all(requests).await.into_iter().zip(hints);
+    for (server, (response, hints)) in config.servers.iter().zip(responses) {
         report.examined.push(server.clone());
         match response {
             Ok((_, cluster)) if cluster.cluster_id.is_empty() => report.add(
@@ -154,6 +200,8 @@ async fn examine_servers(config: &client::Config, report: &mut Report) {
                 clusters.insert(cluster.cluster_id, (server, client));
             }
             Ok(_) => {}
+            // A root of scatter/gather has hints, but no cluster.
+            Err(error) if error.code == Code::Unimplemented && hints.is_some() => {}
             Err(error) => unusable(server, &error, report),
         }
     }

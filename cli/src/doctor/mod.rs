@@ -7,17 +7,27 @@ mod host;
 #[cfg(test)]
 mod tests;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// A problem and its remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Finding {
     /// The name of the check, for scripts.
-    pub(crate) check: &'static str,
+    pub(crate) check: String,
     /// The node, server or cluster that has the problem.
     pub(crate) subject: String,
     pub(crate) problem: String,
     pub(crate) remedy: String,
+}
+
+/// An anomaly that a server has found.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Hint {
+    kind: String,
+    subject: String,
+    problem: String,
+    detail: String,
+    remedy: String,
 }
 
 /// The result of an examination.
@@ -30,15 +40,29 @@ pub(crate) struct Report {
 
 impl Report {
     /// Adds a finding, unless the report already contains it.
-    pub(crate) fn add(&mut self, check: &'static str, subject: &str, problem: &str, remedy: &str) {
+    pub(crate) fn add(&mut self, check: &str, subject: &str, problem: &str, remedy: &str) {
         let finding = Finding {
-            check,
+            check: check.to_owned(),
             subject: subject.to_owned(),
             problem: problem.to_owned(),
             remedy: remedy.to_owned(),
         };
         if !self.findings.contains(&finding) {
             self.findings.push(finding);
+        }
+    }
+
+    /// Adds the hints of a server, except those that another server or another check has already reported.
+    pub(crate) fn hints(&mut self, hints: &[Hint]) {
+        for hint in hints {
+            let is_known = |it: &Finding| {
+                it.check == hint.kind
+                    && (it.subject == hint.subject || it.problem.contains(&hint.subject))
+            };
+            if !self.findings.iter().any(is_known) {
+                let problem = format!("it {}. {}", hint.problem, hint.detail);
+                self.add(&hint.kind, &hint.subject, &problem, &hint.remedy);
+            }
         }
     }
 }

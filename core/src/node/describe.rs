@@ -48,7 +48,7 @@ impl<M: StateMachine> Node<M> {
             let (identity, state) = match answers.get(&member.node) {
                 _ if member.node == status.node => (
                     Some(membership.identity()),
-                    Some(membership.state(&status, self.storage())),
+                    Some(membership.state(&status, &self.storage())),
                 ),
                 Some(Ok(answer)) => (answer.identity.clone(), answer.state.clone()),
                 _ => (None, None),

@@ -90,14 +90,28 @@ impl Api {
         };
         if !selection.dry_run {
             let cancel = |job| async move {
-                match self.service.execute(caller, Command::CancelJob { job }).await {
+                match self
+                    .service
+                    .execute(caller, Command::CancelJob { job })
+                    .await
+                {
                     Ok(_) => Ok(1),
                     // The job has been completed in the meantime.
-                    Err(error) if matches!(error.code, Code::AlreadySettled | Code::NotFound) => Ok(0),
-                    Err(error) => Err(error.after_execution()),
+                    Err(error) if matches!(error.code, Code::AlreadySettled | Code::NotFound) => {
+                        Ok(0)
+                    }
+                    Err(error) => {
+                        let detail = format!(
+                            "only some of the jobs may have been cancelled; repeat the request: {}",
+                            error.detail
+                        );
+                        Err(Error::new(Code::OutcomeUnknown, detail))
+                    }
                 }
             };
-            let each = stream::iter(jobs).map(cancel).buffer_unordered(IN_FLIGHT_MAX);
+            let each = stream::iter(jobs)
+                .map(cancel)
+                .buffer_unordered(IN_FLIGHT_MAX);
             cancelled.count = each.try_collect::<Vec<u64>>().await?.iter().sum();
         }
         Ok(cancelled)

@@ -9,9 +9,13 @@ pub mod grpc;
 pub mod rest;
 
 mod authorized;
+mod bulk;
+mod dashboard;
 mod items;
 mod needs;
 mod poll;
+
+pub(crate) use dashboard::worker_page;
 
 use crate::machine::{Command, NewJob, Reply};
 use crate::service::{QueueService, RequestContext};

@@ -137,6 +137,8 @@ struct Class {
     requires: Resources,
     /// The number of its jobs that wait, run, can be retried, or are joins that are not enqueued yet.
     jobs: u64,
+    /// The number of its jobs that are ready.
+    ready: u64,
     lanes: BTreeMap<LaneId, Lane>,
     heads: Heads,
 }
@@ -147,6 +149,8 @@ pub(super) struct Lanes {
     classes: BTreeMap<Key, Class>,
     /// The number of resources and labels in all classes.
     size: usize,
+    /// The number of ready jobs in all classes.
+    ready: u64,
     /// The number of live leases of each concurrency key that has any.
     slots: BTreeMap<Key, u64>,
     /// The number and the size of the waiting and running jobs of each fairness key.
@@ -192,6 +196,8 @@ impl Lanes {
             && let Some(class) = self.classes.get_mut(&keys.class)
             && let Some(fields) = if add { after } else { before }
         {
+            step(&mut class.ready, 1, add);
+            step(&mut self.ready, 1, add);
             let id = lane_id(keys, fields.priority);
             let lane = class.lanes.entry(id).or_insert_with(|| Lane {
                 priority: fields.priority,
@@ -336,6 +342,18 @@ impl Lanes {
                 .take(max)
                 .count()
         })
+    }
+
+    /// Returns the number of ready jobs in the class and in the lane of a ready job. The queue has `ready` such jobs, and those
+    /// without keys count as one class.
+    pub(super) fn ready_like(&self, keys: Option<&Keys>, priority: u8, ready: u64) -> (u64, u64) {
+        let Some((keys, class)) =
+            keys.and_then(|keys| Some((keys, self.classes.get(&keys.class)?)))
+        else {
+            return (ready.saturating_sub(self.ready), 0);
+        };
+        let lane = class.lanes.get(&lane_id(keys, priority));
+        (class.ready, lane.map_or(0, |lane| lane.jobs.len() as u64))
     }
 
     /// Returns a ready job of each class.

@@ -62,6 +62,8 @@ mod worker;
 pub use leader_state::QueueLeaderState;
 pub use store::QueueStateMachine;
 pub use types::*;
+#[cfg(feature = "server")]
+pub(crate) use waiting::NO_PROVIDER;
 
 use quorate_core::codec::CodecError;
 use quorate_core::error::Error;

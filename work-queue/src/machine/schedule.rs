@@ -352,6 +352,7 @@ impl QueueStateMachine {
                     rule: Rule::Paused,
                     detail,
                     since: row.after,
+                    jobs: 0,
                 }]
             }
             Some(&since) if since <= now => self
@@ -360,6 +361,7 @@ impl QueueStateMachine {
                     rule,
                     detail,
                     since,
+                    jobs: 0,
                 })
                 .collect(),
             _ => Vec::new(),

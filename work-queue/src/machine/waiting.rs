@@ -24,6 +24,9 @@ const WORKERS_MAX: usize = 1_000;
 /// Maximum number of distinct sets of requirements for which the reasons of a queue examine a sample job.
 const SAMPLES_MAX: usize = 3;
 
+/// The beginning of the reason for jobs whose requirements no worker meets.
+pub(crate) const NO_PROVIDER: &str = "no worker provides";
+
 /// Formats the time between two instants. It is rounded down to whole seconds unless it is less than a second.
 fn between(from: LogTime, to: LogTime) -> String {
     let ms = to.saturating_ms_since(from);
@@ -36,6 +39,7 @@ fn paused(queue: &Queue) -> Option<Waiting> {
         rule: Rule::Paused,
         detail: format!("queue {} is paused; resume it", queue.name),
         since: queue.paused_at,
+        jobs: 0,
     })
 }
 
@@ -60,6 +64,7 @@ fn no_worker(queue: &Queue, leased: u64, ready: LogTime, now: LogTime) -> Waitin
         rule: Rule::NoWorker,
         detail,
         since: ready.max(queue.asked.unwrap_or(ready)),
+        jobs: 0,
     }
 }
 
@@ -77,6 +82,7 @@ fn delayed(job: &Job, until: LogTime, now: LogTime) -> Waiting {
         rule: Rule::Delayed,
         detail,
         since: job.delayed_since(),
+        jobs: 0,
     }
 }
 
@@ -93,6 +99,7 @@ impl QueueStateMachine {
             rule,
             detail,
             since: job.at.min(now),
+            jobs: 0,
         };
         if !job.waits() {
             if job.run_key(id).is_some_and(|key| key.is_dead) && !self.is_run_cancelled(job) {
@@ -137,7 +144,7 @@ impl QueueStateMachine {
                 let leased = self.index(job.queue).counts.leased;
                 reasons.push(no_worker(queue, leased, job.at, now));
             }
-            reasons.extend(obstacles);
+            reasons.extend(obstacles.into_iter().map(|it| Waiting { jobs: 0, ..it }));
         } else if job.state == State::Delayed {
             reasons.push(delayed(job, job.at, now));
         } else if let Some(until) = job
@@ -182,41 +189,51 @@ impl QueueStateMachine {
             let slots = index.lanes.slots(digest);
             (Some(digest), slots, format!("concurrency key {key:?}"))
         });
+        let (in_class, in_lane) = index.lanes.ready_like(
+            job.keys().map(|keys| &**keys),
+            job.priority,
+            index.counts.ready,
+        );
         let mut reasons = Vec::new();
         for (key, slots, subject) in [(None, index.slots, format!("queue {queue}"))]
             .into_iter()
             .chain(of_key)
         {
+            let jobs = key.map_or(index.counts.ready, |_| in_lane);
             if let Some(limit) = policy.reached_limit(key, slots) {
                 let detail = format!(
                     "{subject} has {}, and its limit is {limit}",
                     count(slots, "lease")
                 );
-                reasons.push((Rule::Concurrency, detail));
+                reasons.push((Rule::Concurrency, detail, jobs));
             }
             if let Some(until) = policy.empty_until(key) {
                 let left = between(now, until);
                 reasons.push((
                     Rule::Rate,
                     format!("{subject} has reached its rate; its next job can start in {left}"),
+                    jobs,
                 ));
             }
         }
         let since = job.at.min(now);
-        let missing = (index.workers.len() <= workers_max).then(|| self.missing_worker(job, since));
+        let missing =
+            (index.workers.len() <= workers_max).then(|| self.missing_worker(job, since, in_class));
         reasons
             .into_iter()
-            .map(|(rule, detail)| Waiting {
+            .map(|(rule, detail, jobs)| Waiting {
                 rule,
                 detail,
                 since,
+                jobs,
             })
             .chain(missing.flatten())
             .collect()
     }
 
-    /// Returns the reason if resources or quarantines keep all known workers from running a job that became ready at `ready`.
-    fn missing_worker(&self, job: &Job, ready: LogTime) -> Option<Waiting> {
+    /// Returns the reason if resources or quarantines keep all known workers from running a job that became ready at `ready`. It
+    /// applies to this number of `jobs`.
+    fn missing_worker(&self, job: &Job, ready: LogTime, jobs: u64) -> Option<Waiting> {
         let (requires, idle) = (&job.sharing().requires, BTreeMap::new());
         let (mut quarantined, mut insufficient, mut busy) = (None, None, 0_u64);
         for name in &self.index(job.queue).workers {
@@ -257,12 +274,13 @@ impl QueueStateMachine {
                 let only =
                     insufficient.map(|(name, has)| format!(" (worker {name} has only {has})"));
                 let only = only.unwrap_or_default();
-                let detail = format!("no worker provides {requires}{only}; start one that does");
+                let detail = format!("{NO_PROVIDER} {requires}{only}; start one that does");
                 (Rule::Resources, detail, ready)
             }
         };
         Some(Waiting {
             rule,
+            jobs,
             detail,
             since,
         })
@@ -293,6 +311,7 @@ impl QueueStateMachine {
         let (queue, index) = (self.queue(id), self.index(id));
         let counts = index.counts;
         let mut reasons = Vec::from_iter(paused(queue).filter(|_| counts.waiting() > 0));
+        reasons.iter_mut().for_each(|it| it.jobs = counts.waiting());
         let plain = index.first_plain(0).map(|(_, id)| id);
         let mut unhindered = None;
         for ready in plain
@@ -302,8 +321,12 @@ impl QueueStateMachine {
             let obstacles = self.obstacles_of(self.job(ready), now, WORKERS_MAX);
             unhindered = unhindered.or(obstacles.is_empty().then_some(ready));
             for obstacle in obstacles {
-                if reasons.iter().all(|known| known.detail != obstacle.detail) {
-                    reasons.push(obstacle);
+                match reasons
+                    .iter_mut()
+                    .find(|known| known.detail == obstacle.detail)
+                {
+                    Some(known) => known.jobs = counts.ready.min(known.jobs + obstacle.jobs),
+                    None => reasons.push(obstacle),
                 }
             }
         }
@@ -311,7 +334,11 @@ impl QueueStateMachine {
             return reasons;
         }
         if let Some(ready) = unhindered {
-            reasons.extend((!queue.paused).then(|| no_worker(queue, 0, self.job(ready).at, now)));
+            let held: u64 = reasons.iter().map(|it| it.jobs).sum();
+            reasons.extend((!queue.paused).then(|| Waiting {
+                jobs: counts.ready.saturating_sub(held).max(1),
+                ..no_worker(queue, 0, self.job(ready).at, now)
+            }));
             return reasons;
         }
         if let Some((at, job)) = index.next_delayed() {
@@ -324,6 +351,7 @@ impl QueueStateMachine {
                 rule: Rule::Delayed,
                 detail,
                 since: self.job(job).delayed_since(),
+                jobs: counts.delayed,
             });
         }
         if let Some(oldest) = index.in_state(State::Blocked, 0).next() {
@@ -337,6 +365,7 @@ impl QueueStateMachine {
                 rule: Rule::Dependency,
                 detail,
                 since: job.at,
+                jobs: counts.blocked,
             });
         }
         reasons

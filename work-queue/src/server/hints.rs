@@ -11,7 +11,13 @@ use quorate_core::types::{LogTime, Name};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub(super) const KINDS: &[&str] = &["stuck_queue", "growing_queue", "slow_job", "failing_worker", "slow_worker"];
+pub(super) const KINDS: &[&str] = &[
+    "stuck_queue",
+    "growing_queue",
+    "slow_job",
+    "failing_worker",
+    "slow_worker",
+];
 
 /// A queue is stuck if no worker has been able to run its ready jobs for this long.
 const STUCK_MS: u64 = MINUTE_MS;
@@ -47,14 +53,21 @@ pub(super) fn examine(observed: &Observed, history: &mut History) -> Vec<Hint> {
     let (mut workers, mut oldest) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
     for worker in &observed.workers {
         // Workers that have stopped must not use up the limit on series.
-        for record in worker.queues.iter().filter(|it| worker.sessions > 0 || it.running > 0) {
+        for record in worker
+            .queues
+            .iter()
+            .filter(|it| worker.sessions > 0 || it.running > 0)
+        {
             let sample = [
                 ("completed", Sample::Total(record.completed)),
                 ("failed", Sample::Total(record.failed + record.lost)),
                 ("busy_ms", Sample::Busy(record.running.into())),
             ];
             let key = SeriesKey::new("worker", record.queue.as_str(), &worker.name);
-            workers.entry(&record.queue).or_default().extend(history.record(key, &sample));
+            workers
+                .entry(&record.queue)
+                .or_default()
+                .extend(history.record(key, &sample));
         }
         for job in &worker.jobs {
             let known = oldest.entry(&job.queue).or_insert((job, &*worker.name));
@@ -66,7 +79,9 @@ pub(super) fn examine(observed: &Observed, history: &mut History) -> Vec<Hint> {
     let (now, mut hints) = (history.now(), Vec::new());
     for queue in &observed.queues {
         let (name, counts) = (&queue.name, queue.counts);
-        let Some(flow) = observed.flows.get(name) else { continue };
+        let Some(flow) = observed.flows.get(name) else {
+            continue;
+        };
         let sample = [
             ("ready", Sample::Level(counts.ready)),
             ("delayed", Sample::Level(counts.delayed)),
@@ -78,19 +93,27 @@ pub(super) fn examine(observed: &Observed, history: &mut History) -> Vec<Hint> {
             ("failed", Sample::Total(flow.failed)),
             ("run_ms", Sample::Total(flow.run_ms)),
         ];
-        let Some(series) = history.record(SeriesKey::new("queue", name.as_str(), ""), &sample) else {
+        let Some(series) = history.record(SeriesKey::new("queue", name.as_str(), ""), &sample)
+        else {
             continue;
         };
-        let of_queue = [stuck(queue, now), growing(queue, &series)].into_iter().flatten();
+        let of_queue = [stuck(queue, now), growing(queue, &series)]
+            .into_iter()
+            .flatten();
         let of_queue = of_queue.map(|hint| Hint {
             subject: format!("queue {name}"),
             page: format!("/ui/queues/{name}"),
             ..hint
         });
-        let of_job = oldest.get(name).and_then(|(job, worker)| slow_job(job, worker, &series, now));
+        let of_job = oldest
+            .get(name)
+            .and_then(|(job, worker)| slow_job(job, worker, &series, now));
         let of_workers = unusual_workers(workers.get(name).map_or(&[], Vec::as_slice));
         let all = of_queue.chain(of_job).chain(of_workers);
-        hints.extend(all.map(|hint| Hint { name: name.to_string(), ..hint }));
+        hints.extend(all.map(|hint| Hint {
+            name: name.to_string(),
+            ..hint
+        }));
     }
     hints
 }
@@ -106,10 +129,17 @@ fn stuck(queue: &QueueView, now: LogTime) -> Option<Hint> {
         has_no_worker && !queue.paused && now.saturating_ms_since(it.since) >= STUCK_MS
     })?;
     let waited_ms = now.saturating_ms_since(reason.since);
-    let (cause, _advice) = reason.detail.rsplit_once("; ").unwrap_or((&reason.detail, ""));
+    let (cause, _advice) = reason
+        .detail
+        .rsplit_once("; ")
+        .unwrap_or((&reason.detail, ""));
     Some(Hint {
         kind: "stuck_queue",
-        problem: format!("has {} that no worker takes, for {} now", reason.jobs.of("ready job"), waited_ms.duration()),
+        problem: format!(
+            "has {} that no worker takes, for {} now",
+            reason.jobs.of("ready job"),
+            waited_ms.duration()
+        ),
         detail: sentence(cause),
         remedy: match reason.rule {
             Rule::Quarantine => "release the worker, or start another one",
@@ -131,16 +161,27 @@ fn growing(queue: &QueueView, series: &Series) -> Option<Hint> {
     {
         return None;
     }
-    let rate = |column| series.rate(column, minutes.clone()).map(|rate| rate.whole());
+    let rate = |column| {
+        series
+            .rate(column, minutes.clone())
+            .map(|rate| rate.whole())
+    };
     let (enqueued, completed) = (rate("enqueued")?, rate("completed")?);
-    let (held, settings) = (queue.counts.unfinished() + queue.counts.dead, &queue.settings);
-    let by_bytes = settings.max_bytes.saturating_sub(queue.bytes) / (queue.bytes / held.max(1)).max(1);
+    let (held, settings) = (
+        queue.counts.unfinished() + queue.counts.dead,
+        &queue.settings,
+    );
+    let by_bytes =
+        settings.max_bytes.saturating_sub(queue.bytes) / (queue.bytes / held.max(1)).max(1);
     let room = settings.max_jobs.saturating_sub(held).min(by_bytes);
     let minutes_left = room.saturating_mul(series.sampled_ms(minutes.clone())) / growth / MINUTE_MS;
     let quota_in_ms = minutes_left.max(1).saturating_mul(MINUTE_MS);
     Some(Hint {
         kind: "growing_queue",
-        problem: format!("grows faster than it drains, and reaches its quota in about {}", quota_in_ms.duration()),
+        problem: format!(
+            "grows faster than it drains, and reaches its quota in about {}",
+            quota_in_ms.duration()
+        ),
         detail: format!(
             "In a minute, {} jobs are enqueued and {} are completed. {} are ready.",
             enqueued.number(),
@@ -160,7 +201,8 @@ fn growing(queue: &QueueView, series: &Series) -> Option<Hint> {
 
 fn slow_job(job: &WorkerJob, worker: &str, series: &Series, now: LogTime) -> Option<Hint> {
     // The whole hour counts, because the last job of a batch may run long after its peers.
-    let completed = Some(series.sum("completed", last(MINUTES))).filter(|it| *it >= ATTEMPTS_MIN)?;
+    let completed =
+        Some(series.sum("completed", last(MINUTES))).filter(|it| *it >= ATTEMPTS_MIN)?;
     let mean_ms = series.sum("run_ms", last(MINUTES)) / completed;
     let running_ms = now.saturating_ms_since(job.started);
     (running_ms >= mean_ms.saturating_mul(SLOW_JOB_FACTOR).max(MINUTE_MS)).then(|| Hint {
@@ -174,7 +216,11 @@ fn slow_job(job: &WorkerJob, worker: &str, series: &Series, now: LogTime) -> Opt
             mean_ms.duration()
         ),
         remedy: "check its progress and its worker; `stall_ms` ends attempts that make no progress",
-        evidence: vec![("running_ms", running_ms), ("mean_ms", mean_ms), ("completed", completed)],
+        evidence: vec![
+            ("running_ms", running_ms),
+            ("mean_ms", mean_ms),
+            ("completed", completed),
+        ],
         page: format!("/ui/jobs/{}", job.job),
         ..Hint::default()
     })
@@ -188,11 +234,14 @@ fn unusual_workers(workers: &[Arc<Series>]) -> Vec<Hint> {
     // that is busy regularly.
     let mean_of = |worker: &Series| {
         let is_busy = (MINUTES - 4..MINUTES - 1).all(|at| worker.value("busy_ms", at) > Some(0));
-        (is_busy && attempts_of(worker) >= ATTEMPTS_MIN).then(|| sum(worker, "busy_ms") / attempts_of(worker))
+        (is_busy && attempts_of(worker) >= ATTEMPTS_MIN)
+            .then(|| sum(worker, "busy_ms") / attempts_of(worker))
     };
     let all_attempts: u64 = workers.iter().map(|it| attempts_of(it)).sum();
     let all_failed: u64 = workers.iter().map(|it| sum(it, "failed")).sum();
-    let usual_ms = median(workers.iter().filter_map(|it| mean_of(it))).unwrap_or(0).max(1);
+    let usual_ms = median(workers.iter().filter_map(|it| mean_of(it)))
+        .unwrap_or(0)
+        .max(1);
     let mut hints = Vec::new();
     for worker in workers {
         let about = || Hint {
@@ -205,7 +254,8 @@ fn unusual_workers(workers: &[Arc<Series>]) -> Vec<Hint> {
         let (others, others_failed) = (all_attempts - attempts, all_failed - failed);
         if failed >= FAILURES_MIN.max(attempts / 5)
             && others >= ATTEMPTS_MIN
-            && failed.saturating_mul(others) >= WORKER_FACTOR * others_failed.saturating_mul(attempts)
+            && failed.saturating_mul(others)
+                >= WORKER_FACTOR * others_failed.saturating_mul(attempts)
         {
             hints.push(Hint {
                 kind: "failing_worker",
@@ -229,7 +279,11 @@ fn unusual_workers(workers: &[Arc<Series>]) -> Vec<Hint> {
             hints.push(Hint {
                 kind: "slow_worker",
                 problem: "is slower than the others".to_owned(),
-                detail: format!("It holds a job for about {}, and the median worker for {}.", mean_ms.duration(), usual_ms.duration()),
+                detail: format!(
+                    "It holds a job for about {}, and the median worker for {}.",
+                    mean_ms.duration(),
+                    usual_ms.duration()
+                ),
                 evidence: vec![("mean_ms", mean_ms), ("median_ms", usual_ms)],
                 ..about()
             });
@@ -273,15 +327,27 @@ mod tests {
         };
         let queue = QueueView {
             name: name.clone(),
-            settings: Settings { max_jobs: 10_000, ..Settings::default() },
+            settings: Settings {
+                max_jobs: 10_000,
+                ..Settings::default()
+            },
             paused: false,
-            counts: Counts { ready: 40 + step * 37 % 50, leased: 3, ..Counts::default() },
+            counts: Counts {
+                ready: 40 + step * 37 % 50,
+                leased: 3,
+                ..Counts::default()
+            },
             bytes: 1_000,
             oldest_age_ms: 0,
             waiting: Vec::new(),
             draining: false,
         };
-        let flow = Flow { enqueued: 18 * step, completed: 18 * step, failed: 0, run_ms: 30_000 * step };
+        let flow = Flow {
+            enqueued: 18 * step,
+            completed: 18 * step,
+            failed: 0,
+            run_ms: 30_000 * step,
+        };
         Observed {
             queues: vec![queue],
             workers: ["a", "b", "c"].map(worker).into(),
@@ -297,8 +363,16 @@ mod tests {
             change(step, &mut observed);
             history.advance(LogTime(step * 10_000));
             let hints = examine(&observed, &mut history);
-            assert!(hints.iter().all(|it| KINDS.contains(&it.kind) && it.name == "q"));
-            Vec::from_iter(hints.iter().map(|it| format!("{} {}. {}", it.subject, it.problem, it.detail)))
+            assert!(
+                hints
+                    .iter()
+                    .all(|it| KINDS.contains(&it.kind) && it.name == "q")
+            );
+            Vec::from_iter(
+                hints
+                    .iter()
+                    .map(|it| format!("{} {}. {}", it.subject, it.problem, it.detail)),
+            )
         };
         (0..60).map(sample).collect()
     }
@@ -315,10 +389,14 @@ mod tests {
     #[test]
     fn a_queue_that_grows_has_a_time_until_its_quota_and_a_burst_has_none() {
         never_finds(|_, _| {});
-        never_finds(|step, it| it.queues[0].counts.ready = if step < 20 { 0 } else { 5_000 - step * 20 });
+        never_finds(|step, it| {
+            it.queues[0].counts.ready = if step < 20 { 0 } else { 5_000 - step * 20 }
+        });
         let grow = |step, it: &mut Observed| {
             it.queues[0].counts.ready = step * 20;
-            it.flows.values_mut().for_each(|flow| flow.enqueued += step * 20);
+            it.flows
+                .values_mut()
+                .for_each(|flow| flow.enqueued += step * 20);
         };
         assert_eq!(
             finds(grow),
@@ -336,23 +414,46 @@ mod tests {
         let wait = |rule, detail: &'static str, paused| {
             move |_, it: &mut Observed| {
                 let (detail, since) = (detail.to_owned(), LogTime(0));
-                it.queues[0].waiting = vec![Waiting { rule, detail, since, jobs: 7 }];
+                it.queues[0].waiting = vec![Waiting {
+                    rule,
+                    detail,
+                    since,
+                    jobs: 7,
+                }];
                 it.queues[0].paused = paused;
             }
         };
-        let hints = replay(wait(Rule::Resources, "no worker provides gpu=1; start one that does", false));
+        let hints = replay(wait(
+            Rule::Resources,
+            "no worker provides gpu=1; start one that does",
+            false,
+        ));
         assert!(hints[5].is_empty());
-        assert_eq!(hints[6], ["queue q has 7 ready jobs that no worker takes, for 1 min now. No worker provides gpu=1."]);
+        assert_eq!(
+            hints[6],
+            [
+                "queue q has 7 ready jobs that no worker takes, for 1 min now. No worker provides gpu=1."
+            ]
+        );
         never_finds(wait(Rule::NoWorker, "", true));
         never_finds(wait(Rule::Rate, "", false));
-        never_finds(wait(Rule::Resources, "other jobs use the gpu=1 of 2 workers", false));
+        never_finds(wait(
+            Rule::Resources,
+            "other jobs use the gpu=1 of 2 workers",
+            false,
+        ));
     }
 
     #[test]
     fn a_job_is_slow_only_compared_with_its_peers() {
         let hang = |_, it: &mut Observed| it.workers[1].jobs[0].started = LogTime(0);
         let found = finds(hang);
-        assert!(found.ends_with("It has run for 9 min 50 s on b. The last 1,062 jobs took 1.6 s on average."), "{found}");
+        assert!(
+            found.ends_with(
+                "It has run for 9 min 50 s on b. The last 1,062 jobs took 1.6 s on average."
+            ),
+            "{found}"
+        );
         never_finds(|step, it| {
             hang(step, it);
             it.flows.values_mut().for_each(|flow| flow.run_ms *= 100);
@@ -365,7 +466,11 @@ mod tests {
             finds(|step, it| it.workers[0].queues[0].failed = 3 * step),
             "worker a of q fails more often than the others. 177 of its last 531 attempts have failed, and 0% of those of the other workers."
         );
-        never_finds(|step, it| it.workers.iter_mut().for_each(|it| it.queues[0].failed = 3 * step));
+        never_finds(|step, it| {
+            it.workers
+                .iter_mut()
+                .for_each(|it| it.queues[0].failed = 3 * step)
+        });
         never_finds(|step, it| it.workers[0].queues[0].failed = step / 2);
         assert_eq!(
             finds(|step, it| it.workers[2].queues[0].completed = step),

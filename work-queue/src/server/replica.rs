@@ -1,7 +1,12 @@
 //! The `serve` role: a voting replica with its API.
 
 use super::compose;
+use super::hints::{self, Observed};
+use crate::machine::{Query, limits};
 use crate::node::QueueNode;
+use crate::service::{QueueService, RequestContext};
+use quorate_core::error::Error;
+use quorate_core::runtime::monitor::Sampler;
 use quorate_core::runtime::{Failure, StartContext, StartedService};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -35,6 +40,32 @@ async fn start(
         let node = node.clone();
         Box::pin(async move { node.shutdown().await })
     };
-    let service = compose(Arc::new(node.clone()), role, &starting, status, stop)?;
+    let mut service = compose(Arc::new(node.clone()), role, &starting, status, stop)?;
+    let sampled = node.clone();
+    let sampler = Sampler::new(
+        hints::KINDS,
+        move || sample(sampled.clone()),
+        hints::examine,
+    );
+    service.dashboard = service.dashboard.map(|it| it.with_sampler(sampler));
     Ok(service.with_cluster(node))
+}
+
+/// Takes a sample for the history. It reads one page of each list, and no job.
+async fn sample(node: QueueNode) -> Result<Observed, Error> {
+    let (caller, limit) = (RequestContext::default(), limits::PAGE_MAX);
+    let query = |query| QueueService::query(&node, &caller, query);
+    let (queues, _) = query(Query::Queues { after: None, limit })
+        .await?
+        .queues()?;
+    let (workers, _) = query(Query::Workers { after: None, limit })
+        .await?
+        .workers()?;
+    let flows = node.inspect(move |replica, _| replica.machine().flows(limit as usize));
+    let flows = flows.await.unwrap_or_default();
+    Ok(Observed {
+        queues,
+        workers,
+        flows,
+    })
 }

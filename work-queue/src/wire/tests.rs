@@ -141,6 +141,7 @@ fn waiting() -> impl Strategy<Value = Vec<Waiting>> {
     vec(
         waiting.prop_map(|(rule, detail, since)| Waiting {
             rule,
+            jobs: detail.len() as u64,
             detail,
             since,
         }),

@@ -3,6 +3,7 @@
 //! For each role, the file has the clients `a-ROLE` and `b-ROLE` for the names `a-*` and `b-*`, and `all-ROLE` for all names. The
 //! client `none` has no role.
 
+mod dashboard;
 mod file;
 mod table;
 mod teams;
@@ -204,7 +205,7 @@ impl Api {
         command
     }
 
-    /// Sends a request such as `GET /v1/info`. With `is_open`, its body does not end.
+    /// Sends a request such as `GET /v1/info`, without a token if `client` is empty. With `is_open`, its body does not end.
     async fn open(
         &self,
         client: &str,
@@ -221,8 +222,10 @@ impl Api {
         let (method, path) = request.split_once(' ').unwrap();
         let mut request = http::Request::builder()
             .method(method)
-            .uri(format!("http://{}{path}", self.address))
-            .header("authorization", format!("Bearer {}", token(client)));
+            .uri(format!("http://{}{path}", self.address));
+        if !client.is_empty() {
+            request = request.header("authorization", format!("Bearer {}", token(client)));
+        }
         for (name, value) in headers {
             request = request.header(*name, *value);
         }

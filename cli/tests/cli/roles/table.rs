@@ -21,6 +21,8 @@ const OPEN: &[&str] = &[
 /// The requests that the client of another team may send, because they show or change only what belongs to their sender.
 /// `teams` tests that.
 const FOR_ANY_NAME: &[&str] = &[
+    "GET /v1/hints",
+    "GET /v1/history",
     "GET /v1/queues",
     "GET /v1/batches",
     "GET /v1/schedules",

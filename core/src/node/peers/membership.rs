@@ -89,7 +89,7 @@ impl ClusterMembership {
     pub(in crate::node) fn state(
         &self,
         node: &NodeStatus,
-        storage: peer::NodeState,
+        storage: &peer::NodeState,
     ) -> peer::NodeState {
         let status = &node.replica;
         peer::NodeState {
@@ -99,7 +99,7 @@ impl ClusterMembership {
             commit: status.commit.0,
             applied: status.applied.0,
             write_us: self.write_us(),
-            ..storage
+            ..*storage
         }
     }
 

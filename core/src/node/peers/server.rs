@@ -147,7 +147,7 @@ impl<M: StateMachine, D: Disk> Server<M, D> {
             Ok(_) => HelloResponse {
                 wall_ms: clocks.wall_ms,
                 monotonic_us: clocks.monotonic_us,
-                state: Some(membership.state(&self.node.status().borrow(), self.node.storage())),
+                state: Some(membership.state(&self.node.status().borrow(), &self.node.storage())),
                 ..membership.hello_response()
             },
             Err(refusal) => HelloResponse {

@@ -32,7 +32,12 @@ pub(super) async fn list(
     let after = optional("page_token", &paging.page_token)?;
     let query = Query::Batches { after, limit: ROWS };
     let (batches, next) = api.query(&visit.caller, query).await?.batches()?;
-    Ok(visit.page("Batches", "Batches", &["/v1/batches".to_owned()], &List { batches, next }))
+    Ok(visit.page(
+        "Batches",
+        "Batches",
+        &["/v1/batches".to_owned()],
+        &List { batches, next },
+    ))
 }
 
 #[derive(Template)]
@@ -51,9 +56,16 @@ pub(super) async fn show(
     Path(id): Path<BatchId>,
     Params(paging): Params<Paging>,
 ) -> Result<Response, Error> {
-    let batch = api.query(&visit.caller, Query::Batch { batch: id }).await?.batch()?;
+    let batch = api
+        .query(&visit.caller, Query::Batch { batch: id })
+        .await?
+        .batch()?;
     let from = optional("page_token", &paging.page_token)?;
-    let query = Query::BatchResults { batch: id, from, limit: ROWS / 2 };
+    let query = Query::BatchResults {
+        batch: id,
+        from,
+        limit: ROWS / 2,
+    };
     let (children, next) = api.query(&visit.caller, query).await?.results()?;
     let page = Page {
         visit: &visit,
@@ -63,7 +75,12 @@ pub(super) async fn show(
         can_cancel: !batch.state.is_final() && visit.may(Role::Producer, batch.queue.as_str()),
     };
     let json = ["", "/results"].map(|end| format!("/v1/batches/{id}{end}"));
-    Ok(visit.page(&format!("Batch of {}", batch.queue), "Batches", &json, &page))
+    Ok(visit.page(
+        &format!("Batch of {}", batch.queue),
+        "Batches",
+        &json,
+        &page,
+    ))
 }
 
 pub(super) async fn cancel(
@@ -71,6 +88,10 @@ pub(super) async fn cancel(
     visit: Visit,
     Path(batch): Path<BatchId>,
 ) -> Result<Response, Error> {
-    api.execute(&visit.caller, Command::CancelBatch { batch }).await?;
-    Ok(visit.done("The batch is cancelled.".to_owned(), &format!("/ui/batches/{batch}")))
+    api.execute(&visit.caller, Command::CancelBatch { batch })
+        .await?;
+    Ok(visit.done(
+        "The batch is cancelled.".to_owned(),
+        &format!("/ui/batches/{batch}"),
+    ))
 }

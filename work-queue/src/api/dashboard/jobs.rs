@@ -5,7 +5,8 @@ use crate::api::Api;
 use crate::api::bulk::Selection;
 use crate::api::rest::label;
 use crate::machine::{
-    Attempt, AttemptOutcome, Command, DependencyId, JobId, JobView, Query, QueueView, Redrive, State,
+    Attempt, AttemptOutcome, Command, DependencyId, JobId, JobView, Query, QueueView, Redrive,
+    State,
 };
 use askama::Template;
 use axum::extract::State as With;
@@ -51,7 +52,11 @@ impl Table<'_> {
 }
 
 fn labels(job: &JobView) -> String {
-    let labels = job.job.labels.iter().map(|(key, value)| format!("{key}={value}"));
+    let labels = job
+        .job
+        .labels
+        .iter()
+        .map(|(key, value)| format!("{key}={value}"));
     shortened(&Vec::from_iter(labels).join(" "))
 }
 
@@ -87,12 +92,17 @@ pub(super) struct Filter {
 
 impl Filter {
     fn parsed_label(&self) -> Result<Option<(Arc<str>, Arc<str>)>, Error> {
-        (!self.label.is_empty()).then(|| label(&self.label)).transpose()
+        (!self.label.is_empty())
+            .then(|| label(&self.label))
+            .transpose()
     }
 
     /// Returns the path of the list with this filter.
     fn path(&self, queue: &Name, state: State) -> String {
-        format!("/ui/queues/{queue}/jobs?state={state}&label={}", encoded(&self.label))
+        format!(
+            "/ui/queues/{queue}/jobs?state={state}&label={}",
+            encoded(&self.label)
+        )
     }
 }
 
@@ -116,7 +126,10 @@ pub(super) async fn list(
     Path(name): Path<Name>,
     Params(filter): Params<Filter>,
 ) -> Result<Response, Error> {
-    let (queue, state) = (api.queue(&visit, &name).await?, filter.state.unwrap_or(State::Ready));
+    let (queue, state) = (
+        api.queue(&visit, &name).await?,
+        filter.state.unwrap_or(State::Ready),
+    );
     let query = Query::Jobs {
         queue: name.clone(),
         state: Some(state),
@@ -132,7 +145,12 @@ pub(super) async fn list(
         queue: &name,
         state,
         label,
-        table: Html::of(&Table { queue: &queue, state, label, jobs }),
+        table: Html::of(&Table {
+            queue: &queue,
+            state,
+            label,
+            jobs,
+        }),
         next: next.map(|next| format!("{}&page_token={next}", filter.path(&name, state))),
         can_redrive: can_act && state == State::Dead,
         can_cancel: can_act && !matches!(state, State::Completed | State::Cancelled),
@@ -177,20 +195,29 @@ pub(super) async fn redrive(
     let rate = optional("rate", &filter.rate)?;
     let redrive = Redrive {
         label: filter.parsed_label()?,
-        error_contains: Some(&*filter.error_contains).filter(|it| !it.is_empty()).map(Arc::from),
+        error_contains: Some(&*filter.error_contains)
+            .filter(|it| !it.is_empty())
+            .map(Arc::from),
         max: optional("max", &filter.max)?,
         rate,
         dry_run: filter.dry_run,
         ..Redrive::default()
     };
-    let command = Command::Redrive { queue: queue.clone(), redrive, after: None };
+    let command = Command::Redrive {
+        queue: queue.clone(),
+        redrive,
+        after: None,
+    };
     let (count, next) = api.execute(&visit.caller, command).await?.redriven()?;
     if !filter.dry_run {
         let outcome = format!("Returned {} to the queue.", count.of("dead job"));
         return Ok(visit.done(outcome, &format!("/ui/queues/{queue}")));
     }
     let when = match rate {
-        Some(rate) => format!("within {}", (count * 1000 / u64::from(rate.max(1))).duration()),
+        Some(rate) => format!(
+            "within {}",
+            (count * 1000 / u64::from(rate.max(1))).duration()
+        ),
         None => "at once".to_owned(),
     };
     let preview = Preview {
@@ -252,13 +279,18 @@ struct Page<'a> {
 impl Page<'_> {
     fn axis(&self) -> Axis {
         let first = self.job.attempts.first().map(|attempt| attempt.started);
-        let ends = self.job.attempts.iter().map(|it| it.ended.unwrap_or(self.now));
+        let ends = self
+            .job
+            .attempts
+            .iter()
+            .map(|it| it.ended.unwrap_or(self.now));
         Axis::new(first.unwrap_or(self.now), ends.max().unwrap_or(self.now))
     }
 
     /// Returns the position and the width of an attempt in percent.
     fn period(&self, attempt: &Attempt) -> (f64, f64) {
-        self.axis().period(attempt.started, attempt.ended.unwrap_or(self.now))
+        self.axis()
+            .period(attempt.started, attempt.ended.unwrap_or(self.now))
     }
 
     fn lasted(&self, attempt: &Attempt) -> String {
@@ -267,7 +299,10 @@ impl Page<'_> {
     }
 
     fn running(&self) -> Option<&Attempt> {
-        self.job.attempts.iter().rfind(|attempt| attempt.ended.is_none())
+        self.job
+            .attempts
+            .iter()
+            .rfind(|attempt| attempt.ended.is_none())
     }
 
     /// Returns the bar of the progress, if its total is known.
@@ -279,18 +314,35 @@ impl Page<'_> {
     /// Returns the titles and the texts of the logs, the payload and the result.
     fn texts(&self) -> Vec<(String, String, String)> {
         let (job, mut texts) = (self.job, Vec::new());
-        for attempt in job.attempts.iter().rev().filter(|it| !it.log_tail.is_empty()).take(3) {
+        for attempt in job
+            .attempts
+            .iter()
+            .rev()
+            .filter(|it| !it.log_tail.is_empty())
+            .take(3)
+        {
             let title = format!("Log of attempt {}", attempt.number);
-            texts.push((title, "the last 4 KiB".to_owned(), printable(&attempt.log_tail)));
+            texts.push((
+                title,
+                "the last 4 KiB".to_owned(),
+                printable(&attempt.log_tail),
+            ));
         }
         let result = job.result.as_ref().filter(|result| !result.is_empty());
         for (title, bytes) in [("Payload", Some(&job.job.payload)), ("Result", result)] {
             let Some(bytes) = bytes else { continue };
             let (form, text) = match std::str::from_utf8(bytes) {
                 Ok(text) => ("", printable(text)),
-                Err(_) => (", in base64", base64::engine::general_purpose::STANDARD.encode(bytes)),
+                Err(_) => (
+                    ", in base64",
+                    base64::engine::general_purpose::STANDARD.encode(bytes),
+                ),
             };
-            texts.push((title.to_owned(), format!("{}{form}", bytes.len().size()), text));
+            texts.push((
+                title.to_owned(),
+                format!("{}{form}", bytes.len().size()),
+                text,
+            ));
         }
         texts
     }
@@ -299,7 +351,11 @@ impl Page<'_> {
     fn files(&self) -> Vec<(&'static str, &crate::machine::Blob)> {
         let inputs = self.job.job.inputs.iter().map(|file| ("Input", file));
         let outputs = self.job.outputs.iter().map(|file| ("Output", file));
-        let logs = self.job.attempts.iter().filter_map(|it| Some(("Whole log", it.log.as_ref()?)));
+        let logs = self
+            .job
+            .attempts
+            .iter()
+            .filter_map(|it| Some(("Whole log", it.log.as_ref()?)));
         inputs.chain(outputs).chain(logs).collect()
     }
 
@@ -331,16 +387,26 @@ pub(super) async fn show(
     visit: Visit,
     Path(id): Path<JobId>,
 ) -> Result<Response, Error> {
-    let job = api.query(&visit.caller, Query::Job { job: id }).await?.job()?;
+    let job = api
+        .query(&visit.caller, Query::Job { job: id })
+        .await?
+        .job()?;
     let can_act = visit.may(Role::Producer, job.queue.as_str()) && job.moved_to.is_none();
     let page = Page {
         visit: &visit,
         job: &job,
         now: LogTime(clock::wall_ms()),
-        can_cancel: can_act && !job.cancel_requested && !matches!(job.state, State::Completed | State::Cancelled),
+        can_cancel: can_act
+            && !job.cancel_requested
+            && !matches!(job.state, State::Completed | State::Cancelled),
         can_retry: can_act && matches!(job.state, State::Dead | State::Delayed),
     };
-    Ok(visit.page(&format!("Job of {}", job.queue), "Queues", &[format!("/v1/jobs/{id}")], &page))
+    Ok(visit.page(
+        &format!("Job of {}", job.queue),
+        "Queues",
+        &[format!("/v1/jobs/{id}")],
+        &page,
+    ))
 }
 
 pub(super) async fn act(

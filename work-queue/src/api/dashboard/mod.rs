@@ -47,8 +47,14 @@ impl Api {
             .route("/ui/batches/{batch}/cancel", post(batches::cancel))
             .route("/ui/pipelines", get(pipelines::list))
             .route("/ui/pipelines/{pipeline}", get(pipelines::show))
-            .route("/ui/pipelines/{pipeline}/runs/{run}", get(pipelines::show_run))
-            .route("/ui/pipelines/{pipeline}/runs/{run}/{action}", post(pipelines::act));
+            .route(
+                "/ui/pipelines/{pipeline}/runs/{run}",
+                get(pipelines::show_run),
+            )
+            .route(
+                "/ui/pipelines/{pipeline}/runs/{run}/{action}",
+                post(pipelines::act),
+            );
         let sections = [
             ("Overview", "/ui"),
             ("Queues", "/ui/queues"),
@@ -56,7 +62,11 @@ impl Api {
             ("Batches", "/ui/batches"),
             ("Pipelines", "/ui/pipelines"),
         ];
-        Dashboard::new(routes.with_state(self.clone()), &sections, "a queue, job or batch")
+        Dashboard::new(
+            routes.with_state(self.clone()),
+            &sections,
+            "a queue, job or batch",
+        )
     }
 }
 
@@ -126,11 +136,18 @@ struct Find {
 
 async fn find(Params(Find { q }): Params<Find>) -> Result<Redirect, Error> {
     let text = q.trim();
-    let path = match (text.parse::<JobId>(), text.parse::<BatchId>(), Name::new(text)) {
+    let path = match (
+        text.parse::<JobId>(),
+        text.parse::<BatchId>(),
+        Name::new(text),
+    ) {
         (Ok(job), ..) => format!("/ui/jobs/{job}"),
         (_, Ok(batch), _) => format!("/ui/batches/{batch}"),
         (.., Ok(queue)) => format!("/ui/queues/{queue}"),
-        _ => bail!(InvalidArgument, "enter the name of a queue, or the ID of a job or batch"),
+        _ => bail!(
+            InvalidArgument,
+            "enter the name of a queue, or the ID of a job or batch"
+        ),
     };
     Ok(Redirect::to(&path))
 }

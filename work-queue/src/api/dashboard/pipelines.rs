@@ -54,8 +54,13 @@ fn graph(pipeline: &PipelineView, run: Option<&RunView>) -> Html {
         for (from, _) in &cell.from {
             let (left, from) = (x + WIDTH - STEP_X, corner(*from).1 + HEIGHT / 2);
             let (middle, to) = (left.midpoint(x), y + HEIGHT / 2);
-            edges += &format!("M{left} {from}C{middle} {from} {middle} {to} {} {to}H{x}", x - 6);
-            edges += &cell.node.map_or_else(|| format!("h{WIDTH}"), |_| "m-6 -4l6 4l-6 4".to_owned());
+            edges += &format!(
+                "M{left} {from}C{middle} {from} {middle} {to} {} {to}H{x}",
+                x - 6
+            );
+            edges += &cell
+                .node
+                .map_or_else(|| format!("h{WIDTH}"), |_| "m-6 -4l6 4l-6 4".to_owned());
         }
         let Some(index) = cell.node else { continue };
         let (stage, status) = (&stages[index], run.and_then(|run| run.stages.get(index)));
@@ -72,7 +77,13 @@ fn graph(pipeline: &PipelineView, run: Option<&RunView>) -> Html {
             name.replace_range(NAME_CHARS_MAX - 1.., "…");
         }
         let is_held = status.is_some_and(|it| it.state == StageState::Held);
-        nodes.push(Node { x, y, name, lines, is_held });
+        nodes.push(Node {
+            x,
+            y,
+            name,
+            lines,
+            is_held,
+        });
     }
     Html::of(&Graph {
         width: 2 + (layout.columns - 1) * STEP_X + WIDTH,
@@ -116,14 +127,31 @@ pub(super) async fn show(
     Path(name): Path<Name>,
     Params(paging): Params<Paging>,
 ) -> Result<Response, Error> {
-    let query = Query::Pipeline { pipeline: name.clone(), version: None };
+    let query = Query::Pipeline {
+        pipeline: name.clone(),
+        version: None,
+    };
     let pipeline = api.query(&visit.caller, query).await?.pipeline()?;
     let after = optional("page_token", &paging.page_token)?;
-    let query = Query::Runs { pipeline: name.clone(), after, limit: ROWS / 2 };
+    let query = Query::Runs {
+        pipeline: name.clone(),
+        after,
+        limit: ROWS / 2,
+    };
     let (runs, next) = api.query(&visit.caller, query).await?.runs()?;
     let graph = graph(&pipeline, None);
     let json = ["", "/runs"].map(|end| format!("/v1/pipelines/{name}{end}"));
-    Ok(visit.page(name.as_str(), "Pipelines", &json, &Page { pipeline, graph, runs, next }))
+    Ok(visit.page(
+        name.as_str(),
+        "Pipelines",
+        &json,
+        &Page {
+            pipeline,
+            graph,
+            runs,
+            next,
+        },
+    ))
 }
 
 #[derive(Template)]
@@ -143,15 +171,25 @@ pub(super) async fn show_run(
     visit: Visit,
     Path((name, id)): Path<(Name, RunId)>,
 ) -> Result<Response, Error> {
-    let run = api.query(&visit.caller, Query::run(name.clone(), id)).await?.run()?;
-    let query = Query::Pipeline { pipeline: name.clone(), version: Some(run.version) };
+    let run = api
+        .query(&visit.caller, Query::run(name.clone(), id))
+        .await?
+        .run()?;
+    let query = Query::Pipeline {
+        pipeline: name.clone(),
+        version: Some(run.version),
+    };
     let pipeline = api.query(&visit.caller, query).await?.pipeline()?;
     let page = RunPage {
         visit: &visit,
         run: &run,
         graph: graph(&pipeline, Some(&run)),
         unfinished: run.stages.iter().map(|it| it.counts.unfinished()).sum(),
-        dead: run.stages.iter().map(|it| it.counts.dead.saturating_sub(it.skipped)).sum(),
+        dead: run
+            .stages
+            .iter()
+            .map(|it| it.counts.dead.saturating_sub(it.skipped))
+            .sum(),
         can_act: !run.state.is_final() && visit.may(Role::Producer, name.as_str()),
     };
     let json = [format!("/v1/pipelines/{name}/runs/{id}")];
@@ -165,8 +203,14 @@ pub(super) async fn act(
 ) -> Result<Response, Error> {
     let path = format!("/ui/pipelines/{pipeline}/runs/{run}");
     let (command, outcome) = match &*action {
-        "cancel" => (Command::CancelRun { pipeline, run }, "The run is cancelled."),
-        "retry" => (Command::RetryRun { pipeline, run }, "The dead jobs run again."),
+        "cancel" => (
+            Command::CancelRun { pipeline, run },
+            "The run is cancelled.",
+        ),
+        "retry" => (
+            Command::RetryRun { pipeline, run },
+            "The dead jobs run again.",
+        ),
         _ => return Err(no_such_action()),
     };
     api.execute(&visit.caller, command).await?;

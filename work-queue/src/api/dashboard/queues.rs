@@ -33,12 +33,14 @@ struct Table {
 
 impl Table {
     fn series(&self, queue: &QueueView) -> Option<&Series> {
-        let found = (self.series).binary_search_by(|it| it.key.name.as_str().cmp(queue.name.as_str()));
+        let found =
+            (self.series).binary_search_by(|it| it.key.name.as_str().cmp(queue.name.as_str()));
         found.ok().map(|at| &*self.series[at])
     }
 
     fn spark(&self, queue: &QueueView) -> Html {
-        self.series(queue).map_or_else(Html::default, |it| spark(&it.levels("ready")))
+        self.series(queue)
+            .map_or_else(Html::default, |it| spark(&it.levels("ready")))
     }
 
     fn completed(&self, queue: &QueueView) -> Option<f64> {
@@ -57,7 +59,11 @@ impl Table {
 }
 
 impl Api {
-    async fn queue_table(&self, visit: &Visit, after: Option<Name>) -> Result<(Table, Option<Name>), Error> {
+    async fn queue_table(
+        &self,
+        visit: &Visit,
+        after: Option<Name>,
+    ) -> Result<(Table, Option<Name>), Error> {
         let query = Query::Queues { after, limit: ROWS };
         let (queues, next) = self.query(&visit.caller, query).await?.queues()?;
         let table = Table {
@@ -69,7 +75,9 @@ impl Api {
     }
 
     pub(super) async fn queue(&self, visit: &Visit, queue: &Name) -> Result<QueueView, Error> {
-        let query = Query::Queue { queue: queue.clone() };
+        let query = Query::Queue {
+            queue: queue.clone(),
+        };
         self.query(&visit.caller, query).await?.queue()
     }
 }
@@ -102,7 +110,14 @@ fn states(series: &[Arc<Series>]) -> Html {
         ("delayed", "f-delayed"),
         ("blocked", "f-blocked"),
     ];
-    let plot = |(state, class)| Plot(state, class, Shape::Area, total(series, |it| it.levels(state)));
+    let plot = |(state, class)| {
+        Plot(
+            state,
+            class,
+            Shape::Area,
+            total(series, |it| it.levels(state)),
+        )
+    };
     chart("Jobs by state", "", &states.map(plot))
 }
 
@@ -126,7 +141,13 @@ pub(super) async fn overview(With(api): With<Api>, visit: Visit) -> Result<Respo
     let mut oldest = Vec::from_iter(queues.iter().filter(|it| it.counts.ready > 0).cloned());
     oldest.sort_by_key(|queue| Reverse(queue.oldest_age_ms));
     oldest.truncate(5);
-    queues.sort_by_key(|it| (table.class(it) != "warn", it.counts.dead == 0, it.counts.unfinished() == 0));
+    queues.sort_by_key(|it| {
+        (
+            table.class(it) != "warn",
+            it.counts.dead == 0,
+            it.counts.unfinished() == 0,
+        )
+    });
     let has_more = next.is_some() || queues.len() > PREVIEW_ROWS;
     queues.truncate(PREVIEW_ROWS);
     table.queues = queues;
@@ -198,12 +219,25 @@ impl Page<'_> {
             since: Some(it.since),
         }));
         for (rule, jobs, detail) in [
-            (Rule::Delayed, counts.delayed, "They wait for their start time or for a retry."),
-            (Rule::Dependency, counts.blocked, "They wait for other jobs or batches."),
+            (
+                Rule::Delayed,
+                counts.delayed,
+                "They wait for their start time or for a retry.",
+            ),
+            (
+                Rule::Dependency,
+                counts.blocked,
+                "They wait for other jobs or batches.",
+            ),
         ] {
             if jobs > 0 && waiting.iter().all(|it| it.rule != rule) {
                 let (rule, detail) = (word(&rule), detail.to_owned());
-                reasons.push(Reason { jobs, rule, detail, since: None });
+                reasons.push(Reason {
+                    jobs,
+                    rule,
+                    detail,
+                    since: None,
+                });
             }
         }
         reasons
@@ -216,7 +250,13 @@ pub(super) async fn show(
     Path(name): Path<Name>,
 ) -> Result<Response, Error> {
     let queue = api.queue(&visit, &name).await?;
-    let state = [State::Ready, State::Leased, State::Dead, State::Delayed, State::Blocked];
+    let state = [
+        State::Ready,
+        State::Leased,
+        State::Dead,
+        State::Delayed,
+        State::Blocked,
+    ];
     let counts = super::by_state(&queue.counts);
     let has_jobs = |state: &State| counts.iter().any(|it| it.0 == *state && it.1 > 0);
     let state = state.into_iter().find(has_jobs).unwrap_or(State::Completed);
@@ -228,10 +268,14 @@ pub(super) async fn show(
         limit: PREVIEW_ROWS as u32 / 2,
     };
     let (jobs, _) = api.query(&visit.caller, query).await?.jobs()?;
-    let query = Query::Workers { after: None, limit: limits::PAGE_MAX };
+    let query = Query::Workers {
+        after: None,
+        limit: limits::PAGE_MAX,
+    };
     let (all_workers, next) = api.query(&visit.caller, query).await?.workers()?;
     let workers = all_workers.iter();
-    let workers = workers.filter_map(|it| Some((it, it.queues.iter().find(|it| it.queue == name)?)));
+    let workers =
+        workers.filter_map(|it| Some((it, it.queues.iter().find(|it| it.queue == name)?)));
     let mut workers = Vec::from_iter(workers);
     workers.sort_by_key(|(worker, record)| (record.reason.is_empty(), worker.sessions == 0));
     let has_more_workers = next.is_some() || workers.len() > PREVIEW_ROWS;
@@ -242,7 +286,12 @@ pub(super) async fn show(
         queue: &queue,
         hints: visit.hints(Some(name.as_str())),
         charts: [states(&series), rates(&series)],
-        jobs: Html::of(&JobTable { queue: &queue, state, label: "", jobs }),
+        jobs: Html::of(&JobTable {
+            queue: &queue,
+            state,
+            label: "",
+            jobs,
+        }),
         workers,
         has_more_workers,
         is_operator: visit.may(Role::Operator, name.as_str()),
@@ -271,12 +320,24 @@ pub(super) async fn act(
     let (command, outcome) = match &*action {
         "pause" => (Command::Pause { queue }, "is paused"),
         "resume" => (Command::Resume { queue }, "accepts and grants jobs"),
-        "drain" => (Command::Drain { queue }, "rejects new jobs until it is empty"),
+        "drain" => (
+            Command::Drain { queue },
+            "rejects new jobs until it is empty",
+        ),
         "purge" if form.confirm == name.as_str() => (Command::Purge { queue }, "is purged"),
-        "purge" => bail!(InvalidArgument, "nothing was cancelled; type {name} to confirm the purge"),
+        "purge" => bail!(
+            InvalidArgument,
+            "nothing was cancelled; type {name} to confirm the purge"
+        ),
         _ => return Err(no_such_action()),
     };
     let count = api.execute(&visit.caller, command).await?.count();
-    let count = count.map_or_else(|_| String::new(), |count| format!(" Cancelled {}.", count.of("job")));
-    Ok(visit.done(format!("The queue {name} {outcome}.{count}"), &format!("/ui/queues/{name}")))
+    let count = count.map_or_else(
+        |_| String::new(),
+        |count| format!(" Cancelled {}.", count.of("job")),
+    );
+    Ok(visit.done(
+        format!("The queue {name} {outcome}.{count}"),
+        &format!("/ui/queues/{name}"),
+    ))
 }

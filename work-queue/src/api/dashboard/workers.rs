@@ -45,7 +45,12 @@ pub(super) async fn list(
     let (workers, next) = api.query(&visit.caller, query).await?.workers()?;
     let mut hints = visit.hints(None);
     hints.retain(|hint| hint.page.starts_with(&worker_page("")));
-    let page = List { visit: &visit, workers, next, hints };
+    let page = List {
+        visit: &visit,
+        workers,
+        next,
+        hints,
+    };
     Ok(visit.page("Workers", "Workers", &["/v1/workers".to_owned()], &page))
 }
 
@@ -62,7 +67,9 @@ impl Page<'_> {
     fn operated(&self) -> Vec<(&WorkerQueue, bool)> {
         let records = self.worker.queues.iter();
         let records = records.filter(|it| self.visit.may(Role::Operator, it.queue.as_str()));
-        records.map(|it| (it, it.state == WorkerState::Active)).collect()
+        records
+            .map(|it| (it, it.state == WorkerState::Active))
+            .collect()
     }
 }
 
@@ -77,11 +84,17 @@ pub(super) async fn show(
     Params(Named { name }): Params<Named>,
 ) -> Result<Response, Error> {
     let json = [format!("/v1/workers/{}", encoded(&name))];
-    let query = Query::Worker { worker: name.into() };
+    let query = Query::Worker {
+        worker: name.into(),
+    };
     let worker = api.query(&visit.caller, query).await?.worker()?;
     let mut hints = visit.hints(None);
     hints.retain(|hint| hint.page == worker_page(&worker.name));
-    let page = Page { visit: &visit, worker: &worker, hints };
+    let page = Page {
+        visit: &visit,
+        worker: &worker,
+        hints,
+    };
     Ok(visit.page(&worker.name, "Workers", &json, &page))
 }
 
@@ -101,7 +114,11 @@ pub(super) async fn act(
     let (outcome, command) = match &*action {
         "quarantine" => (
             format!("The worker receives no more jobs of {queue}."),
-            Command::QuarantineWorker { queue, worker, reason: "".into() },
+            Command::QuarantineWorker {
+                queue,
+                worker,
+                reason: "".into(),
+            },
         ),
         "release" => (
             format!("The worker receives jobs of {queue} again."),

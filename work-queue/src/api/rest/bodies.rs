@@ -2,6 +2,7 @@
 
 use super::instant::Instant;
 use super::json::{Base64, shown};
+use crate::api::bulk::Selection;
 use crate::check::within;
 use crate::machine::{
     BatchId, Blob, Command, Completion, Dedupe, Dependency, Failure, Handover, JobId, JobRules,
@@ -285,6 +286,21 @@ bodies! {
         #[serde(default)] page_token: String,
     }
 
+    /// Selects the jobs to cancel, which must match all filters.
+    #[derive(Default)]
+    CancelJobs {
+        /// `ready`, which is the default, `delayed`, `blocked`, `leased` or `dead`.
+        state: Option<State>,
+        /// Only jobs with this label, as `key=value`.
+        #[schema(pattern = "^[^=]+=")] label: Option<String>,
+        /// Only this job and earlier ones. With the `last_job_id` of a dry run, no job is cancelled that was enqueued after it.
+        through: Option<JobId>,
+        /// Only counts the jobs.
+        #[serde(default)] dry_run: bool,
+        /// An opaque string: the `next_page_token` of the previous response.
+        #[serde(default)] page_token: String,
+    }
+
     /// The definition of a schedule.
     #[schema(as = NewSchedule)]
     ScheduleIn {
@@ -461,6 +477,17 @@ impl Redrive {
             queue,
             redrive,
             after: start(self.page_token)?,
+        })
+    }
+}
+
+impl CancelJobs {
+    pub(super) fn into_selection(self) -> Result<Selection, Error> {
+        Ok(Selection {
+            state: self.state.unwrap_or(State::Ready),
+            label: self.label.as_deref().map(label).transpose()?,
+            range: (start(self.page_token)?, self.through),
+            dry_run: self.dry_run,
         })
     }
 }
@@ -645,7 +672,7 @@ where
 }
 
 /// Reads a label in the form `key=value`.
-fn label(text: &str) -> Result<(Arc<str>, Arc<str>), Error> {
+pub(in crate::api) fn label(text: &str) -> Result<(Arc<str>, Arc<str>), Error> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.into(), value.into())),
         _ => bail!(

@@ -104,6 +104,8 @@ shows! {
         /// Human-readable explanation.
         detail: String,
         since: Instant = Instant(waiting.since),
+        /// Among the reasons of a queue: the rule holds back at least this number of jobs. Otherwise 0.
+        jobs: u64,
     }
 
     /// A job before it moved to another queue.
@@ -168,6 +170,16 @@ shows! {
         count: u64 = redriven.0,
         /// An opaque string, which is the `page_token` of the request that continues; null if all jobs were examined.
         next_page_token: Option<String> = redriven.1.map(|next| next.to_string()),
+    }
+
+    /// The outcome of cancelling the jobs that match a filter.
+    pub(super) CancelledJobs of crate::api::bulk::Cancelled: |cancelled| {
+        /// Number of affected jobs.
+        count: u64,
+        /// The last job that has matched.
+        last_job_id: Option<JobId> = cancelled.last,
+        /// An opaque string, which is the `page_token` of the request that continues; null if all jobs were examined.
+        next_page_token: Option<String> = cancelled.next.map(|next| next.to_string()),
     }
 
     /// A job.

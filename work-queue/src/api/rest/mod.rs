@@ -13,6 +13,7 @@ mod pipelines;
 mod routes;
 
 pub use blobs::BlobStore;
+pub(super) use bodies::label;
 pub use json::{
     Attempt, Batch, BatchResult, Event, Job, Pipeline, Queue, Run, RunItem, Schedule, Waiting,
     Worker,

@@ -3,8 +3,8 @@
 use super::bodies::*;
 use super::call::{Received, Shown};
 use super::json::{
-    Batch, BatchResult, Count, Emitted, Enqueued, Job, Kept, Page, Pipeline, Queue, Redriven,
-    Renewed, Run, RunItem, Scaling, Schedule, Worker,
+    Batch, BatchResult, CancelledJobs, Count, Emitted, Enqueued, Job, Kept, Page, Pipeline, Queue,
+    Redriven, Renewed, Run, RunItem, Scaling, Schedule, Worker,
 };
 use super::leases::{Leased, SettledMany, kept};
 use super::pipelines::{Definition, items};
@@ -105,6 +105,10 @@ routes! {
         /// Makes dead jobs ready again, or moves jobs to another queue.
         post "/v1/queues/{queue}/redrive" redrive_queue (queue: Name) {body: Json<Redrive>} -> 200 Redriven: |call|
             call.reply(body.into_command(queue)?, Reply::redriven).await;
+        /// Cancels up to 10,000 jobs that match a filter, one after the other. A job that changes its state meanwhile is cancelled too,
+        /// unless it is completed.
+        post "/v1/queues/{queue}/cancel" cancel_jobs (queue: Name) {body: Json<CancelJobs>} -> 200 CancelledJobs: |call|
+            Ok(CancelledJobs::from(call.api.cancel_jobs(&call.caller, &queue, body.into_selection()?).await?).into());
         /// Returns metrics for an autoscaler. Leased jobs count, so that busy workers are not removed. A queue that does not
         /// exist yet has no jobs.
         get "/v1/queues/{queue}/scaling" queue_scaling (queue: Name) [query: ScalingQuery] -> 200 Scaling: |call| {

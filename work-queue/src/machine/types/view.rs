@@ -66,6 +66,8 @@ pub struct Waiting {
     /// Human-readable explanation.
     pub detail: String,
     pub since: LogTime,
+    /// Among the reasons of a queue: the rule holds back at least this number of jobs. Otherwise 0.
+    pub jobs: u64,
 }
 
 /// A rule that holds work back.

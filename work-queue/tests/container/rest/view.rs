@@ -116,6 +116,7 @@ struct WaitingIn {
     rule: Rule,
     detail: String,
     since: String,
+    jobs: u64,
 }
 
 fn waiting(all: Vec<WaitingIn>) -> Vec<Waiting> {
@@ -123,8 +124,10 @@ fn waiting(all: Vec<WaitingIn>) -> Vec<Waiting> {
                    rule,
                    detail,
                    since,
+                   jobs,
                }| {
         literal!(Waiting {
+            jobs,
             rule,
             detail,
             since: instant(&since)

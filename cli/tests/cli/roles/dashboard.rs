@@ -1,0 +1,473 @@
+//! The dashboard as a browser without a script sees it: its sessions, its roles, its audit log and its hints. `tests/browser` has
+//! the tests with a real browser.
+
+use super::*;
+
+const FORM: (&str, &str) = ("content-type", "application/x-www-form-urlencoded");
+
+/// A user who has signed in.
+struct Browser<'a> {
+    api: &'a Api,
+    cookie: String,
+    csrf: String,
+}
+
+async fn submit(
+    api: &Api,
+    path: &str,
+    headers: &[(&str, &str)],
+    fields: &str,
+) -> http::Response<Incoming> {
+    let (request, headers) = (format!("POST {path}"), [headers, &[FORM]].concat());
+    api.open("", &request, &headers, (fields.into(), false))
+        .await
+}
+
+impl<'a> Browser<'a> {
+    async fn sign_in(api: &'a Api, client: &str) -> Self {
+        let response = submit(api, "/ui/sign-in", &[], &format!("token={}", token(client))).await;
+        let cookie = response.headers()["set-cookie"].to_str().unwrap();
+        let cookie = cookie.split(';').next().unwrap().to_owned();
+        let mut browser = Self {
+            api,
+            cookie,
+            csrf: String::new(),
+        };
+        let page = browser.get("/ui/no-such-page").await.text;
+        let (_, rest) = page.split_once(r#"name="csrf" value=""#).unwrap();
+        browser.csrf = rest.split('"').next().unwrap().to_owned();
+        browser
+    }
+
+    async fn get(&self, path: &str) -> Response {
+        let (request, headers) = (format!("GET {path}"), [("cookie", &*self.cookie)]);
+        self.api
+            .rest_with("", &request, &headers, Value::Null)
+            .await
+    }
+
+    async fn submit(&self, path: &str, fields: &str) -> Response {
+        let fields = format!("csrf={}&{fields}", self.csrf);
+        read(
+            submit(self.api, path, &[("cookie", &self.cookie)], &fields).await,
+            false,
+        )
+        .await
+    }
+}
+
+/// Whether the audit log has a line with all of these texts.
+fn is_audited(api: &Api, texts: &[&str]) -> bool {
+    let has_all = |line: &str| line.contains("audit") && texts.iter().all(|it| line.contains(it));
+    api.log().lines().any(has_all)
+}
+
+/// The page or action in the dashboard, the fields of its form, the request in REST, and the operation in the audit log.
+type Row = (&'static str, &'static str, &'static str, &'static str);
+
+const CLUSTER: &[Row] = &[
+    ("/ui/cluster", "", "GET /v1/cluster", ""),
+    (
+        "/ui/cluster/transfer",
+        "to=1",
+        "POST /v1/cluster/transfer",
+        "transfer_cluster",
+    ),
+];
+
+#[rustfmt::skip]
+const QUEUE: &[Row] = &[
+    ("/ui", "", "GET /v1/queues", ""),
+    ("/ui/queues", "", "GET /v1/queues", ""),
+    ("/ui/queues/a-1", "", "GET /v1/queues/a-1", ""),
+    ("/ui/queues/a-1/jobs?state=leased", "", "GET /v1/queues/a-1/jobs", ""),
+    ("/ui/jobs/{job}", "", "GET /v1/jobs/{job}", ""),
+    ("/ui/workers", "", "GET /v1/workers", ""),
+    ("/ui/worker?name={worker}", "", "GET /v1/workers/{worker}", ""),
+    ("/ui/batches", "", "GET /v1/batches", ""),
+    ("/ui/batches/{batch}", "", "GET /v1/batches/{batch}", ""),
+    ("/ui/pipelines", "", "GET /v1/pipelines", ""),
+    ("/ui/pipelines/a-p", "", "GET /v1/pipelines/a-p", ""),
+    ("/ui/pipelines/a-p/runs/{run}", "", "GET /v1/pipelines/a-p/runs/{run}", ""),
+    ("/ui/queues/a-1/pause", "", "POST /v1/queues/a-1/pause", "pause"),
+    ("/ui/queues/a-1/drain", "", "POST /v1/queues/a-1/drain", "drain"),
+    ("/ui/queues/a-1/resume", "", "POST /v1/queues/a-1/resume", "resume"),
+    ("/ui/queues/a-1/purge", "confirm=a-1", "POST /v1/queues/a-1/purge", "purge"),
+    ("/ui/queues/a-1/redrive", "dry_run=true", "POST /v1/queues/a-1/redrive", "redrive"),
+    ("/ui/queues/a-1/cancel", "dry_run=true", "POST /v1/queues/a-1/cancel", "cancel_jobs"),
+    ("/ui/worker/quarantine", "queue=a-1&name={worker}", "POST /v1/queues/a-1/workers/{worker}/quarantine", "quarantine"),
+    ("/ui/worker/release", "queue=a-1&name={worker}", "POST /v1/queues/a-1/workers/{worker}/release", "release"),
+    ("/ui/jobs/{job}/retry", "", "POST /v1/jobs/{job}/retry", "retry_job"),
+    ("/ui/jobs/{job}/cancel", "", "POST /v1/jobs/{job}/cancel", "cancel_job"),
+    ("/ui/batches/{batch}/cancel", "", "POST /v1/batches/{batch}/cancel", "cancel_batch"),
+    ("/ui/pipelines/a-p/runs/{run}/retry", "", "POST /v1/pipelines/a-p/runs/{run}/retry", "retry_run"),
+    ("/ui/pipelines/a-p/runs/{run}/cancel", "", "POST /v1/pipelines/a-p/runs/{run}/cancel", "cancel_run"),
+];
+
+#[rustfmt::skip]
+const ELECTION: &[Row] = &[
+    ("/ui", "", "GET /v1/elections", ""),
+    ("/ui/elections/a-1", "", "GET /v1/elections/a-1/leaderships", ""),
+    ("/ui/elections/a-1/transfer", "to=other&drain_s=1&fencing_token=1", "POST /v1/elections/a-1/transfer", "transfer"),
+];
+
+const FANOUT: &[Row] = &[
+    ("/ui", "", "GET /v1/fanouts", ""),
+    ("/ui/fanouts/a-1", "", "GET /v1/fanouts/a-1/targets", ""),
+];
+
+/// Tries each row with each role. The dashboard must deny exactly what REST denies, and log each action with its principal.
+async fn compare(api: &Api, rows: &[Row], names: &Value) {
+    let own = Role::ALL.map(|role| format!("a-{}", role.as_str()));
+    let others = ["none", "b-admin", "all-operator"].map(String::from);
+    for client in others[..2].iter().chain(&own).chain(&others[2..]) {
+        let browser = Browser::sign_in(api, client).await;
+        for (path, fields, request, operation) in rows {
+            let (path, request) = (fill(path, names), fill(request, names));
+            let (page, body) = match *operation {
+                "" => (browser.get(&path).await, Value::Null),
+                operation => {
+                    let page = browser.submit(&path, &fill(fields, names)).await;
+                    // The request to REST follows later, so this line comes from the dashboard.
+                    let texts = [&*format!("client:{client}"), operation];
+                    wait_until(&path, || is_audited(api, &texts));
+                    (
+                        page,
+                        if operation == "transfer" {
+                            json!({"to": "other"})
+                        } else {
+                            json!({})
+                        },
+                    )
+                }
+            };
+            let rest = api.rest(client, &request, body).await;
+            assert_eq!(
+                page.is_denied(),
+                rest.is_denied(),
+                "{client}: {path}: {page:?}"
+            );
+            assert_eq!(
+                page.status < 400,
+                rest.status < 400,
+                "{client}: {path}: {page:?} {rest:?}"
+            );
+            if client == "b-admin" && page.status == 200 {
+                assert!(
+                    !page.text.contains("a-1") && !page.text.contains("/a-p"),
+                    "{path}: {page:?}"
+                );
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn each_page_and_action_needs_the_role_of_its_request_in_rest() {
+    let [queue, election, root] =
+        ["work-queue", "leader-election", "scatter-gather"].map(Api::server);
+    let mut names = queue_objects(&queue, "a").await;
+    let stages = json!({"stages": [{"name": "only"}]});
+    queue
+        .rest("all-admin", "PUT /v1/pipelines/a-p", stages)
+        .await
+        .json();
+    let items = json!({"items": [{"payload": 1}]});
+    names["run"] = queue
+        .rest("all-admin", "POST /v1/pipelines/a-p/runs", items)
+        .await
+        .get("/id")
+        .into();
+    leader(&election, "a").await;
+    compare(&queue, &[QUEUE, CLUSTER].concat(), &names).await;
+    compare(&election, &[ELECTION, CLUSTER].concat(), &names).await;
+    compare(&root, FANOUT, &names).await;
+}
+
+#[tokio::test]
+async fn forms_need_a_session_its_csrf_token_and_the_own_origin() {
+    let api = Api::server("work-queue");
+    queue_objects(&api, "a").await;
+    let (own, pause) = (format!("http://{}", api.address), "/ui/queues/a-1/pause");
+    let stranger = api.get("", "/ui/queues/a-1").await;
+    assert!(
+        stranger.status == 401 && stranger.text.contains("Sign in"),
+        "{stranger:?}"
+    );
+    assert_eq!(
+        submit(&api, "/ui/sign-in", &[], "token=wrong")
+            .await
+            .status(),
+        401
+    );
+    wait_until("the denial", || is_audited(&api, &["sign_in", "denied"]));
+    for (next, location) in [
+        ("/ui/queues", "/ui/queues"),
+        ("//evil.example/ui", "/ui"),
+        ("https://evil.example/ui", "/ui"),
+        ("/v1/info", "/ui"),
+    ] {
+        let response = submit(
+            &api,
+            "/ui/sign-in",
+            &[],
+            &format!("token={}&next={next}", token("a-reader")),
+        )
+        .await;
+        let header = |name| response.headers()[name].to_str().unwrap();
+        assert_eq!(
+            (header("location"), header("referrer-policy")),
+            (location, "same-origin")
+        );
+        assert!(header("set-cookie").contains("; HttpOnly; SameSite=Lax"));
+        assert!(header("content-security-policy").starts_with("default-src 'none';"));
+    }
+
+    let [user, other] = [
+        Browser::sign_in(&api, "a-admin").await,
+        Browser::sign_in(&api, "a-admin").await,
+    ];
+    let cookie = ("cookie", &*user.cookie);
+    for (headers, csrf, status) in [
+        (&[][..], &*user.csrf, 401),
+        (&[cookie], "", 403),
+        (&[cookie], &*other.csrf, 403),
+        (
+            &[cookie, ("origin", "http://evil.example")],
+            &user.csrf,
+            403,
+        ),
+        (&[cookie, ("origin", "null")], &user.csrf, 403),
+        (
+            &[cookie, ("origin", &own.replace("http", "https"))],
+            &user.csrf,
+            403,
+        ),
+        (
+            &[
+                cookie,
+                ("sec-fetch-site", "same-site"),
+                ("sec-fetch-dest", "document"),
+            ],
+            &user.csrf,
+            403,
+        ),
+    ] {
+        let response = submit(&api, pause, headers, &format!("csrf={csrf}")).await;
+        assert_eq!(response.status(), status, "{headers:?}");
+    }
+    assert_eq!(user.get(pause).await.status, 405);
+    assert_eq!(
+        api.get("a-admin", "/v1/queues/a-1").await.json()["paused"],
+        false
+    );
+    let accepted = submit(
+        &api,
+        pause,
+        &[cookie, ("origin", &own)],
+        &format!("csrf={}", user.csrf),
+    )
+    .await;
+    assert_eq!(accepted.status(), 303);
+
+    // Another site may link to a page, but not embed it.
+    for (destination, status) in [("document", 200), ("iframe", 403), ("script", 403)] {
+        let headers = [
+            cookie,
+            ("sec-fetch-site", "cross-site"),
+            ("sec-fetch-dest", destination),
+        ];
+        assert_eq!(
+            api.rest_with("", "GET /ui", &headers, Value::Null)
+                .await
+                .status,
+            status
+        );
+    }
+    // A session is no credential for the API.
+    for (path, status) in [
+        ("/v1/queues", 401),
+        ("/uix", 401),
+        ("/ui/../v1/queues", 404),
+    ] {
+        assert_eq!(user.get(path).await.status, status, "{path}");
+    }
+
+    assert_eq!(other.submit("/ui/sign-out", "").await.status, 303);
+    assert_eq!(
+        (other.get("/ui").await.status, user.get("/ui").await.status),
+        (401, 200)
+    );
+    let headers = [cookie, ("accept", "text/event-stream")];
+    let updates = api.open("", "GET /ui", &headers, (Vec::new(), false)).await;
+    let roles = roles_file().replace("admin = ['a-*']", "reader = ['a-*']");
+    std::fs::write(api.path("roles.toml"), roles).unwrap();
+    assert_eq!(read(updates, false).await.status, 200, "the stream ends");
+    assert_eq!(user.get("/ui").await.status, 401);
+}
+
+#[tokio::test]
+async fn a_gate_has_no_dashboard_and_protects_that_path_of_its_leaf() {
+    let gate = Api::start(&[
+        "sidecar",
+        "scatter-gather",
+        "--upstream",
+        "http://127.0.0.1:1",
+    ]);
+    for path in ["/ui", "/ui/style.css", "/ui/sign-in"] {
+        let response = gate.get("", path).await;
+        assert!(
+            response.status == 401 && response.text.starts_with('{'),
+            "{response:?}"
+        );
+    }
+}
+
+/// A preview limits a bulk cancellation, and pages do not grow with the jobs. `make soak` runs this with 100,000 jobs.
+#[tokio::test]
+async fn many_jobs_are_counted_and_not_listed() {
+    let thousands = if cfg!(debug_assertions) { 2 } else { 100 };
+    let api = Api::server("work-queue");
+    let browser = Browser::sign_in(&api, "a-operator").await;
+    let enqueue = async || {
+        let job = |n: u32| json!({"payload": n, "labels": {"odd": (n % 2).to_string()}, "requires": {"gpu": n % 2}});
+        let jobs = json!({"jobs": Vec::from_iter((0..1000).map(job))});
+        api.rest("a-producer", "POST /v1/queues/a-1/jobs", jobs)
+            .await
+            .json();
+    };
+    let rows = async || {
+        let mut rows = Vec::new();
+        for path in [
+            "/ui",
+            "/ui/queues",
+            "/ui/queues/a-1",
+            "/ui/queues/a-1/jobs?label=odd=1",
+        ] {
+            rows.push(browser.get(path).await.text.matches("<tr>").count());
+        }
+        rows
+    };
+    enqueue().await;
+    let few = rows().await;
+    let cancel = async |body| {
+        api.rest("a-operator", "POST /v1/queues/a-1/cancel", body)
+            .await
+            .json()
+    };
+    let preview = cancel(json!({"label": "odd=0", "dry_run": true})).await;
+    for _ in 1..thousands {
+        enqueue().await;
+    }
+    assert_eq!(rows().await, few);
+    let cancelled = cancel(json!({"label": "odd=0", "through": preview["last_job_id"]})).await;
+    assert_eq!(
+        (&preview["count"], &cancelled["count"]),
+        (&json!(500), &json!(500))
+    );
+    let queue = api.get("a-reader", "/v1/queues/a-1").await.json();
+    let groups = queue["waiting"].as_array().unwrap().iter();
+    let groups = Vec::from_iter(
+        groups.map(|it| (it["rule"].as_str().unwrap(), it["jobs"].as_u64().unwrap())),
+    );
+    assert_eq!(
+        groups,
+        [
+            ("resources", thousands * 500),
+            ("no_worker", thousands * 500 - 500)
+        ]
+    );
+}
+
+#[tokio::test]
+async fn a_hint_is_an_event_a_metric_a_line_on_the_dashboard_and_a_finding() {
+    let [election, root, queue] =
+        ["leader-election", "scatter-gather", "work-queue"].map(Api::server);
+    for _ in 0..6 {
+        let (session, _) = leader(&election, "a").await;
+        election
+            .rest(
+                "a-candidate",
+                &format!("DELETE /v1/sessions/{session}"),
+                Value::Null,
+            )
+            .await
+            .json();
+        root.rest("a-producer", "POST /v1/fanouts/a-1/query", json!({}))
+            .await;
+    }
+    // One worker fails every job. Counters have an increase from their second sample on.
+    let work = async |worker: &str, end: &str, body: Value| {
+        let job = json!({"payload": 1, "max_attempts": 1});
+        queue
+            .rest("a-producer", "POST /v1/queues/a-1/jobs", job)
+            .await
+            .json();
+        let leased = queue
+            .rest(
+                "a-worker",
+                "POST /v1/queues/a-1/leases",
+                json!({"worker": worker}),
+            )
+            .await;
+        let request = format!("POST /v1/leases/{}/{end}", leased.get("/leases/0/lease_id"));
+        queue.rest("a-worker", &request, body).await.json();
+    };
+    let end = Instant::now() + 2 * TIMEOUT;
+    while !queue.log().contains("failing_worker") {
+        assert!(Instant::now() < end, "{}", queue.log());
+        work("good", "complete", json!({})).await;
+        work("bad", "fail", json!({"error": "e"})).await;
+        root.rest("a-producer", "POST /v1/fanouts/a-1/query", json!({}))
+            .await;
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    for (api, kind, subject) in [
+        (&root, "failing_shard", "shard 0 of a-1"),
+        (&election, "unstable_leader", "election a-1"),
+        (&queue, "failing_worker", "worker bad@a-worker of a-1"),
+    ] {
+        wait_until(kind, || {
+            api.log()
+                .lines()
+                .any(|it| it.contains("anomaly found") && it.contains(subject))
+        });
+        let (_, metrics) = healthcheck::get(api.ops, "/metrics", TIMEOUT).unwrap();
+        let is_raised = |line: &str| {
+            line.starts_with("quorate_hints{") && line.contains(kind) && line.ends_with(" 1")
+        };
+        assert!(metrics.lines().any(is_raised), "{metrics}");
+        for (client, is_visible) in [("a-reader", true), ("b-admin", false)] {
+            let doctor = api.command(client, &["doctor"]).output().unwrap().stdout;
+            let doctor = String::from_utf8(doctor).unwrap();
+            assert_eq!(
+                doctor.contains(&format!("[{kind}] {subject}: it ")),
+                is_visible,
+                "{doctor}"
+            );
+            assert!(!doctor.contains("[servers]"), "{doctor}");
+            for path in ["/ui", "/v1/hints"] {
+                assert_eq!(
+                    api.get(client, path).await.text.contains(subject),
+                    is_visible,
+                    "{client}: {path}"
+                );
+            }
+        }
+    }
+    let history = queue.get("a-reader", "/v1/history?kind=queue").await.json();
+    let completed = history["items"][0]["values"]["completed"]
+        .as_array()
+        .unwrap();
+    assert!(
+        completed.iter().filter_map(Value::as_u64).sum::<u64>() >= 10,
+        "{history}"
+    );
+    assert!(
+        !queue
+            .get("b-admin", "/v1/history")
+            .await
+            .text
+            .contains("a-1")
+    );
+}
