@@ -31,7 +31,7 @@ build: ## build the crates and the quorate binary, optimized
 images: ## build the container images and their bills of materials; needs docker
 	OUT=$(abspath $(TARGET))/images CARGO="$(CARGO)" deploy/images/build
 
-e2e: ## test real containers on the Docker engine of this host: faults, restarts, full disks, unauthorized peers, Compose files
+e2e: ## test real containers on the Docker engine of this host: faults, restarts, full disks, unauthorized peers, Compose files; and metrics with Prometheus
 	$(BUILD)
 	if docker version > /dev/null 2>&1; then
 	    command -v docker-compose > /dev/null || { echo 'docker-compose is missing: apt-get install docker-compose' >&2; exit 69; }
@@ -43,6 +43,7 @@ e2e: ## test real containers on the Docker engine of this host: faults, restarts
 	    SEARCH=$(BIN)/search deploy/compose/search/image
 	fi
 	$(BIN)/e2e
+	tests/observability/check $(BIN)/quorate $(TARGET)/observability
 
 demo: ## transcode a film with three queue nodes and three workers while some are killed; INPUT=film.mp4 uses your own
 	examples/transcode/need-ffmpeg

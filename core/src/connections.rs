@@ -170,7 +170,8 @@ impl Connections {
         });
         open.push(Arc::clone(&connection));
         self.report(&open);
-        metrics::counter!("quorate_http_connections_total", "listener" => self.name).increment(1);
+        metrics::counter!("quorate_http_connections_accepted_total", "listener" => self.name)
+            .increment(1);
         Some(ConnectionSlot(connection))
     }
 

@@ -29,6 +29,7 @@ pub mod log;
 pub mod machine;
 #[cfg(any(feature = "replica", feature = "server"))]
 mod memory;
+pub mod metrics;
 #[cfg(feature = "next-level")]
 pub mod next_level;
 #[cfg(feature = "replica")]

@@ -205,6 +205,11 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Returns the empty state.
     fn new() -> Self;
 
+    /// Sets whether the events of the next entry count toward the metrics of this replica. Only the leader that has proposed an
+    /// entry counts them, so that the sum over all replicas contains no event twice, not even after a restart. This must not
+    /// affect the replicated state.
+    fn set_counting(&mut self, _: bool) {}
+
     /// Advances the time to `ctx.time` before the operations of the entry are applied. Does a limited amount of work. If work
     /// remains, [`StateMachine::next_deadline`] is not in the future.
     fn advance(&mut self, ctx: &mut ApplyContext<'_, Self::Event>);

@@ -33,5 +33,11 @@ pub mod queue;
 #[path = "gen/quorate.scatter.v1.rs"]
 pub mod scatter;
 
+/// KEDA's external scaler, which the work queue serves: package `externalscaler`.
+#[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic, reason = "generated")]
+#[rustfmt::skip]
+#[path = "gen/externalscaler.rs"]
+pub mod scaler;
+
 /// The descriptors of all packages, for gRPC reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!("gen/descriptors.bin");

@@ -137,6 +137,7 @@ impl<A: StubFactory + 'static> Servers<A> {
                     .compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed);
             if changed.is_ok() {
                 self.leader.store(SERVERS_MAX, Ordering::Relaxed);
+                metrics::counter!("quorate_client_failovers_total").increment(1);
                 tracing::debug!(from = self.name(index), to = self.name(next), %code, "switching to another server");
                 self.search(LEADER_SEARCH_DELAY);
             }

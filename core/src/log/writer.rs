@@ -79,6 +79,11 @@ impl<D: Disk> Log<D> {
         self.disk.is_nearly_full()
     }
 
+    /// Returns the size of the segments in bytes.
+    pub fn bytes(&self) -> u64 {
+        self.older.iter().map(|segment| segment.len).sum::<u64>() + self.file.size()
+    }
+
     /// Collects a write in memory. It is durable after the next [`Log::sync`]. A write whose `must_sync` is false can
     /// wait for the sync of a later write. The caller limits the size of the writes between two syncs.
     ///

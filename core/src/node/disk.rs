@@ -8,7 +8,7 @@ use crate::log::{Disk, Log, LogError, SnapshotReader, SnapshotWriter};
 use crate::machine::StateMachine;
 use crate::replica::{Input, LogWrite, RestoredState, SnapshotJob, SnapshotMeta, SnapshotRestore};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The pause before a write is retried on a full disk.
 const FULL_PAUSE: Duration = Duration::from_millis(200);
@@ -28,7 +28,8 @@ pub(super) fn run_log<M: StateMachine, D: Disk>(
 ) {
     let mut waiting = Vec::new();
     let mut is_nearly_full = false;
-    // An alert notices the first increase only if the counter exists before it.
+    let size = metrics::gauge!("quorate_log_size_bytes");
+    size.set(log.bytes() as f64);
     let full_total = metrics::counter!("quorate_log_full_total");
     // While the disk is nearly full, writes may stop. The thread then wakes up regularly to check the free space.
     while jobs.take(&mut waiting, is_nearly_full.then_some(SPACE_INTERVAL)) {
@@ -37,6 +38,7 @@ pub(super) fn run_log<M: StateMachine, D: Disk>(
                 Ok(ticket) => driver.push(DriverEvent::Input(Input::Persisted { ticket })),
                 Err(error) => return driver.push(DriverEvent::Fatal(error.to_string())),
             }
+            size.set(log.bytes() as f64);
         }
         if log.is_nearly_full() != is_nearly_full {
             is_nearly_full = !is_nearly_full;
@@ -84,6 +86,7 @@ fn write<D: Disk>(
 /// that its write does not complete, steps down, and reports that it is not ready.
 fn sync<D: Disk>(log: &mut Log<D>, jobs: &Mailbox<DiskJob>) -> Result<(), LogError> {
     let mut is_full = false;
+    let begin = Instant::now();
     loop {
         match log.sync() {
             Err(LogError::Full { what }) if !jobs.is_closed() => {
@@ -102,6 +105,7 @@ fn sync<D: Disk>(log: &mut Log<D>, jobs: &Mailbox<DiskJob>) -> Result<(), LogErr
                     tracing::info!("the disk has space again");
                 }
                 metrics::counter!("quorate_log_syncs_total").increment(1);
+                metrics::histogram!("quorate_log_sync_seconds").record(begin.elapsed());
                 return result;
             }
         }
@@ -151,20 +155,37 @@ pub(super) fn without_threads<M: StateMachine, D: Disk>(
     }
 }
 
+/// A snapshot that is being written.
+struct OpenSnapshot<D: Disk> {
+    writer: SnapshotWriter<D>,
+    begin: Instant,
+    bytes: usize,
+}
+
 /// Executes one job for the snapshot that is being written, `current`. Returns only fatal errors.
 fn write_snapshot<M: StateMachine, D: Disk>(
     disk: &D,
-    current: &mut Option<SnapshotWriter<D>>,
+    current: &mut Option<OpenSnapshot<D>>,
     job: SnapshotJob,
     driver: &Mailbox<DriverEvent<M>>,
 ) -> Result<(), LogError> {
     let result = match job {
         SnapshotJob::Begin(meta) => {
-            SnapshotWriter::begin(disk.clone(), meta).map(|writer| *current = Some(writer))
+            let (begin, bytes) = (Instant::now(), 0);
+            let writer = SnapshotWriter::begin(disk.clone(), meta);
+            writer.map(|writer| {
+                *current = Some(OpenSnapshot {
+                    writer,
+                    begin,
+                    bytes,
+                });
+            })
         }
         SnapshotJob::Slice(slice) => {
-            let writer = current.as_mut();
-            let written = writer.map_or(Ok(()), |writer| writer.slice(&slice));
+            let written = current.as_mut().map_or(Ok(()), |open| {
+                open.bytes += slice.len();
+                open.writer.slice(&slice)
+            });
             driver.push(DriverEvent::Input(Input::SnapshotSliceWritten));
             written
         }
@@ -174,7 +195,9 @@ fn write_snapshot<M: StateMachine, D: Disk>(
         }
         SnapshotJob::End => match current.take() {
             None => Ok(()),
-            Some(writer) => writer.finish().map(|meta| {
+            Some(open) => open.writer.finish().map(|meta| {
+                metrics::histogram!("quorate_snapshot_seconds").record(open.begin.elapsed());
+                metrics::gauge!("quorate_snapshot_size_bytes").set(open.bytes as f64);
                 tracing::info!(index = meta.index.0, "snapshot stored");
                 driver.push(DriverEvent::Input(Input::SnapshotStored(meta)));
             }),
@@ -185,6 +208,7 @@ fn write_snapshot<M: StateMachine, D: Disk>(
         if error.is_fatal() {
             return Err(error);
         }
+        metrics::counter!("quorate_snapshot_failures_total").increment(1);
         tracing::error!(%error, "cannot store a snapshot; retrying later");
         driver.push(DriverEvent::Input(Input::SnapshotFailed));
     }

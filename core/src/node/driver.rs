@@ -5,6 +5,7 @@
 //! work of a turn.
 
 use super::disk::DiskJob;
+use super::inspect::Inspection;
 use super::mailbox::Mailbox;
 use super::peers::Peers;
 use super::requests::ReplySender;
@@ -36,6 +37,8 @@ pub(super) enum DriverEvent<M: StateMachine> {
         input: Input<M>,
         permit: OwnedSemaphorePermit,
     },
+    /// A read of the state, for metrics.
+    Inspect(Inspection<M>),
     /// A fatal error.
     Fatal(String),
 }
@@ -187,6 +190,10 @@ impl<M: StateMachine> Driver<M> {
             DriverEvent::Snapshot { input, permit } => {
                 finished_snapshot = Some(permit);
                 input
+            }
+            DriverEvent::Inspect(Inspection(read)) => {
+                read(&self.replica, now);
+                return Ok(());
             }
             DriverEvent::Fatal(reason) => return Err(reason),
         };

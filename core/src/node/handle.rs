@@ -52,6 +52,9 @@ pub(super) struct Shared<M: StateMachine> {
     pub(super) examiner: Examiner,
     pub(super) permits: Semaphore,
     pub(super) last_request: AtomicU64,
+    /// The requests of this node's clients that it has passed to its own replica, and to another one.
+    pub(super) local: AtomicU64,
+    pub(super) forwarded: AtomicU64,
     pub(super) stopping: tokio_util::sync::CancellationToken,
     pub(super) threads: std::sync::Mutex<Vec<std::thread::JoinHandle<()>>>,
     /// The tasks that use the data directory or the peer port. They end after `stopping` is cancelled.
@@ -246,9 +249,11 @@ impl<M: StateMachine> Node<M> {
             };
             let result = match leader {
                 Some(leader) if leader == node => {
+                    self.shared.local.fetch_add(1, Ordering::Relaxed);
                     self.request_local(request.clone(), wait, deadline).await
                 }
                 Some(leader) => {
+                    self.shared.forwarded.fetch_add(1, Ordering::Relaxed);
                     let (peers, request) = (&self.shared.peers, codec::encode(&request));
                     peers.request(leader, request, wait, deadline).await
                 }

@@ -22,6 +22,7 @@ mod driver;
 mod examine;
 mod handle;
 mod host;
+mod inspect;
 mod mailbox;
 mod peers;
 mod requests;

@@ -232,6 +232,8 @@ async fn start_on<M: StateMachine, D: Disk>(
         examiner: Examiner::new(&config),
         permits: Semaphore::new(REQUESTS_MAX),
         last_request: AtomicU64::new(0),
+        local: AtomicU64::new(0),
+        forwarded: AtomicU64::new(0),
         stopping: CancellationToken::new(),
         threads: std::sync::Mutex::default(),
         tasks,

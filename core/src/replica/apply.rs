@@ -71,11 +71,14 @@ impl<M: StateMachine> Replica<M> {
             }
             return Ok(());
         }
+        self.state.machine.set_counting(known.entry.is_some());
         let decoded = match known.entry {
             Some(entry) => entry,
             None => self.decode(entry)?,
         };
         self.check_entry_level(index, decoded.header.level)?;
+        self.entry_bytes.record(entry.data.len() as f64);
+        self.entry_operations.record(decoded.ops.len() as f64);
         let mut events = Vec::new();
         let mut outcomes = std::mem::take(&mut self.outcomes);
         self.state

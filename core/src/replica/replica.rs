@@ -26,6 +26,7 @@ use super::wire;
 use crate::error::{Code, Error};
 use crate::lease::LoopClock;
 use crate::machine::StateMachine;
+use crate::metrics::{Distribution, catalog};
 use crate::standalone::REPLACE_NODE;
 use crate::types::{ClockReading, LogIndex, MonoInstant, NodeId};
 use raft::eraftpb::ConfState;
@@ -92,6 +93,9 @@ pub struct Replica<M: StateMachine> {
     /// The clock for the timers of leases and writes.
     pub(super) clock: LoopClock,
     pub(super) status: Option<Status>,
+    /// The sizes of the applied entries, for metrics.
+    pub(super) entry_bytes: Distribution,
+    pub(super) entry_operations: Distribution,
     pub(super) out: Vec<Output<M>>,
     pub(super) outcomes: Vec<Outcome<M>>,
     /// Committed entries that are applied before raft's next ready state is processed.
@@ -196,6 +200,8 @@ impl<M: StateMachine> Replica<M> {
             transfer: None,
             clock: LoopClock::new(now.mono),
             status: None,
+            entry_bytes: Distribution::new(catalog::ENTRY_BYTES),
+            entry_operations: Distribution::new(catalog::ENTRY_OPERATIONS),
             out: Vec::new(),
             outcomes: Vec::new(),
             unapplied: Vec::new(),

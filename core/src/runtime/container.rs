@@ -6,10 +6,11 @@ use super::guard::Guard;
 use super::info::{self, Common, Condition, Phase};
 use super::ingress::Ingress;
 use super::listen::{self, BindPolicy};
+use super::metrics::{Metrics, raise_fd_limit};
 use super::serve::Server;
 use super::settings::{Pattern, Settings};
 use super::shutdown::Shutdown;
-use super::{health, metrics as recorder, problem};
+use super::{health, problem};
 use crate::connections::MEMORY_SHARE;
 use crate::memory;
 use crate::service::ClusterInfo;
@@ -83,6 +84,8 @@ pub struct StartContext {
     pub bind_policy: BindPolicy,
     /// Cancelled when the graceful shutdown begins. Long polls then return and streams end.
     pub drain: CancellationToken,
+    /// The metrics of the container, to which the service adds its values.
+    pub metrics: Arc<Metrics>,
 }
 
 /// A running service.
@@ -128,8 +131,8 @@ where
     S: FnOnce(StartContext) -> F,
     F: Future<Output = Result<StartedService, Failure>>,
 {
-    recorder::raise_fd_limit();
-    let metrics = recorder::install(&spec);
+    raise_fd_limit();
+    let metrics = Metrics::install(&spec, &settings);
     let (api, api_listener) = listen::open("listen", spec.api, &settings.listen)?;
     let (ops, ops_listener) = listen::open("ops_listen", spec.ops, &settings.ops_listen)?;
     listen::check_api(api, &settings, spec.bind_policy)?;
@@ -175,7 +178,13 @@ where
     };
     tokio::spawn(server.run(api_listener));
     // The ops listener serves probes until the end of the graceful shutdown.
-    super::ops::serve((ops, ops_listener), &settings, common, metrics, &end)?;
+    super::ops::serve(
+        (ops, ops_listener),
+        &settings,
+        common,
+        Arc::clone(&metrics),
+        &end,
+    )?;
     if let Some(tls) = tls {
         let watch = async move { tls.watch().await };
         tokio::spawn(end.clone().run_until_cancelled_owned(watch));
@@ -189,6 +198,7 @@ where
         ops,
         bind_policy: spec.bind_policy,
         drain: drain.clone(),
+        metrics,
     };
     let mut service = tokio::select! {
         started = start(context) => started?,

@@ -3,11 +3,11 @@
 //! On loopback every process of the host may send requests, but web pages may not. A web page reaches 127.0.0.1 with a
 //! foreign host name (DNS rebinding), with an `Origin` header, or, for images and links, with `Sec-Fetch-Site`. All such requests
 //! are rejected. There is no CORS. A listener with a token file or a roles file requires credentials for every request. The
-//! only exception is the gRPC health check.
+//! only exception is the gRPC health check. For KEDA's scaler, a certificate can replace the token.
 
 use super::exit::Failure;
 use super::roles::{RolesFile, token_hash};
-use super::settings::Settings;
+use super::settings::{Pattern, Settings};
 use super::token::Tokens;
 use crate::access::Permissions;
 use crate::error::{Code, Error};
@@ -20,11 +20,16 @@ use std::sync::Arc;
 /// The only path that needs no token, because probes cannot send one. It returns only whether the container is ready.
 const OPEN_PATH: &str = "/grpc.health.v1.Health/Check";
 
+/// The methods of KEDA's external scaler. KEDA cannot send a token, so its certificate is enough for them.
+const SCALER_PREFIX: &str = "/externalscaler.ExternalScaler/";
+
 /// The rules of one listener.
 #[derive(Clone, Debug)]
 pub struct Guard {
     hosts: Option<Hosts>,
     refuse_pages: bool,
+    /// Whether any verified certificate may use the scaler. With a roles file, only those that it lists may.
+    opens_scaler: bool,
     tokens: Option<Arc<Tokens>>,
     roles: Option<Arc<RolesFile>>,
     anonymous: Principal,
@@ -68,6 +73,8 @@ impl Guard {
         Ok(Self {
             hosts: Hosts::of(loopback, settings),
             refuse_pages: loopback || !needs_token,
+            // A gate would forward these paths to its leaf.
+            opens_scaler: settings.pattern == Pattern::WorkQueue && roles.is_none(),
             tokens,
             roles,
             anonymous: Principal::anonymous(),
@@ -81,6 +88,7 @@ impl Guard {
         Self {
             hosts: Hosts::of(loopback, settings).filter(|_| loopback),
             refuse_pages: loopback,
+            opens_scaler: false,
             tokens: None,
             roles: None,
             anonymous: Principal::anonymous(),
@@ -119,7 +127,11 @@ impl Guard {
                  listener; send the request from a program, or enter the address in the browser",
             ));
         }
-        if !self.requires_credentials() || uri.path() == OPEN_PATH {
+        let is_scaler = || {
+            let has_certificate_only = certified.is_some() && !headers.contains_key(AUTHORIZATION);
+            self.opens_scaler && has_certificate_only && uri.path().starts_with(SCALER_PREFIX)
+        };
+        if !self.requires_credentials() || uri.path() == OPEN_PATH || is_scaler() {
             return Ok(Identity {
                 principal: certified.unwrap_or(&self.anonymous).clone(),
                 permissions: None,
@@ -265,7 +277,7 @@ fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::settings::{FlagValues, Pattern};
+    use super::super::settings::FlagValues;
     use super::*;
     use http::HeaderValue;
 
@@ -434,6 +446,28 @@ mod tests {
             ("authorization", good.as_str()),
         ];
         assert_eq!(ask(&guard, "/", &twice), Err(Code::Unauthenticated));
+    }
+
+    #[test]
+    fn a_certificate_replaces_the_token_only_for_the_scaler_of_a_queue() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "s".repeat(40)).unwrap();
+        let variables = [("QUORATE_TOKEN_FILE", file.path().to_str().unwrap())];
+        let (scaler, keda) = (
+            format!("{SCALER_PREFIX}IsActive"),
+            Principal("cert:keda".into()),
+        );
+        let passes = |pattern, path: &str, certified| {
+            let settings = Settings::load_from(pattern, &FlagValues::new(), &variables).unwrap();
+            let guard = Guard::api("0.0.0.0:1".parse().unwrap(), &settings).unwrap();
+            guard
+                .check(&path.parse().unwrap(), &HeaderMap::new(), certified)
+                .is_ok()
+        };
+        assert!(passes(Pattern::WorkQueue, &scaler, Some(&keda)));
+        assert!(!passes(Pattern::WorkQueue, &scaler, None));
+        assert!(!passes(Pattern::WorkQueue, "/v1/queues", Some(&keda)));
+        assert!(!passes(Pattern::ScatterGather, &scaler, Some(&keda)));
     }
 
     #[test]

@@ -4,29 +4,30 @@
 //! accepts requests. Readiness never depends on the application next to a sidecar.
 
 use super::info::{Common, Condition, Phase};
-use super::metrics;
+use super::metrics::Metrics;
+use crate::metrics::Format;
 use axum::Router;
 use axum::extract::State;
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
-use http::StatusCode;
-use http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
-use metrics_exporter_prometheus::PrometheusHandle;
+use http::header::{ACCEPT, CONTENT_SECURITY_POLICY, CONTENT_TYPE, VARY, X_CONTENT_TYPE_OPTIONS};
+use http::{HeaderMap, StatusCode};
 use serde_json::json;
 use std::fmt::Write as _;
+use std::sync::Arc;
 use tokio::sync::watch;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
 /// Returns the routes of the ops listener, which change nothing and show no payloads.
-pub(super) fn router(common: Common, metrics: Option<PrometheusHandle>) -> Router {
+pub(super) fn router(common: Common, metrics: Arc<Metrics>) -> Router {
     Router::new()
         .route("/livez", get(async || probe(true, "live", "")))
         .route("/readyz", get(readyz))
         .route("/startupz", get(startupz))
         .route("/", get(page))
         .with_state(common)
-        .route("/metrics", get(async move || render(metrics.as_ref())))
+        .route("/metrics", get(render).with_state(metrics))
 }
 
 fn probe(is_good: bool, status: &str, reason: &str) -> Response {
@@ -57,13 +58,15 @@ async fn startupz(State(common): State<Common>) -> Response {
     }
 }
 
-fn render(handle: Option<&PrometheusHandle>) -> Response {
-    let Some(handle) = handle else {
+async fn render(State(metrics): State<Arc<Metrics>>, headers: HeaderMap) -> Response {
+    let Some(scrape) = metrics.scrape().await else {
         let reason = "this process has another metrics recorder";
         return probe(false, "unavailable", reason);
     };
-    let kind = "text/plain; version=0.0.4; charset=utf-8";
-    ([(CONTENT_TYPE, kind)], metrics::render(handle)).into_response()
+    let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok());
+    let format = Format::negotiate(accept.unwrap_or_default());
+    let headers = [(CONTENT_TYPE, format.content_type()), (VARY, "accept")];
+    (headers, scrape.render(format)).into_response()
 }
 
 /// Returns the status page, which shows `/v1/info` and `/readyz` in human-readable form.

@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 /// The limit on the size of a response. Those of `/readyz` are much smaller.
-const RESPONSE_BYTES_MAX: u64 = 64 * 1024;
+const RESPONSE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Requests a path, usually `/readyz`, from the ops listener of this container and returns the response body.
 ///

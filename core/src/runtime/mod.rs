@@ -50,6 +50,7 @@ pub mod ops;
 pub mod problem;
 mod program;
 mod protobuf_limit;
+mod recorder;
 pub mod remote;
 #[cfg(feature = "replica")]
 pub mod replica;
@@ -62,6 +63,7 @@ mod socket;
 pub mod telemetry;
 mod token;
 
+pub use self::metrics::Metrics;
 pub use crate::service::ClusterInfo;
 pub use container::{ContainerSpec, StartContext, StartedService, run};
 pub use exit::{Exit, Failure};

@@ -6,13 +6,13 @@ use super::guard::Guard;
 use super::info::{Common, Condition, Phase};
 use super::serve::Server;
 use super::settings::Settings;
-use super::{health, listen, metrics as recorder, problem};
+use super::{Metrics, health, listen, problem};
 use crate::error::{Code, Error};
 use crate::service::ClusterInfo;
 use axum::response::Response;
 use http::HeaderMap;
-use metrics_exporter_prometheus::PrometheusHandle;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -25,17 +25,14 @@ pub(super) fn serve(
     (address, listener): (SocketAddr, TcpListener),
     settings: &Settings,
     common: Common,
-    metrics: Option<PrometheusHandle>,
+    metrics: Arc<Metrics>,
     end: &CancellationToken,
 ) -> Result<(), Failure> {
     let guard = Guard::ops(address, settings);
-    let routes = problem::complete(health::router(common, metrics.clone())).fallback(not_the_api);
+    let routes = problem::complete(health::router(common, metrics)).fallback(not_the_api);
     Server::plain("ops", guard, routes, CONNECTIONS_MAX, end)
         .run_on_thread(listener)
-        .map_err(|error| Failure::unavailable(format!("ops_listen: {error}")))?;
-    let upkeep = recorder::upkeep(metrics);
-    tokio::spawn(end.clone().run_until_cancelled_owned(upkeep));
-    Ok(())
+        .map_err(|error| Failure::unavailable(format!("ops_listen: {error}")))
 }
 
 /// The response to all other requests, which are usually for the API.
@@ -62,7 +59,7 @@ pub fn serve_worker(
     if spec.ops.is_none() && !settings.is_set("ops_listen") {
         return;
     }
-    let metrics = recorder::install(&spec);
+    let metrics = Metrics::install(&spec, settings);
     let (condition, conditions) = watch::channel(Condition {
         phase: Phase::Running,
         ..Condition::default()

@@ -140,13 +140,16 @@ mod tests {
     use super::*;
     use crate::runtime::listen::BindPolicy;
     use crate::runtime::settings::{FlagValues, Pattern};
+    use crate::runtime::{ContainerSpec, Metrics};
     use std::net::SocketAddr;
 
     fn config(variables: &[(&str, &str)]) -> Result<Config, Failure> {
         let flags = FlagValues::new();
         let settings = Settings::load_from(Pattern::WorkQueue, &flags, variables).unwrap();
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
+        let spec = ContainerSpec::new(Pattern::WorkQueue, "serve", "1");
         let context = StartContext {
+            metrics: Metrics::install(&spec, &settings),
             settings: settings.into(),
             api: any,
             ops: any,

@@ -233,7 +233,8 @@ async fn serve_connection(
                     let request = request.map(Body::new);
                     // tonic decodes a request whatever its content type is.
                     let path = request.uri().path();
-                    let is_method = path.starts_with("/quorate.") || path.starts_with("/grpc.");
+                    let packages = ["/quorate.", "/grpc.", "/externalscaler."];
+                    let is_method = packages.iter().any(|package| path.starts_with(package));
                     let request = if grpc || is_method {
                         count_messages(&connection, request)
                     } else {

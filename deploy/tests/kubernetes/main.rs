@@ -82,7 +82,7 @@ fn the_canary_has_its_own_tag_after_the_image_is_renamed() {
 }
 
 #[test]
-fn keda_uses_the_queue_and_the_slots_of_the_workers() {
+fn autoscalers_use_the_queue_and_the_slots_of_the_workers() {
     let workers = include_str!("../../kubernetes/base/workers/deployment.yaml");
     let workers: serde_json::Value = serde_saphyr::from_str(workers).unwrap();
     let args = &workers["spec"]["template"]["spec"]["containers"][0]["args"];
@@ -95,6 +95,14 @@ fn keda_uses_the_queue_and_the_slots_of_the_workers() {
     );
     let keda = include_str!("../../kubernetes/overlays/workers-keda/scaled-object.yaml");
     assert!(keda.contains(&url), "{url}");
+    let (queue, slots) = (after("work"), after("--slots"));
+    let push = include_str!("../../kubernetes/overlays/workers-keda-push/kustomization.yaml");
+    assert!(push.contains(&format!("queue: {queue}, slots: \"{slots}\"")));
+    let depth = include_str!("../../kubernetes/overlays/workers-hpa-depth/kustomization.yaml");
+    assert!(
+        depth.contains(&format!("queue: {queue} "))
+            && depth.contains(&format!("averageValue: \"{slots}\""))
+    );
 }
 
 /// Proves that the checks can fail: each rule is broken once in a valid pod, and the message names it.

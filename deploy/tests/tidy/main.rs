@@ -6,6 +6,7 @@ mod configuration;
 mod docs;
 mod exports;
 mod images;
+mod metrics;
 mod phrases;
 mod pure;
 

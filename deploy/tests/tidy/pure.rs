@@ -39,7 +39,7 @@ fn pure_files() -> Vec<String> {
 }
 
 /// Returns the code before the unit tests of a file.
-fn production(path: &str) -> String {
+pub(super) fn production(path: &str) -> String {
     let text = super::read(path);
     text.split("#[cfg(test)]\nmod tests {")
         .next()

@@ -90,17 +90,6 @@ impl Guard {
     ) -> Self {
         let validity = candidacy.session.terms.holder_validity();
         let margin = margin.unwrap_or((validity / MARGIN_PART).clamp(MARGIN_MIN, MARGIN_MAX));
-        let labels = [("election", lease.election.to_string())];
-        metrics::counter!("quorate_election_elected_total", &labels).increment(1);
-        let leading = metrics::gauge!("quorate_election_leading", &labels);
-        let measured = Arc::clone(&lease);
-        background::spawn(async move {
-            while measured.becomes_valid().await {
-                leading.increment(1);
-                measured.becomes_invalid().await;
-                leading.decrement(1);
-            }
-        });
         Self {
             lease,
             stopped: AtomicBool::new(false),

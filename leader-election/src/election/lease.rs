@@ -11,11 +11,11 @@ use super::LostReason;
 use super::session::Key;
 use crate::lock;
 use crate::machine::{Leadership, Phase};
-use quorate_core::clock;
 use quorate_core::lease::{ClientLease, LeaseParams};
 use quorate_core::types::{FencingToken, LogTime, MonoInstant, Name};
-use std::sync::Mutex;
+use quorate_core::{background, clock};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -125,6 +125,20 @@ impl LeadershipLease {
         self.confirmed.fetch_max(revision, Ordering::AcqRel);
     }
 
+    /// Counts this leadership, and reports whether it is valid until it ends.
+    pub(super) fn measure(self: Arc<Self>) {
+        let election = || self.election.to_string();
+        metrics::counter!("quorate_election_elected_total", "election" => election()).increment(1);
+        let leading = metrics::gauge!("quorate_election_leading", "election" => election());
+        background::spawn(async move {
+            while self.becomes_valid().await {
+                leading.increment(1);
+                self.becomes_invalid().await;
+                leading.decrement(1);
+            }
+        });
+    }
+
     /// Extends the lease. `sent` was read just before the renewal was sent.
     pub(super) fn renewed(&self, sent: MonoInstant) {
         let mut validity = lock(&self.validity);
@@ -134,6 +148,10 @@ impl LeadershipLease {
         let before = MonoInstant(self.until.swap(until.0, Ordering::AcqRel));
         drop(validity);
         let now = clock::boottime();
+        if before != MonoInstant::default() {
+            metrics::histogram!("quorate_election_renewal_margin_seconds")
+                .record(before.saturating_duration_since(now));
+        }
         if before <= now && now < until {
             // The lease has become valid. This wakes the tasks that wait in `becomes_valid`.
             self.status.send_modify(|_| {});

@@ -278,6 +278,7 @@ impl Session {
         if candidacy.task.is_none() || lock(&self.released).contains(&token) {
             lease.stopped();
         }
+        Arc::clone(&lease).measure();
         self.end_lease(candidacy);
         candidacy.lease.send_replace(Some(Arc::clone(&lease)));
         // The new lease is not valid until the next renewal, so that renewal is sent at once.

@@ -169,6 +169,10 @@ impl Election {
             Phase::Draining { to, .. } => (false, Some(to.clone())),
             Phase::Revoking { order, to } => (order.is_some(), to.clone()),
         };
+        step.count(|it| {
+            it.losses[cause as usize] += 1;
+            it.handovers += u64::from(successor.is_some());
+        });
         self.successor = successor;
         let delay_ms = match cause {
             Cause::Expired | Cause::Revoked => self.effective_settings().lock_delay_ms,
@@ -313,6 +317,7 @@ impl Election {
         for member in &mut self.candidates {
             member.candidate.passed_over = false;
         }
+        step.count(|it| it.terms += 1);
         step.record(self, ChangeKind::Elected, None, |_| {});
     }
 

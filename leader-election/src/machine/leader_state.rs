@@ -6,6 +6,7 @@
 //! and no renewal affects it.
 
 use super::planted::{self, Bug};
+use super::statistics::Margin;
 use super::store::ElectionStateMachine;
 use super::types::{
     ChangeKind, Command, Event, Renewal, Renewed, RenewedSession, SessionId, limits,
@@ -14,7 +15,7 @@ use quorate_core::error::Error;
 use quorate_core::lease::{LeaseParams, LeaseTimers};
 use quorate_core::machine::LeaderState;
 use quorate_core::types::{LogTime, MonoInstant, Name};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Limit of sessions and revoked leaderships that one proposal ends.
 const ENDS_MAX: usize = 1_000;
@@ -27,6 +28,8 @@ const CANDIDACIES_DUE_MAX: usize = 10_000;
 #[derive(Debug, Default)]
 pub struct ElectionLeaderState {
     timers: LeaseTimers<u64>,
+    /// The margins of the sessions that have been renewed in this term, for metrics.
+    pub(super) margins: BTreeMap<SessionId, Margin>,
 }
 
 impl ElectionLeaderState {
@@ -101,11 +104,21 @@ impl LeaderState<ElectionStateMachine> for ElectionLeaderState {
         let mut renewed = Renewed::default();
         for session in named(&renewal) {
             let row = machine.sessions.get(&session);
+            let end = self.timers.end_of(session.0).unwrap_or(receipt);
             let Some(row) = row.filter(|_| self.timers.renewal_confirmed(session.0, receipt))
             else {
                 renewed.ended.push(session);
                 continue;
             };
+            // The holder stops trusting its lease before the timer ends.
+            let unused = row.terms.expiry_timeout() - row.terms.holder_validity();
+            let left = end
+                .saturating_duration_since(receipt)
+                .saturating_sub(unused);
+            let margin = self.margins.entry(session);
+            margin
+                .or_insert(Margin::new(left, receipt))
+                .record(left, receipt);
             let is_told = !planted::is_active(Bug::LossUntold);
             renewed.live.push(RenewedSession {
                 session,
@@ -134,7 +147,10 @@ impl LeaderState<ElectionStateMachine> for ElectionLeaderState {
                     self.start_session(*session, *terms, now);
                 }
             }
-            Event::SessionEnded { session } => self.timers.stop(session.0),
+            Event::SessionEnded { session } => {
+                self.timers.stop(session.0);
+                self.margins.remove(session);
+            }
             Event::Change(change) => match (change.what, change.ended) {
                 (ChangeKind::Revoking, _) => self.start_revoked(machine, &change.election, now),
                 (_, Some(token)) => self.timers.stop(token.0),

@@ -21,12 +21,14 @@ pub mod planted;
 mod query;
 mod session;
 mod snapshot;
+mod statistics;
 mod store;
 #[cfg(test)]
 mod tests;
 pub mod types;
 
 pub use leader_state::ElectionLeaderState;
+pub use statistics::{Activity, ElectionStatistics, Occupancy, Statistics};
 pub use store::ElectionStateMachine;
 pub use types::*;
 
@@ -65,7 +67,13 @@ impl StateMachine for ElectionStateMachine {
         Self::default()
     }
 
+    fn set_counting(&mut self, is_counting: bool) {
+        self.tally.is_counting = is_counting;
+    }
+
     fn advance(&mut self, ctx: &mut ApplyContext<'_, Event>) {
+        self.tally
+            .prune(ctx.time, |name| self.elections.contains_key(name));
         self.advance_timers(ctx);
     }
 

@@ -5,6 +5,7 @@
 
 use super::election::{Derived, Election};
 use super::planted::{self, Bug};
+use super::statistics::{Activity, Tally};
 use super::types::{Change, ChangeKind, Event, SessionId, limits};
 use quorate_core::error::{Code, Error};
 use quorate_core::hash;
@@ -95,6 +96,7 @@ pub struct ElectionStateMachine {
     /// The total number of entries in `Session::left`. They count toward the limit on candidacies.
     pub(super) left: usize,
 
+    pub(super) tally: Tally,
     /// The header and the digest of a snapshot that is being written or restored.
     pub(super) snapshot: Option<(Header, u64)>,
 }
@@ -188,6 +190,7 @@ impl ElectionStateMachine {
             history: &mut self.history,
             history_max: self.bounds.history,
             sessions: &mut self.sessions,
+            tally: &mut self.tally,
         };
         let result = change(row, &mut step);
         self.index.update(name, before, row.derived());
@@ -261,11 +264,17 @@ pub(super) struct Step<'a, 'c> {
     history: &'a mut Table<u64, Arc<Change>>,
     history_max: usize,
     sessions: &'a mut Table<SessionId, Session>,
+    tally: &'a mut Tally,
 }
 
 impl Step<'_, '_> {
     pub(super) fn now(&self) -> LogTime {
         self.ctx.time
+    }
+
+    /// Counts an event of the election, for metrics.
+    pub(super) fn count(&mut self, count: impl Fn(&mut Activity)) {
+        self.tally.count(self.name, self.ctx.time, count);
     }
 
     /// Returns the fencing token of a new leadership.

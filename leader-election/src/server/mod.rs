@@ -4,6 +4,7 @@
 //! `replica` runs a voting node in this process. `sidecar` runs next to one application, and forwards its requests to a remote
 //! cluster.
 
+mod metrics;
 mod replica;
 mod sidecar;
 

@@ -1,6 +1,6 @@
 //! The role `serve`: a voting replica with the API.
 
-use super::{name, started};
+use super::{metrics, name, started};
 use crate::api::Api;
 use crate::node::ElectionNode;
 use quorate_core::node::Node;
@@ -39,6 +39,10 @@ async fn start(
 ) -> Result<StartedService, Failure> {
     let candidate = name("candidate_id", starting.settings.candidate_id.as_ref())?;
     let node = Node::start(starting.replica(data_dir)?).await?;
+    let measured = node.clone();
+    starting
+        .metrics
+        .collect_with(move |max| metrics::collect(measured.clone(), max));
     let status = quorate_core::runtime::replica::status(node.status());
     let stop = {
         let node = node.clone();

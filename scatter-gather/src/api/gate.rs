@@ -93,13 +93,6 @@ async fn pass(State(shared): State<Shared>, request: Request) -> Response {
             }
         });
     let load = shared.gate.load();
-    for (name, value) in [
-        ("quorate_gate_limit", load.limit),
-        ("quorate_gate_in_flight", load.in_flight),
-        ("quorate_gate_queued", load.queued),
-    ] {
-        metrics::gauge!(name).set(f64::from(u32::try_from(value).unwrap_or(u32::MAX)));
-    }
     let text = format!(
         "in_flight={};limit={};queued={}",
         load.in_flight, load.limit, load.queued

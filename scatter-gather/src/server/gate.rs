@@ -3,8 +3,9 @@
 use crate::api::gate_router;
 use crate::gate::Gate;
 use crate::pool::LeafUrl;
-use crate::server::upstream;
+use crate::server::{metrics, upstream};
 use quorate_core::runtime::{ClusterInfo, Failure, StartContext, StartedService};
+use std::future::ready;
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -24,6 +25,10 @@ pub async fn gate(starting: StartContext) -> Result<StartedService, Failure> {
     let hosts = upstream::hosts(settings, Some(("upstream", &url)))?;
     let token = settings.servers_token()?;
     let gate = Arc::new(Gate::with_hosts(&hosts, url));
+    let measured = Arc::clone(&gate);
+    starting
+        .metrics
+        .collect_with(move |_| ready(metrics::of_gate(&measured)));
     let (status, seen) = watch::channel(ClusterInfo {
         ready: true,
         ..ClusterInfo::default()

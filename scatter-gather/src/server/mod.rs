@@ -2,6 +2,7 @@
 
 pub mod fanouts_file;
 mod gate;
+mod metrics;
 mod root;
 pub mod upstream;
 mod watch;

@@ -4,9 +4,10 @@ use super::fanouts_file::load;
 use crate::api::Api;
 use crate::api::grpc::SERVICE;
 use crate::root::Root;
-use crate::server::upstream;
 use crate::server::watch::watch;
+use crate::server::{metrics, upstream};
 use quorate_core::runtime::{ClusterInfo, Failure, StartContext, StartedService};
+use std::future::ready;
 use std::sync::Arc;
 
 /// Returns a root that serves the fan-outs in `QUORATE_FANOUTS_FILE` and those that clients define over its API. It reloads the
@@ -19,6 +20,10 @@ pub async fn root(starting: StartContext) -> Result<StartedService, Failure> {
     let token = settings.servers_token()?;
     let hosts = upstream::hosts(settings, None)?;
     let root = Root::with_hosts(hosts, token);
+    let measured = Arc::clone(&root);
+    starting
+        .metrics
+        .collect_with(move |max| ready(metrics::of_root(&measured, max)));
     let (status, seen) = tokio::sync::watch::channel(ClusterInfo {
         ready: true,
         ..ClusterInfo::default()

@@ -178,6 +178,7 @@ impl QueueStateMachine {
                 }
                 self.index.remove(&id);
                 self.history.forget_queue(id);
+                self.tally.forget_queue(id);
                 self.queues.remove(&id);
                 self.sweeps.remove(&Sweep::Queue(id));
                 return taken;

@@ -113,6 +113,8 @@ impl QueueStateMachine {
         let (queue, priority, keys) = (job.queue, job.priority, job.keys().cloned());
         let (keys, is_copy) = (keys.as_deref(), !job.waits());
         let sharing = keys.map_or(Sharing::NONE, |keys| &keys.sharing);
+        let waited_ms = (!is_copy).then(|| now.saturating_ms_since(job.at));
+        self.tally.leased(queue, waited_ms);
         let mut forgotten = None;
         self.change(ctx, id, |job| {
             let run = job.run.get_or_insert_default();

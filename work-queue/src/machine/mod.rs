@@ -46,6 +46,7 @@ mod session;
 mod settle;
 mod snapshot;
 mod speculation;
+mod statistics;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -54,6 +55,7 @@ mod waiting;
 mod worker;
 
 pub use leader_state::QueueLeaderState;
+pub use statistics::{Activity, Backlog, QueueStatistics, Statistics};
 pub use store::QueueStateMachine;
 pub use types::*;
 
@@ -114,6 +116,10 @@ impl StateMachine for QueueStateMachine {
 
     fn new() -> Self {
         Self::default()
+    }
+
+    fn set_counting(&mut self, is_counting: bool) {
+        self.tally.is_counting = is_counting;
     }
 
     fn advance(&mut self, ctx: &mut ApplyContext<'_, Event>) {

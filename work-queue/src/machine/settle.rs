@@ -134,6 +134,7 @@ impl QueueStateMachine {
         if sharing.idempotent && done.is_some() {
             self.record_duration(queue, duration_ms);
         }
+        self.tally.attempt_ended(queue, outcome, duration_ms);
         self.unhold(&grant, queue, &sharing.requires);
         ctx.events.push(Event::Lease(lease));
         if may_unblock {

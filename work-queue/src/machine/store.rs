@@ -18,6 +18,7 @@ use super::limit::{Bucket, BucketKey, Turn};
 use super::planted::{self, Bug};
 use super::rows::{Batch, Job, JobFlags, Queue, QueueId, QueueSweep, Session};
 use super::schedule::ScheduleRow;
+use super::statistics::Tally;
 use super::types::{
     BatchId, DependencyId, Event, JobId, LeaseId, NewJob, SessionId, Settings, State, limits,
 };
@@ -145,6 +146,7 @@ pub struct QueueStateMachine {
     /// The last changes of jobs. Snapshots do not contain them.
     pub(super) history: History,
     pub(super) keys_cache: KeysCache,
+    pub(super) tally: Tally,
     /// The header and the digest of a snapshot that is being written or restored.
     pub(super) snapshot: Option<(Header, u64)>,
 }
@@ -258,6 +260,7 @@ impl QueueStateMachine {
         let batch = job.batch();
         self.history
             .record(&mut self.header.revision, ctx.time, id, &job);
+        self.tally.enqueued(job.queue, job.state);
         assert!(self.link(id, job), "a new job has a new ID: {id}");
         if let Some((batch, _)) = batch {
             let fields = IndexedFields::of(id, self.job(id));
@@ -365,6 +368,7 @@ impl QueueStateMachine {
             self.join_changed(ctx, batch, after.state);
         }
         if is_new_state && after.state.is_final() {
+            self.tally.finished(queue, after.state);
             self.wake_schedule(ctx, id);
             if after.state == State::Dead {
                 self.move_dead_letter(ctx, id);

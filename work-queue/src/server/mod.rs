@@ -3,6 +3,7 @@
 //! All roles share [`compose`] and differ in their service: `replica` runs a voting node in this process, and `sidecar` forwards
 //! requests to a remote cluster.
 
+mod metrics;
 mod replica;
 mod sidecar;
 
@@ -58,7 +59,7 @@ pub fn compose(
         .with_blobs(blobs.map(BlobStore::from));
     Ok(StartedService {
         api: api.router()?,
-        grpc_services: vec![grpc::SERVICE.to_owned()],
+        grpc_services: vec![grpc::SERVICE.to_owned(), grpc::SCALER.to_owned()],
         status,
         stop,
     })

@@ -1,6 +1,6 @@
 //! The `serve` role: a voting replica with its API.
 
-use super::compose;
+use super::{compose, metrics};
 use crate::node::QueueNode;
 use quorate_core::runtime::{Failure, StartContext, StartedService};
 use std::path::PathBuf;
@@ -30,6 +30,10 @@ async fn start(
     data_dir: Option<PathBuf>,
 ) -> Result<StartedService, Failure> {
     let node = QueueNode::start(starting.replica(data_dir)?).await?;
+    let measured = node.clone();
+    starting
+        .metrics
+        .collect_with(move |max| metrics::collect(measured.clone(), max));
     let status = quorate_core::runtime::replica::status(node.status());
     let stop = {
         let node = node.clone();

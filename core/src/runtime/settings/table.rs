@@ -176,6 +176,8 @@ settings! {
     log_format: Option<LogFormat> { "QUORATE_LOG_FORMAT" "FORMAT" Fallback::None, ALL }
     /// log filter in the format of RUST_LOG: info, debug, quorate_core=trace, …
     log: String { "RUST_LOG" "FILTER" Fallback::Text("info"), ALL }
+    /// limit on the queues, elections, fan-outs or leaves that have their own series in /metrics; above it, they are added up
+    metrics_objects_max: u32 { "QUORATE_METRICS_OBJECTS_MAX" "N" Fallback::Text("100"), SERVE }
     /// limit on the duration of a graceful shutdown after SIGTERM
     shutdown_grace_ms: Millis { "QUORATE_SHUTDOWN_GRACE_MS" "MS" Fallback::Text("8000"), SERVE | WORK }
     /// candidate ID of the application (election sidecar)

@@ -4,6 +4,7 @@
 //! These operations advance only while the connection polls for responses, so a client that does not read causes no work.
 
 mod enqueue;
+mod scaler;
 mod unary;
 
 use super::Api;
@@ -15,10 +16,14 @@ use quorate_core::runtime::api::grpc_routes;
 use quorate_core::runtime::budget::{CountedMessage, StreamBudget};
 use quorate_core::runtime::cluster;
 use quorate_proto::queue::queues_server::QueuesServer;
+use quorate_proto::scaler::external_scaler_server::{self, ExternalScalerServer};
 use tonic::{Request, Status, Streaming};
 
 /// Full name of the service, for `grpc.health.v1`.
 pub const SERVICE: &str = "quorate.queue.v1.Queues";
+
+/// Full name of KEDA's external scaler.
+pub const SCALER: &str = external_scaler_server::SERVICE_NAME;
 
 /// Maximum size of a message from a client. It has room for the payloads of one log entry and their encoding overhead.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
@@ -26,13 +31,16 @@ const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// The response stream of a streaming call.
 type Answers<T> = BoxStream<'static, Result<T, Status>>;
 
-/// Returns the service and its reflection.
+/// Returns the services and their reflection.
 pub(super) fn router(api: &Api) -> Result<axum::Router, Error> {
     let service = QueuesServer::new(unary::Queues(api.clone()));
-    grpc_routes(
+    let scaler = ExternalScalerServer::new(scaler::Scaler::new(api.clone()));
+    let scaler = scaler.max_decoding_message_size(scaler::MESSAGE_BYTES_MAX);
+    let routes = grpc_routes(
         service.max_decoding_message_size(MESSAGE_BYTES_MAX),
-        &[cluster::SERVICE],
-    )
+        &[cluster::SERVICE, SCALER],
+    )?;
+    Ok(routes.route_service(&format!("/{SCALER}/{{*rest}}"), scaler))
 }
 
 /// Returns the messages of a client's stream. Each message counts toward the memory budget until its `CountedMessage` is dropped.

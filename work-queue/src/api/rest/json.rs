@@ -401,23 +401,12 @@ shows! {
         oldest_age_ms: u64 = queue.0.oldest_age_ms,
         /// Number of workers that would be busy now: ready and leased jobs divided by slots, rounded up. The ready jobs
         /// of a paused queue do not count, because they are not leased. Neither do those beyond `concurrency.max`.
-        desired_workers: u64 = desired_workers(&queue.0, queue.1),
+        desired_workers: u64 = queue.0.counts.depth(queue.0.paused, &queue.0.settings).div_ceil(queue.1),
     }
 }
 
 fn all<V, T: From<V>>(items: Vec<V>) -> Vec<T> {
     items.into_iter().map(T::from).collect()
-}
-
-fn desired_workers(queue: &QueueView, slots: u64) -> u64 {
-    let ready = if queue.paused { 0 } else { queue.counts.ready };
-    let max = queue.settings.concurrency.max.map_or(u64::MAX, u64::from);
-    let leased = queue.counts.leased;
-    ready
-        .saturating_add(leased)
-        .min(max)
-        .max(leased)
-        .div_ceil(slots)
 }
 
 /// A page of a list.

@@ -273,6 +273,27 @@ impl Counts {
         self.ready + self.delayed + self.blocked
     }
 
+    /// Returns each state with its number of jobs.
+    pub fn by_state(&self) -> [(State, u64); 7] {
+        [
+            (State::Ready, self.ready),
+            (State::Delayed, self.delayed),
+            (State::Blocked, self.blocked),
+            (State::Leased, self.leased),
+            (State::Completed, self.completed),
+            (State::Dead, self.dead),
+            (State::Cancelled, self.cancelled),
+        ]
+    }
+
+    /// Returns the number of jobs of a queue that run or could start now, for autoscalers. Ready jobs do not count while the
+    /// queue is paused, or beyond its concurrency limit.
+    pub fn depth(&self, is_paused: bool, settings: &Settings) -> u64 {
+        let ready = if is_paused { 0 } else { self.ready };
+        let max = settings.concurrency.max.map_or(u64::MAX, u64::from);
+        ready.saturating_add(self.leased).min(max).max(self.leased)
+    }
+
     /// Returns the number of jobs that wait or run.
     pub fn unfinished(&self) -> u64 {
         self.waiting() + self.leased

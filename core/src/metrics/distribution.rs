@@ -1,0 +1,44 @@
+//! A histogram with fixed buckets. Unlike quantiles, buckets can be added up over processes.
+
+/// The limit on the buckets of a histogram, without the one for larger values.
+pub(super) const BUCKETS_MAX: usize = 16;
+
+/// The observations of a histogram. It needs no memory on the heap.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Distribution {
+    pub(super) bounds: &'static [f64],
+    /// The observations up to each bound and above the previous one, followed by those above all bounds.
+    pub(super) counts: [u64; BUCKETS_MAX + 1],
+    pub(super) sum: f64,
+}
+
+impl Distribution {
+    /// Returns an empty histogram with these ascending upper bounds, which come from the [catalog](super::catalog).
+    pub const fn new(bounds: &'static [f64]) -> Self {
+        assert!(bounds.len() <= BUCKETS_MAX);
+        Self {
+            bounds,
+            counts: [0; BUCKETS_MAX + 1],
+            sum: 0.0,
+        }
+    }
+
+    /// Adds an observation.
+    pub fn record(&mut self, value: f64) {
+        self.counts[self.bounds.partition_point(|bound| *bound < value)] += 1;
+        self.sum += value;
+    }
+
+    /// Adds a duration in milliseconds to a histogram of seconds.
+    pub fn record_ms(&mut self, ms: u64) {
+        self.record(ms as f64 / 1000.0);
+    }
+
+    /// Adds the observations of a histogram with the same bounds.
+    pub fn merge(&mut self, other: &Self) {
+        for (count, other) in self.counts.iter_mut().zip(other.counts) {
+            *count += other;
+        }
+        self.sum += other.sum;
+    }
+}

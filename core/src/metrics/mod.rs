@@ -1,0 +1,16 @@
+//! Metrics: their [catalog], and the values of one [`Scrape`].
+//!
+//! A value reaches a scrape in one of two ways. Code that is also part of applications records events with the macros of the
+//! crate `metrics`, so that any recorder receives them. Servers keep plain numbers in their state instead, which costs nearly
+//! nothing for each job, and read them when a scrape arrives.
+#![cfg_attr(not(test), deny(clippy::disallowed_methods))]
+
+pub mod catalog;
+mod distribution;
+mod scrape;
+
+pub use distribution::Distribution;
+pub use scrape::{Format, Sample, Scrape};
+
+/// The value of a label that stands for all queues, elections or leaves together. No name can equal it.
+pub const ALL: &str = "*";

@@ -1,0 +1,336 @@
+# Each test has a job `bad`, for which the alert fires after 30 minutes, and a similar job `good`, for which it does not.
+rule_files: [alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_raft_role{job="bad",role="leader"}', values: 0x60 }
+      - { series: 'quorate_raft_role{job="good",instance="a",role="leader"}', values: 1x9 0x50 }
+      - { series: 'quorate_raft_role{job="good",instance="b",role="leader"}', values: 0x9 1x50 }
+    alert_rule_test:
+      - alertname: QuorateNoLeader
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: bad }
+            exp_annotations:
+              summary: "bad has no Raft leader"
+              description: "The cluster serves no requests. Start a majority of its members, and run `quorate doctor`."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_raft_role{job="bad",role="leader"}', values: 1x60 }
+      - { series: 'quorate_raft_role{job="bad",role="learner"}', values: 1x60 }
+      - { series: 'quorate_raft_voters{job="bad"}', values: 2x60 }
+      - { series: 'quorate_raft_role{job="good",role="leader"}', values: 1x60 }
+      - { series: 'quorate_raft_voters{job="good"}', values: 1x60 }
+    alert_rule_test:
+      - alertname: QuorateMemberMissing
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad }
+            exp_annotations:
+              summary: "A voter of bad is missing"
+              description: "The cluster tolerates fewer failures. Run `quorate cluster status`."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_ready{job="bad"}', values: 0x60 }
+      - { series: 'quorate_ready{job="good"}', values: 1x27 0x30 }
+    alert_rule_test:
+      - alertname: QuorateNotReady
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad }
+            exp_annotations:
+              summary: "A process of bad is not ready"
+              description: "Its `/readyz` has the reason."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_raft_term{job="bad"}', values: 1+1x60 }
+      - { series: 'quorate_raft_term{job="good"}', values: 1x24 2 3 4x30 }
+    alert_rule_test:
+      - alertname: QuorateRaftLeaderChanges
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad }
+            exp_annotations:
+              summary: "The Raft leader of bad changes often"
+              description: "Check the network, the disks and the CPU limits with `quorate doctor`."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_raft_peer_lag_seconds{job="bad",peer="2"}', values: 30x60 }
+      - { series: 'quorate_raft_peer_lag_seconds{job="good",peer="2"}', values: 0.1x60 }
+    alert_rule_test:
+      - alertname: QuorateMemberLags
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad, peer: "2" }
+            exp_annotations:
+              summary: "Node 2 of bad lags behind"
+              description: "Check that it runs, and check its disk and network."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_log_sync_seconds_bucket{job="bad",le="0.25"}', values: 0+90x60 }
+      - { series: 'quorate_log_sync_seconds_bucket{job="bad",le="1.0"}', values: 0+100x60 }
+      - { series: 'quorate_log_sync_seconds_bucket{job="bad",le="+Inf"}', values: 0+100x60 }
+      - { series: 'quorate_log_sync_seconds_bucket{job="good",le="0.25"}', values: 0+100x60 }
+      - { series: 'quorate_log_sync_seconds_bucket{job="good",le="1.0"}', values: 0+100x60 }
+      - { series: 'quorate_log_sync_seconds_bucket{job="good",le="+Inf"}', values: 0+100x60 }
+    alert_rule_test:
+      - alertname: QuorateSlowDisk
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad }
+            exp_annotations:
+              summary: "A disk of bad is slow"
+              description: "Each command waits for a sync. Use a faster disk, or one that nothing else uses."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_log_full_total{job="bad"}', values: 0x27 1x30 }
+      - { series: 'quorate_log_full_total{job="good"}', values: 0 9x60 }
+    alert_rule_test:
+      - alertname: QuorateDiskFull
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: bad }
+            exp_annotations:
+              summary: "A disk of bad is full or nearly full"
+              description: "Free space in the data directory."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_state_bytes{job="bad"}', values: 90x60 }
+      - { series: 'quorate_state_bytes_max{job="bad"}', values: 100x60 }
+      - { series: 'quorate_state_bytes{job="good"}', values: 70x60 }
+      - { series: 'quorate_state_bytes_max{job="good"}', values: 100x60 }
+    alert_rule_test:
+      - alertname: QuorateMemoryNearlyFull
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad }
+            exp_annotations:
+              summary: "bad will soon reject new data"
+              description: "Let the backlog shrink, shorten the retention, or give all replicas more memory."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_election_capacity_used_ratio{job="bad",limit="sessions"}', values: 0.9x60 }
+      - { series: 'quorate_queue_capacity_used_ratio{job="good",limit="queues"}', values: 0.5x60 }
+    alert_rule_test:
+      - alertname: QuorateCapacityNearlyUsed
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad, limit: sessions }
+            exp_annotations:
+              summary: "bad is near its limit on sessions"
+              description: "Delete what is no longer used, or start another cluster."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_snapshot_failures_total{job="bad"}', values: 0+1x60 }
+      - { series: 'quorate_snapshot_failures_total{job="good"}', values: 3x60 }
+    alert_rule_test:
+      - alertname: QuorateSnapshotFails
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad }
+            exp_annotations:
+              summary: "A replica of bad cannot store snapshots"
+              description: "Its log grows until the disk is full. The log of the process has the reason."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_backup_failures_total{job="bad"}', values: 0+1x60 }
+      - { series: 'quorate_backup_failures_total{job="good"}', values: 0x27 1x30 }
+    alert_rule_test:
+      - alertname: QuorateBackupFails
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad }
+            exp_annotations:
+              summary: "The backups of bad fail"
+              description: "The log of the Raft leader has the reason."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_peer_refused_total{job="bad"}', values: 0+9x60 }
+      - { series: 'quorate_peer_refused_total{job="good"}', values: 0x27 1x30 }
+    alert_rule_test:
+      - alertname: QuoratePeerRejected
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad }
+            exp_annotations:
+              summary: "A replica of bad rejects a peer"
+              description: "Its log has the reason, such as a certificate, a new disk or a version."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_certificate_expiry_timestamp_seconds{job="bad"}', values: 500000x60 }
+      - { series: 'quorate_certificate_expiry_timestamp_seconds{job="good"}', values: 700000x60 }
+    alert_rule_test:
+      - alertname: QuorateCertificateExpires
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad }
+            exp_annotations:
+              summary: "A certificate of bad expires within a week"
+              description: "Replace the file, which needs no restart."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_reload_rejected{job="bad"}', values: 1x60 }
+      - { series: 'quorate_reload_rejected{job="good"}', values: 0x60 }
+    alert_rule_test:
+      - alertname: QuorateReloadRejected
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad }
+            exp_annotations:
+              summary: "bad cannot use a changed file"
+              description: "The previous content stays in use. The log has the reason."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_metrics_aggregated{job="bad"}', values: 1x60 }
+      - { series: 'quorate_metrics_aggregated{job="good"}', values: 0x60 }
+    alert_rule_test:
+      - alertname: QuorateMetricsAggregated
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad }
+            exp_annotations:
+              summary: "bad has too many objects for separate metrics"
+              description: "Alerts and autoscalers no longer see single objects. Raise QUORATE_METRICS_OBJECTS_MAX."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_queue_oldest_job_age_seconds{job="bad",queue="q",state="ready"}', values: 0+60x60 }
+      - { series: 'quorate_queue_oldest_job_age_seconds{job="good",queue="paused",state="ready"}', values: 0+60x60 }
+      - { series: 'quorate_queue_oldest_job_age_seconds{job="good",queue="busy",state="ready"}', values: 0+60x60 }
+      - { series: 'quorate_queue_oldest_job_age_seconds{job="good",queue="failover",state="ready"}', values: 0+60x60 }
+      - { series: 'quorate_queue_jobs{job="bad",queue="q",state="leased"}', values: 0x60 }
+      - { series: 'quorate_queue_jobs{job="good",queue="paused",state="leased"}', values: 0x60 }
+      - { series: 'quorate_queue_jobs{job="good",queue="busy",state="leased"}', values: 1x60 }
+      - { series: 'quorate_queue_jobs{job="good",queue="failover",state="leased"}', values: 0x60 }
+      - { series: 'quorate_queue_leases_total{job="bad",queue="q"}', values: 7x60 }
+      - { series: 'quorate_queue_leases_total{job="good",queue="paused"}', values: 7x60 }
+      - { series: 'quorate_queue_leases_total{job="good",queue="busy"}', values: 7x60 }
+      - { series: 'quorate_queue_leases_total{job="good",queue="failover"}', values: 7x60 }
+      - { series: 'quorate_queue_leases_total{job="good",queue="failover",instance="new"}', values: 0+1x60 }
+      - { series: 'quorate_queue_waiting{job="good",queue="paused",reason="paused"}', values: 1x60 }
+      - { series: 'quorate_queue_waiting{job="bad",queue="q",reason="no_worker"}', values: 1x60 }
+    alert_rule_test:
+      - alertname: QuorateQueueStuck
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: bad, queue: q }
+            exp_annotations:
+              summary: "No job of queue q starts"
+              description: "Run `quorate why q`."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_queue_oldest_job_age_seconds{job="bad",queue="q",state="ready"}', values: 1000x60 }
+      - { series: 'quorate_queue_oldest_job_age_seconds{job="good",queue="q",state="delayed"}', values: 1000x60 }
+    alert_rule_test:
+      - alertname: QuorateQueueFallsBehind
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad, queue: q }
+            exp_annotations:
+              summary: "Jobs of queue q wait for more than 15 minutes"
+              description: "Add workers, or run `quorate why q`."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_queue_limit_used_ratio{job="bad",queue="q",limit="max_jobs"}', values: 0.9x60 }
+      - { series: 'quorate_queue_limit_used_ratio{job="good",queue="q",limit="concurrency"}', values: 1x60 }
+    alert_rule_test:
+      - alertname: QuorateQueueNearlyFull
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad, queue: q, limit: max_jobs }
+            exp_annotations:
+              summary: "Queue q is near its max_jobs"
+              description: "It will reject new jobs. Add workers, or raise the limit."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_queue_finished_total{job="bad",queue="q",state="dead"}', values: 0x27 1x30 }
+      - { series: 'quorate_queue_finished_total{job="good",queue="q",state="completed"}', values: 0+9x60 }
+    alert_rule_test:
+      - alertname: QuorateJobsDie
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad, queue: q }
+            exp_annotations:
+              summary: "Jobs of queue q have died"
+              description: "Read their errors, then run `quorate queue redrive q`."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_queue_attempts_total{job="bad",queue="q",outcome="lost"}', values: 0+5x60 }
+      - { series: 'quorate_queue_attempts_total{job="bad",queue="q",outcome="completed"}', values: 0+5x60 }
+      - { series: 'quorate_queue_attempts_total{job="good",queue="q",outcome="failed"}', values: 0+1x60 }
+      - { series: 'quorate_queue_attempts_total{job="good",queue="q",outcome="completed"}', values: 0+9x60 }
+    alert_rule_test:
+      - alertname: QuorateAttemptsFail
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad, queue: q }
+            exp_annotations:
+              summary: "More than a quarter of the attempts in queue q fail"
+              description: "Read the errors of the jobs, and check the workers."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_election_terms_total{job="bad",election="e"}', values: 0+1x60 }
+      - { series: 'quorate_election_terms_total{job="good",election="e"}', values: 1x24 2 3 4x30 }
+      - { series: 'quorate_election_terms_total{job="good",election="*"}', values: 0+9x60 }
+    alert_rule_test:
+      - alertname: QuorateElectionFlaps
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad, election: e }
+            exp_annotations:
+              summary: "The leader of election e changes too often"
+              description: "Look at the causes of the losses, and at the renewal margin."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_election_holders{job="bad",election="e"}', values: 0x60 }
+      - { series: 'quorate_election_holders{job="good",election="e"}', values: 1x29 0 1x30 }
+    alert_rule_test:
+      - alertname: QuorateElectionVacant
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad, election: e }
+            exp_annotations:
+              summary: "Election e has no leader"
+              description: "Start a candidate, or run `quorate election get e`."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_scatter_replica_latency_seconds{job="bad",fanout="f",shard="a",replica="1",statistic="p95"}', values: 0.02x60 }
+      - { series: 'quorate_scatter_replica_latency_seconds{job="bad",fanout="f",shard="b",replica="1",statistic="p95"}', values: 0.02x60 }
+      - { series: 'quorate_scatter_replica_latency_seconds{job="bad",fanout="f",shard="c",replica="1",statistic="p95"}', values: 0.3x60 }
+      - { series: 'quorate_scatter_replica_latency_seconds{job="good",fanout="f",shard="a",replica="1",statistic="p95"}', values: 0.02x60 }
+      - { series: 'quorate_scatter_replica_latency_seconds{job="good",fanout="f",shard="b",replica="1",statistic="p95"}', values: 0.02x60 }
+      - { series: 'quorate_scatter_replica_latency_seconds{job="good",fanout="f",shard="b",replica="2",statistic="p95"}', values: 0.3x60 }
+    alert_rule_test:
+      - alertname: QuorateShardSlow
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad, fanout: f, shard: c }
+            exp_annotations:
+              summary: "Shard c of f is much slower than the others"
+              description: "All its replicas are slow, so hedges do not help. Split the shard, or add replicas."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_scatter_replica_health{job="bad",fanout="f",shard="a",replica="1",health="healthy"}', values: 0x60 }
+      - { series: 'quorate_scatter_replica_health{job="good",fanout="f",shard="a",replica="1",health="healthy"}', values: 0x60 }
+      - { series: 'quorate_scatter_replica_health{job="good",fanout="f",shard="a",replica="2",health="healthy"}', values: 1x60 }
+    alert_rule_test:
+      - alertname: QuorateShardDown
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: bad, fanout: f, shard: a }
+            exp_annotations:
+              summary: "Shard a of f has no healthy replica"
+              description: "Responses fail or lack this shard. Read the logs of its leaves."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_scatter_requests_total{job="bad",fanout="f",verdict="partial"}', values: 0+10x60 }
+      - { series: 'quorate_scatter_requests_total{job="bad",fanout="f",verdict="complete"}', values: 0+90x60 }
+      - { series: 'quorate_scatter_requests_total{job="good",fanout="f",verdict="failed"}', values: 0+1x60 }
+      - { series: 'quorate_scatter_requests_total{job="good",fanout="f",verdict="complete"}', values: 0+99x60 }
+    alert_rule_test:
+      - alertname: QuorateResponsesIncomplete
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad, fanout: f }
+            exp_annotations:
+              summary: "More than 5% of the responses of f are partial or fail"
+              description: "Look at the latency and the health of the replicas."

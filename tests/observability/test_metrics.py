@@ -1,0 +1,151 @@
+"""The metrics of real processes, as promtool and Prometheus see them."""
+
+import re
+import subprocess
+import unittest
+
+from prometheus_client.openmetrics.parser import text_string_to_metric_families
+from support import FILES, QUORATE, ROOT, Container, Processes, call, replicas, send, wait_for
+from world import JOBS, World, expand, panels
+
+LEADS = 'quorate_raft_role{role="leader"}'
+
+
+def promtool(*arguments, text=None):
+    result = subprocess.run(["promtool", *arguments], input=text, text=True, capture_output=True)
+    assert result.returncode == 0, result.stdout + result.stderr
+
+
+class Metrics(unittest.TestCase):
+    def check_formats(self, ops):
+        """Both formats are valid, have only documented metrics, and show no payload."""
+        headers, text = send(ops, "GET", "/metrics")
+        self.assertIn("text/plain", headers["content-type"])
+        promtool("check", "metrics", text=text)
+        reference = (ROOT / "docs/metrics.md").read_text()
+        names = re.findall(r"^# TYPE (\w+)", text, re.MULTILINE)
+        self.assertEqual([name for name in names if f"| `{name}` |" not in reference], [])
+        self.assertNotIn("private", text)
+        headers, text = send(ops, "GET", "/metrics", headers={"accept": "application/openmetrics-text"})
+        self.assertIn("application/openmetrics-text", headers["content-type"])
+        self.assertEqual(len(list(text_string_to_metric_families(text))), len(names))
+
+    def test_each_alert_has_a_test_that_passes(self):
+        promtool("check", "config", FILES / "prometheus.yml")
+        promtool("test", "rules", FILES / "alerts.test.yml")
+        self.assertEqual(
+            re.findall(r"alert: (\w+)", (FILES / "alerts.yml").read_text()),
+            re.findall(r"alertname: (\w+)", (FILES / "alerts.test.yml").read_text()),
+        )
+
+    def test_alerts_and_dashboards_show_the_planted_problems(self):
+        world = self.enterContext(World())
+        world.begin()
+        for ops in sum(world.targets().values(), []):
+            self.check_formats(ops)
+        world.plant_problems()
+        for alert in ['QueueStuck",queue="thumbnails', 'ShardSlow",shard="south', 'ElectionFlaps",election="scheduler']:
+            wait_for(alert, lambda: world.query(f'ALERTS{{alertstate="firing",alertname="Quorate{alert}"}}'))
+        for cause in [
+            'quorate_queue_waiting{queue="thumbnails",reason="no_worker"} == 1',
+            'quorate_election_losses_total{election="scheduler",cause="expired"} > 0',
+            'quorate_election_renewal_margin_min_seconds{election="scheduler"} < 0.4',
+            'quorate_election_renewal_margin_min_seconds{election="planner"} > 1',
+        ]:
+            wait_for(cause, lambda: world.query(cause))
+        for dashboard in JOBS:
+            for target in (target for panel in panels(dashboard) for target in panel["targets"]):
+                expression = expand(dashboard, target["expr"])
+                has_numbers = lambda: [it for it in world.query(expression) if it["value"][1] != "NaN"]
+                labels = wait_for(expression, has_numbers)[0]["metric"]
+                self.assertLessEqual(set(re.findall(r"{{(\w+)}}", target["legendFormat"])), set(labels), expression)
+        groups = call(world.prometheus, "GET", "/api/v1/rules")["data"]["groups"]
+        self.assertEqual([rule for group in groups for rule in group["rules"] if rule["health"] == "err"], [])
+
+    def test_sums_over_replicas_count_each_job_once_and_a_scrape_needs_no_quorum(self):
+        nodes = replicas(self.enterContext(Processes()), "work-queue")
+        total = lambda series: sum(node.metrics().get(series, 0) for node in nodes)
+        leader = lambda: wait_for("a leader", lambda: next((it for it in nodes if it.ready().metrics()[LEADS]), None))
+        ready, enqueued = 'quorate_queue_jobs{queue="q",state="ready"}', 'quorate_queue_enqueued_total{queue="q"}'
+        first = leader()
+        term = first.metrics()["quorate_raft_term"]
+        for node in nodes:
+            call(node.api, "POST", "/v1/queues/q/jobs", {"payload": 1})
+        # A leader that loses its term before it has applied an entry does not count it.
+        if leader().metrics()["quorate_raft_term"] == term:
+            self.assertEqual(total(enqueued), 3)
+            self.assertGreaterEqual(total('quorate_raft_requests_total{path="forwarded"}'), 2)
+        wait_for("only the leader reports jobs", lambda: total(ready) == 3)
+        first.kill()
+        first.start()
+        wait_for("the log is replayed", lambda: enqueued in first.metrics())
+        self.assertEqual(first.metrics()[enqueued], 0)
+        wait_for("the next leader reports jobs", lambda: total(ready) == 3)
+        last = leader()
+        subprocess.run([QUORATE, "cluster", "snapshot", "--servers", f"http://{last.api}", "-o", "json"], cwd=last.processes.dir, check=True, capture_output=True)
+        wait_for("a snapshot", lambda: total("quorate_snapshot_size_bytes") and total("quorate_snapshot_seconds_count"))
+        for node in nodes:
+            if node is not last:
+                node.kill()
+        metrics = wait_for("it steps down", lambda: (it := last.metrics()).get(LEADS) == 0 and it)
+        self.assertTrue(ready not in metrics and enqueued in metrics and metrics["quorate_log_size_bytes"])
+
+    def test_a_queue_reports_its_jobs_and_many_queues_only_their_total(self):
+        server = Container(self.enterContext(Processes()), "dev", "--metrics-objects-max", 2)
+        post = lambda path, body: call(server.api, "POST", f"/v1/{path}", body)
+        call(server.ready().api, "PUT", "/v1/queues/a", {"max_jobs": 10, "concurrency": {"max": 3}})
+        self.assertEqual(server.metrics()['quorate_queue_attempts_total{queue="a",outcome="lost"}'], 0)
+        for _ in range(7):
+            post("queues/a/jobs", {"payload": 1})
+        lease = lambda **more: post("queues/a/leases", {"worker": "w", **more})["leases"][0]["lease_id"]
+        post(f"leases/{lease()}/complete", {})
+        post(f"leases/{lease()}/fail", {"error": "e", "retry": False})
+        lease(lease_ms=500)
+        wait_for("an expiry", lambda: server.metrics()['quorate_queue_attempts_total{queue="a",outcome="lost"}'])
+        expected = {
+            'jobs{queue="a",state="ready"}': 5,
+            'depth{queue="a"}': 3,
+            'limit_used_ratio{queue="a",limit="max_jobs"}': 0.6,
+            'workers{queue="a",state="active"}': 1,
+            'enqueued_total{queue="a"}': 7,
+            'leases_total{queue="a"}': 3,
+            'attempts_total{queue="a",outcome="failed"}': 1,
+            'finished_total{queue="a",state="completed"}': 1,
+            'finished_total{queue="a",state="dead"}': 1,
+            'wait_seconds_count{queue="a"}': 3,
+            'lease_seconds_count{queue="a"}': 3,
+            'run_seconds_count{queue="a"}': 1,
+        }
+        metrics = server.metrics()
+        self.assertEqual({series: metrics[f"quorate_queue_{series}"] for series in expected}, expected)
+        self.assertGreaterEqual(metrics['quorate_queue_oldest_job_age_seconds{queue="a",state="ready"}'], 0.4)
+        for queue in "bc":
+            post(f"queues/{queue}/jobs", {"payload": 1})
+        metrics = server.metrics()
+        self.assertEqual({queue for series in metrics for queue in re.findall(r'queue="(.+?)"', series)}, {"*"})
+        totals = ['quorate_queue_enqueued_total{queue="*"}', 'quorate_queue_depth{queue="*"}', "quorate_metrics_aggregated"]
+        self.assertEqual([metrics[series] for series in totals], [9, 5, 1])
+
+    def test_an_election_reports_its_terms_and_many_elections_only_their_total(self):
+        server = Container(self.enterContext(Processes()), "serve", "leader-election", "--data-dir", "d", "--metrics-objects-max", 2)
+        request = lambda method, path, body=None: call(server.ready().api, method, f"/v1/elections/{path}", body)
+        sessions = [request("PUT", f"e/candidates/{name}", {"ttl_ms": 600_000})["session"] for name in "ab"]
+        request("POST", "e/transfer", {"to": "b"})
+        for name, session in zip("ab", sessions):
+            request("DELETE", f"e/candidates/{name}?session={session}")
+        # The election was removed with its last candidate, but its counters stay.
+        expected = {'terms_total{election="e"}': 2, 'handovers_total{election="e"}': 1, 'losses_total{election="e",cause="left"}': 2}
+        metrics = server.metrics()
+        self.assertEqual({series: metrics[f"quorate_election_{series}"] for series in expected}, expected)
+        for election in "xyz":
+            request("PUT", f"{election}/candidates/a", {"ttl_ms": 600_000})
+        metrics = server.metrics()
+        self.assertEqual({name for series in metrics for name in re.findall(r'election="(.+?)"', series)}, {"*"})
+        self.assertEqual([metrics[f'quorate_election_{name}{{election="*"}}'] for name in ("terms_total", "holders")], [5, 3])
+
+    def test_many_leaves_share_the_series_of_their_fan_out(self):
+        root = Container(self.enterContext(Processes()), "serve", "scatter-gather", "--metrics-objects-max", 2).ready()
+        for count, labels, value in [(2, 'shard="0",replica="http://127.0.0.1:1/s"', 1), (3, 'shard="*",replica="*"', 3)]:
+            shards = [{"id": str(shard), "replicas": ["http://127.0.0.1:1/s"]} for shard in range(count)]
+            call(root.api, "PUT", "/v1/fanouts/f", {"shards": shards, "timeout_ms": 100, "merge": "first"})
+            self.assertEqual(root.metrics()[f'quorate_scatter_replica_health{{fanout="f",{labels},health="healthy"}}'], value)
