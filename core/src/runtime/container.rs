@@ -7,11 +7,12 @@ use super::guard::Guard;
 use super::info::{self, Common, Condition, Phase};
 use super::ingress::Ingress;
 use super::listen::{self, BindPolicy};
+use super::metrics::{Metrics, raise_fd_limit};
 use super::monitor::{self, Monitor};
 use super::serve::Server;
 use super::settings::{Pattern, Settings};
 use super::shutdown::Shutdown;
-use super::{health, metrics as recorder, problem};
+use super::{health, problem};
 use crate::connections::MEMORY_SHARE;
 use crate::memory;
 use crate::service::ClusterInfo;
@@ -85,6 +86,8 @@ pub struct StartContext {
     pub bind_policy: BindPolicy,
     /// Cancelled when the graceful shutdown begins. Long polls then return and streams end.
     pub drain: CancellationToken,
+    /// The metrics of the container, to which the service adds its values.
+    pub metrics: Arc<Metrics>,
 }
 
 /// A running service.
@@ -132,8 +135,8 @@ where
     S: FnOnce(StartContext) -> F,
     F: Future<Output = Result<StartedService, Failure>>,
 {
-    recorder::raise_fd_limit();
-    let metrics = recorder::install(&spec);
+    raise_fd_limit();
+    let metrics = Metrics::install(&spec, &settings);
     let (api, api_listener) = listen::open("listen", spec.api, &settings.listen)?;
     let (ops, ops_listener) = listen::open("ops_listen", spec.ops, &settings.ops_listen)?;
     listen::check_api(api, &settings, spec.bind_policy)?;
@@ -184,7 +187,7 @@ where
         (ops, ops_listener),
         &settings,
         common.clone(),
-        metrics,
+        Arc::clone(&metrics),
         &end,
     )?;
     if let Some(tls) = tls {
@@ -200,6 +203,7 @@ where
         ops,
         bind_policy: spec.bind_policy,
         drain: drain.clone(),
+        metrics,
     };
     let mut service = tokio::select! {
         started = start(context.clone()) => started?,

@@ -52,6 +52,7 @@ mod settle;
 mod snapshot;
 mod speculation;
 mod stage;
+mod statistics;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -60,6 +61,7 @@ mod waiting;
 mod worker;
 
 pub use leader_state::QueueLeaderState;
+pub use statistics::{Activity, Backlog, Flow, QueueStatistics, Statistics};
 pub use store::QueueStateMachine;
 pub use types::*;
 #[cfg(feature = "server")]
@@ -122,6 +124,10 @@ impl StateMachine for QueueStateMachine {
 
     fn new() -> Self {
         Self::default()
+    }
+
+    fn set_counting(&mut self, is_counting: bool) {
+        self.tally.is_counting = is_counting;
     }
 
     fn advance(&mut self, ctx: &mut ApplyContext<'_, Event>) {

@@ -4,6 +4,7 @@
 //! requests to a remote cluster.
 
 mod hints;
+mod metrics;
 mod replica;
 mod sidecar;
 
@@ -60,7 +61,7 @@ pub fn compose(
     Ok(StartedService {
         api: api.router()?,
         dashboard: Some(api.dashboard()),
-        grpc_services: vec![grpc::SERVICE.to_owned()],
+        grpc_services: vec![grpc::SERVICE.to_owned(), grpc::SCALER.to_owned()],
         status,
         stop,
     })

@@ -1,7 +1,7 @@
 //! The `serve` role: a voting replica with its API.
 
-use super::compose;
 use super::hints::{self, Observed};
+use super::{compose, metrics};
 use crate::machine::{Query, limits};
 use crate::node::QueueNode;
 use crate::service::{QueueService, RequestContext};
@@ -35,6 +35,10 @@ async fn start(
     data_dir: Option<PathBuf>,
 ) -> Result<StartedService, Failure> {
     let node = QueueNode::start(starting.replica(data_dir)?).await?;
+    let measured = node.clone();
+    starting
+        .metrics
+        .collect_with(move |max| metrics::collect(measured.clone(), max));
     let status = quorate_core::runtime::replica::status(node.status());
     let stop = {
         let node = node.clone();
