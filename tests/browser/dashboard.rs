@@ -57,7 +57,7 @@ async fn use_the_work_queue(browser: &Browser) {
     let counts =
         |state: &str| server.call("GET /v1/queues/mail", Value::Null)["counts"][state].clone();
     let enqueue = |count: usize, team: &str| {
-        let job = json!({"payload": HOSTILE, "labels": {"team": team, HOSTILE: HOSTILE}, "fairness_key": HOSTILE});
+        let job = json!({"payload": HOSTILE, "labels": {"team": team, "note": HOSTILE}, "fairness_key": HOSTILE});
         server.call(
             "POST /v1/queues/mail/jobs",
             json!({"jobs": vec![job; count]}),

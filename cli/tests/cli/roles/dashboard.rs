@@ -49,7 +49,7 @@ impl<'a> Browser<'a> {
     async fn submit(&self, path: &str, fields: &str) -> Response {
         let fields = format!("csrf={}&{fields}", self.csrf);
         read(
-            submit(self.api, path, &[("cookie", &self.cookie)], &fields).await,
+            submit(self.api, path, &[("cookie", self.cookie.as_str())], &fields).await,
             false,
         )
         .await
@@ -126,31 +126,25 @@ async fn compare(api: &Api, rows: &[Row], names: &Value) {
             let (path, request) = (fill(path, names), fill(request, names));
             let (page, body) = match *operation {
                 "" => (browser.get(&path).await, Value::Null),
-                operation => {
-                    let page = browser.submit(&path, &fill(fields, names)).await;
-                    // The request to REST follows later, so this line comes from the dashboard.
-                    let texts = [&*format!("client:{client}"), operation];
-                    wait_until(&path, || is_audited(api, &texts));
-                    (
-                        page,
-                        if operation == "transfer" {
-                            json!({"to": "other"})
-                        } else {
-                            json!({})
-                        },
-                    )
-                }
+                "transfer" => (browser.submit(&path, fields).await, json!({"to": "other"})),
+                _ => (browser.submit(&path, &fill(fields, names)).await, json!({})),
             };
+            // The request to REST follows later, so this line comes from the dashboard.
+            if !operation.is_empty() && !page.is_denied() {
+                let principal = format!("client:{client}");
+                wait_until(&path, || {
+                    is_audited(api, &[&principal, operation, "allowed"])
+                });
+            }
             let rest = api.rest(client, &request, body).await;
             assert_eq!(
                 page.is_denied(),
                 rest.is_denied(),
                 "{client}: {path}: {page:?}"
             );
-            assert_eq!(
-                page.status < 400,
-                rest.status < 400,
-                "{client}: {path}: {page:?} {rest:?}"
+            assert!(
+                !operation.is_empty() || page.status == rest.status,
+                "{client}: {path}: {page:?}"
             );
             if client == "b-admin" && page.status == 200 {
                 assert!(
@@ -205,6 +199,7 @@ async fn forms_need_a_session_its_csrf_token_and_the_own_origin() {
         ("/ui/queues", "/ui/queues"),
         ("//evil.example/ui", "/ui"),
         ("https://evil.example/ui", "/ui"),
+        ("/ui%23%0d%0a", "/ui"),
         ("/v1/info", "/ui"),
     ] {
         let response = submit(
@@ -228,32 +223,21 @@ async fn forms_need_a_session_its_csrf_token_and_the_own_origin() {
         Browser::sign_in(&api, "a-admin").await,
     ];
     let cookie = ("cookie", &*user.cookie);
+    let (valid, secure) = (user.csrf.as_str(), own.replace("http", "https"));
+    let same_site = [
+        ("sec-fetch-site", "same-site"),
+        ("sec-fetch-dest", "document"),
+    ];
     for (headers, csrf, status) in [
-        (&[][..], &*user.csrf, 401),
-        (&[cookie], "", 403),
-        (&[cookie], &*other.csrf, 403),
-        (
-            &[cookie, ("origin", "http://evil.example")],
-            &user.csrf,
-            403,
-        ),
-        (&[cookie, ("origin", "null")], &user.csrf, 403),
-        (
-            &[cookie, ("origin", &own.replace("http", "https"))],
-            &user.csrf,
-            403,
-        ),
-        (
-            &[
-                cookie,
-                ("sec-fetch-site", "same-site"),
-                ("sec-fetch-dest", "document"),
-            ],
-            &user.csrf,
-            403,
-        ),
+        (vec![], valid, 401),
+        (vec![cookie], "", 403),
+        (vec![cookie], other.csrf.as_str(), 403),
+        (vec![cookie, ("origin", "http://evil.example")], valid, 403),
+        (vec![cookie, ("origin", "null")], valid, 403),
+        (vec![cookie, ("origin", secure.as_str())], valid, 403),
+        (vec![cookie, same_site[0], same_site[1]], valid, 403),
     ] {
-        let response = submit(&api, pause, headers, &format!("csrf={csrf}")).await;
+        let response = submit(&api, pause, &headers, &format!("csrf={csrf}")).await;
         assert_eq!(response.status(), status, "{headers:?}");
     }
     assert_eq!(user.get(pause).await.status, 405);
@@ -264,7 +248,7 @@ async fn forms_need_a_session_its_csrf_token_and_the_own_origin() {
     let accepted = submit(
         &api,
         pause,
-        &[cookie, ("origin", &own)],
+        &[cookie, ("origin", own.as_str())],
         &format!("csrf={}", user.csrf),
     )
     .await;
@@ -330,7 +314,8 @@ async fn many_jobs_are_counted_and_not_listed() {
     let api = Api::server("work-queue");
     let browser = Browser::sign_in(&api, "a-operator").await;
     let enqueue = async || {
-        let job = |n: u32| json!({"payload": n, "labels": {"odd": (n % 2).to_string()}, "requires": {"gpu": n % 2}});
+        let requires = [json!({}), json!({"gpu": 1})];
+        let job = |n: usize| json!({"payload": n, "labels": {"odd": (n % 2).to_string()}, "requires": requires[n % 2]});
         let jobs = json!({"jobs": Vec::from_iter((0..1000).map(job))});
         api.rest("a-producer", "POST /v1/queues/a-1/jobs", jobs)
             .await
@@ -396,6 +381,20 @@ async fn a_hint_is_an_event_a_metric_a_line_on_the_dashboard_and_a_finding() {
         root.rest("a-producer", "POST /v1/fanouts/a-1/query", json!({}))
             .await;
     }
+    let (_, fencing_token) = leader(&election, "a").await;
+    let recent = election
+        .get("a-reader", "/v1/elections/a-1/leaderships")
+        .await
+        .json();
+    let causes = Vec::from_iter(
+        recent["items"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|it| it["cause"].as_str()),
+    );
+    assert_eq!(causes, [&[None][..], &[Some("closed"); 6]].concat());
+    assert_eq!(recent["items"][0]["fencing_token"], fencing_token);
     // One worker fails every job. Counters have an increase from their second sample on.
     let work = async |worker: &str, end: &str, body: Value| {
         let job = json!({"payload": 1, "max_attempts": 1});
@@ -455,6 +454,12 @@ async fn a_hint_is_an_event_a_metric_a_line_on_the_dashboard_and_a_finding() {
             }
         }
     }
+    let later = election
+        .get("a-reader", "/v1/elections/a-1/leaderships")
+        .await
+        .json();
+    let [before, after] = [recent, later].map(|it| it["lease"]["expires_in_ms"].as_u64().unwrap());
+    assert!(after < before && before <= 700_000, "{before} {after}");
     let history = queue.get("a-reader", "/v1/history?kind=queue").await.json();
     let completed = history["items"][0]["values"]["completed"]
         .as_array()

@@ -333,9 +333,9 @@ impl Site {
         let open = async { Ok(self.sessions.open(identity, token)) };
         let cookie = caller.audited("sign_in", Role::Reader, "", open).await;
         // The form must not redirect to another site.
-        let next = fields.next.parse::<Uri>().ok();
-        let is_own = next.is_some_and(|it| it.authority().is_none() && is_page(it.path()));
-        let next = if is_own { &fields.next } else { "/ui" };
+        let next = fields.next.parse::<Uri>().unwrap_or_default();
+        let next = next.path_and_query().filter(|it| is_page(it.path()));
+        let next = next.map_or("/ui", |it| it.as_str());
         let cookie = cookie.unwrap_or_default();
         self.set_cookie(parts, &cookie, self.sessions.lifetime, next)
     }
