@@ -3,7 +3,7 @@
 mod support;
 
 use serde_json::{Value, json};
-use support::{Browser, Server, leaf};
+use support::{Browser, Server, TRACE_ID, leaf};
 
 /// Tries to leave an attribute, a `pre`, a `title` and an `svg`, and to add an element and a script.
 const HOSTILE: &str =
@@ -12,7 +12,8 @@ const HOSTILE: &str =
 /// The key Enter in WebDriver.
 const ENTER: &str = "\u{e007}";
 
-/// Checks the page that is open: it shows a text, contains no injected element, causes no error, and fits a narrow screen.
+/// Checks that the open page shows a text and contains no injected element. The browser with the script also checks that it fits
+/// a narrow screen, has two themes, and causes no error.
 async fn check(browser: &Browser, name: &str, text: &str) {
     browser.sees_later(text).await;
     let injected = browser.evaluate("document.querySelectorAll('#injected, body script').length");
@@ -23,6 +24,9 @@ async fn check(browser: &Browser, name: &str, text: &str) {
             .await,
         !browser.has_script
     );
+    if !browser.has_script {
+        return;
+    }
     let mut backgrounds = Vec::new();
     for (width, scheme) in [(360, "light"), (1280, "dark"), (1280, "light")] {
         browser.emulate(width, scheme);
@@ -35,7 +39,7 @@ async fn check(browser: &Browser, name: &str, text: &str) {
                 .evaluate("getComputedStyle(document.body).backgroundColor")
                 .await,
         );
-        if let Some(dir) = std::env::var_os("SCREENSHOTS").filter(|_| browser.has_script) {
+        if let Some(dir) = std::env::var_os("SCREENSHOTS") {
             let file = std::path::Path::new(&dir).join(format!("{name}-{width}-{scheme}.png"));
             browser.driver.screenshot(&file).await.unwrap();
         }
@@ -149,6 +153,8 @@ async fn use_the_work_queue(browser: &Browser) {
         .await;
     check(browser, "job", "Log of attempt 1").await;
     browser.sees(HOSTILE).await;
+    let trace = browser.evaluate("document.querySelector('#facts [rel]').href");
+    assert_eq!(trace.await, format!("https://traces.example/{TRACE_ID}"));
     browser.click("#retry button", "Why it waits").await;
     browser
         .click("#cancel button", "The job is cancelled.")

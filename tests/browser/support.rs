@@ -14,7 +14,10 @@ use thirtyfour::session::http::{Body, HttpClient};
 /// The limit on each wait. It is long, because the host may be busy.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-pub fn free_address() -> String {
+/// The trace to which all requests belong.
+pub const TRACE_ID: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
+
+fn free_address() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.local_addr().unwrap().to_string()
 }
@@ -39,7 +42,7 @@ fn send(address: &str, request: &str, body: &str) -> Option<(u16, Vec<u8>)> {
     let mut stream = TcpStream::connect(address).ok()?;
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let head = format!(
-        "Host: {address}\r\nContent-Type: application/json\r\nContent-Length: {}",
+        "Host: {address}\r\ntraceparent: 00-{TRACE_ID}-00f067aa0ba902b7-01\r\nContent-Type: application/json\r\nContent-Length: {}",
         body.len()
     );
     stream

@@ -37,7 +37,7 @@ pub struct ActivityView {
 pub struct IncompleteRequest {
     /// The time since it has ended.
     pub age_ms: u64,
-    /// Its duration.
+    /// The duration of the request.
     pub elapsed_us: u64,
     /// The number of shards that it has asked.
     pub planned: u64,

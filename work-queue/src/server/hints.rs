@@ -136,9 +136,9 @@ fn stuck(queue: &QueueView, now: LogTime) -> Option<Hint> {
     Some(Hint {
         kind: "stuck_queue",
         problem: format!(
-            "has {} that no worker takes, for {} now",
-            reason.jobs.of("ready job"),
-            waited_ms.duration()
+            "has been stuck for {}, with {}",
+            waited_ms.duration(),
+            reason.jobs.of("ready job")
         ),
         detail: sentence(cause),
         remedy: match reason.rule {
@@ -431,9 +431,7 @@ mod tests {
         assert!(hints[5].is_empty());
         assert_eq!(
             hints[6],
-            [
-                "queue q has 7 ready jobs that no worker takes, for 1 min now. No worker provides gpu=1."
-            ]
+            ["queue q has been stuck for 1 min, with 7 ready jobs. No worker provides gpu=1."]
         );
         never_finds(wait(Rule::NoWorker, "", true));
         never_finds(wait(Rule::Rate, "", false));

@@ -35,8 +35,14 @@ fn first_minute(values: &[Option<f64>]) -> usize {
     first.unwrap_or(MINUTES).min(MINUTES - MINUTES_MIN)
 }
 
+/// Returns the share of the present minute that has passed.
+fn passed() -> f64 {
+    (clock::wall_ms() % MINUTE_MS) as f64 / MINUTE_MS as f64
+}
+
 /// Returns the path through the tops of the minutes, which breaks at gaps. With `is_filled`, each part is closed along zero.
-fn outline(values: &[Option<f64>], is_filled: bool) -> String {
+/// The last minute is as wide as its share `passed`, so that a steady trend stays straight.
+fn outline(values: &[Option<f64>], is_filled: bool, passed: f64) -> String {
     let mut path = String::new();
     for (at, value) in values.iter().enumerate() {
         let Some(value) = value else { continue };
@@ -46,7 +52,8 @@ fn outline(values: &[Option<f64>], is_filled: bool) -> String {
                 false => format!("M{at} {value:.2}"),
             };
         }
-        path += &format!("L{} {value:.2}", at + 1);
+        let width = if at + 1 == values.len() { passed } else { 1.0 };
+        path += &format!("L{:.2} {value:.2}", at as f64 + width);
         if is_filled && values.get(at + 1).is_none_or(Option::is_none) {
             path += "V0Z";
         }
@@ -78,11 +85,13 @@ pub fn chart(title: &'static str, unit: &'static str, plots: &[Plot]) -> Html {
         };
         let tops = Vec::from_iter(values.iter().zip(&mut stack).map(top));
         highest = tops.iter().flatten().fold(highest, |a, b| a.max(*b));
-        let column =
-            |(at, top): (usize, &Option<f64>)| Some(format!("M{at}.15 0V{:.2}h.7V0z", (*top)?));
+        let column = |(at, top): (usize, &Option<f64>)| {
+            let width = 0.8 * if at + 1 == MINUTES { passed() } else { 1.0 };
+            Some(format!("M{at}.1 0V{:.2}h{width:.2}V0z", (*top)?))
+        };
         let path = match shape {
             Shape::Bars => tops.iter().enumerate().filter_map(column).collect(),
-            _ => outline(&tops, *shape == Shape::Area),
+            _ => outline(&tops, *shape == Shape::Area, passed()),
         };
         // The lower parts of a stack are painted last.
         let path = format!(r#"<path class="{class}" d="{path}"/>"#);
@@ -103,7 +112,7 @@ pub fn chart(title: &'static str, unit: &'static str, plots: &[Plot]) -> Html {
     }
     let head = format!(r#"<div class="head"><h2>{title}</h2><p class="key">{legend}</p></div>"#);
     if plots.iter().all(|plot| plot.3.iter().all(Option::is_none)) {
-        return Html(head + r#"<p class="blank">This process has no samples yet.</p>"#);
+        return Html(head + r#"<p class="blank">There are no samples yet.</p>"#);
     }
     let magnitude = 10_f64.powf(highest.max(2.0).log10().floor());
     let tops = [2.0, 3.0, 4.0, 6.0, 8.0, 10.0].map(|factor| factor * magnitude);
@@ -139,7 +148,10 @@ fn short(value: f64) -> String {
 /// Returns a small chart of the last hour for a row of a table.
 pub fn spark(values: &[Option<f64>]) -> Html {
     let top = values.iter().flatten().fold(1.0_f64, |a, b| a.max(*b));
-    let (area, line) = (outline(values, true), outline(values, false));
+    let (area, line) = (
+        outline(values, true, passed()),
+        outline(values, false, passed()),
+    );
     let paths = format!(r#"<path d="{area}"/><path d="{line}"/>"#);
     let attributes = r#"class="spark" aria-hidden="true""#;
     Html(canvas(attributes, first_minute(values), top, &paths))
@@ -230,8 +242,8 @@ mod tests {
     fn a_minute_without_a_sample_is_a_gap_and_not_a_zero() {
         let values = [Some(1.0), None, Some(2.0), Some(3.0)];
         assert_eq!(
-            outline(&values, false),
-            "M0 1.00L1 1.00M2 2.00L3 2.00L4 3.00"
+            outline(&values, false, 0.5),
+            "M0 1.00L1.00 1.00M2 2.00L3.00 2.00L3.50 3.00"
         );
     }
 }

@@ -59,7 +59,7 @@ struct Column {
 /// The numbers of one queue, worker, fan-out or node. Minutes are indexed from the oldest to the present one.
 #[derive(Clone, Debug)]
 pub struct Series {
-    /// Its identity.
+    /// The identity of the series.
     pub key: SeriesKey,
     sampled_at: Option<LogTime>,
     /// The time that the samples of each minute cover. Zero if there is none.

@@ -43,7 +43,7 @@ pub struct Hint {
     pub name: String,
     /// The thing that behaves strangely, such as `queue emails`.
     pub subject: String,
-    /// A predicate that continues the subject, such as `has started no job for 2 min`.
+    /// A predicate that continues the subject, such as `is far slower than the other shards`.
     pub problem: String,
     /// The evidence in a sentence.
     pub detail: String,

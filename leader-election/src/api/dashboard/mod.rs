@@ -24,7 +24,7 @@ use quorate_core::types::{FencingToken, LogTime, Name};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// The limit on the leaderships in the table of a page. The timeline shows the same ones.
+/// The limit on the leaderships in the timeline of a page.
 const TENURES_MAX: usize = 20;
 
 impl Api {

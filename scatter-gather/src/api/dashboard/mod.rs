@@ -208,7 +208,8 @@ fn health(replica: &TargetView, is_slow: &bool) -> (&'static str, &'static str) 
 
 /// Returns a part of a definition as it is written.
 fn written(part: &impl serde::Serialize) -> String {
-    serde_json::to_string(part).unwrap_or_default()
+    let text = serde_json::to_string(part).unwrap_or_default();
+    text.trim_matches('"').to_owned()
 }
 
 async fn show(
