@@ -293,12 +293,12 @@ tests:
               description: "Start a candidate, or run `quorate election get e`."
   - interval: 1m
     input_series:
-      - { series: 'quorate_scatter_replica_latency_seconds{job="bad",fanout="f",shard="a",replica="1",statistic="p95"}', values: 0.02x60 }
-      - { series: 'quorate_scatter_replica_latency_seconds{job="bad",fanout="f",shard="b",replica="1",statistic="p95"}', values: 0.02x60 }
-      - { series: 'quorate_scatter_replica_latency_seconds{job="bad",fanout="f",shard="c",replica="1",statistic="p95"}', values: 0.3x60 }
-      - { series: 'quorate_scatter_replica_latency_seconds{job="good",fanout="f",shard="a",replica="1",statistic="p95"}', values: 0.02x60 }
-      - { series: 'quorate_scatter_replica_latency_seconds{job="good",fanout="f",shard="b",replica="1",statistic="p95"}', values: 0.02x60 }
-      - { series: 'quorate_scatter_replica_latency_seconds{job="good",fanout="f",shard="b",replica="2",statistic="p95"}', values: 0.3x60 }
+      - { series: 'quorate_scatter_replica_latency_seconds{job="bad",fanout="f",shard="a",replica="1",statistic="average"}', values: 0.02x60 }
+      - { series: 'quorate_scatter_replica_latency_seconds{job="bad",fanout="f",shard="b",replica="1",statistic="average"}', values: 0.02x60 }
+      - { series: 'quorate_scatter_replica_latency_seconds{job="bad",fanout="f",shard="c",replica="1",statistic="average"}', values: 0.3x60 }
+      - { series: 'quorate_scatter_replica_latency_seconds{job="good",fanout="f",shard="a",replica="1",statistic="average"}', values: 0.02x60 }
+      - { series: 'quorate_scatter_replica_latency_seconds{job="good",fanout="f",shard="b",replica="1",statistic="average"}', values: 0.02x60 }
+      - { series: 'quorate_scatter_replica_latency_seconds{job="good",fanout="f",shard="b",replica="2",statistic="average"}', values: 0.3x60 }
     alert_rule_test:
       - alertname: QuorateShardSlow
         eval_time: 30m

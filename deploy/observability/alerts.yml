@@ -170,9 +170,9 @@ groups:
     rules:
       - alert: QuorateShardSlow
         expr: |
-          min by (job, fanout, shard) (quorate_scatter_replica_latency_seconds{statistic="p95"}) > 0.05
+          min by (job, fanout, shard) (avg_over_time(quorate_scatter_replica_latency_seconds{statistic="average"}[2m])) > 0.05
           > on (job, fanout) group_left () 3 * quantile by (job, fanout) (
-            0.25, min by (job, fanout, shard) (quorate_scatter_replica_latency_seconds{statistic="p95"})
+            0.25, min by (job, fanout, shard) (avg_over_time(quorate_scatter_replica_latency_seconds{statistic="average"}[2m]))
           )
         for: 5m
         labels: { severity: warning }

@@ -48,7 +48,7 @@ def draw(world, dashboard, panel, start):
 with World() as world:
     world.begin()
     # The rates need some samples before the picture begins.
-    time.sleep(15)
+    time.sleep(25)
     start = round(time.time())
     time.sleep(BEFORE)
     world.plant_problems()

@@ -59,7 +59,7 @@ class Processes(contextlib.ExitStack):
         return f"127.0.0.1:{reserved.getsockname()[1]}"
 
     def start(self, *command):
-        """Starts a process without the settings of the caller's shell. Its warnings go to stderr."""
+        """Starts a process without the settings of the caller's shell. It logs only errors."""
         variables = {name: value for name, value in os.environ.items() if not name.startswith("QUORATE")}
         process = subprocess.Popen([str(word) for word in command], env={**variables, "RUST_LOG": "error"}, cwd=self.dir)
         self.callback(process.wait)

@@ -1,6 +1,7 @@
 """The metrics of real processes, as promtool and Prometheus see them."""
 
 import re
+import shutil
 import subprocess
 import unittest
 
@@ -38,6 +39,13 @@ class Metrics(unittest.TestCase):
             re.findall(r"alertname: (\w+)", (FILES / "alerts.test.yml").read_text()),
         )
 
+    @unittest.skipUnless(shutil.which("docker-compose"), "needs docker-compose")
+    def test_the_compose_overlay_is_valid_and_prometheus_names_its_services(self):
+        command = ["docker-compose", "-f", "docker-compose.yml", "-f", "observability.yml", "config", "--services"]
+        services = subprocess.check_output(command, cwd=ROOT / "deploy/compose/work-queue", text=True).split()
+        hosts = re.findall(r'(?:"|names: \[)([\w-]+)(?::7172|\])', (FILES / "prometheus.yml").read_text())
+        self.assertEqual(sorted({*services} - {"certs", "producer", "prometheus", "grafana"}), hosts)
+
     def test_alerts_and_dashboards_show_the_planted_problems(self):
         world = self.enterContext(World())
         world.begin()
@@ -52,12 +60,11 @@ class Metrics(unittest.TestCase):
             'quorate_election_renewal_margin_min_seconds{election="scheduler"} < 0.4',
             'quorate_election_renewal_margin_min_seconds{election="planner"} > 1',
         ]:
-            wait_for(cause, lambda: world.query(cause))
+            wait_for(cause, lambda: world.history(cause))
         for dashboard in JOBS:
             for target in (target for panel in panels(dashboard) for target in panel["targets"]):
                 expression = expand(dashboard, target["expr"])
-                has_numbers = lambda: [it for it in world.query(expression) if it["value"][1] != "NaN"]
-                labels = wait_for(expression, has_numbers)[0]["metric"]
+                labels = wait_for(expression, lambda: world.history(expression))[0]["metric"]
                 self.assertLessEqual(set(re.findall(r"{{(\w+)}}", target["legendFormat"])), set(labels), expression)
         groups = call(world.prometheus, "GET", "/api/v1/rules")["data"]["groups"]
         self.assertEqual([rule for group in groups for rule in group["rules"] if rule["health"] == "err"], [])
@@ -82,7 +89,7 @@ class Metrics(unittest.TestCase):
         self.assertEqual(first.metrics()[enqueued], 0)
         wait_for("the next leader reports jobs", lambda: total(ready) == 3)
         last = leader()
-        subprocess.run([QUORATE, "cluster", "snapshot", "--servers", f"http://{last.api}", "-o", "json"], cwd=last.processes.dir, check=True, capture_output=True)
+        subprocess.run([QUORATE, "cluster", "snapshot", "--to", last.processes.dir / "backup", "--servers", f"http://{last.api}"], check=True, stdout=subprocess.DEVNULL)
         wait_for("a snapshot", lambda: total("quorate_snapshot_size_bytes") and total("quorate_snapshot_seconds_count"))
         for node in nodes:
             if node is not last:
@@ -91,7 +98,7 @@ class Metrics(unittest.TestCase):
         self.assertTrue(ready not in metrics and enqueued in metrics and metrics["quorate_log_size_bytes"])
 
     def test_a_queue_reports_its_jobs_and_many_queues_only_their_total(self):
-        server = Container(self.enterContext(Processes()), "dev", "--metrics-objects-max", 2)
+        server = Container(self.enterContext(Processes()), "serve", "work-queue", "--data-dir", "d", "--metrics-objects-max", 2)
         post = lambda path, body: call(server.api, "POST", f"/v1/{path}", body)
         call(server.ready().api, "PUT", "/v1/queues/a", {"max_jobs": 10, "concurrency": {"max": 3}})
         self.assertEqual(server.metrics()['quorate_queue_attempts_total{queue="a",outcome="lost"}'], 0)

@@ -29,7 +29,7 @@ def expand(dashboard, expression):
 
 class World(Processes):
     def begin(self):
-        self.has_problems, self.stopped = False, threading.Event()
+        self.began, self.has_problems, self.stopped = time.time(), False, threading.Event()
         self.queue, self.election = replicas(self, "work-queue"), replicas(self, "leader-election")
         leaves = self.start_leaves()
         self.root = Container(self, "serve", "scatter-gather")
@@ -37,7 +37,7 @@ class World(Processes):
         for container in [*self.queue, *self.election, self.root, self.gate]:
             container.ready()
         servers = lambda cluster: ["--servers", ",".join(f"http://{node.api}" for node in cluster)]
-        planner = ["--election", "planner", "--candidate-id", "app", "--app-pid", os.getpid(), "--session-ttl-ms", 10_000]
+        planner = ["--election", "planner", "--candidate-id", "app", "--app-pid", os.getpid(), "--session-ttl-ms", 4000]
         self.sidecar = Container(self, "sidecar", "leader-election", *servers(self.election), *planner)
         self.workers, self.worker_ops = {}, [self.address() for _ in QUEUES]
         for queue, ops in zip(QUEUES, self.worker_ops):
@@ -48,8 +48,8 @@ class World(Processes):
         call(self.root.api, "PUT", "/v1/fanouts/search", {"shards": shards, "timeout_ms": 30_000, "merge": {"sum": {"pointer": "/n"}}})
         self.start_prometheus()
         self.repeat(0.25, self.enqueue)
-        for _ in range(4):
-            self.repeat(0.2, lambda: send(self.root.api, "POST", "/v1/fanouts/search/query", {}))
+        for _ in range(8):
+            self.repeat(0.4, lambda: send(self.root.api, "POST", "/v1/fanouts/search/query", {}))
         for candidate in "ab":
             self.repeat(0, lambda candidate=candidate: self.campaign(candidate))
 
@@ -120,6 +120,11 @@ class World(Processes):
         self.start("prometheus", *options, f"--web.listen-address={self.prometheus}")
         targets = sum(map(len, self.targets().values()))
         wait_for("Prometheus scrapes all processes", lambda: len(self.query("up == 1")) == targets)
+
+    def history(self, expression):
+        """Returns the series of an expression that have had a number since the start."""
+        found = self.query(expression, start=self.began, end=time.time(), step=1)
+        return [series for series in found if any(value != "NaN" for _, value in series["values"])]
 
     def query(self, expression, **span):
         """Returns the series of an expression now, or between `start` and `end`."""
