@@ -1,4 +1,5 @@
-"""Takes the screenshots of the docs with Chromium, and prints what the command line shows. It takes about six minutes."""
+"""Takes the screenshots of the docs with Chromium, and prints what the command line shows. It takes about six minutes.
+Shrink the files with pngquant afterwards."""
 
 import subprocess
 import time
@@ -14,15 +15,14 @@ with World() as world:
     time.sleep(210)
     queue, election, root = world.queue[0].api, world.election[0].api, world.root.api
     for name, url, height in [
-        ("overview", f"{queue}/ui", 720),
+        ("overview", f"{queue}/ui", 690),
         ("stuck-queue", f"{queue}/ui/queues/thumbnails", 890),
-        ("slow-shard", f"{root}/ui/fanouts/search", 470),
-        ("unstable-leader", f"{election}/ui/elections/scheduler", 740),
+        ("slow-shard", f"{root}/ui/fanouts/search", 440),
+        ("unstable-leader", f"{election}/ui/elections/scheduler", 734),
     ]:
         options = ["--headless", "--no-sandbox", "--hide-scrollbars", "--disable-lcd-text", f"--window-size=1180,{height}"]
         file = ROOT / f"docs/pictures/dashboard-{name}.png"
         subprocess.run(["chromium", *options, f"--screenshot={file}", f"http://{url}"], check=True, capture_output=True)
-    for api, command in [(queue, ["why", "thumbnails"]), (root, ["scatter", "explain", "search"])]:
-        subprocess.run([QUORATE, *command, "--servers", api])
+    subprocess.run([QUORATE, "why", "thumbnails", "--servers", queue])
     for api in queue, root, election:
         subprocess.run([QUORATE, "doctor", "--servers", api])

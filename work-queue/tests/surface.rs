@@ -21,6 +21,8 @@ const JSON: (&str, &str) = ("content-type", "application/json");
 const ROUTES: &[&str] = &[
     "GET /v1/info",
     "GET /v1/wait",
+    "GET /v1/hints",
+    "GET /v1/history",
     "GET /v1/cluster",
     "POST /v1/cluster/members",
     "DELETE /v1/cluster/members/{id}",
@@ -36,6 +38,7 @@ const ROUTES: &[&str] = &[
     "POST /v1/queues/{queue}/pause",
     "POST /v1/queues/{queue}/resume",
     "POST /v1/queues/{queue}/purge",
+    "POST /v1/queues/{queue}/cancel",
     "POST /v1/queues/{queue}/drain",
     "GET /v1/queues/{queue}/events",
     "GET /v1/jobs/{job}/events",

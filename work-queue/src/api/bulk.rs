@@ -15,10 +15,13 @@ const PAGES_MAX: usize = 10;
 /// The number of cancellations in flight, which share log entries.
 const IN_FLIGHT_MAX: usize = 200;
 
+/// The key and the value of a label.
+pub(super) type Label = (Arc<str>, Arc<str>);
+
 /// Selects the jobs to cancel.
 pub(super) struct Selection {
     pub(super) state: State,
-    pub(super) label: Option<(Arc<str>, Arc<str>)>,
+    pub(super) label: Option<Label>,
     /// Only jobs after the first of these IDs, and up to the second.
     pub(super) range: (Option<JobId>, Option<JobId>),
     pub(super) dry_run: bool,

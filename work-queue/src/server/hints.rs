@@ -467,7 +467,7 @@ mod tests {
         never_finds(|step, it| {
             it.workers
                 .iter_mut()
-                .for_each(|it| it.queues[0].failed = 3 * step)
+                .for_each(|it| it.queues[0].failed = 3 * step);
         });
         never_finds(|step, it| it.workers[0].queues[0].failed = step / 2);
         assert_eq!(

@@ -2,7 +2,7 @@
 
 use super::{ROWS, by_state, encoded, no_such_action, optional, word, worker_page};
 use crate::api::Api;
-use crate::api::bulk::Selection;
+use crate::api::bulk::{Label, Selection};
 use crate::api::rest::label;
 use crate::machine::{
     Attempt, AttemptOutcome, Command, DependencyId, JobId, JobView, Query, QueueView, Redrive,
@@ -91,7 +91,7 @@ pub(super) struct Filter {
 }
 
 impl Filter {
-    fn parsed_label(&self) -> Result<Option<(Arc<str>, Arc<str>)>, Error> {
+    fn parsed_label(&self) -> Result<Option<Label>, Error> {
         (!self.label.is_empty())
             .then(|| label(&self.label))
             .transpose()
