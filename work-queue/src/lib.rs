@@ -26,6 +26,8 @@ mod blobs;
 )]
 mod dir;
 mod follow;
+#[doc(hidden)]
+pub mod graph;
 mod messaging;
 mod methods;
 mod pipeline;

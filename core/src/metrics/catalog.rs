@@ -256,6 +256,9 @@ areas! {
         Gauge, "quorate_start_seconds" [] "Time that the service needed to start." "Shorten the retention of jobs, because a replica reads its whole state.";
         Counter, "quorate_requests_denied_total" [] "Requests that lacked credentials or a role." "Read the audit log.";
     }
+    "Hints" ["serve"] {
+        Gauge, "quorate_hints" [PATTERN, bounded("kind", "the rules in docs/dashboard.md")] "Anomalies that this process has found in its last sample." "`quorate doctor` and the dashboard show their evidence.";
+    }
     "Every process" ["serve", "sidecar", "work", "source", "run", "adapt"] {
         Gauge, "quorate_ready" [PATTERN] "1 while the process is ready." "At 0, `/readyz` has the reason.";
         Gauge, "quorate_build_info" [bounded("version", "one value"), PATTERN, bounded("role", "one value")] "Always 1. The labels describe the process." "None.";

@@ -34,6 +34,11 @@ impl Distribution {
         self.record(ms as f64 / 1000.0);
     }
 
+    /// Returns the sum of the observations.
+    pub fn sum(&self) -> f64 {
+        self.sum
+    }
+
     /// Adds the observations of a histogram with the same bounds.
     pub fn merge(&mut self, other: &Self) {
         for (count, other) in self.counts.iter_mut().zip(other.counts) {

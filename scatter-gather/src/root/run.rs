@@ -58,6 +58,8 @@ impl Root {
         drop(permit);
         run.spans.end_calls(&run.record, &outcome.verdict);
         fanout.metrics().count(&outcome);
+        let shard_id = |at: usize| &**fanout.shard_id(run.record.shards[at]);
+        fanout.activity.count(&outcome, shard_id);
         let report = outcome.report;
         let merged = match outcome.verdict {
             Verdict::Failed(failure) => Err(run.record.error(failure, &report)),

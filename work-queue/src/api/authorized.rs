@@ -344,7 +344,7 @@ impl Authorized {
             _ => {}
         }
         let (role, operation) = (needs::of_command(&command).0, operation(&command));
-        let objects = RequestContext::is_audited(role).then(|| objects(&command));
+        let objects = caller.is_audited(role).then(|| objects(&command));
         let execute = crate::messaging::execute(&*self.service, caller, command);
         let mut reply = caller
             .audited(operation, role, objects.unwrap_or_default(), execute)
@@ -512,7 +512,7 @@ impl QueueService for Authorized {
         Self: 'future,
     {
         if caller.permissions.is_none()
-            && !RequestContext::is_audited(needs::of_command(&command).0)
+            && !caller.is_audited(needs::of_command(&command).0)
         {
             return crate::messaging::execute(&*self.service, caller, command);
         }
@@ -520,7 +520,7 @@ impl QueueService for Authorized {
     }
 
     async fn query(&self, caller: &RequestContext, query: Query) -> Result<Answer, Error> {
-        if caller.permissions.is_none() && !RequestContext::is_audited(Role::Reader) {
+        if caller.permissions.is_none() && !caller.is_audited(Role::Reader) {
             return self.service.query(caller, query).await;
         }
         Box::pin(self.checked_query(caller, query)).await

@@ -63,9 +63,11 @@ mod worker;
 
 pub(crate) use blobs::Folder;
 pub use leader_state::QueueLeaderState;
-pub use statistics::{Activity, Backlog, QueueStatistics, Statistics};
+pub use statistics::{Activity, Backlog, Flow, QueueStatistics, Statistics};
 pub use store::QueueStateMachine;
 pub use types::*;
+#[cfg(feature = "server")]
+pub(crate) use waiting::NO_PROVIDER;
 
 use quorate_core::codec::CodecError;
 use quorate_core::error::Error;

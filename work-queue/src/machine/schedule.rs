@@ -354,6 +354,7 @@ impl QueueStateMachine {
                     rule: Rule::Paused,
                     detail,
                     since: row.after,
+                    jobs: 0,
                 }]
             }
             Some(&since) if since <= now => self
@@ -362,6 +363,7 @@ impl QueueStateMachine {
                     rule,
                     detail,
                     since,
+                    jobs: 0,
                 })
                 .collect(),
             _ => Vec::new(),

@@ -1,6 +1,7 @@
 //! The numbers of the queues, for metrics. They are not replicated, and snapshots do not contain them.
 //!
-//! Each replica counts the events of the entries that it has proposed as the leader. Only the leader reports the current state.
+//! Each replica reports the events of the entries that it has proposed as the leader. Only the leader reports the current state.
+//! The history of the dashboard also needs the events of the other entries, so that it is the same on each replica.
 
 use super::rows::{QueueId, count_mut};
 use super::store::QueueStateMachine;
@@ -75,15 +76,19 @@ pub(super) struct Tally {
     /// Whether this replica has proposed the entry that is being applied.
     pub(super) is_counting: bool,
     queues: BTreeMap<QueueId, Activity>,
+    /// The events of the entries that other replicas have proposed.
+    followed: BTreeMap<QueueId, Activity>,
     /// The events of deleted queues, without which the total would decrease.
     deleted: Activity,
 }
 
 impl Tally {
     fn count(&mut self, queue: QueueId, count: impl FnOnce(&mut Activity)) {
-        if self.is_counting {
-            count(self.queues.entry(queue).or_default());
-        }
+        let queues = match self.is_counting {
+            true => &mut self.queues,
+            false => &mut self.followed,
+        };
+        count(queues.entry(queue).or_default());
     }
 
     pub(super) fn enqueued(&mut self, queue: QueueId, state: State) {
@@ -120,6 +125,7 @@ impl Tally {
     }
 
     pub(super) fn forget_queue(&mut self, queue: QueueId) {
+        self.followed.remove(&queue);
         if let Some(activity) = self.queues.remove(&queue) {
             self.deleted.merge(&activity);
         }
@@ -142,6 +148,18 @@ pub struct Backlog {
     pub workers: [u64; 3],
     /// The rules that hold jobs back. `None` for several queues, because it takes too long to find them.
     pub waiting: Option<Vec<Rule>>,
+}
+
+/// The events of a queue in all entries that this replica has applied since it started or received a snapshot.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Flow {
+    pub enqueued: u64,
+    pub completed: u64,
+    /// The attempts that failed, stalled or were lost.
+    pub failed: u64,
+    /// The total duration of the attempts that completed their jobs.
+    pub run_ms: u64,
 }
 
 /// The numbers of one queue, or of all queues together.
@@ -211,6 +229,27 @@ impl QueueStateMachine {
         }
         let queues = rows.into_values().collect();
         Statistics { queues, capacity }
+    }
+
+    /// Returns the events of the first queues.
+    pub fn flows(&self, queues_max: usize) -> BTreeMap<Name, Flow> {
+        let flow = |(name, id): (&Name, &QueueId)| {
+            let mut all = Activity::default();
+            let counted = [&self.tally.queues, &self.tally.followed];
+            counted
+                .iter()
+                .filter_map(|it| it.get(id))
+                .for_each(|it| all.merge(it));
+            let [completed, failed, lost, _, _, stalled, _] = all.attempts;
+            let flow = Flow {
+                enqueued: all.enqueued,
+                completed,
+                failed: failed + lost + stalled,
+                run_ms: (all.run_times.sum() * 1000.0) as u64,
+            };
+            (name.clone(), flow)
+        };
+        self.names.iter().take(queues_max).map(flow).collect()
     }
 
     fn add_backlog(&self, id: QueueId, now: LogTime, backlog: &mut Backlog) {

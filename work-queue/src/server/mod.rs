@@ -4,6 +4,7 @@
 //! requests to a remote cluster.
 
 mod cleanup;
+mod hints;
 mod metrics;
 mod replica;
 mod sidecar;
@@ -58,6 +59,7 @@ pub fn compose(
         .with_blobs(blobs.map(BlobStore::from));
     Ok(StartedService {
         api: api.router()?,
+        dashboard: Some(api.dashboard()),
         grpc_services: vec![grpc::SERVICE.to_owned(), grpc::SCALER.to_owned()],
         status,
         stop,

@@ -13,6 +13,7 @@ mod pipelines;
 mod routes;
 
 pub use blobs::BlobStore;
+pub(super) use bodies::label;
 pub use json::{
     Attempt, Batch, BatchResult, BlobStatus, Event, Job, Pipeline, Queue, Run, RunItem, Schedule,
     Waiting, Worker,
@@ -90,6 +91,7 @@ fn openapi() -> OpenApi {
         }
     }
     openapi.merge(quorate_core::runtime::cluster::ApiDoc::openapi());
+    openapi.merge(quorate_core::runtime::monitor::ApiDoc::openapi());
     open_parts(openapi.components.get_or_insert_default());
     openapi
 }
