@@ -1,21 +1,174 @@
-//! The file that the user names for the film.
+//! The place that the user names for the film: a file, a directory, or a name in a bucket.
 
+use crate::film::segments::{MANIFEST, MASTER};
+use crate::film::settings::{Package, Settings};
+use crate::job::watch::TRANSFERS_MAX;
 use anyhow::{Context as _, bail};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_work_queue::Blobs;
-use quorate_work_queue::machine::Blob;
 use std::ffi::OsStr;
 use std::fs;
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-/// File extensions of MP4.
-const EXTENSIONS: [&str; 2] = ["mp4", "m4v"];
 /// A film is rarely smaller than this fraction of its source. Less free space is rejected at the start.
 const SIZE_FRACTION: u64 = 100;
 
-/// Checks that the film can be written to `output` and that this does not replace its source. Both paths are absolute.
-pub fn check(source: &Path, output: &Path) -> anyhow::Result<()> {
+/// A place to which the film can be written.
+#[derive(Clone, Debug)]
+pub struct Destination {
+    /// The absolute path without symbolic links, or the URL.
+    path: PathBuf,
+    is_directory: bool,
+    /// The folder of a bucket that receives the files.
+    bucket: Option<Blobs>,
+}
+
+impl Destination {
+    /// Checks that the result of these settings can be written to `output`, and that this does not replace its source.
+    pub async fn open(source: &Path, output: &Path, settings: &Settings) -> anyhow::Result<Self> {
+        let is_directory = settings.is_directory();
+        let extensions: &[&str] = match settings.package() {
+            Package::Mkv => &["mkv"],
+            _ => &["mp4", "m4v"],
+        };
+        let mut place = Self {
+            path: output.to_owned(),
+            is_directory,
+            bucket: None,
+        };
+        if is_directory && has_extension(output, &["mp4", "m4v", "mkv", "m3u8", "mpd"]) {
+            bail!(
+                "the result will be several files; name a directory: --output {}",
+                output.with_extension("").display()
+            );
+        }
+        if let Some(url) = output.to_str().filter(|it| it.starts_with("s3://")) {
+            let is_folder = url.ends_with('/') || url.matches('/').count() < 3;
+            if !is_directory && (is_folder || !has_extension(output, extensions)) {
+                bail!(
+                    "the result will be one file; end --output with /NAME.{}",
+                    extensions[0]
+                );
+            }
+            let bucket = Blobs::open(&place.directory().to_string_lossy())?;
+            bucket.check().await?;
+            place.bucket = Some(bucket);
+            return Ok(place);
+        }
+        place.path = target(&std::path::absolute(output)?);
+        if !is_directory {
+            check(source, &std::path::absolute(output)?, extensions)?;
+        } else if source.parent() == Some(&place.path) {
+            bail!(
+                "{} contains the source film; name another directory with --output",
+                output.display()
+            );
+        } else if place.path.exists() && !place.path.is_dir() {
+            bail!(
+                "the result will be several files, but {} is not a directory",
+                output.display()
+            );
+        } else {
+            check_directory(source, place.staging_parent())?;
+        }
+        Ok(place)
+    }
+
+    /// Returns the path or the URL.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Returns the path or the URL that a player opens.
+    pub fn entry(&self, package: Package) -> PathBuf {
+        match package {
+            Package::Hls => self.path.join(MASTER),
+            Package::Dash => self.path.join(MANIFEST),
+            _ => self.path.clone(),
+        }
+    }
+
+    /// Checks that a report can be written to `file` after the film, and returns its absolute path.
+    pub fn check_report(&self, source: &Path, file: &Path) -> anyhow::Result<PathBuf> {
+        let file = std::path::absolute(file)?;
+        if !has_extension(&file, &["html", "htm"]) {
+            bail!("the report is an HTML file; end --report with .html");
+        }
+        // The directory of the film may not exist yet.
+        if !self.is_directory || file.parent() != Some(&self.path) || self.path.exists() {
+            check(source, &file, &["html", "htm"])?;
+        }
+        Ok(file)
+    }
+
+    /// Creates a temporary directory from which files can be moved to this place.
+    pub fn staging(&self) -> anyhow::Result<tempfile::TempDir> {
+        let dir = match self.bucket {
+            Some(_) => &std::env::temp_dir(),
+            None => self.staging_parent(),
+        };
+        tempfile::tempdir_in(dir).with_context(|| format!("cannot write to {}", dir.display()))
+    }
+
+    /// Moves the files in `staging` here, and returns their size. A file is replaced only by a complete one, and a
+    /// playlist appears after the files that it names.
+    pub async fn publish(&self, staging: &Path) -> anyhow::Result<u64> {
+        let mut bytes = 0;
+        let mut rounds: [Vec<PathBuf>; 3] = Default::default();
+        for entry in staging.read_dir()? {
+            let file = entry?.path();
+            bytes += file.metadata()?.len();
+            let is_entry = file.ends_with(MASTER) || file.ends_with(MANIFEST);
+            let round = if is_entry {
+                2
+            } else {
+                usize::from(has_extension(&file, &["m3u8"]))
+            };
+            rounds[round].push(file);
+        }
+        for files in rounds {
+            let moves = stream::iter(files).map(|file| self.put(file));
+            let moved = moves
+                .buffer_unordered(TRANSFERS_MAX)
+                .try_collect::<()>()
+                .await;
+            moved.with_context(|| format!("cannot write {}", self.path.display()))?;
+        }
+        Ok(bytes)
+    }
+
+    async fn put(&self, file: PathBuf) -> anyhow::Result<()> {
+        let named = if self.is_directory { &file } else { &self.path };
+        let name = named.file_name().unwrap_or_default();
+        if let Some(bucket) = &self.bucket {
+            bucket.store(&file, &name.to_string_lossy()).await?;
+            return Ok(());
+        }
+        fs::create_dir_all(self.directory())?;
+        Ok(fs::rename(&file, self.directory().join(name))?)
+    }
+
+    /// The directory that receives the files.
+    fn directory(&self) -> &Path {
+        match self.is_directory {
+            true => &self.path,
+            false => parent(&self.path),
+        }
+    }
+
+    fn staging_parent(&self) -> &Path {
+        match self.directory() {
+            dir if dir.exists() => dir,
+            dir => parent(dir),
+        }
+    }
+}
+
+/// Checks that a file with one of these extensions can be written to `output`, and that this does not replace the source.
+/// Both paths are absolute.
+pub fn check(source: &Path, output: &Path, extensions: &[&str]) -> anyhow::Result<()> {
     let shown = output.display();
     let source_data = fs::metadata(source).ok();
     let output_data = match fs::metadata(output) {
@@ -32,7 +185,7 @@ pub fn check(source: &Path, output: &Path) -> anyhow::Result<()> {
     match output_data {
         Some(data) if data.is_dir() => bail!(
             "{shown} is a directory; name a file in it: --output {}",
-            output.join("film.mp4").display()
+            output.join("film").with_extension(extensions[0]).display()
         ),
         Some(data) if !data.is_file() => {
             bail!("{shown} is not a regular file; name another one with --output")
@@ -42,17 +195,17 @@ pub fn check(source: &Path, output: &Path) -> anyhow::Result<()> {
         }
         _ => {}
     }
-    let extension = output.extension().unwrap_or(OsStr::new(EXTENSIONS[0]));
-    if !EXTENSIONS
-        .iter()
-        .any(|known| extension.eq_ignore_ascii_case(known))
-    {
+    if output.extension().is_some() && !has_extension(output, extensions) {
         bail!(
-            "the film will be an MP4 file; name it accordingly: --output {}",
-            output.with_extension(EXTENSIONS[0]).display()
+            "the result will be an {} file; name it accordingly: --output {}",
+            extensions[0].to_uppercase(),
+            output.with_extension(extensions[0]).display()
         );
     }
-    let dir = &directory(output);
+    check_directory(source, parent(&target(output)))
+}
+
+fn check_directory(source: &Path, dir: &Path) -> anyhow::Result<()> {
     if !dir.is_dir() {
         bail!(
             "the directory {} does not exist; create it first",
@@ -63,7 +216,7 @@ pub fn check(source: &Path, output: &Path) -> anyhow::Result<()> {
     let disk =
         rustix::fs::statvfs(dir).with_context(|| format!("cannot examine {}", dir.display()))?;
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-    let needed = source_data.map_or(0, |data| data.len() / SIZE_FRACTION);
+    let needed = fs::metadata(source).map_or(0, |data| data.len() / SIZE_FRACTION);
     // Some file systems do not report their size.
     if disk.f_blocks > 0 && free <= needed {
         bail!(
@@ -74,20 +227,17 @@ pub fn check(source: &Path, output: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Copies the film from the blob store to `output`. An existing file is replaced only by the complete film.
-pub async fn write(blobs: &Blobs, film: &Blob, output: &Path) -> anyhow::Result<()> {
-    let cannot = || format!("cannot write {}", output.display());
-    let output = &target(output);
-    let scratch = tempfile::tempdir_in(directory(output)).with_context(cannot)?;
-    let part: PathBuf = scratch.path().join("film.mp4");
-    blobs.fetch(film, &part).await?;
-    fs::rename(&part, output).with_context(cannot)
+fn has_extension(path: &Path, extensions: &[&str]) -> bool {
+    let is_known = |it: &OsStr| {
+        extensions
+            .iter()
+            .any(|known| it.eq_ignore_ascii_case(known))
+    };
+    path.extension().is_some_and(is_known)
 }
 
-/// The directory of the film.
-fn directory(output: &Path) -> PathBuf {
-    let output = target(output);
-    output.parent().unwrap_or(Path::new("/")).to_owned()
+fn parent(path: &Path) -> &Path {
+    path.parent().unwrap_or(Path::new("/"))
 }
 
 /// Follows symbolic links, because a rename replaces the link and not its target.
@@ -127,26 +277,54 @@ mod tests {
             ("/dev/null", "is not a regular file"),
             (&long, "cannot write"),
         ] {
-            let error = check(&source, &path(output)).expect_err(output);
+            let error = check(&source, &path(output), &["mp4", "m4v"]).expect_err(output);
             assert!(format!("{error:#}").contains(reason), "{output}: {error:#}");
         }
         fs::write(path("old.M4V"), "old").unwrap();
         for output in ["new.mp4", "old.M4V", "dir/new", "100% d.mp4"] {
-            check(&source, &path(output)).expect(output);
+            check(&source, &path(output), &["mp4", "m4v"]).expect(output);
         }
         assert_eq!(fs::read(&source).unwrap(), b"film");
+    }
+
+    #[tokio::test]
+    async fn the_output_must_fit_the_package() {
+        let dir = tempfile::tempdir().unwrap();
+        let source = dir.path().canonicalize().unwrap().join("720p.mp4");
+        fs::write(dir.path().join("file"), "").unwrap();
+        let mut settings = Settings::default();
+        for (package, output, reason) in [
+            (
+                Package::Hls,
+                dir.path().join("film.mp4"),
+                "name a directory",
+            ),
+            (Package::Hls, dir.path().join("file"), "is not a directory"),
+            (Package::Hls, dir.path().join("a/b"), "does not exist"),
+            (Package::Hls, dir.path().to_owned(), "contains the source"),
+            (Package::Mkv, dir.path().join("film.mp4"), "an MKV file"),
+            (Package::Mp4, "s3://bucket.mp4".into(), "/NAME.mp4"),
+        ] {
+            settings.package = Some(package);
+            let error = Destination::open(&source, &output, &settings)
+                .await
+                .unwrap_err();
+            assert!(error.to_string().contains(reason), "{output:?}: {error}");
+        }
     }
 
     #[tokio::test]
     async fn a_symbolic_link_is_kept() {
         let dir = tempfile::tempdir().unwrap();
         let path = |name: &str| dir.path().join(name);
-        let blobs = Blobs::open(&format!("file://{}", path("store").display())).unwrap();
-        let film = blobs.put("film", "new".into()).await.unwrap();
         fs::create_dir(path("disk")).unwrap();
         fs::write(path("disk/film.mp4"), "old").unwrap();
         symlink("disk/film.mp4", path("link.mp4")).unwrap();
-        write(&blobs, &film, &path("link.mp4")).await.unwrap();
+        let settings = Settings::default();
+        let link = Destination::open(&path("source"), &path("link.mp4"), &settings).await;
+        let (link, staging) = link.map(|it| (it.clone(), it.staging().unwrap())).unwrap();
+        fs::write(staging.path().join("720p.mp4"), "new").unwrap();
+        assert_eq!(link.publish(staging.path()).await.unwrap(), 3);
         assert_eq!(fs::read(path("disk/film.mp4")).unwrap(), b"new");
         assert!(path("link.mp4").is_symlink());
     }

@@ -1,85 +1,114 @@
-//! The command that a worker runs for a job. It uses only the files and variables of the worker agent, and not the
-//! queue.
+//! The command that a worker runs for each stage of `pipeline.toml`. It uses only the files and variables of the worker
+//! agent, and not the queue.
 //!
 //! | Exit code | |
 //! |---|---|
-//! | 0 | done: the file is in `WORK_OUTPUT_DIR`, and its frames and bytes are in `result.json` |
+//! | 0 | done: the files are in `WORK_OUTPUT_DIR` |
 //! | 65 | the input cannot be transcoded: the job becomes a dead letter |
 //! | 75 | this host cannot run any item, for example without ffmpeg |
 //! | 1 | another failure of this host: another attempt may succeed |
 
+use crate::ffmpeg::tool::{self, cannot};
 use crate::ffmpeg::{Failure, Tools};
-use crate::film::encode::{self, Picture};
-use crate::film::join;
-use crate::film::plan::{Chunk, Plan};
+use crate::film::encode::{self, Encoded};
+use crate::film::join::{self, Parts};
+use crate::film::plan::Chunk;
+use crate::film::recipe::Recipe;
 use crate::film::settings::Settings;
+use crate::film::summary::Summary;
+use crate::film::{extras, plan_film, split};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
 
 /// Exit code for input that no attempt can transcode (EX_DATAERR of sysexits.h).
 pub const EXIT_UNREADABLE: u8 = 65;
 /// Exit code for a later attempt, which does not count as a failure (EX_TEMPFAIL of sysexits.h).
 pub const EXIT_TRY_LATER: u8 = 75;
 
-/// The plan's file among the inputs of a join.
-pub const PLAN_FILE: &str = "plan.json";
-/// The name of the joined film.
-pub const FILM_FILE: &str = "film.mp4";
+/// The stage that cuts the film.
+pub const SPLIT: &str = "split";
+/// The stage that encodes its pieces.
+pub const ENCODE: &str = "encode";
+/// The stage that joins them.
+pub const PACKAGE: &str = "package";
+/// The file with the [`Summary`]. It is the only result of a run that is not a part of the film.
+pub const SUMMARY_FILE: &str = "summary.json";
+/// The file of an output directory that becomes the payload of the next job.
+const PAYLOAD_FILE: &str = "result.json";
 
-/// The payload of a job.
+/// The payload of the first stage, whose input is the film.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Request {
+    /// The settings.
+    pub settings: Settings,
+    /// The chunk that the demo replaces with invalid data.
+    pub spoil: Option<usize>,
+}
+
+/// The payload of a job that encodes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-pub enum Item {
-    /// Encode one chunk.
+pub enum Piece {
+    /// The summary and the files of [`extras`], which are passed on.
+    Extras,
+    /// An audio track.
+    Audio {
+        /// Its number, from 1.
+        number: usize,
+        /// Its bit rate.
+        kbps: u32,
+    },
+    /// A chunk.
     Chunk {
+        /// Its number, from 0.
+        number: usize,
         /// Number of frames in the result. The worker agent uses it to show the progress.
         frames: u32,
-        /// The file among the inputs.
-        input: String,
         /// The frames to encode.
         chunk: Chunk,
-        /// Encoder settings.
-        picture: Box<Picture>,
+        /// The renditions and settings.
+        recipe: Box<Recipe>,
     },
-    /// Encode the sound.
-    Audio {
-        /// Duration in frames, for the progress.
-        frames: u32,
-        /// The file among the inputs.
-        input: String,
-        /// Encoder settings.
-        settings: Settings,
-    },
-    /// Join the results of the batch. The plan is among the inputs, and the parts are in the manifest.
-    Join,
 }
 
-/// The result of an item, as the queue stores it.
+/// The result of a job that encodes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Made {
-    /// Frames, 0 for sound.
-    pub frames: u32,
-    /// Bytes.
-    pub bytes: u64,
-    /// Wall-clock seconds it took.
-    pub seconds: f64,
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum Made {
+    /// See [`Piece::Extras`].
+    Extras,
+    /// An audio track.
+    Audio,
+    /// A chunk.
+    Chunk {
+        /// Its number, from 0.
+        number: usize,
+        /// Its frames.
+        frames: u32,
+        /// Its renditions.
+        encoded: Vec<Encoded>,
+    },
 }
 
-/// The files and directories from the worker agent.
+/// The files and variables from the worker agent.
 #[derive(Clone, Debug)]
 pub struct Contract {
+    /// The ID of the job.
+    pub job: String,
+    /// The name of the stage.
+    pub stage: String,
     /// The payload.
     pub item: PathBuf,
     /// The inputs.
     pub inputs: PathBuf,
     /// Directory for the results.
     pub outputs: PathBuf,
-    /// File for ffmpeg's progress.
+    /// File for the progress.
     pub progress: Option<PathBuf>,
-    /// The results of the batch, for a join.
+    /// The items of the previous stage, for a join.
     pub manifest: Option<PathBuf>,
 }
 
@@ -96,6 +125,8 @@ impl Contract {
             })
         };
         Ok(Self {
+            job: std::env::var("WORK_JOB_ID").unwrap_or_default(),
+            stage: std::env::var("WORK_STAGE").unwrap_or_default(),
             item: required("WORK_ITEM_FILE")?,
             inputs: required("WORK_INPUT_DIR")?,
             outputs: required("WORK_OUTPUT_DIR")?,
@@ -103,134 +134,207 @@ impl Contract {
             manifest: optional("WORK_MANIFEST_FILE"),
         })
     }
+
+    fn input_files(&self) -> Result<Vec<PathBuf>, Failure> {
+        let entries = self.inputs.read_dir();
+        let files = entries.and_then(|it| it.map(|entry| Ok(entry?.path())).collect());
+        files.map_err(cannot("read", &self.inputs))
+    }
+
+    fn input(&self) -> Result<PathBuf, Failure> {
+        match &self.input_files()?[..] {
+            [file] => tool::absolute(file),
+            _ => Err(Failure::unreadable("the job needs exactly one input file")),
+        }
+    }
+
+    /// Returns the directory of which each entry becomes an item, in the order of the names.
+    fn items(&self) -> Result<PathBuf, Failure> {
+        let dir = self.outputs.join("items");
+        fs::create_dir_all(&dir).map_err(cannot("create", &dir))?;
+        Ok(dir)
+    }
 }
 
-/// Runs the item.
-pub fn run(tools: &Tools, contract: &Contract) -> Result<Made, Failure> {
-    let began = Instant::now();
-    let progress = contract.progress.as_deref();
-    let (file, frames) = match read_json(&contract.item)? {
-        Item::Chunk {
-            frames,
-            input,
+/// Runs the job.
+pub fn run(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
+    let tools = &tools.clone().reporting_to(contract.progress.clone());
+    match &*contract.stage {
+        SPLIT => split_film(tools, contract),
+        ENCODE => encode_piece(tools, contract),
+        PACKAGE => package(tools, contract),
+        _ => Err(Failure::unreadable(format!(
+            "the job does not belong to the stage {SPLIT}, {ENCODE} or {PACKAGE} of a pipeline; \
+             start a film with `transcode run`"
+        ))),
+    }
+}
+
+fn split_film(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
+    let Request { settings, spoil } = read_json(&contract.item)?;
+    let (source, items) = (contract.input()?, contract.items()?);
+    let mut plan = plan_film(tools, &source, &settings)?;
+    let recipe = Recipe::new(&plan, &settings)?;
+    // It is on the same disk as the items, so that they are not copied.
+    let scratch = tempfile::tempdir_in(&contract.outputs);
+    let scratch = scratch.map_err(cannot("write to", &contract.outputs))?;
+    let dir = &tool::absolute(scratch.path())?;
+    let pieces = split::split(tools, &source, &mut plan, dir)?;
+    if let Some(number) = spoil {
+        let file = pieces.chunks.get(number);
+        let file =
+            file.ok_or_else(|| Failure::unreadable(format!("there is no chunk {number}")))?;
+        fs::write(file, "this is no film").map_err(cannot("write", file))?;
+    }
+    let mut files = extras::extract(tools, &source, &plan, settings.package(), dir)?;
+    let summary = Summary {
+        plan,
+        recipe,
+        encoded: Vec::new(),
+        join: None,
+    };
+    files.push(dir.join(SUMMARY_FILE));
+    write_json(&dir.join(SUMMARY_FILE), &summary)?;
+
+    // Each audio track is one long job, so these come first.
+    let mut all = vec![(Piece::Extras, files)];
+    let tracks = summary.plan.streams.audio.iter().zip(pieces.audio);
+    for ((track, file), number) in tracks.zip(1..) {
+        let kbps = encode::audio_kbps(settings.audio_kbps, track.channels);
+        all.push((Piece::Audio { number, kbps }, vec![file]));
+    }
+    let chunks = summary.plan.chunks.into_iter().zip(pieces.chunks);
+    for (number, (chunk, file)) in chunks.enumerate() {
+        let piece = Piece::Chunk {
+            number,
+            frames: chunk.frames,
             chunk,
-            picture,
-        } => {
-            let input = contract.inputs.join(input);
-            let output = contract.outputs.join("part.mp4");
-            encode::chunk(tools, &picture, &chunk, &input, &output, progress)?;
-            (output, frames)
+            recipe: Box::new(summary.recipe.clone()),
+        };
+        all.push((piece, vec![file]));
+    }
+    for (at, (piece, files)) in all.iter().enumerate() {
+        let item = items.join(format!("{at:06}"));
+        fs::create_dir(&item).map_err(cannot("create", &item))?;
+        write_json(&item.join(PAYLOAD_FILE), piece)?;
+        for file in files {
+            let to = item.join(file.file_name().unwrap_or_default());
+            fs::rename(file, &to).map_err(cannot("write", &to))?;
         }
-        Item::Audio {
-            input, settings, ..
-        } => {
-            let input = contract.inputs.join(input);
-            let output = contract.outputs.join("audio.m4a");
-            encode::audio(tools, &settings, &input, &output, progress)?;
-            (output, 0)
-        }
-        Item::Join => {
-            let plan: Plan = read_json(&contract.inputs.join(PLAN_FILE))?;
-            let output = contract.outputs.join(FILM_FILE);
-            join_parts(tools, &plan, contract, &output)?;
-            (output, plan.frames)
-        }
-    };
-    let made = Made {
-        frames,
-        bytes: fs::metadata(&file).map_err(|e| unusable(&file, &e))?.len(),
-        seconds: began.elapsed().as_secs_f64(),
-    };
-    let result = contract.outputs.join("result.json");
-    let json = serde_json::to_vec(&made).map_err(|e| Failure::machine(e.to_string()))?;
-    fs::write(&result, json).map_err(|e| unusable(&result, &e))?;
-    Ok(made)
+    }
+    Ok(())
 }
 
-/// One line of the manifest: the outputs of one job of the batch.
+fn encode_piece(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
+    let outputs = &contract.outputs;
+    let made = match read_json(&contract.item)? {
+        Piece::Extras => {
+            for file in contract.input_files()? {
+                let to = outputs.join(file.file_name().unwrap_or_default());
+                fs::copy(file, &to).map_err(cannot("write", &to))?;
+            }
+            Made::Extras
+        }
+        Piece::Audio { kbps, .. } => {
+            encode::audio(tools, kbps, &contract.input()?, &outputs.join("audio.m4a"))?;
+            Made::Audio
+        }
+        Piece::Chunk {
+            number,
+            frames,
+            chunk,
+            recipe,
+        } => Made::Chunk {
+            number,
+            frames,
+            encoded: encode::chunk(tools, &recipe, &chunk, &contract.input()?, outputs)?,
+        },
+    };
+    write_json(&outputs.join(PAYLOAD_FILE), &made)
+}
+
+fn package(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
+    let manifest = contract.manifest.as_deref().ok_or_else(|| {
+        Failure::unreadable("WORK_MANIFEST_FILE is missing: the last stage must be a join")
+    })?;
+    let text = fs::read_to_string(manifest).map_err(cannot("read", manifest))?;
+    let (mut summary, parts) = read_manifest(&text)?;
+    let items = contract.items()?;
+    join::join(tools, &summary.plan, &summary.recipe, &parts, &items)?;
+    summary.join = Some(contract.job.clone());
+    write_json(&items.join(SUMMARY_FILE), &summary)
+}
+
+/// One line of the manifest: the outputs of one job that encoded.
 #[derive(Debug, Deserialize)]
 struct ManifestLine {
-    index: usize,
-    state: String,
-    outputs: Vec<ManifestFile>,
+    payload: Made,
+    inputs: Vec<ManifestFile>,
 }
 
 #[derive(Debug, Deserialize)]
 struct ManifestFile {
     uri: String,
-    path: Option<PathBuf>,
+    path: PathBuf,
 }
 
-fn join_parts(
-    tools: &Tools,
-    plan: &Plan,
-    contract: &Contract,
-    output: &Path,
-) -> Result<(), Failure> {
-    let manifest = contract.manifest.as_deref().ok_or_else(|| {
-        Failure::unreadable("WORK_MANIFEST_FILE is missing: a join must belong to a batch")
-    })?;
-    let text = fs::read_to_string(manifest).map_err(|e| unusable(manifest, &e))?;
-    let mut parts = read_manifest(&text)?;
-    let mut take = |index| {
-        parts.remove(&index).ok_or_else(|| {
-            Failure::unreadable(format!("the manifest does not contain part {index}"))
-        })
-    };
-    let chunks = (0..plan.chunks.len())
-        .map(&mut take)
-        .collect::<Result<Vec<_>, _>>()?;
-    let audio = match plan.streams.audio {
-        Some(_) => Some(take(plan.chunks.len())?),
-        None => None,
-    };
-    let scratch = tempfile::tempdir()
-        .map_err(|e| Failure::machine(format!("cannot create a temporary directory: {e}")))?;
-    join::join(
-        tools,
-        plan,
-        &chunks,
-        audio.as_deref(),
-        scratch.path(),
-        output,
-        contract.progress.as_deref(),
-    )
+impl ManifestFile {
+    fn name(&self) -> &str {
+        self.uri.rsplit('/').next().unwrap_or_default()
+    }
 }
 
-/// The file of each child, by index.
-fn read_manifest(text: &str) -> Result<BTreeMap<usize, PathBuf>, Failure> {
-    let mut parts = BTreeMap::new();
-    for line in text.lines() {
-        let line: ManifestLine = serde_json::from_str(line)
-            .map_err(|e| Failure::unreadable(format!("the manifest is invalid: {e}")))?;
-        let index = line.index;
-        if line.state != "completed" {
-            return Err(Failure::unreadable(format!(
-                "part {index} is {}, so the film cannot be joined",
-                line.state
-            )));
-        }
-        let [file] = &line.outputs[..] else {
-            return Err(Failure::unreadable(format!(
-                "part {index} left {} files instead of one",
-                line.outputs.len()
-            )));
-        };
-        let path = file
-            .path
-            .clone()
-            .ok_or_else(|| Failure::machine(format!("the agent did not fetch {}", file.uri)))?;
-        if parts.insert(index, path).is_some() {
-            return Err(Failure::unreadable(format!(
-                "the manifest contains part {index} twice"
-            )));
+impl ManifestLine {
+    fn file(&self, name: &Path) -> Result<PathBuf, Failure> {
+        let file = self.inputs.iter().find(|it| Path::new(it.name()) == name);
+        let missing = || Failure::unreadable(format!("a job left no {}", name.display()));
+        Ok(file.ok_or_else(missing)?.path.clone())
+    }
+}
+
+/// Returns the summary with the results of the chunks, and the files. The lines are in the order of the split.
+fn read_manifest(text: &str) -> Result<(Summary, Parts), Failure> {
+    let invalid = |error| Failure::unreadable(format!("the manifest is invalid: {error}"));
+    let lines = text
+        .lines()
+        .map(|line| serde_json::from_str(line).map_err(invalid));
+    let lines: Vec<ManifestLine> = lines.collect::<Result<_, _>>()?;
+    let first = lines.first();
+    let first = first.ok_or_else(|| Failure::unreadable("the manifest is empty"))?;
+    let mut summary: Summary = read_json(&first.file(Path::new(SUMMARY_FILE))?)?;
+    let renditions = &summary.recipe.renditions;
+    let mut parts = Parts::default();
+    let named = |file: &ManifestFile| (file.name().to_owned(), file.path.clone());
+    parts.extras = first.inputs.iter().map(named).collect();
+    parts.renditions = vec![Vec::new(); renditions.len()];
+    summary.encoded = vec![Vec::new(); renditions.len()];
+    let mut expected = 0;
+    for line in &lines[1..] {
+        match &line.payload {
+            Made::Audio => parts.audio.push(line.file(Path::new("audio.m4a"))?),
+            Made::Chunk {
+                number, encoded, ..
+            } if *number == expected => {
+                for (at, (rendition, encoded)) in renditions.iter().zip(encoded).enumerate() {
+                    parts.renditions[at].push(line.file(&encode::part(Path::new(""), rendition))?);
+                    summary.encoded[at].push(*encoded);
+                }
+                expected += 1;
+            }
+            _ => {
+                return Err(Failure::unreadable(format!(
+                    "the manifest does not continue with chunk {expected}; a film cannot be joined without a job, \
+                     and a run takes only one film"
+                )));
+            }
         }
     }
-    Ok(parts)
+    Ok((summary, parts))
 }
 
-fn read_json<T: serde::de::DeserializeOwned>(file: &Path) -> Result<T, Failure> {
-    let bytes = fs::read(file).map_err(|e| unusable(file, &e))?;
+/// Reads a file that this program wrote.
+pub fn read_json<T: DeserializeOwned>(file: &Path) -> Result<T, Failure> {
+    let bytes = fs::read(file).map_err(cannot("read", file))?;
     serde_json::from_slice(&bytes).map_err(|error| {
         Failure::unreadable(format!(
             "{} is not a job of `transcode`: {error}",
@@ -239,53 +343,7 @@ fn read_json<T: serde::de::DeserializeOwned>(file: &Path) -> Result<T, Failure> 
     })
 }
 
-fn unusable(file: &Path, error: &std::io::Error) -> Failure {
-    Failure::machine(format!("{}: {error}", file.display()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_manifest_with_a_part_missing_twice_or_unfinished_is_refused() {
-        let line = |index: usize, state: &str, path: &str| {
-            format!(
-                r#"{{"index":{index},"job_id":"j","state":"{state}","attempts":1,"outputs":[{{"uri":"u","sha256":"","size":1,"path":"{path}"}}]}}"#
-            )
-        };
-        let good = format!(
-            "{}\n{}\n",
-            line(0, "completed", "/a"),
-            line(1, "completed", "/b")
-        );
-        assert_eq!(read_manifest(&good).unwrap()[&1], PathBuf::from("/b"));
-        for bad in [
-            line(0, "dead", "/a"),
-            format!(
-                "{}\n{}",
-                line(0, "completed", "/a"),
-                line(0, "completed", "/b")
-            ),
-            line(0, "completed", "/a")
-                .replace(r#"[{"uri":"u","sha256":"","size":1,"path":"/a"}]"#, "[]"),
-            "{".to_owned(),
-        ] {
-            assert!(
-                matches!(read_manifest(&bad), Err(Failure::Unreadable(_))),
-                "{bad}"
-            );
-        }
-    }
-
-    #[test]
-    fn items_keep_their_form_in_the_queue() {
-        let text = r#"{"kind":"audio","frames":3,"input":"a.flac","settings":{"preset":"medium","crf":22,"audio_kbps":160,"threads":1,"chunk_seconds":null}}"#;
-        let item: Item = serde_json::from_str(text).unwrap();
-        assert_eq!(serde_json::to_string(&item).unwrap(), text);
-        assert_eq!(
-            serde_json::to_string(&Item::Join).unwrap(),
-            r#"{"kind":"join"}"#
-        );
-    }
+fn write_json(file: &Path, value: &impl Serialize) -> Result<(), Failure> {
+    let json = serde_json::to_vec(value).map_err(|e| Failure::machine(e.to_string()))?;
+    fs::write(file, json).map_err(cannot("write", file))
 }

@@ -1,9 +1,9 @@
 //! Transcodes a film in chunks on many workers, while workers and queue nodes crash.
 //!
-//! The film is cut at key frames ([`film::plan`], [`film::split`]); each chunk is one job of a batch and
-//! the sound another; a join job puts the results together ([`film::join`]); then the film is compared
-//! with its source ([`film::verify`]). For each job, a worker runs `transcode item` ([`item`]). [`run`] uses a running
-//! queue. [`demo`] starts its own queue nodes and workers, and kills some of them.
+//! A film is one run of the pipeline in `pipeline.toml`. Its first stage cuts the film ([`film::plan`], [`film::split`]),
+//! the second encodes each chunk and audio track ([`film::encode`]), and the third packages the results ([`film::join`]).
+//! For each job, a worker runs `transcode item` ([`item`]). At the end, the film is compared with its source
+//! ([`film::verify`]). [`run`] uses a running queue. [`demo`] starts its own queue nodes and workers, and kills some of them.
 
 pub mod demo;
 pub mod destination;

@@ -9,8 +9,9 @@ use quorate_work_queue::agent::supervisor;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use transcode::demo::{self, Verdict, family};
+use transcode::demo::{self, Verdict, bench, family};
 use transcode::ffmpeg::{Failure, Tools, tether, tool};
+use transcode::film::tracks::Selection;
 use transcode::film::{test_film, verify};
 use transcode::{destination, item, report, run, say};
 
@@ -34,6 +35,8 @@ enum Command {
     Run(run::Options),
     /// Start a queue and workers, transcode a film, and kill some of them
     Demo(demo::Options),
+    /// Compare the times of one worker, two workers and one ffmpeg
+    Bench(bench::Options),
     /// Run one work item: the command of `quorate work transcode -- transcode item`
     Item,
     /// Create the test film, which flashes and beeps once a second
@@ -46,11 +49,14 @@ enum Command {
     },
     /// Compare a transcoded film with its source
     Verify {
-        /// The transcoded film
+        /// The transcoded film: a file, or a directory of renditions or segments
         film: PathBuf,
         /// Its source
         #[arg(long)]
         source: PathBuf,
+        /// The tracks that the film has
+        #[command(flatten)]
+        tracks: Selection,
         /// Accept a damaged source
         #[arg(long)]
         accept_damage: bool,
@@ -90,25 +96,24 @@ fn execute(command: Command) -> anyhow::Result<ExitCode> {
             if output.exists() {
                 bail!("{} exists; name a new file", output.display());
             }
-            destination::check(Path::new(""), &output)?;
+            destination::check(Path::new(""), &output, &["mp4", "m4v"])?;
             test_film::make(tools, seconds, &output)?;
             Ok(Verdict::Passed)
         }),
         Command::Verify {
             film,
             source,
+            tracks,
             accept_damage,
         } => with_tools(|tools| {
             let (source, film) = (tool::absolute(&source)?, tool::absolute(&film)?);
-            let checks = verify::verify(tools, &source, &film, accept_damage)?;
+            let checks = verify::verify(tools, &source, &film, &tracks, accept_damage)?.checks;
             say::line(report::checks(&checks));
-            Ok(match verify::all_passed(&checks) {
-                true => Verdict::Passed,
-                false => Verdict::Failed,
-            })
+            Ok(Verdict::of(&checks))
         }),
         Command::Run(options) => with_tools(|tools| until_signalled(run::run(tools, &options))),
         Command::Demo(options) => with_tools(|tools| until_signalled(demo::run(tools, &options))),
+        Command::Bench(options) => with_tools(|tools| until_signalled(bench::run(tools, &options))),
     }
 }
 
@@ -116,7 +121,7 @@ fn execute(command: Command) -> anyhow::Result<ExitCode> {
 fn do_item() -> ExitCode {
     // Encoding uses all cores, so it gets a lower priority than a queue on the same host.
     let _best_effort = rustix::process::nice(NICE);
-    let setup = Tools::find()
+    let setup = Tools::locate()
         .and_then(|tools| item::Contract::from_env().map(|contract| (tools, contract)));
     let (tools, contract) = match setup {
         Ok(setup) => setup,
@@ -126,14 +131,13 @@ fn do_item() -> ExitCode {
         }
     };
     match item::run(&tools, &contract) {
-        Ok(made) => {
-            let (frames, bytes, seconds) = (made.frames, made.bytes, made.seconds);
-            say::line(format_args!(
-                "{frames} frames, {bytes} bytes, {seconds:.1} s"
-            ));
-            ExitCode::SUCCESS
-        }
+        Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
+            // The version is only checked now, because ffmpeg takes long to start.
+            if let Err(too_old) = tools.version() {
+                eprintln!("{too_old}");
+                return ExitCode::from(item::EXIT_TRY_LATER);
+            }
             eprintln!("{failure}");
             match failure {
                 Failure::Unreadable(_) => ExitCode::from(item::EXIT_UNREADABLE),

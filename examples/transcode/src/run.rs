@@ -1,24 +1,23 @@
-//! Transcodes a film with a running queue and running workers.
+//! Transcodes a film with a running queue and running workers. The demo uses the same steps.
 
-use crate::demo::{Verdict, measure, tell_batch, tell_stage, verify_film};
-use crate::destination;
+use crate::demo::Verdict;
+use crate::destination::Destination;
 use crate::ffmpeg::Tools;
-use crate::film::settings::Settings;
-use crate::film::test_film;
-use crate::film::verify;
-use crate::job::batch::Submitted;
-use crate::job::prepared::{FilmRequest, blocking};
-use crate::job::{self, batch, history, prepared, watch};
-use crate::report::{self, Times};
+use crate::ffmpeg::streams::Streams;
+use crate::film::settings::{Package, Settings};
+use crate::film::{recipe, test_film, verify};
+use crate::item::Request;
+use crate::job::start::{self, Film, find_film};
+use crate::job::watch::FilmProgress;
+use crate::job::{self, baseline, blocking};
+use crate::report::{self, Account, html};
 use crate::say::Teller;
 use anyhow::Context as _;
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::runtime::{self, Pattern};
-use quorate_work_queue::Blobs;
-use quorate_work_queue::Queue;
-use quorate_work_queue::machine::JobView;
+use quorate_work_queue::{Blobs, Queue};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The name of the test film in the current directory.
 const TEST_FILM: &str = "quorate-test-film.mp4";
@@ -26,45 +25,41 @@ const TEST_FILM: &str = "quorate-test-film.mp4";
 /// The options of `transcode run`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Options {
-    /// The film; a test film if absent
-    pub film: Option<PathBuf>,
-    /// The result; FILM.quorate.mp4 in this directory by default
+    /// The result: a file, a directory for segments or several renditions, or s3://BUCKET/NAME; FILM.quorate.mp4 or
+    /// FILM.quorate in this directory by default
     #[arg(long, short)]
     pub output: Option<PathBuf>,
-    /// The queue that the workers serve
+    /// The film and its settings
+    #[command(flatten)]
+    pub task: Task,
+    /// The queue that the workers serve, and the name of the pipeline
     #[arg(long, default_value = "transcode")]
     pub queue: String,
-    /// Start a new batch even if this film was transcoded to this place before
+    /// Start a new run even if this film was transcoded to this place before
     #[arg(long)]
     pub again: bool,
-    /// Transcode a damaged or incomplete film as far as it can be read
-    #[arg(long)]
-    pub accept_damage: bool,
-    /// Do not encode the film with one ffmpeg to compare the times
-    #[arg(long)]
-    pub no_compare: bool,
     /// Fail if no job completes for this number of seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 3600)]
     pub patience: u64,
-    /// Encoder settings
-    #[command(flatten)]
-    pub settings: Settings,
     /// The queue and the blob store of its workers
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "Connection")]
     pub client: ClientFlags,
 }
 
-/// The result for a film.
-#[derive(Clone, Debug)]
-pub struct Outcome {
-    /// Whether it passed every check.
-    pub verdict: Verdict,
-    /// Batch of the film.
-    pub submitted: Submitted,
-    /// Its jobs, as the queue recorded them.
-    pub jobs: Vec<JobView>,
-    /// The film.
-    pub film: PathBuf,
+/// The options that `transcode run` and the demo share.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Task {
+    /// The film; a test film if absent
+    pub film: Option<PathBuf>,
+    /// Encoder settings
+    #[command(flatten)]
+    pub settings: Settings,
+    /// Write a report to this HTML file, and measure the quality of each chunk for it
+    #[arg(long, value_name = "FILE")]
+    pub report: Option<PathBuf>,
+    /// Do not encode the film with one ffmpeg to compare the times
+    #[arg(long)]
+    pub no_compare: bool,
 }
 
 impl Options {
@@ -82,121 +77,201 @@ impl Options {
 /// Transcodes the film with the queue in the settings.
 pub async fn run(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> {
     let (queue, blobs) = options.connect()?;
-    Ok(transcode(tools, options, &queue, &blobs).await?.verdict)
+    let account = transcode(tools, options, &queue, &blobs).await?;
+    Ok(Verdict::of(&account.checks))
 }
 
-/// Transcodes the film, or continues its existing batch.
+/// Transcodes the film, or continues its existing run.
 pub async fn transcode(
     tools: &Tools,
     options: &Options,
     queue: &Queue,
     blobs: &Blobs,
-) -> anyhow::Result<Outcome> {
+) -> anyhow::Result<Account> {
     let mut teller = Teller::new();
-    let name = &options.queue;
-
     teller.step("The film");
-    let output = output(options)?;
-    let named = std::path::absolute(options.film.as_deref().unwrap_or(Path::new(TEST_FILM)))?;
-    destination::check(&named, &output)?;
-    let source = source(tools, options).await?;
-    teller.fact(source.display());
-    let began = Instant::now();
-    let salt = match options.again {
-        true => format!("{:016x}", rand::random::<u64>()),
-        false => String::new(),
-    };
-    let key = prepared::key(&source, &output, &options.settings, &salt)?;
-    let scratch = tempfile::tempdir().context("cannot create a temporary directory")?;
-    let prepared = prepared::prepare(
-        tools,
-        blobs,
-        FilmRequest {
-            source: &source,
-            key: &key,
-            settings: &options.settings,
-            accept_damage: options.accept_damage,
-        },
-        scratch.path(),
-        |stage| tell_stage(&teller, &stage),
-    )
-    .await?;
-    let submitted = batch::submit(queue, name, &prepared).await?;
-    let prepare_s = began.elapsed().as_secs_f64();
-    tell_batch(&teller, &prepared, &submitted);
-
-    teller.step("Transcoding");
-    let began = Instant::now();
-    teller.start_bar(u64::from(submitted.jobs));
-    let patience = Duration::from_secs(options.patience);
-    let mut encode_s = 0.0;
-    let follow = watch::follow(queue, name, &key, submitted.id, patience, |progress| {
-        if progress.done < progress.jobs {
-            encode_s = began.elapsed().as_secs_f64();
-        }
-        teller.set_bar(progress.done, format!("{} running", progress.running));
-    });
-    let followed = follow.await;
-    teller.end_bar();
-    let film = watch::film(queue, followed?).await?;
-    destination::write(blobs, &film, &output).await?;
-    let times = Times {
-        prepare_s,
-        encode_s,
-        join_s: began.elapsed().as_secs_f64() - encode_s,
-    };
-
-    teller.step("Is the film complete?");
-    let checks = verify_film(tools, &source, &output, options.accept_damage).await?;
-    teller.line(report::checks(&checks));
-
-    teller.step("Account");
-    let jobs = history::jobs(queue, name, &key, None).await?;
-    teller.line(report::jobs(&jobs));
-    teller.line("");
-    if submitted.attached.is_none() {
-        let baseline = match options.no_compare {
-            true => None,
-            false => Some(measure(tools, &prepared, &source).await?),
-        };
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        teller.line(report::speed(&times, baseline.as_ref(), cores));
-    }
-    teller.fact(format_args!("the film: {}", output.display()));
-    let verdict = match verify::all_passed(&checks) {
-        true => Verdict::Passed,
-        false => Verdict::Failed,
-    };
-    Ok(Outcome {
-        verdict,
-        submitted,
-        jobs,
-        film: output,
-    })
-}
-
-async fn source(tools: &Tools, options: &Options) -> anyhow::Result<PathBuf> {
-    if let Some(film) = &options.film {
-        return prepared::find_film(film);
-    }
-    let path = std::path::absolute(TEST_FILM)?;
-    // An existing test film is reused, because a new one could differ and would be another job.
-    if !path.exists() {
-        let (tools, target) = (tools.clone(), path.clone());
+    let named = options.task.film.as_deref().unwrap_or(Path::new(TEST_FILM));
+    // An existing test film is reused, because a new one could differ and would be another run.
+    if options.task.film.is_none() && !named.exists() {
+        let (tools, target) = (tools.clone(), std::path::absolute(named)?);
         blocking(move || test_film::make(&tools, test_film::SECONDS, &target)).await?;
     }
-    Ok(path)
+    let output = options.output.clone().unwrap_or_else(|| {
+        let mut stem = named.file_stem().unwrap_or_default().to_owned();
+        stem.push(".quorate");
+        default_output(stem.as_ref(), &options.task.settings)
+    });
+    let order = Order::new(tools, &options.task, named, &output).await?;
+    teller.fact(order.source.display());
+    let mut place = order.destination.path().as_os_str().to_owned();
+    if options.again {
+        place.push(format!("{:016x}", rand::random::<u64>()));
+    }
+    let (queue, place) = (queue.clone().blobs(blobs.clone()), place.as_encoded_bytes());
+    let film = start::start(&queue, &options.queue, &order.source, &order.request, place).await?;
+    let is_new = !film.run.is_existing();
+    teller.fact(match is_new {
+        true => format!("run {} of the pipeline {}", film.run.id(), film.name),
+        false => format!(
+            "run {} exists, and its completed jobs are not repeated",
+            film.run.id()
+        ),
+    });
+
+    teller.step("Transcoding");
+    teller.start_bar();
+    let patience = Duration::from_secs(options.patience);
+    let followed = film.follow(patience, |it| show(&teller, it)).await;
+    teller.end_bar();
+    followed?;
+
+    teller.step("Is the film complete?");
+    let account = order.collect(&film, blobs).await?;
+    teller.line(report::checks(&account.checks));
+
+    teller.step("Account");
+    let compare = is_new && !options.task.no_compare;
+    order.conclude(&teller, &account, compare).await?;
+    Ok(account)
 }
 
-fn output(options: &Options) -> anyhow::Result<PathBuf> {
-    let output = match &options.output {
-        Some(output) => output.clone(),
-        None => {
-            let film = options.film.as_deref().unwrap_or(Path::new(TEST_FILM));
-            let mut name = film.file_stem().unwrap_or_default().to_owned();
-            name.push(".quorate.mp4");
-            PathBuf::from(name)
-        }
+/// Returns the name of a directory or file for a result with these settings.
+pub fn default_output(stem: &Path, settings: &Settings) -> PathBuf {
+    let mut name = stem.as_os_str().to_owned();
+    if !settings.is_directory() {
+        name.push(format!(".{}", settings.package().extension()));
+    }
+    name.into()
+}
+
+/// Updates the progress bar.
+pub fn show(teller: &Teller, progress: FilmProgress) {
+    let message = match progress {
+        FilmProgress { running: 0, .. } => "waiting for a worker".to_owned(),
+        FilmProgress { jobs: 0, .. } => "splitting".to_owned(),
+        FilmProgress { done, jobs, .. } if done == jobs => "joining".to_owned(),
+        FilmProgress { running, .. } => format!("{running} running"),
     };
-    std::path::absolute(&output).with_context(|| output.display().to_string())
+    teller.set_bar(progress.done, progress.jobs, message);
+}
+
+/// A film whose settings and destination were checked.
+pub struct Order {
+    tools: Tools,
+    /// The absolute path of the source.
+    pub source: PathBuf,
+    /// The payload of the first job.
+    pub request: Request,
+    /// The place of the result.
+    pub destination: Destination,
+    report: Option<PathBuf>,
+}
+
+impl Order {
+    /// Rejects everything that can be known before the film is decoded.
+    pub async fn new(
+        tools: &Tools,
+        task: &Task,
+        film: &Path,
+        output: &Path,
+    ) -> anyhow::Result<Self> {
+        let source = find_film(film)?;
+        let mut settings = task.settings.clone();
+        settings.measure = task.report.is_some();
+        let is_matroska = (output.extension()).is_some_and(|it| it.eq_ignore_ascii_case("mkv"));
+        settings.package = (settings.package).or(is_matroska.then_some(Package::Mkv));
+        let destination = Destination::open(&source, output, &settings).await?;
+        let report = task.report.as_deref();
+        let report = report.map(|file| destination.check_report(&source, file));
+        let (own, file, wanted) = (tools.clone(), source.clone(), settings.clone());
+        blocking(move || recipe::check(&Streams::read(&own, &file, &wanted.tracks)?, &wanted))
+            .await?;
+        Ok(Self {
+            tools: tools.clone(),
+            source,
+            request: Request {
+                settings,
+                spoil: None,
+            },
+            destination,
+            report: report.transpose()?,
+        })
+    }
+
+    /// Fetches the result of a completed run, compares it with the source, and moves it to its destination.
+    pub async fn collect(&self, film: &Film, blobs: &Blobs) -> anyhow::Result<Account> {
+        let staging = self.destination.staging()?;
+        let summary = film.fetch(blobs, staging.path()).await?;
+        let mut jobs = film.jobs(None).await?;
+        // The queue may have removed a completed job.
+        if let Some(Ok(id)) = summary.join.as_deref().map(str::parse) {
+            jobs.extend(film.queue.get(id).await.ok());
+        }
+        let (tools, source) = (self.tools.clone(), self.source.clone());
+        let (result, settings) = (staging.path().to_owned(), self.request.settings.clone());
+        let mut verified = blocking(move || {
+            verify::verify(
+                &tools,
+                &source,
+                &result,
+                &settings.tracks,
+                settings.accept_damage,
+            )
+        })
+        .await?;
+        verified.checks.extend(summary.quality_checks());
+        if summary.recipe.renditions.len() == 1 {
+            for check in &mut verified.checks {
+                check.rendition.clear();
+            }
+        }
+        Ok(Account {
+            source: self.source.clone(),
+            source_bytes: self.source.metadata()?.len(),
+            film_bytes: self.destination.publish(staging.path()).await?,
+            summary,
+            jobs,
+            checks: verified.checks,
+            checks_s: [verified.source_s, verified.film_s],
+        })
+    }
+
+    /// Prints the jobs, the renditions and the times, and writes the report. With `compare`, it also encodes the film with
+    /// one ffmpeg.
+    pub async fn conclude(
+        &self,
+        teller: &Teller,
+        account: &Account,
+        compare: bool,
+    ) -> anyhow::Result<()> {
+        let summary = &account.summary;
+        if let Some(file) = self.report.clone() {
+            let (tools, account) = (self.tools.clone(), account.clone());
+            blocking(move || html::write(&tools, &account, &file)).await?;
+        }
+        teller.line(format_args!("{}\n", report::jobs(&account.jobs)));
+        teller.line(format_args!("{}\n", report::renditions(summary)));
+        let excerpt = baseline::excerpt_s(summary).map(|it| format!(" (scaled from {it} s)"));
+        let excerpt = excerpt.unwrap_or_default();
+        let mut baselines = Vec::new();
+        for (threads, name) in [(0, "default threads"), (1, "one thread")] {
+            if compare {
+                let (tools, summary, source) =
+                    (self.tools.clone(), summary.clone(), self.source.clone());
+                let seconds =
+                    blocking(move || baseline::measure(&tools, &summary, &source, threads));
+                baselines.push((format!("one ffmpeg, {name}{excerpt}"), seconds.await?));
+            }
+        }
+        teller.line(format_args!("{}\n", report::speed(account, &baselines)));
+        for note in summary.recipe.notes() {
+            teller.fact(note);
+        }
+        let film = self.destination.entry(summary.recipe.settings.package());
+        teller.fact(format_args!("the film: {}", film.display()));
+        if let Some(file) = &self.report {
+            teller.fact(format_args!("the report: {}", file.display()));
+        }
+        Ok(())
+    }
 }

@@ -12,6 +12,13 @@ pub fn line(what: impl Display) {
     let _closed = writeln!(std::io::stdout().lock(), "{what}");
 }
 
+/// Escapes text for HTML and XML, which does not allow control characters.
+pub fn escape(text: &str) -> String {
+    let text = text.replace('&', "&amp;").replace('"', "&quot;");
+    let text = text.replace('<', "&lt;").replace('>', "&gt;");
+    text.replace(char::is_control, " ")
+}
+
 /// Prints the progress of the work.
 pub struct Teller {
     step: u32,
@@ -53,9 +60,9 @@ impl Teller {
         self.bar.suspend(|| line(what));
     }
 
-    /// Shows a progress bar for this number of jobs, if standard error is a terminal.
-    pub fn start_bar(&mut self, jobs: u64) {
-        let bar = ProgressBar::new(jobs);
+    /// Shows a progress bar, if standard error is a terminal.
+    pub fn start_bar(&mut self) {
+        let bar = ProgressBar::new(0);
         let style = "    {wide_bar} {pos}/{len} jobs done, {msg}";
         if let Ok(style) = ProgressStyle::with_template(style) {
             bar.set_style(style);
@@ -64,7 +71,8 @@ impl Teller {
     }
 
     /// Updates the bar.
-    pub fn set_bar(&self, done: u64, message: impl Into<String>) {
+    pub fn set_bar(&self, done: u64, jobs: u64, message: impl Into<String>) {
+        self.bar.set_length(jobs);
         self.bar.set_position(done);
         self.bar.set_message(message.into());
     }
@@ -136,11 +144,11 @@ mod tests {
     fn the_bar_fits_into_50_columns() {
         let (sender, written) = mpsc::channel();
         let mut teller = Teller::new();
-        teller.start_bar(1_000);
+        teller.start_bar();
         teller
             .bar
             .set_draw_target(ProgressDrawTarget::term_like(Box::new(Narrow(sender))));
-        teller.set_bar(900, "100 running");
+        teller.set_bar(900, 1_000, "100 running");
         let line = written
             .try_iter()
             .find(|text| text.contains("100 running"))

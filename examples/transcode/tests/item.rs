@@ -3,152 +3,103 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stderr, reason = "a test")]
 
+use serde_json::{Value, json};
 use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 use transcode::ffmpeg::Tools;
-use transcode::film::encode::Picture;
-use transcode::film::plan::Plan;
-use transcode::film::settings::Settings;
-use transcode::film::{split, test_film, verify};
-use transcode::item::{Item, Made};
-use transcode::job::prepared::plan_film;
+use transcode::film::test_film;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_transcode");
 
-/// A film split into chunks, and the directories of an attempt.
-struct Attempt {
-    tools: Tools,
-    dir: tempfile::TempDir,
-    source: PathBuf,
-    plan: Plan,
-    settings: Settings,
-    pieces: split::Pieces,
+/// Runs a stage with the input and the payload in `dir`. Its output directory is `dir/out`.
+fn run(stage: &str, dir: &Path) -> Output {
+    fs::create_dir_all(dir.join("out")).unwrap();
+    Command::new(BINARY)
+        .arg("item")
+        .env("WORK_STAGE", stage)
+        .env("WORK_ITEM_FILE", dir.join("item"))
+        .env("WORK_INPUT_DIR", dir.join("in"))
+        .env("WORK_OUTPUT_DIR", dir.join("out"))
+        .env("WORK_PROGRESS_FILE", dir.join("progress"))
+        .env("WORK_MANIFEST_FILE", dir.join("manifest"))
+        .output()
+        .unwrap()
 }
 
-impl Attempt {
-    fn new(seconds: u32) -> Option<Self> {
-        let tools = Tools::find();
-        if let Err(reason) = &tools {
-            eprintln!("skipped: {reason}");
-        }
-        let tools = tools.ok()?;
-        let dir = tempfile::tempdir().unwrap();
-        for name in ["in", "out"] {
-            fs::create_dir(dir.path().join(name)).unwrap();
-        }
-        let source = dir.path().join("source.mp4");
-        test_film::make(&tools, seconds, &source).unwrap();
-        let settings = Settings {
-            preset: "ultrafast".to_owned(),
-            ..Settings::default()
-        };
-        let mut plan = plan_film(&tools, &source, settings.chunk_seconds, false).unwrap();
-        let pieces = split::split(&tools, &source, &mut plan, &dir.path().join("in")).unwrap();
-        Some(Self {
-            tools,
-            dir,
-            source,
-            plan,
-            settings,
-            pieces,
-        })
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.dir.path().join(name)
-    }
-
-    fn run(&self, item: &[u8]) -> Output {
-        fs::write(self.path("item"), item).unwrap();
-        Command::new(BINARY)
-            .arg("item")
-            .env("WORK_ITEM_FILE", self.path("item"))
-            .env("WORK_INPUT_DIR", self.path("in"))
-            .env("WORK_OUTPUT_DIR", self.path("out"))
-            .env("WORK_PROGRESS_FILE", self.path("progress"))
-            .env("WORK_MANIFEST_FILE", self.path("manifest"))
-            .output()
-            .unwrap()
-    }
-
-    fn chunk(&self, index: usize) -> Vec<u8> {
-        let item = Item::Chunk {
-            frames: self.plan.chunks[index].frames,
-            input: file_name(&self.pieces.chunks[index]),
-            chunk: self.plan.chunks[index].clone(),
-            picture: Box::new(Picture::new(&self.plan, &self.settings)),
-        };
-        serde_json::to_vec(&item).unwrap()
-    }
-
-    /// Runs the item and returns its result as a line of the manifest.
-    fn part(&self, index: usize, item: &[u8], file: &str) -> String {
-        let output = self.run(item);
-        assert!(output.status.success(), "{output:?}");
-        let made: Made =
-            serde_json::from_slice(&fs::read(self.path("out/result.json")).unwrap()).unwrap();
-        assert!(made.bytes > 0);
-        let part = self.path(&format!("in/{index:06}-{file}"));
-        fs::rename(self.path("out").join(file), &part).unwrap();
-        format!(
-            r#"{{"index":{index},"job_id":"j","state":"completed","attempts":1,"outputs":[{{"uri":"u","sha256":"","size":1,"path":{}}}]}}"#,
-            serde_json::to_string(part.to_str().unwrap()).unwrap()
-        )
-    }
+/// Splits a film of two chunks, and returns the directories of the jobs that encode them, after that of the extras.
+fn split(dir: &Path) -> Option<Vec<PathBuf>> {
+    let tools = Tools::find().inspect_err(|reason| eprintln!("skipped: {reason}"));
+    fs::create_dir(dir.join("in")).unwrap();
+    test_film::make(&tools.ok()?, 2, &dir.join("in/film.mp4")).unwrap();
+    let request = r#"{"settings":{"preset":"ultrafast","audio":"none"}}"#;
+    fs::write(dir.join("item"), request).unwrap();
+    let output = run("split", dir);
+    assert!(output.status.success(), "{output:?}");
+    let jobs = (0..3).map(|at| {
+        let job = dir.join(at.to_string());
+        fs::create_dir(&job).unwrap();
+        fs::rename(dir.join(format!("out/items/{at:06}")), job.join("in")).unwrap();
+        fs::rename(job.join("in/result.json"), job.join("item")).unwrap();
+        job
+    });
+    Some(jobs.collect())
 }
 
-fn file_name(path: &Path) -> String {
-    path.file_name().unwrap().to_str().unwrap().to_owned()
-}
-
-/// Proves that chunks, sound and join, each run by the command alone, result in a film that passes every check, and
-/// that the progress is written.
+/// Proves that the progress is written, and that a film is not joined if a chunk is missing, doubled or out of order.
 #[test]
-fn chunks_sound_and_join_make_the_film() {
-    let Some(attempt) = Attempt::new(3) else {
+fn the_join_needs_each_chunk_once_and_in_order() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(jobs) = split(dir.path()) else {
         return;
     };
-    let chunks = attempt.plan.chunks.len();
-    let mut manifest: Vec<String> = (0..chunks)
-        .map(|index| attempt.part(index, &attempt.chunk(index), "part.mp4"))
-        .collect();
-    let progress = fs::read_to_string(attempt.path("progress")).unwrap();
-    assert!(progress.contains("progress=end"), "{progress}");
-    let audio = Item::Audio {
-        frames: attempt.plan.frames,
-        input: file_name(attempt.pieces.audio.as_ref().unwrap()),
-        settings: attempt.settings.clone(),
+    let line = |job: &PathBuf| {
+        let output = run("encode", job);
+        assert!(output.status.success(), "{output:?}");
+        let result = fs::read(job.join("out/result.json")).unwrap();
+        let files = job.join("out").read_dir().unwrap().flatten();
+        let inputs = files.map(|it| json!({"uri": it.path(), "path": it.path()}));
+        let payload: Value = serde_json::from_slice(&result).unwrap();
+        json!({"payload": payload, "inputs": inputs.collect::<Value>()}).to_string() + "\n"
     };
-    manifest.push(attempt.part(chunks, &serde_json::to_vec(&audio).unwrap(), "audio.m4a"));
-    fs::write(attempt.path("manifest"), manifest.join("\n")).unwrap();
-    let plan = serde_json::to_vec(&attempt.plan).unwrap();
-    fs::write(attempt.path("in/plan.json"), plan).unwrap();
-    let output = attempt.run(br#"{"kind":"join"}"#);
-    assert!(output.status.success(), "{output:?}");
-    let film = attempt.path("out/film.mp4");
-    let checks = verify::verify(&attempt.tools, &attempt.source, &film, false).unwrap();
-    assert!(verify::all_passed(&checks), "{checks:#?}");
+    let lines: Vec<String> = jobs.iter().map(line).collect();
+    let progress = fs::read_to_string(jobs[1].join("progress")).unwrap();
+    assert!(progress.contains("progress=end"), "{progress}");
+    for (order, code) in [
+        (&[0, 1][..], 65),
+        (&[0, 1, 1], 65),
+        (&[0, 2, 1], 65),
+        (&[1, 2], 65),
+        (&[0, 1, 2], 0),
+    ] {
+        let manifest: String = order.iter().map(|at| &*lines[*at]).collect();
+        fs::write(dir.path().join("manifest"), manifest).unwrap();
+        let output = run("package", dir.path());
+        assert_eq!(output.status.code(), Some(code), "{order:?}: {output:?}");
+    }
+    assert!(dir.path().join("out/items/360p.mp4").is_file());
 }
 
 /// Proves that invalid input ends with 65 and the reason in the last line, so that the job becomes a dead letter, and
 /// that a missing tool ends with 75.
 #[test]
 fn the_exit_code_says_whether_another_attempt_makes_sense() {
-    let Some(attempt) = Attempt::new(2) else {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(jobs) = split(dir.path()) else {
         return;
     };
     let reason = |output: &Output| {
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
         said.lines().last().unwrap_or_default().to_owned()
     };
-    fs::write(&attempt.pieces.chunks[1], "this is no film").unwrap();
-    let output = attempt.run(&attempt.chunk(1));
+    fs::write(jobs[1].join("in/chunk-00000.nut"), "this is no film").unwrap();
+    let output = run("encode", &jobs[1]);
     assert_eq!(output.status.code(), Some(65), "{output:?}");
     assert!(reason(&output).contains("Invalid data"), "{output:?}");
-    let output = attempt.run(b"no json");
+    fs::write(jobs[1].join("item"), "no json").unwrap();
+    let output = run("encode", &jobs[1]);
     assert_eq!(output.status.code(), Some(65), "{output:?}");
     assert!(
         reason(&output).contains("not a job of `transcode`"),

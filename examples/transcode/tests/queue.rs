@@ -5,22 +5,25 @@
 
 use clap::{Args as _, FromArgMatches as _};
 use quorate_core::node::Config as NodeConfig;
-use quorate_core::runtime::settings::{ClientFlags, FlagValues};
+use quorate_core::runtime::settings::FlagValues;
 use quorate_core::runtime::{self, ContainerSpec, Pattern, Shutdown};
 use quorate_core::tls::certs::CertificateAuthority;
 use quorate_work_queue::agent::{self, DisplayMode, Helper, JobExecutor, supervisor};
+use quorate_work_queue::machine::State;
 use quorate_work_queue::node::QueueNode;
 use quorate_work_queue::{Blobs, Queue};
 use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio_util::sync::CancellationToken;
-use transcode::demo::Verdict;
-use transcode::ffmpeg::Tools;
+use transcode::ffmpeg::{Failure, Tools};
 use transcode::film::settings::Settings;
-use transcode::film::test_film;
-use transcode::job::{history, prepared};
-use transcode::run::{self, Options, Outcome};
+use transcode::film::{test_film, verify};
+use transcode::item::Request;
+use transcode::job::{history, start};
+use transcode::report::Account;
+use transcode::run::{self, Options};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_transcode");
 const QUEUE: &str = "films";
@@ -67,29 +70,23 @@ impl Place {
         })
     }
 
-    fn options(&self) -> Options {
-        Options {
-            film: Some(self.dir.path().join("film.mp4")),
-            output: Some(self.dir.path().join("out.mp4")),
-            queue: QUEUE.to_owned(),
-            again: false,
-            accept_damage: false,
-            no_compare: true,
-            patience: 300,
-            settings: Settings {
-                preset: "ultrafast".to_owned(),
-                ..Settings::default()
-            },
-            client: ClientFlags {
-                values: FlagValues::new(),
-            },
-        }
+    /// Runs `transcode run` with these further options, in which `DIR` is the directory of the film.
+    async fn transcode(&self, options: &str) -> Account {
+        let args = format!("DIR/film.mp4 --queue {QUEUE} --preset ultrafast {options}");
+        let args = args.replace("DIR", self.dir.path().to_str().unwrap());
+        let options = parse(args.split(' '));
+        let account = run::transcode(&self.tools, &options, &self.queue, &self.store()).await;
+        account.unwrap()
     }
 
-    async fn transcode(&self, options: &Options) -> anyhow::Result<Outcome> {
-        let store = Blobs::open(&blobs(self.dir.path()))?;
-        run::transcode(&self.tools, options, &self.queue, &store).await
+    fn store(&self) -> Blobs {
+        Blobs::open(&blobs(self.dir.path())).unwrap()
     }
+}
+
+fn parse(args: impl IntoIterator<Item: Into<OsString> + Clone>) -> Options {
+    let command = Options::augment_args(clap::Command::new("run").no_binary_name(true));
+    Options::from_arg_matches(&command.try_get_matches_from(args).unwrap()).unwrap()
 }
 
 fn blobs(dir: &Path) -> String {
@@ -148,39 +145,67 @@ async fn the_client_uses_tls_and_a_token() {
         start,
     ));
 
-    let command = Options::augment_args(clap::Command::new("run").no_binary_name(true));
-    let options = Options::from_arg_matches(&command.try_get_matches_from(args).unwrap());
-    let (queue, _) = options.unwrap().connect().unwrap();
+    let (queue, _) = parse(args).connect().unwrap();
     queue.enqueue(QUEUE, &()).await.unwrap();
 }
 
-/// Proves that the film is complete, that a second start continues the same batch and repeats no job, and that
-/// `--again` creates a new batch.
+/// Proves that the film is complete, that a second start continues the same run and repeats no job, and that `--again`
+/// creates a new run.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_start_attaches_and_repeats_nothing() {
     let Some(place) = Place::new().await else {
         return;
     };
-    let first = place.transcode(&place.options()).await.unwrap();
-    assert_eq!(first.verdict, Verdict::Passed);
-    assert_eq!(first.submitted.attached, None);
-    assert_eq!(first.jobs.len(), 5, "three chunks, the sound, the join");
-    std::fs::remove_file(&first.film).unwrap();
+    let (options, film) = (
+        "-o DIR/out.mkv --no-compare",
+        place.dir.path().join("out.mkv"),
+    );
+    let first = place.transcode(options).await;
+    assert!(verify::all_passed(&first.checks), "{:#?}", first.checks);
+    let names: Vec<String> = first.jobs.iter().map(history::name).collect();
+    let expected = "split, extras, sound 1, chunk 0, chunk 1, chunk 2, join";
+    assert_eq!(names.join(", "), expected);
+    std::fs::remove_file(&film).unwrap();
 
-    let second = place.transcode(&place.options()).await.unwrap();
-    assert_eq!(second.verdict, Verdict::Passed);
-    assert_eq!(second.submitted.id, first.submitted.id);
-    assert_eq!(second.submitted.attached, Some(4));
+    let second = place.transcode(options).await;
     assert_eq!(second.jobs, first.jobs);
     assert!(second.jobs.iter().all(|job| history::completions(job) == 1));
-    assert!(second.film.is_file(), "the film is copied again");
+    let start = std::fs::read(film).expect("the film is copied again");
+    assert!(start.starts_with(b"\x1a\x45\xdf\xa3"), "it is Matroska");
 
-    let again = Options {
-        again: true,
-        ..place.options()
+    let third = place.transcode("-o DIR/out.mkv --again").await;
+    assert_ne!(third.jobs[0].id, first.jobs[0].id);
+}
+
+/// Proves that each rendition is checked, that a missed target fails, and that the report shows it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ladder_with_a_report() {
+    let Some(place) = Place::new().await else {
+        return;
     };
-    let third = place.transcode(&again).await.unwrap();
-    assert_ne!(third.submitted.id, first.submitted.id);
+    let options = "--ladder 180p:40k,72p:900k --package hls --quality psnr=42 --no-compare";
+    let options = format!("{options} -o DIR/out --report DIR/out/report.html");
+    let checks = place.transcode(&options).await.checks;
+    let outcomes = |name: &str| -> Vec<(&str, Option<bool>)> {
+        let named = checks.iter().filter(|check| check.name == name);
+        named.map(|it| (&*it.rendition, it.passed)).collect()
+    };
+    let (yes, no) = (Some(true), Some(false));
+    assert_eq!(outcomes("frames"), [("180p", yes), ("72p", yes)]);
+    assert_eq!(outcomes("quality"), [("180p", no), ("72p", yes)]);
+    let dir = place.dir.path().join("out");
+    assert!(dir.join("72p-1.m4s").is_file() && !dir.join("summary.json").exists());
+    let report = std::fs::read_to_string(dir.join("report.html")).unwrap();
+    assert_eq!(report.matches("<svg").count(), 4);
+    assert_eq!(report.matches("<title>180p, chunk").count(), 2 * 3);
+    for text in [
+        "checks failed",
+        "3 of 3 chunks miss psnr=42",
+        "join: completed",
+        "image/jpeg",
+    ] {
+        assert!(report.contains(text), "{text}");
+    }
 }
 
 /// Proves that a chunk that ffmpeg cannot read ends the work with the error of ffmpeg, after one attempt, and that the
@@ -190,51 +215,31 @@ async fn an_unreadable_chunk_is_a_dead_letter_with_its_reason() {
     let Some(place) = Place::new().await else {
         return;
     };
-    let options = place.options();
-    let (film, output) = (
-        options.film.clone().unwrap(),
-        options.output.clone().unwrap(),
-    );
-    let store = Blobs::open(&blobs(place.dir.path())).unwrap();
-    let key = prepared::key(
-        &film.canonicalize().unwrap(),
-        &output,
-        &options.settings,
-        "",
-    )
-    .unwrap();
-    let scratch = place.dir.path().join("scratch");
-    let settings = &options.settings;
-    let mut ready = prepared::prepare(
-        &place.tools,
-        &store,
-        prepared::FilmRequest {
-            source: &film,
-            key: &key,
-            settings,
-            accept_damage: false,
+    let queue = place.queue.clone().blobs(place.store());
+    let source = place.dir.path().join("film.mp4");
+    let request = Request {
+        settings: Settings {
+            preset: "ultrafast".to_owned(),
+            ..Settings::default()
         },
-        &scratch,
-        |_| {},
-    )
-    .await
-    .unwrap();
-    prepared::spoil(&store, &mut ready, 1).await.unwrap();
+        spoil: Some(1),
+    };
     for start in 1..=2 {
-        let refused = place.transcode(&options).await;
-        let said = format!("{:#}", refused.unwrap_err());
-        assert!(
-            said.contains("chunk 1") && said.contains("Invalid data"),
-            "{start}: {said}"
-        );
-        let dead = history::dead(&place.queue, QUEUE, &key).await.unwrap();
+        let film = start::start(&queue, QUEUE, &source, &request, &[])
+            .await
+            .unwrap();
+        let refused = film.follow(Duration::from_secs(300), |_| {}).await;
+        let Ok(Failure::Unreadable(said)) = refused.unwrap_err().downcast() else {
+            panic!("the film is not blamed");
+        };
+        let is_explained = said.contains("chunk 1") && said.contains("Invalid data");
+        assert!(is_explained, "{start}: {said}");
+        let dead = film.jobs(Some(State::Dead)).await.unwrap();
         assert_eq!(dead.len(), 1, "{start}: {dead:?}");
-        let view = place.queue.get(dead[0].id).await.unwrap();
         assert_eq!(
-            view.attempts.len(),
+            dead[0].attempts.len(),
             start,
-            "one attempt for each start: {view:?}"
+            "one for each start: {dead:?}"
         );
-        assert_eq!(view.attempts.last().unwrap().exit_code, Some(65));
     }
 }

@@ -7,35 +7,54 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 use transcode::ffmpeg::Tools;
-use transcode::item::{Contract, PLAN_FILE, run};
-use transcode::job::prepared::plan_film;
+use transcode::film::plan_film;
+use transcode::film::settings::Settings;
+use transcode::item::{Contract, ENCODE, PACKAGE, SUMMARY_FILE, run};
 
-const VIDEO: &str = r#"{"width":161,"height":96,"time_base":"1/25","frame_rate":"25/1","appearance":{"rgb":false,"range":"pc",
-    "matrix":"bt709","transfer":null,"primaries":null,"pixel_shape":"16/15","fields":"top_first","hdr":[],
+const VIDEO: &str = r#"{"width":161,"height":96,"time_base":"1/25","frame_rate":"25/1","appearance":{"rgb":false,"deep":true,"range":"pc",
+    "matrix":"bt709","transfer":null,"primaries":null,"pixel_shape":"16/15","fields":"top_first",
+    "hdr":{"display":null,"light":[1000,400],"needs_dolby_vision":false},
     "orientation":{"transposed":true,"mirrored":false,"flipped":true}}}"#;
-const CHUNK: &str = r#"{"frames":1,"first_frame":0,"start_us":0,"length_us":40000,"lead_us":0,"guard_us":20000,
+const CHUNK: &str = r#"{"frames":1,"first_frame":0,"start_us":0,"length_us":40000,"lead_us":0,"file_us":0,"guard_us":20000,
     "first_packet":0,"end_packet":1}"#;
-const SETTINGS: &str =
-    r#"{"preset":"medium","crf":22,"audio_kbps":160,"threads":1,"chunk_seconds":null}"#;
-const MANIFEST: &str = r#"{"index":0,"state":"completed","outputs":[{"uri":"a","path":"/a"}]}
-{"index":1,"state":"completed","outputs":[{"uri":"b","path":"/b"}]}"#;
+const RECIPE: &str = r#""time_base":"1/25","constant_rate":"25/1","settings":{"package":"hls","quality":{"ssim":0.9}},
+    "renditions":[{"rung":{"lines":96,"kbps":100},"width":96,"height":162,"fields":null}]"#;
+const MANIFEST: &str = r#"{"payload":{"kind":"extras"},"inputs":[{"uri":"a/summary.json","path":"DIR/summary.json"}]}
+{"payload":{"kind":"audio"},"inputs":[{"uri":"audio.m4a","path":"DIR/96p.mp4"}]}
+{"payload":{"kind":"chunk","number":0,"frames":1,"encoded":[{"bytes":1,"tries":1}]},"inputs":[{"uri":"96p.mp4","path":"DIR/96p.mp4"}]}"#;
 
-/// The payloads of a chunk and of the sound, the plan, and the manifest.
-static FILES: LazyLock<[Vec<u8>; 4]> = LazyLock::new(|| {
+/// The payloads of a chunk and of the sound, the summary, the manifest, and an encoded chunk.
+static FILES: LazyLock<[Vec<u8>; 5]> = LazyLock::new(|| {
+    let recipe = format!(r#"{{"video":{VIDEO},{RECIPE}}}"#);
+    let chunk =
+        format!(r#"{{"kind":"chunk","number":0,"frames":1,"chunk":{CHUNK},"recipe":{recipe}}}"#);
+    let audio = r#"{"kind":"audio","number":1,"kbps":160}"#;
+    let summary = format!(
+        r#"{{"plan":{{"streams":{{"video":{VIDEO},"pictures":1,"audio":[{{"tags":{{"language":"de"}}}}],"subtitles":[],
+        "covers":[],"attachments":0,"tags":[["title","t"]],"chapters":[{{"start_us":0,"end_us":40000,"title":"a;b"}}]}},
+        "frames":1,"origin_us":0,"length_us":40000,"time_base":"1/25","constant_rate":null,"last_frame_us":40000,
+        "untimed":false,"chunks":[{CHUNK}]}},"recipe":{recipe},"encoded":[]}}"#
+    );
+    let boxed = |content: Vec<u8>, kind: &str| {
+        let size = (content.len() as u32 + 8).to_be_bytes();
+        [&size, kind.as_bytes(), &content].concat()
+    };
+    let entry = boxed(
+        [vec![0; 78], boxed(vec![1, 100, 0, 30], "avcC")].concat(),
+        "avc1",
+    );
+    let sizes = boxed([0, 0, 1].map(u32::to_be_bytes).concat(), "stsz");
+    let table = [boxed([vec![0; 8], entry].concat(), "stsd"), sizes].concat();
+    let part = ["stbl", "minf", "mdia", "trak", "moov"]
+        .into_iter()
+        .fold(table, boxed);
     [
-        format!(
-            r#"{{"kind":"chunk","frames":1,"input":"a","chunk":{CHUNK},"picture":{{"video":{VIDEO},
-            "time_base":"1/25","constant_rate":"25/1","settings":{SETTINGS}}}}}"#
-        ),
-        format!(r#"{{"kind":"audio","frames":1,"input":"a","settings":{SETTINGS}}}"#),
-        format!(
-            r#"{{"streams":{{"video":{VIDEO},"audio":{{"language":"de"}},"tags":[["title","t"]],
-            "chapters":[{{"start_us":0,"end_us":40000,"title":"a;b"}}]}},"frames":1,"origin_us":0,"length_us":40000,
-            "time_base":"1/25","constant_rate":null,"last_frame_us":40000,"untimed":false,"chunks":[{CHUNK}]}}"#
-        ),
-        MANIFEST.to_owned(),
+        chunk.into(),
+        audio.into(),
+        summary.into(),
+        MANIFEST.into(),
+        part,
     ]
-    .map(String::into_bytes)
 });
 
 /// The properties of a film, and its packets and frames.
@@ -82,7 +101,11 @@ pub(super) fn probe(input: &[u8]) -> String {
     for (name, output) in ["film.json", "film.txt"].iter().zip(outputs) {
         fs::write(dir.path().join(name), output).expect("a writable directory");
     }
-    let plan = plan_film(&TOOLS.1, &dir.path().join("film"), None, true);
+    let settings = Settings {
+        accept_damage: true,
+        ..Settings::default()
+    };
+    let plan = plan_film(&TOOLS.1, &dir.path().join("film"), &settings);
     let result = plan.map_or_else(
         |error| error.to_string(),
         |plan| format!("{} chunks", plan.chunks.len()),
@@ -95,11 +118,11 @@ pub(super) fn item(input: &[u8]) -> String {
     let (at, data) = select(input, FILES.len());
     let mut files = FILES.clone();
     files[at] = data.to_vec();
-    let [chunk, audio, plan, manifest] = files;
-    let payload = match at {
-        0 => chunk,
-        1 => audio,
-        _ => br#"{"kind":"join"}"#.to_vec(),
+    let [chunk, audio, summary, manifest, part] = files;
+    let (stage, payload) = match at {
+        0 => (ENCODE, chunk),
+        1 => (ENCODE, audio),
+        _ => (PACKAGE, Vec::new()),
     };
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = |name: &str, content: Vec<u8>| {
@@ -107,14 +130,21 @@ pub(super) fn item(input: &[u8]) -> String {
         fs::write(&path, content).expect("a writable directory");
         path
     };
-    file(PLAN_FILE, plan);
+    file(SUMMARY_FILE, summary);
+    file("96p.mp4", part);
+    fs::create_dir(dir.path().join("in")).expect("a writable directory");
+    file("in/a", Vec::new());
+    let manifest = String::from_utf8_lossy(&manifest).replace("DIR", &dir.path().to_string_lossy());
     let contract = Contract {
+        job: String::new(),
+        stage: stage.to_owned(),
         item: file("item.json", payload),
-        inputs: dir.path().to_owned(),
+        inputs: dir.path().join("in"),
         outputs: dir.path().to_owned(),
         progress: None,
-        manifest: Some(file("manifest.jsonl", manifest)),
+        manifest: Some(file("manifest.jsonl", manifest.into())),
     };
-    let result = run(&TOOLS.1, &contract).map_or_else(|error| error.to_string(), |_| String::new());
+    let result =
+        run(&TOOLS.1, &contract).map_or_else(|error| error.to_string(), |()| String::new());
     result.replace(&dir.path().display().to_string(), "")
 }

@@ -1,27 +1,20 @@
 //! Checks from the records of the queue that no job was lost or completed twice.
 
 use super::crashes::Crashes;
+use crate::film::plan::Plan;
 use crate::film::verify::Check;
 use crate::item::Made;
-use crate::job::history;
-use crate::job::prepared::Prepared;
-use quorate_work_queue::machine::{AttemptOutcome, BatchView, JobView, State};
+use crate::job::history::{self, Kind};
+use quorate_work_queue::RunView;
+use quorate_work_queue::machine::{AttemptOutcome, JobView, State};
 use std::collections::BTreeSet;
 
 /// Audits the jobs of a film against its plan.
-pub fn audit(
-    prepared: &Prepared,
-    batch: &BatchView,
-    jobs: &[JobView],
-    crashes: &Crashes,
-) -> Vec<Check> {
-    let planned = prepared.chunks.len() + prepared.audio.iter().len();
-    let places: BTreeSet<u32> = jobs
-        .iter()
-        .filter_map(|job| job.job.batch.map(|b| b.1))
-        .collect();
-    let children = jobs.iter().filter(|job| job.job.batch.is_some()).count();
-    let joins: Vec<&JobView> = jobs.iter().filter(|job| job.job.batch.is_none()).collect();
+pub fn audit(plan: &Plan, run: &RunView, jobs: &[JobView], crashes: &Crashes) -> Vec<Check> {
+    // The split, the extras and the join are jobs too.
+    let planned = plan.chunks.len() + plan.streams.audio.len() + 3;
+    let names: BTreeSet<String> = jobs.iter().map(history::name).collect();
+    let joins = run.stages.last().map_or(0, |stage| stage.counts.completed);
     let done = jobs
         .iter()
         .filter(|job| job.state == State::Completed)
@@ -32,39 +25,30 @@ pub fn audit(
         .count();
     let frames: u64 = jobs
         .iter()
-        .filter(|job| job.job.batch.is_some())
-        .filter_map(|job| serde_json::from_slice::<Made>(job.result.as_deref()?).ok())
-        .map(|made| u64::from(made.frames))
+        .filter(|job| history::kind(job) == Kind::Chunk)
+        .filter_map(|job| match serde_json::from_slice(job.result.as_deref()?) {
+            Ok(Made::Chunk { frames, .. }) => Some(u64::from(frames)),
+            _ => None,
+        })
         .sum();
     let robbed = jobs.iter().find(|job| job.id == crashes.robbed);
     let repeated = jobs.iter().filter(|job| job.attempts.len() > 1).count();
     vec![
-        check(
+        Check::new(
             "nothing lost",
-            children == planned
-                && places.len() == planned
-                && batch.counts.completed == planned as u64
-                && done == jobs.len()
-                && frames == u64::from(prepared.plan.frames),
-            format!(
-                "{done} of {} jobs completed, {frames} frames encoded",
-                planned + 1
-            ),
+            names.len() == planned && done == planned && frames == u64::from(plan.frames),
+            format!("{done} of {planned} jobs completed, {frames} frames encoded"),
         ),
-        check(
+        Check::new(
             "nothing twice",
-            once == jobs.len(),
+            once == jobs.len() && jobs.len() == planned,
             format!(
                 "{once} of {} jobs have exactly one recorded completion",
                 jobs.len()
             ),
         ),
-        check(
-            "joined once",
-            joins.len() == 1 && batch.join == joins.first().map(|join| join.id),
-            format!("{} join", joins.len()),
-        ),
-        check(
+        Check::new("joined once", joins == 1, format!("{joins} join")),
+        Check::new(
             "second attempt",
             robbed.is_some_and(|job| {
                 job.attempts.len() > 1
@@ -81,12 +65,4 @@ pub fn audit(
             },
         ),
     ]
-}
-
-fn check(name: &'static str, passed: bool, seen: String) -> Check {
-    Check {
-        name,
-        passed: Some(passed),
-        seen,
-    }
 }

@@ -1,8 +1,10 @@
 //! Three queue nodes and three workers, as separate processes on this host.
 
+use super::QUEUE;
 use super::http;
 use super::ports::Ports;
 use super::process::{Process, Recipe};
+use crate::ffmpeg::tether;
 use anyhow::{Context as _, anyhow, bail};
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,8 +13,6 @@ use std::time::{Duration, Instant};
 
 /// Number of replicas. Three tolerate the loss of one.
 pub const NODES: usize = 3;
-/// Workers, one chunk at a time each.
-pub const WORKERS: usize = 3;
 /// How often the nodes are started again with new ports if another process has taken one of them.
 const STARTS: usize = 5;
 /// How long nodes may take to elect a leader and to be ready.
@@ -31,11 +31,26 @@ pub struct Site {
     pub transcode: PathBuf,
     /// Contains all files of the demo.
     pub dir: PathBuf,
-    /// The queue that workers serve.
-    pub queue: String,
 }
 
 impl Site {
+    /// Returns the site in `dir`. The `quorate` binary is next to this one unless it is named.
+    pub fn new(dir: &Path, quorate: Option<&Path>) -> anyhow::Result<Self> {
+        let transcode = tether::this_binary()?;
+        let quorate = quorate.map_or_else(|| transcode.with_file_name("quorate"), Path::to_owned);
+        if !quorate.is_file() {
+            bail!(
+                "{} does not exist; build it with: cargo build --release -p quorate",
+                quorate.display()
+            );
+        }
+        Ok(Self {
+            quorate: std::path::absolute(quorate)?,
+            transcode,
+            dir: dir.canonicalize()?,
+        })
+    }
+
     /// Returns the directory for logs.
     pub fn logs(&self) -> PathBuf {
         self.dir.join("logs")
@@ -48,7 +63,7 @@ impl Site {
 
     /// Removes the files of an earlier demo, except its film.
     pub fn clear(&self) -> anyhow::Result<()> {
-        for name in ["nodes", "blobs", "work", "logs", "scratch"] {
+        for name in ["nodes", "blobs", "work", "logs"] {
             let dir = self.dir.join(name);
             match fs::remove_dir_all(&dir) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
@@ -152,42 +167,40 @@ impl Cluster {
         Ok(nodes)
     }
 
-    /// Starts the workers.
-    pub fn start_workers(&mut self) -> anyhow::Result<()> {
-        for number in 1..=WORKERS {
-            let name = format!("worker-{number}");
-            let recipe = Recipe {
-                program: self.site.quorate.clone(),
-                args: [
-                    "work",
-                    &self.site.queue,
-                    "--name",
-                    &name,
-                    "--slots",
-                    "1",
-                    "--work-dir",
-                    &path(&self.site.dir.join("work/jobs")),
-                    "--progress-total",
-                    "/frames",
-                    "--",
-                    &path(&self.site.transcode),
-                    "item",
-                ]
-                .map(str::to_owned)
-                .to_vec(),
-                env: environment([
-                    ("QUORATE_SERVERS", self.servers().join(",")),
-                    ("QUORATE_BLOBS", self.site.blobs()),
-                    (
-                        "QUORATE_OPS_LISTEN",
-                        format!("127.0.0.1:{}", self.ports.pick()?),
-                    ),
-                ]),
-                log: self.site.logs().join(format!("{name}.log")),
-                name,
-            };
-            self.workers.push(recipe.start()?);
-        }
+    /// Starts a further worker, which runs one job at a time.
+    pub fn start_worker(&mut self) -> anyhow::Result<()> {
+        let name = format!("worker-{}", self.workers.len() + 1);
+        let recipe = Recipe {
+            program: self.site.quorate.clone(),
+            args: [
+                "work",
+                QUEUE,
+                "--name",
+                &name,
+                "--slots",
+                "1",
+                "--work-dir",
+                &path(&self.site.dir.join("work/jobs")),
+                "--progress-total",
+                "/frames",
+                "--",
+                &path(&self.site.transcode),
+                "item",
+            ]
+            .map(str::to_owned)
+            .to_vec(),
+            env: environment([
+                ("QUORATE_SERVERS", self.servers().join(",")),
+                ("QUORATE_BLOBS", self.site.blobs()),
+                (
+                    "QUORATE_OPS_LISTEN",
+                    format!("127.0.0.1:{}", self.ports.pick()?),
+                ),
+            ]),
+            log: self.site.logs().join(format!("{name}.log")),
+            name,
+        };
+        self.workers.push(recipe.start()?);
         Ok(())
     }
 

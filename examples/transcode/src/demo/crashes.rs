@@ -3,12 +3,11 @@
 use super::cluster::Cluster;
 use super::pulse::Pulse;
 use crate::job::history;
-use crate::job::watch::{self, BatchProgress};
+use crate::job::start::Film;
+use crate::job::watch::FilmProgress;
 use crate::say::Teller;
 use anyhow::{Context as _, bail};
-use quorate_work_queue::Queue;
-use quorate_work_queue::machine::{AttemptOutcome, BatchId, JobId, State};
-use std::cell::RefCell;
+use quorate_work_queue::machine::{AttemptOutcome, JobId, State};
 use std::time::{Duration, Instant};
 
 /// The share of completed jobs at which the worker is killed.
@@ -29,18 +28,6 @@ const BACK_AFTER: u64 = 10;
 const SERVICE_PATIENCE: Duration = Duration::from_secs(30);
 /// Between two checks.
 const INTERVAL: Duration = Duration::from_millis(20);
-
-/// A film in progress.
-pub struct Film<'a> {
-    /// The queue.
-    pub queue: &'a Queue,
-    /// The name of the queue of its jobs.
-    pub name: &'a str,
-    /// Key of the film.
-    pub key: &'a str,
-    /// Batch of the film.
-    pub batch: BatchId,
-}
 
 /// The crashes and their effects.
 #[derive(Clone, Debug)]
@@ -64,10 +51,10 @@ impl Crashes {
 
 /// Causes the crashes, and returns when all processes run again.
 pub async fn make(
-    film: &Film<'_>,
+    film: &Film,
     cluster: &mut Cluster,
     pulse: &Pulse,
-    teller: &RefCell<Teller>,
+    teller: &Teller,
 ) -> anyhow::Result<Crashes> {
     let at_worker = film.wait_for(WORKER_AT).await?;
     let (index, robbed) = kill_worker(film, cluster, teller).await?;
@@ -79,7 +66,7 @@ pub async fn make(
         worker.name(),
         worker.id()
     );
-    teller.borrow().fact(back);
+    teller.fact(back);
     let at_leader = film.wait_for(LEADER_AT).await?;
     let outage = kill_leader(cluster, pulse, at_leader, teller).await?;
     Ok(Crashes {
@@ -89,16 +76,15 @@ pub async fn make(
     })
 }
 
-impl Film<'_> {
-    async fn wait_for(&self, share: f64) -> anyhow::Result<BatchProgress> {
+impl Film {
+    async fn wait_for(&self, share: f64) -> anyhow::Result<FilmProgress> {
         loop {
-            let (progress, join) =
-                watch::check(self.queue, self.name, self.key, self.batch).await?;
-            let begun = progress.jobs < FEW_JOBS && progress.running > 0;
+            let progress = self.progress().await?;
+            let begun = (1..FEW_JOBS).contains(&progress.jobs) && progress.running > 0;
             if progress.share() >= share || begun {
                 return Ok(progress);
             }
-            if join.is_some() {
+            if progress.is_completed {
                 bail!("the film was finished before a process could be killed; use a longer one");
             }
             tokio::time::sleep(INTERVAL).await;
@@ -108,12 +94,12 @@ impl Film<'_> {
 
 /// Kills the worker with the newest job, because that job is the least likely to complete first.
 async fn kill_worker(
-    film: &Film<'_>,
+    film: &Film,
     cluster: &mut Cluster,
-    teller: &RefCell<Teller>,
+    teller: &Teller,
 ) -> anyhow::Result<(usize, JobId)> {
     for _ in 0..TRIES {
-        let leased = history::jobs(film.queue, film.name, film.key, Some(State::Leased)).await?;
+        let leased = film.jobs(Some(State::Leased)).await?;
         let newest = leased
             .iter()
             .filter_map(|job| Some((job, job.attempts.last()?)))
@@ -136,7 +122,7 @@ async fn kill_worker(
             worker.restart()?;
             continue;
         }
-        teller.borrow().fact(format_args!(
+        teller.fact(format_args!(
             "kill -9 {pid}: {} while it had {} (attempt {}, {})",
             worker.name(),
             history::name(job),
@@ -151,15 +137,15 @@ async fn kill_worker(
 async fn kill_leader(
     cluster: &mut Cluster,
     pulse: &Pulse,
-    at: BatchProgress,
-    teller: &RefCell<Teller>,
+    at: FilmProgress,
+    teller: &Teller,
 ) -> anyhow::Result<Duration> {
     let leader = cluster.leader().await?;
     pulse.mark();
     let pid = leader.process.id();
     leader.process.kill().await?;
     let before = pulse.longest_gap().1;
-    teller.borrow().fact(format_args!(
+    teller.fact(format_args!(
         "kill -9 {pid}: {}, the queue's leader, with {} of {} jobs done",
         leader.process.name(),
         at.done,
@@ -176,13 +162,13 @@ async fn kill_leader(
         }
         tokio::time::sleep(INTERVAL).await;
     };
-    teller.borrow().fact(format_args!(
+    teller.fact(format_args!(
         "the service was unavailable for {} ms (longest time without an acknowledged operation)",
         outage.as_millis()
     ));
     leader.process.restart()?;
     leader.wait_ready().await?;
-    teller.borrow().fact(format_args!(
+    teller.fact(format_args!(
         "{} is running again as process {} and has caught up",
         leader.process.name(),
         leader.process.id()

@@ -7,6 +7,7 @@
 use super::streams::{Report, Streams, add_hdr};
 use super::tool::{self, Errors, Failure, Tools};
 use crate::film::appearance::FieldOrder;
+use crate::film::tracks::{Selection, Track};
 use std::path::Path;
 use std::process::Command;
 
@@ -21,6 +22,9 @@ const REFERENCES_MAX: usize = 16;
 const TIME_MAX: i64 = 1 << 53;
 /// The longest part without a picture at the start of a recording. Groups of pictures are rarely longer than 10 s.
 const SKIPPED_MAX_S: f64 = 15.0;
+
+/// The number of frames between two reports of progress.
+const REPORT_FRAMES: usize = 250;
 
 /// A compressed packet of the video stream, in the order of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,8 +60,10 @@ pub struct Contents {
     /// Whether the file does not contain the display times of the packets, as some AVI files. `packets` are then those of
     /// a copy that stores each frame as a key frame.
     pub untimed: bool,
-    /// The sound, if there is any.
-    pub audio: Option<AudioSpan>,
+    /// The span of each audio track in `streams`.
+    pub audio: Vec<AudioSpan>,
+    /// The start of each cue of each subtitle track, in seconds.
+    pub cues: Vec<Vec<f64>>,
     /// The part before the first frame, in seconds: sound, and pictures that refer to others before the start of a
     /// recording.
     pub skipped_s: f64,
@@ -79,13 +85,18 @@ impl Contents {
     }
 }
 
-/// Reads and decodes the whole file.
+/// Reads and decodes the whole file with all its tracks. See [`read_tracks`].
+pub fn read(tools: &Tools, file: &Path) -> Result<Contents, Failure> {
+    read_tracks(tools, file, &Selection::default())
+}
+
+/// Reads and decodes the picture and the chosen tracks of a file.
 ///
 /// The end of the last frame is the end that the container announces, because most containers do not store the duration
 /// of a frame. If reading stops before the announced end and there is a sign of damage, the file is incomplete instead.
-pub fn read(tools: &Tools, file: &Path) -> Result<Contents, Failure> {
+pub fn read_tracks(tools: &Tools, file: &Path, tracks: &Selection) -> Result<Contents, Failure> {
     let report = Report::read(tools, file)?;
-    let mut streams = report.streams(file)?;
+    let mut streams = report.streams(file, tracks)?;
     let base = streams.video.time_base;
     let (mut video, mut video_errors) = read_video(tools, file, true)?;
     let untimed = !video.is_in_order();
@@ -98,10 +109,6 @@ pub fn read(tools: &Tools, file: &Path) -> Result<Contents, Failure> {
         video.packets = copy.collect();
     }
     let incomplete = video.remove_incomplete();
-    let (audio, audio_errors) = match &streams.audio {
-        Some(_) => read_audio(tools, file)?,
-        None => (None, Errors::default()),
-    };
     let appearance = &mut streams.video.appearance;
     let key = video.packets.iter().position(|packet| packet.key);
     add_hdr(tools, file, key.unwrap_or(0) + 1, appearance)?;
@@ -110,26 +117,34 @@ pub fn read(tools: &Tools, file: &Path) -> Result<Contents, Failure> {
     }
     let incomplete_packets = video_errors.incomplete_packets;
     let start = video.start_packets();
-    let mut errors = unexpected(tools, file, "a:0", audio_errors, start.min(REFERENCES_MAX))?;
+    let (mut errors, mut damage, mut audio) = (Vec::new(), Vec::new(), Vec::new());
+    for track in std::mem::take(&mut streams.audio) {
+        let stream = track.index.to_string();
+        let (span, printed) = read_audio(tools, file, &stream)?;
+        let packets = start.min(REFERENCES_MAX);
+        errors.extend(unexpected(tools, file, &stream, printed, packets)?);
+        // Broadcasts announce tracks that they do not send.
+        let Some(span) = span else { continue };
+        damage.extend(missing("sound", report.end_s(track.index), span.end_s));
+        audio.push(span);
+        streams.audio.push(track);
+    }
     errors.extend(unexpected(tools, file, "V:0", video_errors, start)?);
     errors.truncate(ERRORS_MAX);
 
-    let mut damage = Vec::new();
-    let audio_end_s = audio.map_or(0.0, |span| span.end_s);
-    damage.extend(missing("sound", report.end_s("audio"), audio_end_s));
     if report.ends_within_a_packet(video.position) {
         damage.push("the last packet of the transport stream is incomplete".to_owned());
     }
     let first = video.frames.first().copied().unwrap_or(0);
     let first_s = base.seconds(first);
     let start_s = base.seconds(video.start.unwrap_or(first));
-    let skipped_s = first_s - audio.map_or(start_s, |span| span.start_s.min(start_s));
+    let skipped_s = first_s - audio.iter().map(|it| it.start_s).fold(start_s, f64::min);
     if skipped_s > SKIPPED_MAX_S {
         damage.push(format!("the first {skipped_s:.1} s have no picture"));
     }
     let last = video.frames.last().copied().unwrap_or(0);
     let mut end = last + video.last_duration.max(1);
-    let announced_s = report.end_s("video");
+    let announced_s = report.video_end_s();
     let announced = announced_s.map(|end_s| (end_s / base.value()).round() as i64);
     match announced.filter(|end| (last + 1..=TIME_MAX).contains(end)) {
         Some(announced) if damage.is_empty() && errors.is_empty() => {
@@ -137,7 +152,7 @@ pub fn read(tools: &Tools, file: &Path) -> Result<Contents, Failure> {
         }
         _ => damage.extend(missing("picture", announced_s, base.seconds(end))),
     }
-    let end_s = base.seconds(end).max(audio_end_s);
+    let end_s = (audio.iter().map(|it| it.end_s)).fold(base.seconds(end), f64::max);
     damage.extend(missing("film", report.file_end_s(), end_s));
     if incomplete_packets > 0 && video.has_gap() {
         damage.push(format!(
@@ -145,7 +160,9 @@ pub fn read(tools: &Tools, file: &Path) -> Result<Contents, Failure> {
         ));
     }
     damage.extend(errors);
+    let cues = streams.subtitles.iter().map(|it| cues(tools, file, it));
     Ok(Contents {
+        cues: cues.collect::<Result<_, _>>()?,
         streams,
         frames: video.frames,
         incomplete,
@@ -309,6 +326,9 @@ fn read_video(
                 Some(pts) => video.frames.push(pts),
                 None => without_time += 1,
             }
+            if video.frames.len().is_multiple_of(REPORT_FRAMES) {
+                tools.report(video.frames.len(), "frames read");
+            }
             video.last_duration = number("duration")
                 .or_else(|| number("pkt_duration"))
                 .unwrap_or(0);
@@ -328,10 +348,14 @@ fn read_video(
     Ok((video, errors))
 }
 
-fn read_audio(tools: &Tools, file: &Path) -> Result<(Option<AudioSpan>, Errors), Failure> {
+fn read_audio(
+    tools: &Tools,
+    file: &Path,
+    stream: &str,
+) -> Result<(Option<AudioSpan>, Errors), Failure> {
     // The frames are only requested so that the sound is decoded.
     let entries = "packet=pts_time,duration_time,flags:frame=nb_samples";
-    let mut command = decode(tools, "a:0", entries);
+    let mut command = decode(tools, stream, entries);
     command.arg(file);
     let (mut start_s, mut end_s) = (f64::INFINITY, f64::NEG_INFINITY);
     let errors = tool::lines(command, |line| {
@@ -346,20 +370,18 @@ fn read_audio(tools: &Tools, file: &Path) -> Result<(Option<AudioSpan>, Errors),
     Ok((span, errors))
 }
 
-/// The time of the first video packet in the file, in seconds.
-pub fn first_packet_s(tools: &Tools, file: &Path) -> Result<f64, Failure> {
-    let mut command = tools.ffprobe();
-    command
-        .args(["-select_streams", "V:0", "-read_intervals", "%+#1"])
-        .args(["-show_entries", "packet=pts_time"])
-        .arg(file);
-    let mut first = None;
+/// Returns the start of each cue of a subtitle track, in seconds.
+fn cues(tools: &Tools, file: &Path, track: &Track) -> Result<Vec<f64>, Failure> {
+    let mut command = decode(tools, &track.index.to_string(), "packet=pts_time,size");
+    command.arg(file);
+    let mut starts = Vec::new();
     tool::lines(command, |line| {
-        if first.is_none() {
-            first = field(line, "pts_time").and_then(|pts| pts.parse().ok());
+        // MP4 fills the gaps with empty cues.
+        if track.codec != "mov_text" || field(line, "size") != Some("2") {
+            starts.extend(field(line, "pts_time").and_then(|it| it.parse::<f64>().ok()));
         }
     })?;
-    first.ok_or_else(|| Failure::unreadable(format!("{} contains no video packet", file.display())))
+    Ok(starts)
 }
 
 /// Counts the packets of the video stream.
@@ -373,22 +395,6 @@ pub fn count_packets(tools: &Tools, file: &Path) -> Result<usize, Failure> {
         packets += usize::from(field(line, "flags").is_some());
     })?;
     Ok(packets)
-}
-
-/// A fingerprint of the decoder configuration (parameter sets) of a file's first video stream.
-pub fn configuration(tools: &Tools, file: &Path) -> Result<String, Failure> {
-    let mut command = tools.ffprobe();
-    command
-        .args(["-select_streams", "V:0", "-show_data_hash", "sha256"])
-        .args(["-show_entries", "stream=extradata_hash"])
-        .arg(file);
-    let mut hash = String::new();
-    tool::lines(command, |line| {
-        if let Some(value) = field(line, "extradata_hash") {
-            value.clone_into(&mut hash);
-        }
-    })?;
-    Ok(hash)
 }
 
 /// The value of `name` in a line of `key=value|key=value`.

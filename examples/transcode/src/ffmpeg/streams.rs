@@ -1,8 +1,9 @@
 //! The streams of a file, as its container and the decoders describe them.
 
 use super::tool::{self, Failure, Tools};
-use crate::film::appearance::{Appearance, FieldOrder, Orientation};
+use crate::film::appearance::{Appearance, FieldOrder, Hdr, Orientation};
 use crate::film::ratio::Ratio;
+use crate::film::tracks::{self, Selection, Track};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -36,24 +37,38 @@ pub struct Video {
     pub appearance: Appearance,
 }
 
-/// The first audio stream.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Audio {
-    /// The language as the container states it.
-    pub language: Option<String>,
-}
-
 /// The streams of a file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Streams {
     /// The picture.
     pub video: Video,
-    /// The sound, if there is any.
-    pub audio: Option<Audio>,
+    /// The number of video streams without cover pictures.
+    pub pictures: usize,
+    /// The audio tracks.
+    pub audio: Vec<Track>,
+    /// The subtitle tracks.
+    pub subtitles: Vec<Track>,
+    /// The cover pictures.
+    pub covers: Vec<Track>,
+    /// The number of attached files, such as fonts.
+    pub attachments: usize,
     /// Title, artist, timecode of the first frame, and other tags of the file.
     pub tags: Vec<(String, String)>,
     /// The chapters.
     pub chapters: Vec<Chapter>,
+}
+
+impl Streams {
+    /// Reads the picture and the chosen tracks from the header of a file, without decoding it.
+    pub fn read(tools: &Tools, file: &Path, tracks: &Selection) -> Result<Self, Failure> {
+        Report::read(tools, file)?.streams(file, tracks)
+    }
+
+    /// Returns the title of the film.
+    pub fn title(&self) -> Option<&str> {
+        let mut tags = self.tags.iter();
+        tags.find_map(|(name, value)| name.eq_ignore_ascii_case("title").then_some(&**value))
+    }
 }
 
 /// A chapter, in the file's own time.
@@ -110,6 +125,8 @@ struct FormatReport {
 #[serde(default)]
 struct StreamReport {
     codec_type: String,
+    codec_name: String,
+    channels: u32,
     width: u32,
     height: u32,
     time_base: String,
@@ -136,37 +153,34 @@ struct SideData {
     displaymatrix: Option<String>,
     max_content: Option<u32>,
     max_average: Option<u32>,
+    dv_profile: Option<u32>,
     /// The properties of the display on which the film was graded, as fractions.
     #[serde(flatten)]
     display: BTreeMap<String, serde_json::Value>,
 }
 
 impl SideData {
-    /// The parameter of x264, which counts colors in units of 1/50000 and luminance in units of 1/10000.
-    fn hdr(&self) -> Option<String> {
-        if let (Some(content), Some(average)) = (self.max_content, self.max_average) {
-            return Some(format!("cll={content},{average}"));
-        }
-        let units = |name: &str, per_one: f64| {
+    fn display(&self) -> Option<[[f64; 2]; 5]> {
+        let value = |name: &str| {
             let (number, unit) = self.display.get(name)?.as_str()?.split_once('/')?;
             let value = number.parse::<f64>().ok()? / unit.parse::<f64>().ok()?;
-            value
-                .is_finite()
-                .then_some((value * per_one).round() as i64)
+            value.is_finite().then_some(value)
         };
-        let point = |name: &str| {
-            let [x, y] = ["x", "y"].map(|axis| units(&format!("{name}_{axis}"), 50_000.0));
-            Some(format!("({},{})", x?, y?))
-        };
-        Some(format!(
-            "mastering-display=G{}B{}R{}WP{}L({},{})",
+        let point = |name: &str| Some([value(&format!("{name}_x"))?, value(&format!("{name}_y"))?]);
+        Some([
             point("green")?,
             point("blue")?,
             point("red")?,
             point("white_point")?,
-            units("max_luminance", 10_000.0)?,
-            units("min_luminance", 10_000.0)?,
-        ))
+            [value("max_luminance")?, value("min_luminance")?],
+        ])
+    }
+
+    /// Adds its metadata where `hdr` has none yet.
+    fn add_to(&self, hdr: &mut Hdr) {
+        hdr.display = hdr.display.or_else(|| self.display());
+        hdr.light = hdr.light.or(self.max_content.zip(self.max_average));
+        hdr.needs_dolby_vision |= self.dv_profile == Some(5);
     }
 }
 
@@ -196,14 +210,9 @@ pub(super) fn add_hdr(
         .args(["-of", "json", "-show_frames"])
         .arg(file);
     let read: Frames = json(command)?;
-    let metadata = read.frames.iter().map(|frame| {
-        let data = frame.side_data_list.iter();
-        data.filter_map(SideData::hdr).collect::<Vec<_>>()
-    });
-    appearance.hdr = metadata
-        .into_iter()
-        .find(|it| !it.is_empty())
-        .unwrap_or_default();
+    for data in read.frames.iter().flat_map(|it| &it.side_data_list) {
+        data.add_to(&mut appearance.hdr);
+    }
     Ok(())
 }
 
@@ -236,17 +245,25 @@ impl Report {
         json(command)
     }
 
-    /// The first stream of a type that is not a cover picture.
-    fn stream(&self, codec_type: &str) -> Option<&StreamReport> {
-        self.streams.iter().find(|stream| {
-            stream.codec_type == codec_type && stream.disposition.get("attached_pic") != Some(&1)
+    /// The streams of a type with their numbers. Cover pictures have the type `cover`.
+    fn of_type(&self, codec_type: &str) -> impl Iterator<Item = (usize, &StreamReport)> {
+        self.streams.iter().enumerate().filter(move |(_, stream)| {
+            match stream.disposition.get("attached_pic") {
+                Some(1) => codec_type == "cover",
+                _ => codec_type == stream.codec_type,
+            }
         })
     }
 
-    /// The announced end of the first stream of a type. The duration of the file counts only if the file has no other
+    /// The announced end of the picture.
+    pub(super) fn video_end_s(&self) -> Option<f64> {
+        self.end_s(self.of_type("video").next()?.0)
+    }
+
+    /// The announced end of the stream with this number. The duration of the file counts only if the file has no other
     /// stream.
-    pub(super) fn end_s(&self, codec_type: &str) -> Option<f64> {
-        let stream = self.stream(codec_type)?;
+    pub(super) fn end_s(&self, index: usize) -> Option<f64> {
+        let stream = self.streams.get(index)?;
         let start_s = stream
             .start_time
             .as_ref()
@@ -267,7 +284,8 @@ impl Report {
 
     /// The announced end of the file, if it announces none for the streams.
     pub(super) fn file_end_s(&self) -> Option<f64> {
-        let known = ["video", "audio"].iter().any(|it| self.end_s(it).is_some());
+        let known = (self.of_type("video").chain(self.of_type("audio")))
+            .any(|(at, _)| self.end_s(at).is_some());
         self.format.duration().filter(|_| !known)
     }
 
@@ -285,8 +303,15 @@ impl Report {
         self.format.format_name == "mpegts" && size.is_some_and(partial)
     }
 
-    pub(super) fn streams(&self, file: &Path) -> Result<Streams, Failure> {
-        let video = self.stream("video").ok_or_else(|| {
+    pub(super) fn streams(&self, file: &Path, chosen: &Selection) -> Result<Streams, Failure> {
+        let all = |codec_type| -> Vec<Track> {
+            let streams = self.of_type(codec_type);
+            streams.map(|(index, it)| it.track(index)).collect()
+        };
+        let choose = |codec_type, choice, option| {
+            tracks::choose(all(codec_type), choice, option).map_err(Failure::Unreadable)
+        };
+        let (_, video) = self.of_type("video").next().ok_or_else(|| {
             Failure::unreadable(format!("{} contains no video stream", file.display()))
         })?;
         Ok(Streams {
@@ -296,9 +321,11 @@ impl Report {
                     file.display()
                 ))
             })?,
-            audio: self.stream("audio").map(|audio| Audio {
-                language: audio.tags.get("language").cloned(),
-            }),
+            pictures: self.of_type("video").count(),
+            audio: choose("audio", &chosen.audio, "--audio")?,
+            subtitles: choose("subtitle", &chosen.subtitles, "--subtitles")?,
+            covers: all("cover"),
+            attachments: self.of_type("attachment").count(),
             tags: self.tags(),
             chapters: self
                 .chapters
@@ -322,6 +349,31 @@ impl Report {
 }
 
 impl StreamReport {
+    fn track(&self, index: usize) -> Track {
+        let tag = |name: &str| {
+            self.tags
+                .iter()
+                .find(|(it, _)| it.eq_ignore_ascii_case(name))
+        };
+        // MP4 has the name of a track in its handler, which otherwise names the program that wrote it.
+        let is_name = |(_, name): &(&String, &String)| {
+            !["Handler", "Handle", "Core Media", "ISO Media"]
+                .iter()
+                .any(|it| name.contains(it))
+        };
+        let title = tag("title").or(tag("handler_name").filter(is_name));
+        let tags = [("language", tag("language")), ("title", title)].into_iter();
+        let set = self.disposition.iter().filter(|(_, value)| **value == 1);
+        Track {
+            index,
+            codec: self.codec_name.clone(),
+            channels: self.channels,
+            tags: (tags.filter_map(|(name, tag)| Some((name.to_owned(), tag?.1.clone()))))
+                .collect(),
+            dispositions: set.map(|(name, _)| name.clone()).collect(),
+        }
+    }
+
     /// The length that an AVI file announces as a number of frames or samples. If the file is incomplete, ffprobe
     /// calculates another duration.
     fn avi_length_s(&self) -> Option<f64> {
@@ -342,6 +394,10 @@ impl StreamReport {
             .side_data_list
             .iter()
             .find_map(|data| data.displaymatrix.as_deref());
+        let mut hdr = Hdr::default();
+        for data in &self.side_data_list {
+            data.add_to(&mut hdr);
+        }
         Ok(Video {
             width: Some(self.width).filter(|w| *w > 0).ok_or("width")?,
             height: Some(self.height).filter(|h| *h > 0).ok_or("height")?,
@@ -351,6 +407,7 @@ impl StreamReport {
                 .ok_or("frame rate")?,
             appearance: Appearance {
                 rgb: self.pix_fmt.as_deref().is_some_and(is_rgb),
+                deep: self.pix_fmt.as_deref().is_some_and(is_deep),
                 range: known(&self.color_range),
                 matrix: known(&self.color_space),
                 transfer: known(&self.color_transfer),
@@ -365,7 +422,7 @@ impl StreamReport {
                     Some("bb" | "bt") => Some(FieldOrder::BottomFirst),
                     _ => None,
                 },
-                hdr: Vec::new(),
+                hdr,
             },
         })
     }
@@ -376,6 +433,13 @@ fn is_rgb(format: &str) -> bool {
     ["rgb", "bgr", "gbr", "pal8", "xyz"]
         .iter()
         .any(|name| format.contains(name))
+}
+
+/// Whether a pixel format of ffmpeg has more than 8 bits for each value. Only these and the packed formats with 16 bits
+/// for each pixel have a byte order.
+fn is_deep(format: &str) -> bool {
+    let is_packed = is_rgb(format) && ["565", "555", "444"].iter().any(|it| format.contains(it));
+    (format.ends_with("le") || format.ends_with("be")) && !is_packed
 }
 
 /// Parses `00:00:04.023000000`.
@@ -402,12 +466,29 @@ mod tests {
     }
 
     #[test]
+    fn recognizes_deep_formats_and_dolby_vision_without_a_base_layer() {
+        assert!(
+            ["yuv444p10le", "rgb48be", "gray12le"]
+                .into_iter()
+                .all(is_deep)
+        );
+        assert!(!["yuv444p", "rgb565le", "pal8"].into_iter().any(is_deep));
+        for (profile, needed) in [(5, true), (8, false)] {
+            let text = format!(
+                r#"{{"width":2,"height":2,"time_base":"1/1","r_frame_rate":"1/1","side_data_list":[{{"dv_profile":{profile}}}]}}"#
+            );
+            let hdr = stream(&text).video().unwrap().appearance.hdr;
+            assert_eq!(hdr.needs_dolby_vision, needed);
+        }
+    }
+
+    #[test]
     fn an_unknown_duration_is_not_zero() {
         let report = |json: &str| Report {
             streams: vec![stream(json), StreamReport::default()],
             ..Report::default()
         };
-        let end_s = |json: &str| report(json).end_s("video");
+        let end_s = |json: &str| report(json).video_end_s();
         assert_eq!(end_s(r#"{"codec_type":"video"}"#), None);
         let matroska = r#"{"codec_type":"video","tags":{"DURATION":"01:00:04.500000000"}}"#;
         assert_eq!(end_s(matroska), Some(3604.5));

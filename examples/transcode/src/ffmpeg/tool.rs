@@ -46,14 +46,20 @@ pub struct Tools {
     ffmpeg: PathBuf,
     ffprobe: PathBuf,
     tether: Option<PathBuf>,
+    progress: Option<PathBuf>,
 }
 
 impl Tools {
     /// Finds ffmpeg and ffprobe on the `PATH` and checks that they are new enough.
     pub fn find() -> Result<Self, Failure> {
-        let tools = Self::at(on_path("ffmpeg")?, on_path("ffprobe")?);
+        let tools = Self::locate()?;
         tools.version()?;
         Ok(tools)
+    }
+
+    /// Finds ffmpeg and ffprobe on the `PATH` without starting them.
+    pub fn locate() -> Result<Self, Failure> {
+        Ok(Self::at(on_path("ffmpeg")?, on_path("ffprobe")?))
     }
 
     /// Returns the tools with these paths without a check.
@@ -62,6 +68,7 @@ impl Tools {
             ffmpeg,
             ffprobe,
             tether: None,
+            progress: None,
         }
     }
 
@@ -70,6 +77,21 @@ impl Tools {
     pub fn tethered(mut self, transcode: PathBuf) -> Self {
         self.tether = Some(transcode);
         self
+    }
+
+    /// The same tools, which write their progress to this file of the worker agent.
+    #[must_use]
+    pub fn reporting_to(mut self, file: Option<PathBuf>) -> Self {
+        self.progress = file;
+        self
+    }
+
+    /// Reports progress that ffmpeg does not report itself.
+    pub fn report(&self, done: usize, unit: &str) {
+        if let Some(file) = &self.progress {
+            // The work does not depend on it.
+            let _best_effort = std::fs::write(file, format!("{done} {unit}\n"));
+        }
     }
 
     /// The version as ffmpeg prints it, for example `5.1.9-0+deb12u1`.
@@ -101,6 +123,9 @@ impl Tools {
     pub fn ffmpeg(&self) -> Command {
         let mut command = self.command(&self.ffmpeg);
         command.args(["-hide_banner", "-nostdin", "-y", "-v", "error"]);
+        if let Some(file) = &self.progress {
+            command.arg("-progress").arg(file);
+        }
         command
     }
 
@@ -147,6 +172,16 @@ fn release(version: &str) -> Option<(u32, u32)> {
 /// Returns the absolute path of a file. ffmpeg reads some relative names as URLs or options.
 pub fn absolute(file: &Path) -> Result<PathBuf, Failure> {
     std::path::absolute(file).map_err(|e| Failure::machine(format!("{}: {e}", file.display())))
+}
+
+/// Creates a temporary directory.
+pub fn scratch() -> Result<tempfile::TempDir, Failure> {
+    tempfile::tempdir().map_err(cannot("create a directory in", &std::env::temp_dir()))
+}
+
+/// Returns a function that turns an error of the file system into a failure of this host.
+pub fn cannot(what: &str, file: &Path) -> impl FnOnce(std::io::Error) -> Failure {
+    move |error| Failure::machine(format!("cannot {what} {}: {error}", file.display()))
 }
 
 /// Runs to the end and ignores the standard output.
@@ -208,11 +243,16 @@ pub struct Errors {
     pub first: Vec<String>,
     /// The number of packets of which a part did not arrive, for example after a disturbance of a broadcast.
     pub incomplete_packets: usize,
+    /// Whether the last line belongs to a warning.
+    is_in_warning: bool,
 }
 
 impl Errors {
     fn add(&mut self, line: &str) {
-        if line.contains("[warning] ") {
+        // Only the first line of a message has its level.
+        let is_error = ["[error] ", "[fatal] "].iter().any(|it| line.contains(it));
+        self.is_in_warning = line.contains("[warning] ") || self.is_in_warning && !is_error;
+        if self.is_in_warning {
             self.incomplete_packets += usize::from(line.contains("Packet corrupt"));
             return;
         }
@@ -273,6 +313,8 @@ fn blames_machine(said: &str) -> bool {
         "Too many open files",
         "Disk quota exceeded",
         "Resource temporarily unavailable",
+        "Unknown encoder",
+        "Unrecognized option",
         "cannot start",
         "the parent process has ended",
     ]

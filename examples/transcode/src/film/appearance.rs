@@ -1,9 +1,10 @@
 //! Gives the film the same appearance as its source.
 //!
 //! A source states how its pictures are displayed: their colors, shape, orientation, and the order of their fields. The
-//! film is H.264 4:2:0 with 8 bits and limited range. A statement is copied if it is also true for the film. Otherwise
+//! film is 4:2:0 with 8 or 10 bits and limited range. A statement is copied if it is also true for the film. Otherwise
 //! the pictures are converted, and the film states the result.
 
+use super::ladder::Rendition;
 use super::ratio::Ratio;
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +16,8 @@ const MATRIX_FROM_RGB: &str = "bt709";
 pub struct Appearance {
     /// Whether the pictures are stored in RGB.
     pub rgb: bool,
+    /// Whether the stored values have more than 8 bits.
+    pub deep: bool,
     /// Range of the stored values: `tv` (limited) or `pc` (full).
     pub range: Option<String>,
     /// Matrix between RGB and the stored colors.
@@ -29,8 +32,20 @@ pub struct Appearance {
     pub orientation: Orientation,
     /// The field that is displayed first, if the pictures are interlaced.
     pub fields: Option<FieldOrder>,
-    /// The x264 parameters for the display on which an HDR film was graded, and for its brightness.
-    pub hdr: Vec<String>,
+    /// The metadata of an HDR film.
+    pub hdr: Hdr,
+}
+
+/// The static metadata of HDR10.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Hdr {
+    /// The display on which the film was graded: x and y of green, blue, red and white, and the highest and lowest
+    /// luminance in cd/m².
+    pub display: Option<[[f64; 2]; 5]>,
+    /// The highest brightness of a pixel and of a frame, in cd/m².
+    pub light: Option<(u32, u32)>,
+    /// Whether the colors are wrong without the dynamic metadata of Dolby Vision, as in its profile 5.
+    pub needs_dolby_vision: bool,
 }
 
 /// The field of an interlaced picture that is displayed first.
@@ -45,7 +60,7 @@ pub enum FieldOrder {
 
 impl FieldOrder {
     /// The name that ffmpeg's filters and x264 use.
-    fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::TopFirst => "tff",
             Self::BottomFirst => "bff",
@@ -96,10 +111,9 @@ impl Orientation {
 }
 
 impl Appearance {
-    /// The filters that convert pictures of this stored size.
-    pub fn filters(&self, width: u32, height: u32) -> Vec<String> {
-        let kept = self.kept_fields(width, height);
-        let (width, height) = self.size(width, height);
+    /// The filters that convert pictures to a rendition, with 10 bits if it is `deep`.
+    pub fn filters(&self, rendition: &Rendition, deep: bool) -> Vec<String> {
+        let (width, height, kept) = (rendition.width, rendition.height, rendition.fields);
         let mut filters = Vec::new();
         if let (Some(order), None) = (self.fields, kept) {
             filters.push(format!("setfield={},bwdif=send_frame", order.name()));
@@ -109,7 +123,7 @@ impl Appearance {
         let mut scale = format!("scale={width}:{height}:flags=bicubic+bitexact:out_range=tv");
         if self.rgb {
             // ffmpeg ignores the matrix if it converts a palette.
-            filters.push("format=gbrp".to_owned());
+            filters.push(format!("format=gbrp{}", if deep { "16" } else { "" }));
             scale.push_str(&format!(":out_color_matrix={MATRIX_FROM_RGB}"));
         } else if let Some(range) = &self.range {
             scale.push_str(&format!(":in_range={range}"));
@@ -117,12 +131,10 @@ impl Appearance {
         if kept.is_some() {
             scale.push_str(":interl=1");
         }
-        filters.extend([scale, "format=yuv420p".to_owned()]);
-        if let Some(shape) = self.pixel_shape {
-            let shape = match self.orientation.transposed {
-                true => shape.inverse(),
-                false => shape,
-            };
+        let bits = if deep { "10" } else { "" };
+        filters.extend([scale, format!("format=yuv420p{bits}")]);
+        // Without a shape, `scale` would make up for the rounding of the size.
+        if let Some(shape) = self.shape().or(Ratio::new(1, 1)) {
             filters.push(format!("setsar={shape}:max=65535"));
         }
         let matrix = match self.rgb {
@@ -140,24 +152,24 @@ impl Appearance {
         filters
     }
 
-    /// The x264 parameters for pictures of this stored size.
-    pub fn x264(&self, width: u32, height: u32) -> impl Iterator<Item = String> {
-        let fields = self.kept_fields(width, height);
-        let fields = fields.map(|order| format!("{}=1", order.name()));
-        self.hdr.iter().cloned().chain(fields)
+    /// Returns the shape of the pixels of the film.
+    pub fn shape(&self) -> Option<Ratio> {
+        match self.orientation.transposed {
+            true => self.pixel_shape.map(Ratio::inverse),
+            false => self.pixel_shape,
+        }
     }
 
-    /// The order of the fields in the film. Pictures are deinterlaced if their lines move, or if H.264 cannot store
-    /// them as fields, which need an even number of lines each.
-    fn kept_fields(&self, width: u32, height: u32) -> Option<FieldOrder> {
+    /// The order of the fields, if a film with this height can keep them. Pictures are deinterlaced if their lines move,
+    /// or if H.264 cannot store them as fields, which need an even number of lines each.
+    pub fn kept_fields(&self, height: u32) -> Option<FieldOrder> {
         let moved = self.orientation.transposed || self.orientation.flipped;
-        let (_, height) = self.size(width, height);
-        self.fields.filter(|_| !moved && height % 4 == 0)
+        self.fields.filter(|_| !moved && height.is_multiple_of(4))
     }
 
     /// The size of the film: the same for all chunks even if the source changes it, and even, as 4:2:0 needs.
-    fn size(&self, width: u32, height: u32) -> (u32, u32) {
-        let (width, height) = (width.next_multiple_of(2), height.next_multiple_of(2));
+    pub fn size(&self, width: u32, height: u32) -> (u32, u32) {
+        let [width, height] = [width, height].map(|side| side.saturating_add(1) & !1);
         match self.orientation.transposed {
             true => (height, width),
             false => (width, height),

@@ -1,145 +1,194 @@
-//! Encodes one chunk or the sound, and counts the result.
+//! Encodes one chunk in all renditions, or one audio track.
 
-use super::plan::{Chunk, Plan};
-use super::ratio::Ratio;
-use super::settings::Settings;
-use crate::ffmpeg::probe;
-use crate::ffmpeg::streams::Video;
+use super::codec::{self, Rate};
+use super::ladder::Rendition;
+use super::mp4::Header;
+use super::plan::Chunk;
+use super::quality::{self, Quality};
+use super::recipe::Recipe;
 use crate::ffmpeg::tool;
 use crate::ffmpeg::{Failure, Tools};
 use serde::{Deserialize, Serialize};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The option of ffmpeg with which the H.264 decoder returns all pictures of a short chunk that begins with an open group.
 pub(super) const SHOW_ALL: [&str; 2] = ["-flags", "+output_corrupt"];
+/// How often a chunk is encoded at most. The steps are estimated from the measured quality, so a target that is still
+/// missed is out of reach.
+const TRIES_MAX: u32 = 5;
 
-/// The parameters of the film that every encoder needs.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Picture {
-    /// The source's video stream.
-    pub video: Video,
-    /// Unit of the timestamps in the result.
-    pub time_base: Ratio,
-    /// Set if the frame rate is constant.
-    pub constant_rate: Option<Ratio>,
-    /// Encoder settings.
-    pub settings: Settings,
+/// A chunk in one rendition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Encoded {
+    /// The size of its file.
+    pub bytes: u64,
+    /// How often it was encoded.
+    pub tries: u32,
+    /// Its quality, if it was measured.
+    pub quality: Option<Quality>,
 }
 
-impl Picture {
-    /// Returns the parameters of a planned film.
-    pub fn new(plan: &Plan, settings: &Settings) -> Self {
-        Self {
-            video: plan.streams.video.clone(),
-            time_base: plan.time_base,
-            constant_rate: plan.constant_rate,
-            settings: settings.clone(),
-        }
-    }
-
-    /// Filters and encoder options, the same for every chunk and for the whole film in one run. `first_s` is the time
-    /// of the first frame in the input, which is read with `-copyts`, and `guard_us` that of [`Chunk`].
-    pub fn encode(&self, command: &mut Command, first_s: f64, guard_us: i64, threads: u32) {
-        let Video {
-            width,
-            height,
-            appearance,
-            ..
-        } = &self.video;
-        let base = self.time_base;
-        let mut filters = vec![trim(first_s, guard_us)];
-        filters.extend(appearance.filters(*width, *height));
-        // Frames are not counted, because the count starts again if the source changes its size. With a constant rate,
-        // the time base rounds each time to that of its frame.
-        filters.push(format!("setpts=round(PTS-{first_s:.6}/TB),settb={base}"));
-        let rate = self.constant_rate.unwrap_or(self.video.frame_rate);
-        // Set explicitly, so that all chunks have the same parameter sets.
-        let mut x264 = vec![format!("fps={rate}")];
-        x264.extend(appearance.x264(*width, *height));
-        command
-            .args(["-vf", &filters.join(",")])
-            .args(["-fps_mode", "passthrough"])
-            .args(["-enc_time_base", &base.to_string()])
-            .args(["-c:v", "libx264", "-preset", &self.settings.preset])
-            .args(["-crf", &self.settings.crf.to_string()])
-            .args(["-threads", &threads.to_string()])
-            .args(["-x264-params", &x264.join(":")]);
-    }
+/// Returns the file of a rendition in the directory of a chunk.
+pub fn part(dir: &Path, rendition: &Rendition) -> PathBuf {
+    dir.join(format!("{}.mp4", rendition.name()))
 }
 
-/// Encodes `input`, a file of the split, into `output` (MP4, its first frame at time 0).
+/// Encodes `input`, a file of the split, into one [`part`] in `dir` for each rendition. The first frame of each is at
+/// time 0. Renditions that miss the target are encoded again with a higher quality.
 pub fn chunk(
     tools: &Tools,
-    picture: &Picture,
+    recipe: &Recipe,
     chunk: &Chunk,
     input: &Path,
-    output: &Path,
-    progress: Option<&Path>,
-) -> Result<(), Failure> {
-    let first_s = first_frame_s(tools, chunk, input)?;
-    let mut command = tools.ffmpeg();
-    report_progress(&mut command, progress);
-    command
-        .args(SHOW_ALL)
-        .args(["-noautorotate", "-copyts", "-i"])
-        .arg(input)
-        .args(["-map", "0:V:0", "-an", "-frames:v"])
-        .arg(chunk.frames.to_string());
-    picture.encode(
-        &mut command,
-        first_s,
-        chunk.guard_us,
-        picture.settings.threads,
-    );
-    command.args(["-f", "mp4"]).arg(output);
-    tool::run(command)?;
-    let made = probe::count_packets(tools, output)?;
-    match made == chunk.frames as usize {
-        true => Ok(()),
-        false => Err(Failure::unreadable(format!(
-            "the chunk contains {made} readable frames of {}: its data is damaged",
-            chunk.frames
-        ))),
+    dir: &Path,
+) -> Result<Vec<Encoded>, Failure> {
+    let (input, dir) = (&tool::absolute(input)?, &tool::absolute(dir)?);
+    let encoder = Encoder {
+        tools,
+        recipe,
+        chunk,
+        input,
+    };
+    let (renditions, settings) = (&recipe.renditions, &recipe.settings);
+    let mut results = vec![Encoded::default(); renditions.len()];
+    // The renditions that are still to be encoded, and their steps above the requested quality.
+    let mut pending: Vec<(usize, u32)> = (0..renditions.len()).map(|at| (at, 0)).collect();
+    let rate = |(at, boost): (usize, u32)| codec::rate(recipe, &renditions[at], boost);
+    while !pending.is_empty() {
+        let outputs = pending.iter().map(|it| (&renditions[it.0], rate(*it)));
+        let outputs: Vec<_> = outputs.collect();
+        encoder.encode(&outputs, dir, |_| {})?;
+        for (at, _) in &pending {
+            let file = part(dir, &renditions[*at]);
+            let header = Header::read(&file)?;
+            if header.samples != chunk.frames {
+                return Err(Failure::unreadable(format!(
+                    "the chunk contains {} readable frames of {}: its data is damaged",
+                    header.samples, chunk.frames
+                )));
+            }
+            results[*at].bytes = header.bytes;
+            results[*at].tries += 1;
+        }
+        if settings.quality.is_none() && !settings.measure {
+            break;
+        }
+        let measured = pending.iter().zip(encoder.measure(&outputs, dir)?);
+        let again = measured.filter_map(|(&(at, boost), quality)| {
+            results[at].quality = Some(quality);
+            let target = settings.quality.filter(|it| !it.is_met(quality))?;
+            let next = (at, boost + target.missing_steps(quality));
+            (results[at].tries < TRIES_MAX && rate(next) != rate((at, boost))).then_some(next)
+        });
+        pending = again.collect();
     }
+    Ok(results)
 }
 
-/// The time of the chunk's first frame in its file.
-pub(super) fn first_frame_s(tools: &Tools, chunk: &Chunk, input: &Path) -> Result<f64, Failure> {
-    Ok(probe::first_packet_s(tools, input)? + chunk.lead_us as f64 / 1e6)
+/// Encodes a range of frames of one file.
+pub struct Encoder<'a> {
+    /// The tools.
+    pub tools: &'a Tools,
+    /// The parameters of the film.
+    pub recipe: &'a Recipe,
+    /// The frames.
+    pub chunk: &'a Chunk,
+    /// The absolute path of the file.
+    pub input: &'a Path,
+}
+
+impl Encoder<'_> {
+    /// Writes the renditions to `dir` from one decode in each pass. `more` adds further outputs to the last pass.
+    pub fn encode(
+        &self,
+        outputs: &[(&Rendition, Rate)],
+        dir: &Path,
+        more: impl Fn(&mut Command),
+    ) -> Result<(), Failure> {
+        let statistics = tool::scratch()?;
+        let has_two = (outputs.iter()).any(|(_, rate)| matches!(rate, Rate::Average(_)));
+        for pass in if has_two { 1..=2 } else { 2..=2 } {
+            let mut command = self.decode();
+            command.current_dir(statistics.path());
+            for (rendition, rate) in outputs {
+                command
+                    .args(["-map", "0:V:0", "-frames:v", &self.chunk.frames.to_string()])
+                    .args(["-vf", &self.filters(rendition), "-fps_mode", "passthrough"])
+                    .args(["-enc_time_base", &self.recipe.time_base.to_string()]);
+                codec::configure(&mut command, self.recipe, rendition, *rate, pass);
+                match pass {
+                    1 => command.args(["-f", "null", "-"]),
+                    _ => command.args(["-f", "mp4"]).arg(part(dir, rendition)),
+                };
+            }
+            if pass == 2 {
+                more(&mut command);
+            }
+            tool::run(command)?;
+        }
+        Ok(())
+    }
+
+    fn measure(&self, outputs: &[(&Rendition, Rate)], dir: &Path) -> Result<Vec<Quality>, Failure> {
+        let mut command = self.decode();
+        let threads = self.recipe.settings.threads.to_string();
+        command.args(["-filter_complex_threads", &threads]);
+        for (rendition, _) in outputs {
+            command.args(["-threads", &threads, "-i"]);
+            command.arg(part(dir, rendition));
+        }
+        let filters = outputs.iter().map(|(it, _)| self.filters(it));
+        quality::measure(command, &filters.collect::<Vec<_>>())
+    }
+
+    fn decode(&self) -> Command {
+        let threads = self.recipe.settings.threads.to_string();
+        let mut command = self.tools.ffmpeg();
+        command
+            .args(["-filter_threads", &threads, "-threads", &threads])
+            .args(SHOW_ALL)
+            .args(["-fflags", "+genpts", "-noautorotate", "-copyts", "-i"])
+            .arg(self.input);
+        command
+    }
+
+    fn filters(&self, rendition: &Rendition) -> String {
+        let first_s = self.chunk.first_s();
+        let appearance = &self.recipe.video.appearance;
+        let mut filters = vec![trim(first_s, self.chunk.guard_us)];
+        filters.extend(appearance.filters(rendition, self.recipe.is_deep()));
+        // Frames are not counted, because the count starts again if the source changes its size. With a constant rate,
+        // the time base rounds each time to that of its frame.
+        let base = self.recipe.time_base;
+        filters.push(format!("setpts=round(PTS-{first_s:.6}/TB),settb={base}"));
+        filters.join(",")
+    }
 }
 
 /// The filter that drops the frames before the first one. They are in the file of a chunk if a group of pictures is
-/// open.
+/// open, or if the chunk starts at a scene cut.
 pub(super) fn trim(first_s: f64, guard_us: i64) -> String {
     format!("trim=start={:.6}", first_s - guard_us as f64 / 1e6)
 }
 
-/// Encodes the sound, a file of the split, into `output` (MP4).
-pub fn audio(
-    tools: &Tools,
-    settings: &Settings,
-    input: &Path,
-    output: &Path,
-    progress: Option<&Path>,
-) -> Result<(), Failure> {
+/// Encodes an audio track, a file of the split, into `output` (MP4).
+pub fn audio(tools: &Tools, kbps: u32, input: &Path, output: &Path) -> Result<(), Failure> {
     let mut command = tools.ffmpeg();
-    report_progress(&mut command, progress);
     command
         .arg("-i")
         .arg(input)
-        .args(["-c:a", "aac", "-b:a"])
-        .arg(format!("{}k", settings.audio_kbps))
-        .args(["-f", "mp4"])
+        // AAC describes other layouts in a way that browsers do not support.
+        .args([
+            "-af",
+            "aformat=channel_layouts=mono|stereo|3.0|4.0|5.0|5.1|7.1",
+        ])
+        .args(["-c:a", "aac", "-b:a", &format!("{kbps}k"), "-f", "mp4"])
         .arg(output);
     tool::run(command)
 }
 
-/// Makes ffmpeg write its progress to a file, twice a second.
-pub(super) fn report_progress(command: &mut Command, progress: Option<&Path>) {
-    if let Some(file) = progress {
-        command
-            .args(["-stats_period", "0.5", "-progress"])
-            .arg(file);
-    }
+/// Returns the bit rate of a track, if a pair of channels has `pair_kbps`.
+pub fn audio_kbps(pair_kbps: u32, channels: u32) -> u32 {
+    pair_kbps.saturating_mul(channels.div_ceil(2).max(1))
 }

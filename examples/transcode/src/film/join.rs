@@ -1,84 +1,267 @@
-//! Joins the encoded chunks and the sound without encoding them again.
+//! Joins the encoded chunks and the other tracks without encoding them again, and packages the result.
 
-use super::encode::report_progress;
+use super::codec::Codec;
+use super::extras::{self, ATTACHMENTS, MATROSKA_TIME, SUBTITLES};
+use super::manifests::{self, Media, Presentation};
+use super::mp4::Header;
 use super::plan::Plan;
-use crate::ffmpeg::probe;
-use crate::ffmpeg::tool;
-use crate::ffmpeg::{Failure, Tools};
+use super::recipe::Recipe;
+use super::segments;
+use super::settings::Package;
+use super::tracks::Track;
+use crate::ffmpeg::tool::{self, cannot};
+use crate::ffmpeg::{Failure, Tools, probe};
 use std::fmt::Write as _;
 use std::fs;
-use std::io::Write as _;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// The name of the list of parts.
 const LIST: &str = "parts.ffconcat";
 /// The name of the file with tags and chapters.
 const METADATA: &str = "film.ffmetadata";
 
-/// Joins `chunks`, in order, and `audio` into `output`. `scratch` is a directory for the list of parts.
-/// Writes its progress to the file `progress`.
+/// The files of which a film is made.
+#[derive(Clone, Debug, Default)]
+pub struct Parts {
+    /// For each rendition, its chunks in order.
+    pub renditions: Vec<Vec<PathBuf>>,
+    /// The encoded audio tracks.
+    pub audio: Vec<PathBuf>,
+    /// The files of [`extras::extract`], and their original names.
+    pub extras: Vec<(String, PathBuf)>,
+}
+
+/// Writes the film to the directory `dir`: one file for each rendition, or segments with their playlists.
 pub fn join(
     tools: &Tools,
     plan: &Plan,
-    chunks: &[PathBuf],
-    audio: Option<&Path>,
-    scratch: &Path,
-    output: &Path,
-    progress: Option<&Path>,
+    recipe: &Recipe,
+    parts: &Parts,
+    dir: &Path,
 ) -> Result<(), Failure> {
-    if chunks.len() != plan.chunks.len() {
+    let is_complete = parts.renditions.len() == recipe.renditions.len()
+        && (parts.renditions.iter()).all(|chunks| chunks.len() == plan.chunks.len())
+        && parts.audio.len() == plan.streams.audio.len();
+    if !is_complete {
         return Err(Failure::unreadable(format!(
-            "{} encoded chunks for a film of {}",
-            chunks.len(),
-            plan.chunks.len()
+            "parts are missing for a film of {} chunks and {} audio tracks",
+            plan.chunks.len(),
+            plan.streams.audio.len()
         )));
     }
-    same_configuration(tools, chunks, progress)?;
-    list_parts(plan, chunks, scratch)?;
-    let cannot =
-        |error| Failure::machine(format!("cannot write to {}: {error}", scratch.display()));
-    fs::write(scratch.join(METADATA), metadata(plan)).map_err(cannot)?;
-    let mut command = tools.ffmpeg();
-    command.current_dir(scratch);
-    report_progress(&mut command, progress);
-    command.args([
-        "-f",
-        "concat",
-        "-i",
-        LIST,
-        "-f",
-        "ffmetadata",
-        "-i",
-        METADATA,
-    ]);
-    if let Some(audio) = audio {
-        command.arg("-i").arg(tool::absolute(audio)?);
+    let scratch = tool::scratch()?;
+    let joiner = Joiner {
+        tools,
+        plan,
+        recipe,
+        scratch: scratch.path(),
+        dir: &tool::absolute(dir)?,
+    };
+    for (at, file) in parts.audio.iter().enumerate() {
+        joiner.link(file, &audio_name(at))?;
     }
-    command.args(["-map", "0:V:0", "-map_metadata", "1", "-map_chapters", "1"]);
-    if audio.is_some() {
-        command.args(["-map", "2:a:0"]);
+    for (name, file) in &parts.extras {
+        joiner.link(file, name)?;
     }
-    command.args(["-c", "copy", "-bsf:v", &last_duration(plan)]);
-    if let Some(language) = plan
-        .streams
-        .audio
-        .as_ref()
-        .and_then(|it| it.language.as_ref())
-    {
-        command.args(["-metadata:s:a:0", &format!("language={language}")]);
+    match recipe.settings.package().is_stream() {
+        true => joiner.stream(parts),
+        false => joiner.files(parts),
     }
-    command
-        .args(["-movflags", "+faststart", "-f", "mp4"])
-        .arg(tool::absolute(output)?);
-    tool::run(command)?;
-    let frames = probe::count_packets(tools, output)?;
-    match frames == plan.frames as usize {
-        true => Ok(()),
-        false => Err(Failure::unreadable(format!(
-            "the joined film contains {frames} frames instead of {}",
-            plan.frames
-        ))),
+}
+
+struct Joiner<'a> {
+    tools: &'a Tools,
+    plan: &'a Plan,
+    recipe: &'a Recipe,
+    /// The directory in which ffmpeg runs.
+    scratch: &'a Path,
+    dir: &'a Path,
+}
+
+impl Joiner<'_> {
+    fn files(&self, parts: &Parts) -> Result<(), Failure> {
+        let (streams, package) = (&self.plan.streams, self.recipe.settings.package());
+        write(&self.scratch.join(METADATA), &metadata(self.plan))?;
+        let covers = extras::covers(streams);
+        let mut inputs: Vec<(String, &str)> = Vec::new();
+        inputs.extend((0..streams.audio.len()).map(|at| (audio_name(at), "a")));
+        inputs.extend((!streams.subtitles.is_empty()).then(|| (SUBTITLES.to_owned(), "s")));
+        match package {
+            Package::Mkv if streams.attachments > 0 => inputs.push((ATTACHMENTS.to_owned(), "t")),
+            Package::Mkv => {}
+            _ => inputs.extend(covers.iter().map(|(name, _)| (name.clone(), "v"))),
+        }
+        for (rendition, chunks) in self.recipe.renditions.iter().zip(&parts.renditions) {
+            let mut command = self.concatenate(&rendition.name(), chunks)?;
+            command.args(["-f", "ffmetadata", "-i", METADATA]);
+            for (name, _) in &inputs {
+                command.args(["-i", name]);
+            }
+            self.copy_picture(&mut command);
+            command.args(["-map_metadata", "1", "-map_chapters", "1"]);
+            for ((_, kind), number) in inputs.iter().zip(2..) {
+                command.args(["-map", &format!("{number}:{kind}")]);
+            }
+            describe(&mut command, "a", &streams.audio, package);
+            describe(&mut command, "s", &streams.subtitles, package);
+            for (at, (name, media_type)) in covers.iter().enumerate() {
+                let tag = format!("-metadata:s:t:{}", streams.attachments + at);
+                match package {
+                    Package::Mkv => {
+                        command.args(["-attach", name, &tag, &format!("mimetype={media_type}")])
+                    }
+                    _ => command.args([&format!("-disposition:v:{}", at + 1), "attached_pic"]),
+                };
+            }
+            match package {
+                // The priming of AAC is before time 0, and would delay the picture.
+                Package::Mkv => command
+                    .args(["-avoid_negative_ts", "disabled"])
+                    .args(MATROSKA_TIME),
+                _ => command.args(["-c:s", "mov_text", "-movflags", "+faststart"]),
+            };
+            let name = format!("{}.{}", rendition.name(), package.extension());
+            self.finish(command, &self.dir.join(name))?;
+        }
+        Ok(())
+    }
+
+    fn stream(&self, parts: &Parts) -> Result<(), Failure> {
+        let streams = &self.plan.streams;
+        let whole = &self.scratch.join("track.mp4");
+        let cut = |name: String| {
+            let fragments = segments::cut(whole, &name, self.dir)?;
+            Ok::<_, Failure>(Media { name, fragments })
+        };
+        let mut presentation = Presentation {
+            plan: self.plan,
+            recipe: self.recipe,
+            video: Vec::new(),
+            audio: Vec::new(),
+        };
+        for (rendition, chunks) in self.recipe.renditions.iter().zip(&parts.renditions) {
+            let mut command = self.concatenate(&rendition.name(), chunks)?;
+            self.copy_picture(&mut command);
+            command.args(segments::options(true));
+            self.finish(command, whole)?;
+            let codec = Header::read(whole)?.codec();
+            let codec = codec.ok_or_else(|| Failure::machine("ffmpeg wrote an invalid header"))?;
+            presentation.video.push((cut(rendition.name())?, codec));
+        }
+        for (at, track) in streams.audio.iter().enumerate() {
+            let mut command = self.ffmpeg();
+            command.args(["-i", &audio_name(at), "-c", "copy"]);
+            describe(&mut command, "a", std::slice::from_ref(track), Package::Mp4);
+            command.args(segments::options(false)).arg(whole);
+            tool::run(command)?;
+            presentation.audio.push(cut(audio_name(at))?);
+        }
+        for at in 0..streams.subtitles.len() {
+            let mut command = self.ffmpeg();
+            let name = format!("{}.vtt", manifests::subtitles(at + 1));
+            command.args(["-i", SUBTITLES, "-map", &format!("0:s:{at}")]);
+            command.arg(self.dir.join(name));
+            tool::run(command)?;
+        }
+        for (name, _) in extras::covers(streams) {
+            let to = self.dir.join(&name);
+            fs::copy(self.scratch.join(name), &to).map_err(cannot("write", &to))?;
+        }
+        let mut files = presentation.files().into_iter();
+        files.try_for_each(|(name, text)| write(&self.dir.join(name), &text))
+    }
+
+    fn ffmpeg(&self) -> Command {
+        let mut command = self.tools.ffmpeg();
+        // Without -copyts, the first subtitle would move to time 0.
+        command.current_dir(self.scratch).arg("-copyts");
+        command
+    }
+
+    /// Gives a file a simple name, because ffmpeg reads some names as URLs or patterns.
+    fn link(&self, file: &Path, name: &str) -> Result<(), Failure> {
+        let link = self.scratch.join(name);
+        symlink(tool::absolute(file)?, &link).map_err(cannot("write", &link))
+    }
+
+    /// Returns a command whose first input is the sequence of the chunks. The length of each is that of the plan, and not
+    /// the guess of the container. It is taken between rounded times, so that rounding never adds up.
+    fn concatenate(&self, rendition: &str, chunks: &[PathBuf]) -> Result<Command, Failure> {
+        let mut list = String::from("ffconcat version 1.0\n");
+        let mut first = None;
+        for (at, (part, chunk)) in chunks.iter().zip(&self.plan.chunks).enumerate() {
+            // The film contains the configuration of the decoder only once.
+            let configuration = Header::read(part)?.configuration;
+            if *first.get_or_insert_with(|| configuration.clone()) != configuration {
+                return Err(Failure::unreadable(format!(
+                    "chunk {at} of {rendition} was encoded with another configuration than the first chunk; \
+                     give all workers the same ffmpeg and encoders"
+                )));
+            }
+            let name = format!("{rendition}-{at}.mp4");
+            self.link(part, &name)?;
+            let length_s = chunk.length_us as f64 / 1e6;
+            list += &format!("file {name}\nduration {length_s:.6}\n");
+        }
+        write(&self.scratch.join(LIST), &list)?;
+        let mut command = self.ffmpeg();
+        command.args(["-f", "concat", "-i", LIST]);
+        Ok(command)
+    }
+
+    fn copy_picture(&self, command: &mut Command) {
+        command.args(["-map", "0:V:0", "-c", "copy"]);
+        command.args(["-bsf:v:0", &last_duration(self.plan)]);
+        let settings = &self.recipe.settings;
+        if settings.codec == Codec::Hevc && settings.package() != Package::Mkv {
+            // Devices of Apple do not play the default, hev1.
+            command.args(["-tag:v:0", "hvc1"]);
+        }
+    }
+
+    /// Writes a rendition to `output`, and counts its frames.
+    fn finish(&self, mut command: Command, output: &Path) -> Result<(), Failure> {
+        command.arg(output);
+        tool::run(command)?;
+        let frames = probe::count_packets(self.tools, output)?;
+        match frames == self.plan.frames as usize {
+            true => Ok(()),
+            false => Err(Failure::unreadable(format!(
+                "the joined film contains {frames} frames instead of {}",
+                self.plan.frames
+            ))),
+        }
+    }
+}
+
+fn audio_name(at: usize) -> String {
+    format!("audio-{}", at + 1)
+}
+
+fn write(file: &Path, text: &str) -> Result<(), Failure> {
+    fs::write(file, text).map_err(cannot("write", file))
+}
+
+/// Sets the language, name and purposes of the tracks of one kind.
+fn describe(command: &mut Command, kind: &str, tracks: &[Track], package: Package) {
+    for (at, track) in tracks.iter().enumerate() {
+        let mut tags: Vec<_> = track.tags.iter().map(|(k, v)| (k.as_str(), v)).collect();
+        // Most players show this tag of MP4 as the name of a track.
+        let title = track.tags.get("title").filter(|_| package != Package::Mkv);
+        tags.extend(title.map(|title| ("handler_name", title)));
+        for (name, value) in tags {
+            command.args([
+                format!("-metadata:s:{kind}:{at}"),
+                format!("{name}={value}"),
+            ]);
+        }
+        let purposes = match track.dispositions.is_empty() {
+            true => "0".to_owned(),
+            false => track.dispositions.join("+"),
+        };
+        command.args([format!("-disposition:{kind}:{at}"), purposes]);
     }
 }
 
@@ -89,19 +272,12 @@ fn metadata(plan: &Plan) -> String {
         // Writing to a string cannot fail.
         let _written = writeln!(list, "{}={}", escaped(name), escaped(value));
     }
-    for chapter in &plan.streams.chapters {
-        let film_us = |us: i64| {
-            us.saturating_sub(plan.origin_us)
-                .clamp(0, plan.length_us.max(0))
-        };
-        let (start_us, end_us) = (film_us(chapter.start_us), film_us(chapter.end_us));
-        if start_us < end_us {
-            let title = escaped(&chapter.title);
-            let _written = write!(
-                list,
-                "[CHAPTER]\nTIMEBASE=1/1000000\nSTART={start_us}\nEND={end_us}\ntitle={title}\n"
-            );
-        }
+    for chapter in plan.chapters() {
+        let (start_us, end_us, title) = (chapter.start_us, chapter.end_us, escaped(&chapter.title));
+        let _written = write!(
+            list,
+            "[CHAPTER]\nTIMEBASE=1/1000000\nSTART={start_us}\nEND={end_us}\ntitle={title}\n"
+        );
     }
     list
 }
@@ -126,59 +302,4 @@ fn last_duration(plan: &Plan) -> String {
     format!(
         r"setts=pts=PTS:dts=DTS:duration=if(gte(PTS*TB\,{last_s:.6}-0.0005)+eq(N\,{last_packet})\,{duration_s:.6}/TB\,DURATION)"
     )
-}
-
-/// Checks that all chunks were encoded alike, because the film contains the decoder configuration only once.
-fn same_configuration(
-    tools: &Tools,
-    chunks: &[PathBuf],
-    progress: Option<&Path>,
-) -> Result<(), Failure> {
-    let mut first: Option<String> = None;
-    for (checked, chunk) in chunks.iter().enumerate() {
-        if let Some(file) = progress {
-            say_progress(file, checked, chunks.len())
-                .map_err(|e| Failure::machine(format!("cannot write {}: {e}", file.display())))?;
-        }
-        let configuration = probe::configuration(tools, chunk)?;
-        match &first {
-            None => first = Some(configuration),
-            Some(expected) if *expected == configuration => {}
-            Some(_) => {
-                return Err(Failure::unreadable(format!(
-                    "{} was encoded with another configuration than the first chunk; \
-                     give all workers the same ffmpeg and x264",
-                    chunk.display()
-                )));
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Appends a line in the format of the worker agent.
-fn say_progress(file: &Path, done: usize, total: usize) -> std::io::Result<()> {
-    let mut file = fs::OpenOptions::new()
-        .create(true)
-        .append(true)
-        .open(file)?;
-    writeln!(file, "{done}/{total} parts checked")
-}
-
-/// Writes the list for ffmpeg's concat demuxer. Each part's length is the plan's, not the container's guess,
-/// and is taken between rounded times, so that rounding never adds up.
-///
-/// The list contains the names of links in its own directory, because ffmpeg reads the names in a list as URLs.
-fn list_parts(plan: &Plan, chunks: &[PathBuf], scratch: &Path) -> Result<(), Failure> {
-    let cannot =
-        |error| Failure::machine(format!("cannot write to {}: {error}", scratch.display()));
-    let mut list = String::from("ffconcat version 1.0\n");
-    for (index, (part, chunk)) in chunks.iter().zip(&plan.chunks).enumerate() {
-        let name = format!("part-{index}.mp4");
-        symlink(tool::absolute(part)?, scratch.join(&name)).map_err(cannot)?;
-        let length_s = chunk.length_us as f64 / 1e6;
-        // Writing to a string cannot fail.
-        let _written = write!(list, "file {name}\nduration {length_s:.6}\n");
-    }
-    fs::write(scratch.join(LIST), list).map_err(cannot)
 }

@@ -1,12 +1,46 @@
-//! The steps for a film: plan, split, encode, join, verify.
+//! The steps for a film: plan, split, encode, join, verify. None of them uses the queue.
 
 pub mod appearance;
+pub mod codec;
 pub mod encode;
+pub mod extras;
 pub mod join;
+pub mod ladder;
+pub mod manifests;
+pub mod mp4;
 pub mod plan;
+pub mod quality;
 pub mod ratio;
+pub mod recipe;
+pub mod scenes;
+pub mod segments;
 pub mod settings;
 pub mod split;
 pub mod sync;
 pub mod test_film;
+pub mod tracks;
 pub mod verify;
+
+use crate::ffmpeg::{Failure, Tools, probe};
+use plan::Plan;
+use settings::Settings;
+use std::path::Path;
+
+/// Reads a film and decides where to cut it. Rejects a damaged film unless the settings accept it.
+pub fn plan_film(tools: &Tools, source: &Path, settings: &Settings) -> Result<Plan, Failure> {
+    let film = probe::read_tracks(tools, source, &settings.tracks)?;
+    if !film.damage.is_empty() && !settings.accept_damage {
+        return Err(Failure::unreadable(format!(
+            "the film is incomplete or damaged: {}; get a complete copy, or use --accept-damage to transcode what \
+             can be read",
+            film.damage.join("; ")
+        )));
+    }
+    let mut scenes = Vec::new();
+    if settings.scene_cuts {
+        let miniatures = sync::miniatures(tools, source)?;
+        scenes = scenes::cuts(miniatures.get(film.incomplete..).unwrap_or_default());
+    }
+    plan::plan(&film, settings.chunk_seconds, &scenes)
+        .map_err(|error| Failure::unreadable(error.to_string()))
+}

@@ -1,14 +1,14 @@
 //! Decides where a film is cut. This module is pure: it turns the output of ffprobe into a plan.
 //!
-//! A chunk is a range of frames in the order of display that starts with a key frame. To decode these frames, a decoder
-//! needs the packets from that key frame on. With *closed* groups of pictures, they end before the key frame of the
+//! A chunk is a range of frames in the order of display that starts with a key frame or at a scene cut. A decoder
+//! needs the packets from the last key frame on. With *closed* groups of pictures, they end before the key frame of the
 //! next chunk. With *open* groups (usual in MPEG-2 and HEVC), the last frames of a chunk are stored after the next key
 //! frame and refer to it, so the file of the chunk must contain a part of the next group. Such files overlap. The
 //! encoder counts frames and stops after its own.
 
 use super::ratio::Ratio;
 use crate::ffmpeg::probe::{Contents, Packet};
-use crate::ffmpeg::streams::Streams;
+use crate::ffmpeg::streams::{Chapter, Streams};
 use serde::{Deserialize, Serialize};
 
 /// Fewest chunks that the default chunk length aims at: enough to keep many workers busy.
@@ -33,15 +33,24 @@ pub struct Chunk {
     pub start_us: i64,
     /// From its first frame to the next chunk's, in microseconds.
     pub length_us: i64,
-    /// Its first frame's time minus its first packet's, in microseconds: 0 unless the film begins in
+    /// Its first frame's time minus its first packet's, in microseconds: 0 unless it begins in
     /// the middle of a group of pictures.
     pub lead_us: i64,
+    /// The time of the first packet in its file, in microseconds. The split sets it, because containers move times.
+    pub file_us: i64,
     /// Half the gap to the frame before, or of a frame at the film's start: where it is safe to cut.
     pub guard_us: i64,
     /// First packet of its file, counted from the file's first.
     pub first_packet: u32,
     /// One past the last packet of its file. Absent means the end of the film.
     pub end_packet: Option<u32>,
+}
+
+impl Chunk {
+    /// Returns the time of its first frame in its file.
+    pub fn first_s(&self) -> f64 {
+        (self.file_us as f64 + self.lead_us as f64) / 1e6
+    }
 }
 
 /// The cuts of a film, and the expected result.
@@ -69,6 +78,17 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Returns the chapters in the time of the film, without those that are outside of it.
+    pub fn chapters(&self) -> impl Iterator<Item = Chapter> {
+        let film_us = |us: i64| (us.saturating_sub(self.origin_us)).clamp(0, self.length_us.max(0));
+        let chapters = self.streams.chapters.iter().map(move |chapter| Chapter {
+            start_us: film_us(chapter.start_us),
+            end_us: film_us(chapter.end_us),
+            title: chapter.title.clone(),
+        });
+        chapters.filter(|chapter| chapter.start_us < chapter.end_us)
+    }
+
     /// Changes the packet numbers to those of a copy of the film that stores each frame in its own packet and as a key
     /// frame.
     pub fn use_intra_copy(&mut self) {
@@ -97,8 +117,12 @@ pub enum PlanError {
     TooLong,
 }
 
-/// Cuts a film.
-pub fn plan(film: &Contents, chunk_seconds: Option<u32>) -> Result<Plan, PlanError> {
+/// Cuts a film, where possible at the ascending frames in `scenes`.
+pub fn plan(
+    film: &Contents,
+    chunk_seconds: Option<u32>,
+    scenes: &[usize],
+) -> Result<Plan, PlanError> {
     let (frames, packets) = (&film.frames, &film.packets);
     let (Some(&origin), Some(&last)) = (frames.first(), frames.last()) else {
         return Err(PlanError::Empty);
@@ -130,7 +154,7 @@ pub fn plan(film: &Contents, chunk_seconds: Option<u32>) -> Result<Plan, PlanErr
     }
     let length_us = last_us + last_frame_us;
     let wanted_us = wanted_chunk_us(length_us, chunk_seconds);
-    let cuts = choose_cuts(frames, packets, &clock, wanted_us);
+    let cuts = choose_cuts(&keys(frames, packets), scenes, &clock, wanted_us);
     Ok(Plan {
         streams: film.streams.clone(),
         frames: count,
@@ -183,38 +207,68 @@ fn wanted_chunk_us(length_us: i64, chunk_seconds: Option<u32>) -> i64 {
     (wanted.max(length_s / CHUNKS_MAX) * 0.98e6) as i64
 }
 
-/// A cut: the first frame of a chunk, and the packet that contains it.
+/// The start of a chunk.
 #[derive(Clone, Copy)]
 struct Cut {
+    /// Its first frame.
     frame: usize,
+    /// The key packet at which its decoder starts.
     packet: usize,
+    /// The first key packet that is not displayed before `frame`. The previous chunk ends there.
+    next_key: Option<usize>,
 }
 
-fn choose_cuts(frames: &[i64], packets: &[Packet], clock: &Clock<'_>, wanted_us: i64) -> Vec<Cut> {
+/// Returns the key frames at which a decoder can start, and the start of the film.
+fn keys(frames: &[i64], packets: &[Packet]) -> Vec<Cut> {
+    let key_at = |frame, packet| Cut {
+        frame,
+        packet,
+        next_key: Some(packet),
+    };
     // The latest display time of all earlier packets. A frame that is displayed later but stored earlier would be on
     // the wrong side of this cut.
     let mut latest = i64::MIN;
-    let mut cuts = vec![Cut {
-        frame: 0,
-        packet: 0,
-    }];
-    let mut previous_us = 0;
+    let mut keys = vec![key_at(0, 0)];
     for (packet, Packet { pts, key }) in packets.iter().enumerate() {
         let Some(pts) = *pts else { continue };
         if *key
             && packet > 0
             && pts > latest
-            && let Ok(frame) = frames.binary_search(&pts)
+            && let Ok(frame @ 1..) = frames.binary_search(&pts)
         {
-            let at_us = clock.micros(frame);
-            if frame > 0 && at_us - previous_us >= wanted_us {
-                cuts.push(Cut { frame, packet });
-                previous_us = at_us;
-            }
+            keys.push(key_at(frame, packet));
         }
         latest = latest.max(pts);
     }
-    cuts
+    keys
+}
+
+/// Each chunk ends at the first scene cut after `wanted_us`. If there is none within twice that time, it ends at the first
+/// key frame after `wanted_us`.
+fn choose_cuts(keys: &[Cut], scenes: &[usize], clock: &Clock<'_>, wanted_us: i64) -> Vec<Cut> {
+    let scene = |frame: &usize| {
+        let key = keys[keys.partition_point(|key| key.frame <= *frame) - 1];
+        let next = keys.get(keys.partition_point(|key| key.frame < *frame));
+        // The frames since the key frame are stored and decoded twice.
+        let lead_us = clock.micros(*frame) - clock.micros(key.frame);
+        (lead_us / 2 <= wanted_us).then_some(Cut {
+            frame: *frame,
+            packet: key.packet,
+            next_key: next.map(|key| key.packet),
+        })
+    };
+    let scenes = scenes.iter().filter(|frame| **frame < clock.frames.len());
+    let scenes: Vec<Cut> = scenes.filter_map(scene).collect();
+    let next = |previous: &Cut| {
+        let length_us = |cut: &Cut| clock.micros(cut.frame) - clock.micros(previous.frame);
+        let first = |cuts: &[Cut]| {
+            let at = cuts.partition_point(|cut| length_us(cut) < wanted_us.max(1));
+            cuts.get(at).copied()
+        };
+        let scene = first(&scenes).filter(|cut| length_us(cut) / 2 <= wanted_us);
+        scene.or_else(|| first(keys))
+    };
+    std::iter::successors(keys.first().copied(), next).collect()
 }
 
 fn chunks(
@@ -245,9 +299,10 @@ fn chunks(
                 lead_us: clock
                     .source
                     .micros(first_pts - packet_pts.unwrap_or(first_pts)),
+                file_us: 0,
                 guard_us: gap_us / 2,
                 first_packet: cut.packet as u32,
-                end_packet: next.and_then(|next| end_packet(packets, next.packet)),
+                end_packet: next.and_then(|next| end_packet(packets, next.next_key?)),
             }
         })
         .collect()

@@ -30,6 +30,11 @@ impl Ratio {
         }
     }
 
+    /// Returns the numerator and the denominator.
+    pub const fn parts(self) -> (u32, u32) {
+        (self.num, self.den)
+    }
+
     /// As a number.
     pub fn value(self) -> f64 {
         f64::from(self.num) / f64::from(self.den)

@@ -1,36 +1,109 @@
-//! The encoder settings. Every chunk uses the same, and so does the run without a queue that the result
-//! is compared with.
+//! The settings of a film. Every chunk uses the same, and so does the run without a queue that the result is compared
+//! with.
 
+use super::codec::{Codec, PRESETS};
+use super::ladder::Rung;
+use super::quality::Target;
+use super::tracks::Selection;
+use clap::{Args as _, FromArgMatches as _};
 use serde::{Deserialize, Serialize};
 
-/// Settings of an encode. Part of a job's identity: other settings are another film.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, clap::Args)]
+/// Settings of an encode. They are part of the identity of a run: other settings are another film.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, clap::Args)]
+#[serde(default)]
 pub struct Settings {
-    /// x264 preset: slower is smaller
-    #[arg(long, default_value = "medium")]
+    /// The renditions, such as 1080p:5M,720p:3M or 720p,480p; by default one in the size of the source
+    ///
+    /// With bit rates, each chunk is encoded in two passes. With --crf and with AV1, it is encoded with constant
+    /// quality, and the bit rates are upper limits. Pictures are never enlarged.
+    #[arg(long, value_delimiter = ',', value_name = "LINESp[:RATE]")]
+    pub ladder: Vec<Rung>,
+    /// The video codec
+    #[arg(long, value_enum, default_value = "h264")]
+    pub codec: Codec,
+    /// The form of the result; mkv by default if the output ends with .mkv, and otherwise mp4
+    #[arg(long, value_enum)]
+    pub package: Option<Package>,
+    /// The least quality of each chunk, such as ssim=0.98 or psnr=42; a chunk below it is encoded again
+    #[arg(long, value_name = "METRIC=VALUE")]
+    pub quality: Option<Target>,
+    /// The tracks to keep
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub tracks: Selection,
+    /// The speed of the encoder: slower is smaller
+    #[arg(long, default_value = "medium", value_parser = PRESETS)]
     pub preset: String,
-    /// x264 quality: 0 is lossless, 51 is worst
-    #[arg(long, default_value_t = 22, value_parser = clap::value_parser!(u32).range(0..=51))]
-    pub crf: u32,
-    /// Bit rate of the sound, in kbit/s
+    /// Constant quality: lower is better; by default 22 for h264, 26 for hevc, and 32 for av1 and vp9
+    #[arg(long, value_parser = clap::value_parser!(u32).range(0..=63))]
+    pub crf: Option<u32>,
+    /// Write 8 bits even if the source has more; few devices play H.264 with 10 bits
+    #[arg(long)]
+    pub eight_bit: bool,
+    /// Bit rate of the sound for each pair of channels, in kbit/s
     #[arg(long, default_value_t = 160, value_parser = clap::value_parser!(u32).range(16..=1024))]
     pub audio_kbps: u32,
     /// Threads of one chunk's encoder; 0 lets the encoder take all cores
     #[arg(long, default_value_t = 1)]
     pub threads: u32,
-    /// Length of a chunk in seconds, at the least; by default a 24th of the film, between 1 and 10
+    /// Least length of a chunk in seconds; by default a 30th of the film, between 1 and 10
     #[arg(long)]
     pub chunk_seconds: Option<u32>,
+    /// Start chunks at scene cuts where possible, and not only at key frames; this decodes the source once more
+    #[arg(long)]
+    pub scene_cuts: bool,
+    /// Transcode a damaged or incomplete film as far as it can be read
+    #[arg(long)]
+    pub accept_damage: bool,
+    /// Whether the quality of the chunks is measured even without a target.
+    #[arg(skip)]
+    pub measure: bool,
+}
+
+/// The form of the result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "snake_case")]
+pub enum Package {
+    /// An MP4 file for each rendition
+    Mp4,
+    /// A Matroska file for each rendition
+    Mkv,
+    /// A directory of CMAF segments; players open master.m3u8
+    Hls,
+    /// The same directory; players open manifest.mpd
+    Dash,
+}
+
+impl Package {
+    /// Whether the result consists of segments.
+    pub fn is_stream(self) -> bool {
+        matches!(self, Self::Hls | Self::Dash)
+    }
+
+    /// Returns the extension of a file that contains a rendition.
+    pub fn extension(self) -> &'static str {
+        match self {
+            Self::Mkv => "mkv",
+            _ => "mp4",
+        }
+    }
+}
+
+impl Settings {
+    /// Returns the form of the result.
+    pub fn package(&self) -> Package {
+        self.package.unwrap_or(Package::Mp4)
+    }
+
+    /// Whether the result is a directory and not a file.
+    pub fn is_directory(&self) -> bool {
+        self.package().is_stream() || self.ladder.len() > 1
+    }
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        Self {
-            preset: "medium".to_owned(),
-            crf: 22,
-            audio_kbps: 160,
-            threads: 1,
-            chunk_seconds: None,
-        }
+        let matches = Self::augment_args(clap::Command::new("")).get_matches_from([""]);
+        Self::from_arg_matches(&matches).expect("no option is required")
     }
 }

@@ -1,49 +1,51 @@
-//! Cuts the source into one file for each chunk and one for the sound.
+//! Cuts the source into one file for each chunk and one for each audio track.
 //!
 //! The pictures are not decoded. ffmpeg's segment muxer receives the cuts as packet numbers, so that rounded times
-//! cannot move them. If chunks overlap (open groups of pictures, see [`super::plan`]), two segment muxers run at the
-//! same time, one for the even and one for the odd chunks. The segments between them are deleted.
+//! cannot move them. If chunks overlap (see [`super::plan`]), several segment muxers run at the same time, each for
+//! chunks that do not. The segments between them are deleted.
 //!
 //! No container supports all codecs, and ffmpeg does not always report an error. The first picture of each chunk is
 //! therefore compared with the source. If no container works, the pictures are converted to a lossless codec first. The
 //! sound is always converted, because that is fast, and because a copy would lose its start and its gaps.
 
-use super::encode::{SHOW_ALL, first_frame_s, trim};
+use super::encode::{SHOW_ALL, trim};
 use super::plan::Plan;
-use crate::ffmpeg::tool;
+use super::ratio::Ratio;
+use crate::ffmpeg::tool::{self, cannot};
 use crate::ffmpeg::{Failure, Tools};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// Containers for chunks, in order of preference. NUT stores time bases exactly. Matroska rounds to
 /// milliseconds but supports some codecs that NUT does not.
 const CONTAINERS: [(&str, &str); 2] = [("nut", "nut"), ("matroska", "mkv")];
+
+/// The number of chunks that one ffmpeg examines. It takes long to start, and keeps a decoder for each.
+const FILES_AT_ONCE: usize = 16;
 
 /// The files of a split film.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pieces {
     /// One for each chunk, in order.
     pub chunks: Vec<PathBuf>,
-    /// The sound, if there is any.
-    pub audio: Option<PathBuf>,
+    /// One for each audio track.
+    pub audio: Vec<PathBuf>,
 }
 
-/// Splits `source` into files in `dir`, which is created. Files of an earlier attempt are replaced. If the pictures
-/// have to be converted, the packet numbers of the plan change.
+/// Splits `source` into files in `dir`, which is created. Files of an earlier attempt are replaced. The plan receives
+/// the times in the files. If the pictures have to be converted, its packet numbers change.
 pub fn split(tools: &Tools, source: &Path, plan: &mut Plan, dir: &Path) -> Result<Pieces, Failure> {
-    fs::create_dir_all(dir).map_err(|e| cannot("create", dir, &e))?;
+    fs::create_dir_all(dir).map_err(cannot("create", dir))?;
     let source = tool::absolute(source)?;
-    let audio = match plan.streams.audio {
-        Some(_) => Some(split_audio(tools, &source, plan, dir)?),
-        None => None,
-    };
+    let audio = split_audio(tools, &source, plan, dir)?;
     let containers = if plan.untimed { &[][..] } else { &CONTAINERS };
     for (muxer, extension) in containers {
-        match split_video(tools, &source, plan, dir, muxer, extension) {
-            Ok(chunks) if same_pictures(tools, &source, plan, &chunks)? => {
-                return Ok(Pieces { chunks, audio });
-            }
+        let attempt = split_video(tools, &source, plan, dir, muxer, extension)
+            .and_then(|chunks| Ok((same_pictures(tools, &source, plan, &chunks)?, chunks)));
+        match attempt {
+            Ok((true, chunks)) => return Ok(Pieces { chunks, audio }),
             Err(failure @ Failure::Machine(_)) => return Err(failure),
             // The container does not support the codec.
             Ok(_) | Err(Failure::Unreadable(_)) => {}
@@ -54,27 +56,38 @@ pub fn split(tools: &Tools, source: &Path, plan: &mut Plan, dir: &Path) -> Resul
     plan.use_intra_copy();
     let (muxer, extension) = CONTAINERS[0];
     let chunks = split_video(tools, &copy, plan, dir, muxer, extension)?;
-    fs::remove_file(&copy).map_err(|e| cannot("remove", &copy, &e))?;
+    fs::remove_file(&copy).map_err(cannot("remove", &copy))?;
     Ok(Pieces { chunks, audio })
 }
 
-/// Decodes the sound so that it starts with the first frame of the film. Earlier sound is cut, and missing sound is
-/// replaced by silence.
-fn split_audio(tools: &Tools, source: &Path, plan: &Plan, dir: &Path) -> Result<PathBuf, Failure> {
-    let output = dir.join("audio.flac");
+/// Decodes the audio tracks so that they start with the first frame of the film. Earlier sound is cut, and missing sound
+/// is replaced by silence.
+fn split_audio(
+    tools: &Tools,
+    source: &Path,
+    plan: &Plan,
+    dir: &Path,
+) -> Result<Vec<PathBuf>, Failure> {
     let zero_s = plan.origin_us as f64 / 1e6;
     let mut command = tools.ffmpeg();
-    command
-        .args(["-copyts", "-i"])
-        .arg(source)
-        .args(["-map", "0:a:0", "-af"])
-        .arg(format!(
-            "atrim=start={zero_s:.6},asetpts=PTS-{zero_s:.6}/TB,aresample=async=1:first_pts=0"
-        ))
-        .args(["-sample_fmt", "s16", "-f", "flac"])
-        .arg(&output);
-    tool::run(command)?;
-    Ok(output)
+    command.args(["-copyts", "-i"]).arg(source);
+    let mut outputs = Vec::new();
+    for track in &plan.streams.audio {
+        let output = dir.join(format!("audio-{}.flac", track.index));
+        command
+            .args(["-map", &format!("0:{}", track.index), "-af"])
+            .arg(format!(
+                "atrim=start={zero_s:.6},asetpts=PTS-{zero_s:.6}/TB,aresample=async=1:first_pts=0"
+            ))
+            .args(["-map_metadata", "-1", "-map_chapters", "-1"])
+            .args(["-sample_fmt", "s16", "-f", "flac"])
+            .arg(&output);
+        outputs.push(output);
+    }
+    if !outputs.is_empty() {
+        tool::run(command)?;
+    }
+    Ok(outputs)
 }
 
 /// Decodes the pictures and stores each as a key frame.
@@ -109,59 +122,90 @@ fn same_pictures(
 ) -> Result<bool, Failure> {
     // Key frames are decoded much faster than all frames, but some decoders do not return all of them.
     for skipped in ["nokey", "default"] {
-        let mut first = BTreeSet::new();
-        let mut complete = true;
-        for (chunk, file) in plan.chunks.iter().zip(chunks) {
-            let filter = match skipped {
-                "nokey" => Ok("null".to_owned()),
-                _ => first_frame_s(tools, chunk, file).map(|at| trim(at, chunk.guard_us)),
-            };
-            let pictures = filter
-                .and_then(|it| checksums(tools, file, skipped, &["-vf", &it, "-frames:v", "1"]));
-            match pictures {
-                Ok(pictures) => {
-                    complete &= !pictures.is_empty();
-                    first.extend(pictures);
-                }
-                Err(Failure::Unreadable(_)) => return Ok(false),
-                Err(failure) => return Err(failure),
+        let first = first_of_each(tools, chunks, skipped, |command, at| {
+            if skipped != "nokey" {
+                let chunk = &plan.chunks[at];
+                command.args(["-vf", &trim(chunk.first_s(), chunk.guard_us)]);
             }
-        }
-        if complete && first.is_subset(&checksums(tools, source, skipped, &[])?) {
+        })?;
+        let Some(first) = first else { continue };
+        let mut command = tools.ffmpeg();
+        read(&mut command, source, skipped);
+        command.args(["-map", "0:V:0", "-fps_mode", "passthrough"]);
+        command.args(["-f", "framecrc", "-"]);
+        let mut missing: BTreeSet<String> = first.into_iter().map(|(_, sum)| sum).collect();
+        tool::lines(command, |line| {
+            missing.remove(column(line, CHECKSUM).unwrap_or_default());
+        })?;
+        if missing.is_empty() {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-/// Returns the checksums of the decoded pictures.
-fn checksums(
-    tools: &Tools,
-    file: &Path,
-    skipped: &str,
-    output: &[&str],
-) -> Result<BTreeSet<String>, Failure> {
-    let mut command = tools.ffmpeg();
+/// The column of the display time in the format `framecrc`.
+const TIME: usize = 2;
+/// The column of the checksum.
+const CHECKSUM: usize = 5;
+
+fn column(line: &str, at: usize) -> Option<&str> {
+    let columns = (!line.starts_with('#')).then(|| line.split(','));
+    Some(columns?.nth(at)?.trim())
+}
+
+/// Adds an input of which the decoder skips these frames.
+fn read(command: &mut Command, file: &Path, skipped: &str) {
     command
         .args(SHOW_ALL)
         .args(["-skip_frame", skipped, "-noautorotate", "-copyts", "-i"])
-        .arg(file)
-        .args(["-map", "0:V:0", "-fps_mode", "passthrough"])
-        .args(output)
-        .args(["-f", "framecrc", "-"]);
-    let mut pictures = BTreeSet::new();
-    tool::lines(command, |line| {
-        if !line.starts_with('#') {
-            pictures.extend(line.split(',').nth(5).map(|sum| sum.trim().to_owned()));
+        .arg(file);
+}
+
+/// Returns the time in microseconds and the checksum of the first picture of each file, unless a file has none. `output`
+/// adds options for the file with this number.
+fn first_of_each(
+    tools: &Tools,
+    files: &[PathBuf],
+    skipped: &str,
+    output: impl Fn(&mut Command, usize),
+) -> Result<Option<Vec<(i64, String)>>, Failure> {
+    let scratch = tool::scratch()?;
+    let list = |at: usize| scratch.path().join(at.to_string());
+    let mut first = Vec::with_capacity(files.len());
+    for files in files.chunks(FILES_AT_ONCE) {
+        let mut command = tools.ffmpeg();
+        for file in files {
+            read(command.args(["-threads", "1"]), file, skipped);
         }
-    })?;
-    Ok(pictures)
+        for at in 0..files.len() {
+            command.args(["-map", &format!("{at}:V:0"), "-frames:v", "1"]);
+            output(&mut command, first.len() + at);
+            command.args(["-fps_mode", "passthrough", "-f", "framecrc"]);
+            command.arg(list(at));
+        }
+        tool::run(command)?;
+        for list in (0..files.len()).map(list) {
+            let text = fs::read_to_string(&list).map_err(cannot("read", &list))?;
+            let base = text.lines().find_map(|line| line.strip_prefix("#tb 0: "));
+            let base = base.and_then(|base| base.parse::<Ratio>().ok());
+            let picture = text.lines().find_map(|line| {
+                let time_us = base?.micros(column(line, TIME)?.parse().ok()?);
+                Some((time_us, column(line, CHECKSUM)?.to_owned()))
+            });
+            let Some(picture) = picture else {
+                return Ok(None);
+            };
+            first.push(picture);
+        }
+    }
+    Ok(Some(first))
 }
 
 fn split_video(
     tools: &Tools,
     source: &Path,
-    plan: &Plan,
+    plan: &mut Plan,
     dir: &Path,
     muxer: &str,
     extension: &str,
@@ -197,10 +241,18 @@ fn split_video(
             dir.join(format!("lane{number}-{at:05}.{extension}"))
         })?;
     }
+    let packets = first_of_each(tools, &chunks, "default", |command, _| {
+        command.args(["-c", "copy", "-copytb", "1", "-copyinkf:v"]);
+    })?;
+    let packets = packets.ok_or_else(|| Failure::unreadable("a chunk contains no packet"))?;
+    for (chunk, (time_us, _)) in plan.chunks.iter_mut().zip(packets) {
+        chunk.file_us = time_us;
+    }
     Ok(chunks)
 }
 
 /// One pass of a segment muxer: the chunks it makes, which do not overlap each other.
+#[derive(Default)]
 struct Lane {
     chunks: Vec<usize>,
     /// Packet numbers at which a segment begins, 0 included.
@@ -231,7 +283,7 @@ impl Lane {
                 Some(chunk) => fs::rename(&file, &names[chunk]),
                 None => fs::remove_file(&file),
             }
-            .map_err(|e| cannot("rename", &file, &e))?;
+            .map_err(cannot("rename", &file))?;
         }
         let beyond = segment(self.starts.len());
         match wanted.next().is_none() && !beyond.exists() {
@@ -244,25 +296,20 @@ impl Lane {
 }
 
 fn lanes(plan: &Plan) -> Vec<Lane> {
-    let chunks = &plan.chunks;
-    let overlap = chunks
-        .windows(2)
-        .any(|pair| pair[0].end_packet != Some(pair[1].first_packet));
-    let stride = if overlap { 2 } else { 1 };
-    (0..stride.min(chunks.len()))
-        .map(|first| {
-            let members: Vec<usize> = (first..chunks.len()).step_by(stride).collect();
-            let bounds = members
-                .iter()
-                .flat_map(|at| [Some(chunks[*at].first_packet), chunks[*at].end_packet]);
-            Lane {
-                starts: bounds.flatten().chain([0]).collect(),
-                chunks: members,
-            }
-        })
-        .collect()
-}
-
-fn cannot(what: &str, file: &Path, error: &std::io::Error) -> Failure {
-    Failure::machine(format!("cannot {what} {}: {error}", file.display()))
+    let mut lanes: Vec<Lane> = Vec::new();
+    for (at, chunk) in plan.chunks.iter().enumerate() {
+        let is_free = |lane: &Lane| {
+            let end = lane
+                .chunks
+                .last()
+                .and_then(|it| plan.chunks[*it].end_packet);
+            end.is_some_and(|end| end <= chunk.first_packet)
+        };
+        let number = lanes.iter().position(is_free).unwrap_or(lanes.len());
+        lanes.resize_with(lanes.len().max(number + 1), Lane::default);
+        lanes[number].chunks.push(at);
+        let starts = [0, chunk.first_packet].into_iter().chain(chunk.end_packet);
+        lanes[number].starts.extend(starts);
+    }
+    lanes
 }

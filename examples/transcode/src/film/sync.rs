@@ -44,10 +44,7 @@ impl Beat {
 
 /// Whether the title of a file is that of a test film.
 pub fn is_test_film(streams: &Streams) -> bool {
-    streams
-        .tags
-        .iter()
-        .any(|(name, value)| name == "title" && value == test_film::TITLE)
+    streams.title() == Some(test_film::TITLE)
 }
 
 /// Reduces every frame to a miniature, in the order of display.

@@ -1,4 +1,4 @@
-//! Creates the test film. It shows whether picture and sound stay synchronized: noise that is hard to compress, a
+//! Creates the test film. It shows whether picture and sound stay synchronized: noise that is hard to compress in most scenes, a
 //! white flash every second, and a beep with each flash.
 
 use crate::ffmpeg::tool;
@@ -19,7 +19,7 @@ pub const FIRST_FLASH_S: f64 = 0.5;
 pub fn make(tools: &Tools, seconds: u32, output: &Path) -> Result<(), Failure> {
     let on = format!("lt(mod(t+{},1),0.1)", 1.0 - FIRST_FLASH_S);
     let graph = format!(
-        "testsrc2=size=640x360:rate=30:duration={seconds},noise=alls=12:allf=t[busy];\
+        "testsrc2=size=640x360:rate=30:duration={seconds},noise=alls=12:allf=t:enable='lt(mod(t,10),7)'[busy];\
          color=white:size=640x360:rate=30:duration={seconds}[white];\
          [busy][white]overlay=enable='{on}',format=yuv420p[picture];\
          aevalsrc='0.5*sin(2*PI*1000*t)*{on}':sample_rate=48000:duration={seconds}[sound]"

@@ -1,12 +1,16 @@
-//! Compares the finished film with its source. Each check reports the measured values.
+//! Compares each rendition of the finished film with its source. Each check reports the measured values.
 //!
 //! Both files are measured again and in the same way. Nothing here comes from the plan, because a fault in the plan is
 //! also in the film.
 
+use super::segments::{MASTER, Stream};
 use super::sync::{self, Beat, Miniature};
+use super::tracks::Selection;
 use crate::ffmpeg::probe::{self, AudioSpan, Contents};
-use crate::ffmpeg::{Failure, Tools};
-use std::path::Path;
+use crate::ffmpeg::streams::Streams;
+use crate::ffmpeg::{Failure, Tools, tool};
+use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 /// Maximum difference between the display time of a frame and its time in the source. Containers that count in
 /// milliseconds round, and a constant rate corrects this.
@@ -26,6 +30,8 @@ const DARK_MAX: u8 = 48;
 /// The outcome of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Check {
+    /// The rendition that was checked. It is empty if the check concerns the whole film.
+    pub rendition: String,
     /// Name of the check.
     pub name: &'static str,
     /// Whether it passed. Absent if it does not apply to this film.
@@ -35,8 +41,10 @@ pub struct Check {
 }
 
 impl Check {
-    fn new(name: &'static str, passed: bool, seen: String) -> Self {
+    /// Returns the outcome of a check of the whole film.
+    pub fn new(name: &'static str, passed: bool, seen: String) -> Self {
         Self {
+            rendition: String::new(),
             name,
             passed: Some(passed),
             seen,
@@ -45,9 +53,8 @@ impl Check {
 
     fn not_applicable(name: &'static str, why: &str) -> Self {
         Self {
-            name,
             passed: None,
-            seen: why.to_owned(),
+            ..Self::new(name, true, why.to_owned())
         }
     }
 }
@@ -57,31 +64,103 @@ pub fn all_passed(checks: &[Check]) -> bool {
     checks.iter().all(|check| check.passed != Some(false))
 }
 
-/// Compares `film` with `source`. Fails only if a tool cannot be run or if the source cannot be read. A wrong film
-/// results in failed checks. A damaged source is one too, unless `accept_damage` is set.
+/// The checks of a film, and the time for which they decoded.
+#[derive(Clone, Debug)]
+pub struct Verified {
+    /// The checks.
+    pub checks: Vec<Check>,
+    /// The seconds for the source.
+    pub source_s: f64,
+    /// The seconds for all renditions.
+    pub film_s: f64,
+}
+
+/// Compares `film`, a file or a directory of renditions or segments, with the chosen tracks of `source`. Fails only if a
+/// tool cannot be run or if the source cannot be read. A wrong film results in failed checks. A damaged source is one
+/// too, unless `accept_damage` is set.
 pub fn verify(
     tools: &Tools,
     source: &Path,
     film: &Path,
+    tracks: &Selection,
     accept_damage: bool,
-) -> Result<Vec<Check>, Failure> {
-    let expected = probe::read(tools, source)?;
+) -> Result<Verified, Failure> {
+    let began = Instant::now();
+    let expected = probe::read_tracks(tools, source, tracks)?;
+    let originals = sync::miniatures(tools, source)?;
+    let originals = originals.get(expected.incomplete..).unwrap_or_default();
+    let source_s = began.elapsed().as_secs_f64();
     let mut checks = vec![complete(&expected, accept_damage)];
-    match compare(tools, &expected, source, film, &mut checks) {
+    match compare_all(tools, &expected, originals, film, &mut checks) {
         // A film that cannot be read has failed.
         Err(Failure::Unreadable(reason)) => checks.push(Check::new("readable", false, reason)),
         other => other?,
     }
-    Ok(checks)
+    Ok(Verified {
+        checks,
+        source_s,
+        film_s: began.elapsed().as_secs_f64() - source_s,
+    })
 }
 
-fn compare(
+fn compare_all(
     tools: &Tools,
     expected: &Contents,
-    source: &Path,
+    originals: &[Miniature],
     film: &Path,
     checks: &mut Vec<Check>,
 ) -> Result<(), Failure> {
+    let scratch = tool::scratch()?;
+    let is_stream = film.join(MASTER).exists();
+    let stream = is_stream.then(|| Stream::read(film, scratch.path()));
+    let stream = stream.transpose()?;
+    let renditions = match &stream {
+        Some(stream) => stream.renditions.clone(),
+        None if film.is_dir() => files(film)?,
+        None => vec![(String::new(), film.to_owned())],
+    };
+    if renditions.is_empty() {
+        return Err(Failure::unreadable("the directory contains no rendition"));
+    }
+    for (name, mut file) in renditions {
+        if let Some(stream) = &stream {
+            let combined = scratch.path().join("film.mp4");
+            stream.combine(tools, &file, &combined)?;
+            file = combined;
+        }
+        let first = checks.len();
+        let seen = compare(tools, expected, originals, &file, checks)?;
+        // A stream has its tags in a file of their own.
+        checks.extend((!is_stream).then(|| tags(&seen, &expected.streams)));
+        for check in &mut checks[first..] {
+            check.rendition.clone_from(&name);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the name and the file of each rendition in a directory, the largest first.
+fn files(dir: &Path) -> Result<Vec<(String, PathBuf)>, Failure> {
+    let mut files = Vec::new();
+    for entry in dir.read_dir().map_err(tool::cannot("read", dir))? {
+        let path = entry.map_err(tool::cannot("read", dir))?.path();
+        let name = path.file_stem().and_then(|stem| stem.to_str());
+        let lines = name.and_then(|name| name.strip_suffix('p')?.parse::<u32>().ok());
+        files.extend(lines.map(|lines| (lines, path)));
+    }
+    files.sort_by(|a, b| b.cmp(a));
+    let named = |(lines, path)| (format!("{lines}p"), path);
+    Ok(files.into_iter().map(named).collect())
+}
+
+/// Adds the checks of one file, and returns its streams.
+fn compare(
+    tools: &Tools,
+    expected: &Contents,
+    originals: &[Miniature],
+    film: &Path,
+    checks: &mut Vec<Check>,
+) -> Result<Streams, Failure> {
     let seen = probe::read(tools, film)?;
     checks.push(Check::new(
         "decodes",
@@ -105,20 +184,35 @@ fn compare(
         (length_s - expected_s).abs() <= END_TOLERANCE_S,
         format!("{length_s:.3} s of {expected_s:.3} s"),
     ));
-    checks.push(sound(seen.audio, expected.audio, origin_s));
+    for at in 0..seen.audio.len().max(expected.audio.len()).max(1) {
+        let [seen, expected] = [&seen, expected].map(|it| it.audio.get(at).copied());
+        checks.push(sound(seen, expected, origin_s));
+    }
+    for at in 0..seen.cues.len().max(expected.cues.len()) {
+        let [seen, expected] = [&seen, expected].map(|it| it.cues.get(at));
+        checks.push(subtitles(seen, expected, origin_s));
+    }
     let pictures = sync::miniatures(tools, film)?;
-    let originals = sync::miniatures(tools, source)?;
-    let originals = originals.get(expected.incomplete..).unwrap_or_default();
     checks.push(same_pictures(&pictures, originals));
     checks.push(same_colors(&pictures, originals));
-    checks.push(match sync::is_test_film(&expected.streams) {
-        true => flash_and_beep(length_s, &sync::beats(tools, film, &pictures, &times)?),
-        false => Check::not_applicable(
-            "flash and beep",
-            "only the test film has them; start and end of the sound were compared instead",
-        ),
-    });
-    Ok(())
+    if sync::is_test_film(&expected.streams) && !seen.audio.is_empty() {
+        let beats = sync::beats(tools, film, &pictures, &times)?;
+        checks.push(flash_and_beep(length_s, &beats));
+    }
+    Ok(seen.streams)
+}
+
+/// Names the tags that the container has no place for. They do not make the film wrong.
+fn tags(seen: &Streams, source: &Streams) -> Check {
+    let is_kept = |name: &str| (seen.tags.iter()).any(|(it, _)| it.eq_ignore_ascii_case(name));
+    let names = source.tags.iter().map(|(name, _)| name.as_str());
+    let lost: Vec<&str> = names.filter(|name| !is_kept(name)).collect();
+    if lost.is_empty() {
+        return Check::new("tags", true, format!("{} kept", source.tags.len()));
+    }
+    let lost = lost.join(", ");
+    let text = format!("the container has no place for {lost}; --package mkv has");
+    Check::not_applicable("tags", &text)
 }
 
 fn complete(source: &Contents, accept_damage: bool) -> Check {
@@ -173,6 +267,24 @@ fn sound(seen: Option<AudioSpan>, expected: Option<AudioSpan>, origin_s: f64) ->
             )
         }
     }
+}
+
+/// Compares the starts of the last cues. Their numbers can differ, because cues that only draw have no text in MP4.
+fn subtitles(seen: Option<&Vec<f64>>, expected: Option<&Vec<f64>>, origin_s: f64) -> Check {
+    let (Some(seen), Some(expected)) = (seen, expected) else {
+        return Check::new("subtitles", false, "the tracks differ".to_owned());
+    };
+    let last_s = |cues: &[f64], zero_s| cues.iter().map(|it| it - zero_s).fold(0.0, f64::max);
+    let (seen_s, expected_s) = (last_s(seen, 0.0), last_s(expected, origin_s));
+    Check::new(
+        "subtitles",
+        (seen_s - expected_s).abs() <= END_TOLERANCE_S && seen.is_empty() == expected.is_empty(),
+        format!(
+            "{} of {} cues, the last at {seen_s:.3} s, in the source at {expected_s:.3} s",
+            seen.len(),
+            expected.len()
+        ),
+    )
 }
 
 fn same_pictures(seen: &[Miniature], source: &[Miniature]) -> Check {
@@ -249,6 +361,15 @@ mod tests {
         assert_eq!(frame_times(&[0.0, 0.04], &[1.0, 1.04]).passed, Some(true));
         assert_eq!(frame_times(&[0.0, 0.05], &[1.0, 1.04]).passed, Some(false));
         assert_eq!(frame_times(&[0.5, 0.54], &[1.0, 1.04]).passed, Some(false));
+    }
+
+    #[test]
+    fn lost_or_moved_cues_fail() {
+        let passes = |seen: Option<&Vec<f64>>| subtitles(seen, Some(&vec![8.0, 9.0]), 7.0).passed;
+        assert_eq!(passes(Some(&vec![1.0, 2.0])), Some(true));
+        for wrong in [Some(&vec![1.0]), Some(&vec![0.0, 1.0]), None] {
+            assert_eq!(passes(wrong), Some(false));
+        }
     }
 
     #[test]

@@ -1,81 +1,57 @@
 //! Encodes the same film with one ffmpeg and without a queue, to compare the times.
 
-use crate::ffmpeg::tool;
-use crate::ffmpeg::{Failure, Tools};
-use crate::film::encode::Picture;
-use crate::film::plan::Plan;
-use crate::film::settings::Settings;
+use crate::ffmpeg::{Failure, Tools, tool};
+use crate::film::codec;
+use crate::film::encode::{self, Encoder};
+use crate::film::plan::Chunk;
+use crate::film::summary::Summary;
 use std::path::Path;
 use std::time::Instant;
 
 /// Longer films are measured with an excerpt of this length.
-const WHOLE_S: f64 = 90.0;
+const WHOLE_S: f64 = 120.0;
 
-/// The time that one ffmpeg takes.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Baseline {
-    /// With the encoder's default threads.
-    pub default_threads_s: f64,
-    /// With one thread.
-    pub one_thread_s: f64,
-    /// The length of the excerpt in seconds, if the times were scaled to the whole film.
-    pub excerpt_s: Option<f64>,
+/// Returns the length of the excerpt, if the film is not encoded as a whole.
+pub fn excerpt_s(summary: &Summary) -> Option<f64> {
+    (summary.length_s() > WHOLE_S).then_some(WHOLE_S)
 }
 
-/// Measures both runs, one after the other, and discards their output.
+/// Returns the seconds that one ffmpeg in each pass needs for all renditions and audio tracks, and discards its output.
+/// It does not measure the quality. `threads` 0 leaves the choice to ffmpeg.
 pub fn measure(
     tools: &Tools,
-    plan: &Plan,
-    settings: &Settings,
+    summary: &Summary,
     source: &Path,
-) -> Result<Baseline, Failure> {
-    let film_s = plan.length_us as f64 / 1e6;
-    let excerpt_s = (film_s > WHOLE_S).then_some(WHOLE_S);
-    let scale = excerpt_s.map_or(1.0, |excerpt| film_s / excerpt);
-    let run = |threads| -> Result<f64, Failure> {
-        Ok(scale * encode_whole(tools, plan, settings, source, excerpt_s, threads)?)
-    };
-    Ok(Baseline {
-        default_threads_s: run(0)?,
-        one_thread_s: run(1)?,
-        excerpt_s,
-    })
-}
-
-/// `threads` 0 leaves the choice to ffmpeg.
-fn encode_whole(
-    tools: &Tools,
-    plan: &Plan,
-    settings: &Settings,
-    source: &Path,
-    excerpt_s: Option<f64>,
     threads: u32,
 ) -> Result<f64, Failure> {
-    let scratch = tempfile::tempdir()
-        .map_err(|e| Failure::machine(format!("cannot create a temporary directory: {e}")))?;
-    let mut command = tools.ffmpeg();
-    if threads > 0 {
-        let threads = threads.to_string();
-        command.args(["-filter_threads", &threads, "-threads", &threads]);
-    }
-    command
-        .args(["-fflags", "+genpts", "-noautorotate", "-copyts", "-i"])
-        .arg(source)
-        .args(["-map", "0:V:0"]);
-    if plan.streams.audio.is_some() {
-        command.args(["-map", "0:a:0", "-c:a", "aac", "-b:a"]);
-        command.arg(format!("{}k", settings.audio_kbps));
-    }
-    let first_s = plan.origin_us as f64 / 1e6;
-    let guard_us = plan.chunks.first().map_or(0, |chunk| chunk.guard_us);
-    Picture::new(plan, settings).encode(&mut command, first_s, guard_us, threads);
-    if let Some(seconds) = excerpt_s {
-        command.args(["-t", &seconds.to_string()]);
-    }
-    command
-        .args(["-f", "mp4"])
-        .arg(scratch.path().join("film.mp4"));
-    let began = Instant::now();
-    tool::run(command)?;
-    Ok(began.elapsed().as_secs_f64())
+    let (plan, mut recipe) = (&summary.plan, summary.recipe.clone());
+    recipe.settings.threads = threads;
+    let share = excerpt_s(summary).map_or(1.0, |excerpt_s| excerpt_s / summary.length_s());
+    let first = plan.chunks.first();
+    let whole = Chunk {
+        frames: (f64::from(plan.frames) * share).ceil() as u32,
+        file_us: plan.origin_us,
+        lead_us: 0,
+        ..(first.cloned()).ok_or_else(|| Failure::unreadable("the film has no chunks"))?
+    };
+    let encoder = Encoder {
+        tools,
+        recipe: &recipe,
+        chunk: &whole,
+        input: source,
+    };
+    let renditions = recipe.renditions.iter();
+    let outputs: Vec<_> = (renditions.map(|it| (it, codec::rate(&recipe, it, 0)))).collect();
+    let end_s = whole.first_s() + summary.length_s() * share;
+    let (scratch, began) = (tool::scratch()?, Instant::now());
+    encoder.encode(&outputs, scratch.path(), |command| {
+        for track in &plan.streams.audio {
+            let kbps = encode::audio_kbps(recipe.settings.audio_kbps, track.channels);
+            command
+                .args(["-map", &format!("0:{}", track.index)])
+                .args(["-af", &format!("atrim=end={end_s}"), "-c:a", "aac"])
+                .args(["-b:a", &format!("{kbps}k"), "-f", "null", "-"]);
+        }
+    })?;
+    Ok(began.elapsed().as_secs_f64() / share)
 }

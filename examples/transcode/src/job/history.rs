@@ -1,60 +1,72 @@
 //! The jobs of a film and their attempts, as the queue recorded them.
 
-use super::batch::LABEL;
+use super::start::{Film, LABEL};
+use crate::item::{ENCODE, Piece, SPLIT};
 use quorate_core::error::Error;
-use quorate_work_queue::machine::{Attempt, AttemptOutcome, JobId, JobView, State};
-use quorate_work_queue::{JobFilter, Queue};
-use std::sync::Arc;
+use quorate_work_queue::JobFilter;
+use quorate_work_queue::machine::{Attempt, AttemptOutcome, JobView, State};
 
 /// Maximum length of a reason, in characters.
 const REASON_MAX: usize = 600;
 
-/// A dead job.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Dead {
-    /// Job ID.
-    pub id: JobId,
-    /// Human-readable name.
-    pub name: String,
-    /// Reason.
-    pub reason: String,
+/// The work of a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// It splits the film.
+    Split,
+    /// It encodes a chunk.
+    Chunk,
+    /// It encodes an audio track, or passes on the subtitles.
+    Tracks,
+    /// It joins the film.
+    Join,
 }
 
-/// Returns all jobs of a film with its join, in the order in which they were enqueued. With `state`, returns only the
-/// jobs in this state.
-pub async fn jobs(
-    queue: &Queue,
-    name: &str,
-    key: &str,
-    state: Option<State>,
-) -> Result<Vec<JobView>, Error> {
-    let mut filter = JobFilter::default();
-    filter.state = state;
-    filter.label = Some((Arc::from(LABEL), Arc::from(key)));
-    queue.jobs(name, filter, usize::MAX).await
+impl Film {
+    /// Returns the jobs of the run without its join, which has no label, in the order in which they were enqueued. With
+    /// `state`, returns only the jobs in this state.
+    pub async fn jobs(&self, state: Option<State>) -> Result<Vec<JobView>, Error> {
+        let mut filter = JobFilter::default();
+        filter.state = state;
+        filter.label = Some((LABEL.into(), self.key.as_str().into()));
+        let mut jobs = self.queue.jobs(&self.name, filter, usize::MAX).await?;
+        // A cancelled run can have the same key.
+        jobs.retain(|job| (job.stage.as_ref()).is_some_and(|stage| stage.run == self.run.id()));
+        Ok(jobs)
+    }
 }
 
-/// Returns the dead jobs of a film with the last error of their workers.
-pub async fn dead(queue: &Queue, name: &str, key: &str) -> Result<Vec<Dead>, Error> {
-    let dead = jobs(queue, name, key, Some(State::Dead)).await?;
-    let chunks = dead.iter().map(|view| Dead {
-        id: view.id,
-        name: self::name(view),
-        reason: reason(view),
-    });
-    Ok(chunks.collect())
+/// Returns the work of a job.
+pub fn kind(view: &JobView) -> Kind {
+    describe(view).0
 }
 
 /// Returns a human-readable name for a job.
 pub fn name(view: &JobView) -> String {
-    match (
-        view.job.batch,
-        view.job.payload.starts_with(b"{\"kind\":\"audio\""),
-    ) {
-        (None, _) => "join".to_owned(),
-        (Some(_), true) => "sound".to_owned(),
-        (Some((_, index)), false) => format!("chunk {index}"),
+    describe(view).1
+}
+
+fn describe(view: &JobView) -> (Kind, String) {
+    let stage = view.stage.as_ref().map(|stage| stage.name.as_str());
+    match (stage, serde_json::from_slice(&view.job.payload)) {
+        (Some(SPLIT), _) => (Kind::Split, "split".to_owned()),
+        (Some(ENCODE), Ok(Piece::Chunk { number, .. })) => (Kind::Chunk, format!("chunk {number}")),
+        (Some(ENCODE), Ok(Piece::Audio { number, .. })) => {
+            (Kind::Tracks, format!("sound {number}"))
+        }
+        (Some(ENCODE), _) => (Kind::Tracks, "extras".to_owned()),
+        _ => (Kind::Join, "join".to_owned()),
     }
+}
+
+/// Returns the seconds from the start of the first attempt to the end of the last.
+pub fn span_s<'a>(jobs: impl IntoIterator<Item = &'a JobView, IntoIter: Clone>) -> f64 {
+    let attempts = jobs.into_iter().flat_map(|job| &job.attempts);
+    let first = attempts.clone().map(|attempt| attempt.started).min();
+    let both = first.zip(attempts.filter_map(|attempt| attempt.ended).max());
+    both.map_or(0.0, |(first, last)| {
+        last.saturating_ms_since(first) as f64 / 1e3
+    })
 }
 
 /// Returns the number of recorded completions, which is one for a completed job.
@@ -73,7 +85,8 @@ pub fn seconds(attempt: &Attempt) -> Option<f64> {
     Some(attempt.ended?.saturating_ms_since(attempt.started) as f64 / 1e3)
 }
 
-fn reason(view: &JobView) -> String {
+/// Returns the last error of a dead job.
+pub fn reason(view: &JobView) -> String {
     let last = view.attempts.last();
     let said = last.map_or("", |attempt| attempt.log_tail.trim());
     let error = last.map_or("", |attempt| attempt.error.trim());

@@ -1,28 +1,35 @@
-//! Waits for the end of a batch.
+//! Waits for the end of a run, and fetches its files.
 
 use super::history;
-use anyhow::{anyhow, bail};
-use quorate_work_queue::Queue;
-use quorate_work_queue::machine::{BatchId, BatchState, Blob, JobId, State};
+use super::start::Film;
+use crate::ffmpeg::Failure;
+use crate::film::summary::Summary;
+use crate::item::{self, ENCODE, EXIT_UNREADABLE, SPLIT, SUMMARY_FILE};
+use anyhow::{Context as _, anyhow, bail};
+use futures::TryStreamExt as _;
+use quorate_work_queue::{Blobs, RunState, RunView, StageState};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// Between two checks.
-const INTERVAL: Duration = Duration::from_millis(250);
+const INTERVAL: Duration = Duration::from_millis(100);
+/// The number of files that are transferred at the same time, which hides the latency of a bucket.
+pub const TRANSFERS_MAX: usize = 8;
 
-/// The progress of a batch.
+/// The progress of a film.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct BatchProgress {
-    /// Number of completed jobs.
+pub struct FilmProgress {
+    /// Number of encoded pieces.
     pub done: u64,
-    /// Total number of jobs without the join.
+    /// Total number of pieces. It is 0 until the film is split.
     pub jobs: u64,
     /// Number of leased jobs.
     pub running: u64,
-    /// All jobs are completed, and the join is running.
-    pub joining: bool,
+    /// Whether the run is completed.
+    pub is_completed: bool,
 }
 
-impl BatchProgress {
+impl FilmProgress {
     /// Returns the completed share, from 0 to 1.
     pub fn share(&self) -> f64 {
         match self.jobs {
@@ -32,97 +39,87 @@ impl BatchProgress {
     }
 }
 
-/// Reads the state once. Returns the join job if the batch is complete, and an error if it can never complete.
-pub async fn check(
-    queue: &Queue,
-    name: &str,
-    key: &str,
-    id: BatchId,
-) -> anyhow::Result<(BatchProgress, Option<JobId>)> {
-    let view = queue.open_batch(id).view().await?;
-    let counts = view.counts;
-    let progress = BatchProgress {
-        done: counts.completed,
-        jobs: view
-            .expected
-            .map_or_else(|| counts.completed + counts.ready, u64::from),
-        running: counts.leased,
-        joining: view.state == BatchState::Joining,
-    };
-    match view.state {
-        BatchState::Completed => {
-            let join = view
-                .join
-                .ok_or_else(|| anyhow!("{id} is complete without a join"))?;
-            Ok((progress, Some(join)))
+impl Film {
+    /// Reads the state once. Fails if the run cannot complete.
+    pub async fn progress(&self) -> anyhow::Result<FilmProgress> {
+        let view = self.run.view().await?;
+        match view.state {
+            RunState::Held => return Err(self.dead_letters(&view).await?),
+            RunState::Cancelled => bail!("the run {} was cancelled", view.id),
+            _ => {}
         }
-        BatchState::Held | BatchState::Dead => {
-            let reasons = history::dead(queue, name, key).await?;
-            bail!("{}", dead_letter(id, &reasons))
-        }
-        BatchState::Cancelled => bail!(
-            "{id} was cancelled; start again with --again to transcode the film in a new batch"
-        ),
-        _ => Ok((progress, None)),
+        let stage = |name: &str| {
+            let stage = view.stages.iter().find(|stage| stage.name.as_str() == name);
+            stage.with_context(|| format!("the pipeline {} has no stage {name}", self.name))
+        };
+        let (is_split, encode) = (stage(SPLIT)?.state == StageState::Completed, stage(ENCODE)?);
+        Ok(FilmProgress {
+            done: encode.counts.completed,
+            jobs: if is_split { encode.items_in } else { 0 },
+            running: view.stages.iter().map(|stage| stage.counts.leased).sum(),
+            is_completed: view.state == RunState::Completed,
+        })
     }
-}
 
-/// Waits until the batch is complete, and passes its progress to `on_progress`. Fails if no job completes for `patience`.
-pub async fn follow(
-    queue: &Queue,
-    name: &str,
-    key: &str,
-    id: BatchId,
-    patience: Duration,
-    mut on_progress: impl FnMut(BatchProgress),
-) -> anyhow::Result<JobId> {
-    let mut last = (BatchProgress::default(), Instant::now());
-    loop {
-        let (progress, join) = check(queue, name, key, id).await?;
-        on_progress(progress);
-        if let Some(join) = join {
-            return Ok(join);
+    /// Waits until the run is completed, and passes its progress to `on_progress`. Fails if no job completes for `patience`.
+    pub async fn follow(
+        &self,
+        patience: Duration,
+        mut on_progress: impl FnMut(FilmProgress),
+    ) -> anyhow::Result<()> {
+        let mut last = ((0, 0), Instant::now());
+        loop {
+            let progress = self.progress().await?;
+            on_progress(progress);
+            if progress.is_completed {
+                return Ok(());
+            }
+            if (progress.done, progress.jobs) != last.0 {
+                last = ((progress.done, progress.jobs), Instant::now());
+            } else if last.1.elapsed() > patience {
+                bail!(
+                    "no job of the run {} was completed for {} s, and {} are running; increase --patience, or \
+                     start workers with: quorate work {} -- transcode item",
+                    self.run.id(),
+                    patience.as_secs(),
+                    progress.running,
+                    self.name
+                );
+            }
+            tokio::time::sleep(INTERVAL).await;
         }
-        if progress.done != last.0.done || progress.joining != last.0.joining {
-            last = (progress, Instant::now());
-        } else if last.1.elapsed() > patience {
-            bail!(
-                "no job of {id} was done for {} s ({} of {} are); are workers running? \
-                 start them with: quorate work {name} -- transcode item",
-                patience.as_secs(),
-                progress.done,
-                progress.jobs
-            );
-        }
-        tokio::time::sleep(INTERVAL).await;
     }
-}
 
-/// Returns the film of a completed join from the blob store.
-pub async fn film(queue: &Queue, join: JobId) -> anyhow::Result<Blob> {
-    let view = queue.get(join).await?;
-    match (view.state, &view.outputs[..]) {
-        (State::Completed, [film]) => Ok(film.clone()),
-        (state, outputs) => Err(anyhow!(
-            "the join {join} is {state:?} with {} files",
-            outputs.len()
-        )),
+    /// Copies the files of a completed run to `dir`, and returns its summary.
+    pub async fn fetch(&self, blobs: &Blobs, dir: &Path) -> anyhow::Result<Summary> {
+        let results = self.run.results().err_into::<anyhow::Error>();
+        let fetched = results.try_for_each_concurrent(TRANSFERS_MAX, |result| async move {
+            for blob in &result.item.inputs {
+                let name = Path::new(&*blob.uri).file_name().unwrap_or_default();
+                blobs.fetch(blob, &dir.join(name)).await?;
+            }
+            Ok(())
+        });
+        fetched.await?;
+        let summary = item::read_json(&dir.join(SUMMARY_FILE))?;
+        std::fs::remove_file(dir.join(SUMMARY_FILE))?;
+        Ok(summary)
     }
-}
 
-fn dead_letter(id: BatchId, dead: &[history::Dead]) -> String {
-    let mut text = format!(
-        "{} of {id} failed, so the film cannot be joined:",
-        match dead.len() {
-            1 => "a job".to_owned(),
-            n => format!("{n} jobs"),
+    /// Returns the error for a run with dead jobs.
+    async fn dead_letters(&self, view: &RunView) -> anyhow::Result<anyhow::Error> {
+        let mut text = format!("the run {} cannot continue:", view.id);
+        let mut is_unreadable = false;
+        for id in view.stages.iter().flat_map(|stage| &stage.dead_jobs) {
+            let job = self.queue.get(*id).await?;
+            let (name, reason) = (history::name(&job), history::reason(&job));
+            text += &format!("\n  {name} ({id}): {reason}");
+            let code = job.attempts.last().and_then(|attempt| attempt.exit_code);
+            is_unreadable |= code == Some(EXIT_UNREADABLE.into());
         }
-    );
-    for job in dead {
-        text.push_str(&format!("\n  {} ({}): {}", job.name, job.id, job.reason));
+        Ok(match is_unreadable {
+            true => Failure::Unreadable(text).into(),
+            false => anyhow!("{text}\nRun the same command again to retry these jobs."),
+        })
     }
-    text.push_str(
-        "\nRepair the film and start again, or run the same command again to retry these jobs.",
-    );
-    text
 }

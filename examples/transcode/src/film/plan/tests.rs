@@ -15,7 +15,11 @@ fn contents(time_base: &str, frame_rate: &str, frames: &[i64], packets: &[Packet
                 frame_rate: frame_rate.parse().unwrap(),
                 appearance: Appearance::default(),
             },
-            audio: None,
+            pictures: 1,
+            audio: Vec::new(),
+            subtitles: Vec::new(),
+            covers: Vec::new(),
+            attachments: 0,
             tags: Vec::new(),
             chapters: Vec::new(),
         },
@@ -24,7 +28,8 @@ fn contents(time_base: &str, frame_rate: &str, frames: &[i64], packets: &[Packet
         end: last + (last - first) / (frames.len() as i64 - 1).max(1),
         packets: packets.to_vec(),
         untimed: false,
-        audio: None,
+        audio: Vec::new(),
+        cues: Vec::new(),
         skipped_s: 0.0,
         damage: Vec::new(),
     }
@@ -60,7 +65,7 @@ fn film(groups: usize, size: usize, open: bool, tick: i64) -> (Vec<i64>, Vec<Pac
 #[test]
 fn cuts_closed_groups_without_overlap() {
     let (frames, packets) = film(10, 25, false, 3600);
-    let plan = plan(&contents("1/90000", "25/1", &frames, &packets), None).unwrap();
+    let plan = plan(&contents("1/90000", "25/1", &frames, &packets), None, &[]).unwrap();
     assert_eq!(plan.chunks.len(), 10);
     assert_eq!(plan.length_us, 10_000_000);
     for pair in plan.chunks.windows(2) {
@@ -71,7 +76,12 @@ fn cuts_closed_groups_without_overlap() {
 #[test]
 fn lets_a_chunk_of_an_open_group_reach_to_the_end_of_the_next_group() {
     let (frames, packets) = film(4, 25, true, 3600);
-    let plan = plan(&contents("1/90000", "25/1", &frames, &packets), Some(1)).unwrap();
+    let plan = plan(
+        &contents("1/90000", "25/1", &frames, &packets),
+        Some(1),
+        &[],
+    )
+    .unwrap();
     let keys: Vec<u32> = (0..packets.len() as u32)
         .filter(|at| packets[*at as usize].key)
         .collect();
@@ -82,6 +92,17 @@ fn lets_a_chunk_of_an_open_group_reach_to_the_end_of_the_next_group() {
         plan.chunks[2].end_packet, None,
         "the last group ends with the file"
     );
+}
+
+#[test]
+fn prefers_a_near_scene_cut_to_a_key_frame() {
+    let (frames, packets) = film(6, 25, false, 1);
+    let film = contents("1/25", "25/1", &frames, &packets);
+    let chunks = plan(&film, Some(1), &[10, 30, 140]).unwrap().chunks;
+    let starts: Vec<u32> = chunks.iter().map(|chunk| chunk.first_frame).collect();
+    assert_eq!(starts, [0, 30, 75, 100, 140]);
+    assert_eq!(chunks[0].end_packet, Some(50));
+    assert_eq!((chunks[1].first_packet, chunks[1].lead_us), (25, 200_000));
 }
 
 #[test]
@@ -97,7 +118,12 @@ fn numbers_the_frames_of_a_constant_rate_that_a_container_rounded_to_millisecond
             key: n % 24 == 0,
         })
         .collect();
-    let plan = plan(&contents("1/1000", "24000/1001", &frames, &packets), None).unwrap();
+    let plan = plan(
+        &contents("1/1000", "24000/1001", &frames, &packets),
+        None,
+        &[],
+    )
+    .unwrap();
     assert_eq!(plan.constant_rate, "24000/1001".parse().ok());
     assert_eq!(plan.chunks[1].start_us, 1_001_000);
     assert_eq!(plan.length_us, 10_010_000);
@@ -110,7 +136,7 @@ fn keeps_the_times_of_a_variable_rate() {
         pts: Some(pts),
         key: pts == 0 || pts == 300,
     });
-    let plan = plan(&contents("1/100", "10/1", &frames, &packets), Some(1)).unwrap();
+    let plan = plan(&contents("1/100", "10/1", &frames, &packets), Some(1), &[]).unwrap();
     assert_eq!(plan.constant_rate, None);
     assert_eq!(plan.chunks[1].start_us, 3_000_000);
     assert_eq!(plan.chunks[0].length_us, 3_000_000);
@@ -121,9 +147,9 @@ fn keeps_the_times_of_a_variable_rate() {
 fn the_last_frame_keeps_its_duration_at_a_constant_rate() {
     let (frames, packets) = film(1, 25, false, 1);
     let mut held = contents("1/25", "25/1", &frames, &packets);
-    assert_eq!(plan(&held, None).unwrap().length_us, 1_000_000);
+    assert_eq!(plan(&held, None, &[]).unwrap().length_us, 1_000_000);
     held.end = 24 + 100;
-    let plan = plan(&held, None).unwrap();
+    let plan = plan(&held, None, &[]).unwrap();
     assert_eq!(
         (plan.constant_rate.is_some(), plan.last_frame_us),
         (true, 4_000_000)
@@ -134,12 +160,12 @@ fn the_last_frame_keeps_its_duration_at_a_constant_rate() {
 #[test]
 fn rejects_films_without_frames_or_with_repeated_times() {
     let film = |frames| contents("1/25", "25/1", frames, &[]);
-    assert_eq!(plan(&film(&[]), None), Err(PlanError::Empty));
-    assert_eq!(plan(&film(&[0, 1, 1]), None), Err(PlanError::Time(2)));
+    assert_eq!(plan(&film(&[]), None, &[]), Err(PlanError::Empty));
+    assert_eq!(plan(&film(&[0, 1, 1]), None, &[]), Err(PlanError::Time(2)));
 }
 
 proptest! {
-    /// Whatever the groups, the chunks cover every frame once, in order and without a gap in time.
+    /// Whatever the groups and scenes, the chunks cover every frame once, in order and without a gap in time.
     #[test]
     fn chunks_cover_the_film_exactly(
         groups in 1_usize..30,
@@ -147,10 +173,11 @@ proptest! {
         open: bool,
         tick in 1_i64..5000,
         seconds in proptest::option::of(1_u32..20),
+        scenes in proptest::collection::btree_set(1_usize..600, 0..20),
     ) {
         let (frames, packets) = film(groups, size, open, tick);
         let base = format!("1/{}", tick * 25);
-        let plan = plan(&contents(&base, "25/1", &frames, &packets), seconds).unwrap();
+        let plan = plan(&contents(&base, "25/1", &frames, &packets), seconds, &Vec::from_iter(scenes)).unwrap();
         let mut frame = 0;
         let mut time = 0;
         for chunk in &plan.chunks {

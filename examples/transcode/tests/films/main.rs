@@ -3,29 +3,34 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stderr, reason = "a test")]
 
+mod corpus;
+mod results;
+
+use clap::{Args as _, FromArgMatches as _};
+use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use transcode::ffmpeg::{Failure, Tools};
+use transcode::film::encode::{self, Encoded};
 use transcode::film::plan::Plan;
+use transcode::film::recipe::Recipe;
 use transcode::film::settings::Settings;
 use transcode::film::verify::{self, Check};
-use transcode::film::{encode, join, split, test_film};
-use transcode::job::prepared::plan_film;
+use transcode::film::{extras, join, plan_film, split, test_film};
 
 fn tools() -> Option<Tools> {
-    let tools = Tools::find();
+    let tools = Tools::locate();
     if let Err(reason) = &tools {
         eprintln!("skipped: {reason}");
     }
     tools.ok()
 }
 
-fn settings() -> Settings {
-    Settings {
-        preset: "superfast".to_owned(),
-        chunk_seconds: Some(1),
-        ..Settings::default()
-    }
+/// Returns fast settings with these further options.
+fn settings_with(options: &str) -> Settings {
+    let command = Settings::augment_args(clap::Command::new("run")).args_override_self(true);
+    let args = format!("run --preset superfast --chunk-seconds 1 {options}");
+    Settings::from_arg_matches(&command.get_matches_from(args.split_whitespace())).unwrap()
 }
 
 /// Creates a film with these ffmpeg arguments. Returns false if this ffmpeg does not have the encoder.
@@ -42,65 +47,79 @@ fn make(args: &str, output: &Path) -> bool {
 struct Work {
     tools: Tools,
     plan: Plan,
+    recipe: Recipe,
     source: PathBuf,
     dir: tempfile::TempDir,
     pieces: split::Pieces,
+    /// The results of the encoded chunks.
+    encoded: RefCell<Vec<Vec<Encoded>>>,
 }
 
 fn split_film(tools: &Tools, source: &Path) -> Result<Work, Failure> {
+    split_with(tools, source, settings_with("--accept-damage"))
+}
+
+#[allow(clippy::needless_pass_by_value, reason = "shorter calls")]
+fn split_with(tools: &Tools, source: &Path, settings: Settings) -> Result<Work, Failure> {
     // ffmpeg would read a part of this name as a pattern, a query or a quote.
     let dir = tempfile::Builder::new()
         .prefix("100%d ?#'\n")
         .tempdir()
         .unwrap();
-    let mut plan = plan_film(tools, source, settings().chunk_seconds, true)?;
+    let mut plan = plan_film(tools, source, &settings)?;
+    let recipe = Recipe::new(&plan, &settings)?;
     let pieces = split::split(tools, source, &mut plan, &dir.path().join("pieces"))?;
     Ok(Work {
         tools: tools.clone(),
         plan,
+        recipe,
         source: source.to_owned(),
         dir,
         pieces,
+        encoded: RefCell::default(),
     })
 }
 
 impl Work {
+    fn new_dir(&self, name: &str) -> PathBuf {
+        let dir = self.dir.path().join(name);
+        std::fs::create_dir_all(&dir).unwrap();
+        dir
+    }
+
+    /// Encodes a chunk, and returns the directory of its renditions.
     fn encode(&self, index: usize) -> Result<PathBuf, Failure> {
-        let output = self.dir.path().join(format!("part-{index}.mp4"));
-        encode::chunk(
-            &self.tools,
-            &encode::Picture::new(&self.plan, &settings()),
-            &self.plan.chunks[index],
-            &self.pieces.chunks[index],
-            &output,
-            None,
-        )?;
-        Ok(output)
+        let dir = self.new_dir(&format!("chunk-{index}"));
+        let (chunk, input) = (&self.plan.chunks[index], &self.pieces.chunks[index]);
+        let encoded = encode::chunk(&self.tools, &self.recipe, chunk, input, &dir)?;
+        self.encoded.borrow_mut().push(encoded);
+        Ok(dir)
     }
 
-    fn encode_audio(&self) -> Result<Option<PathBuf>, Failure> {
-        let Some(input) = &self.pieces.audio else {
-            return Ok(None);
-        };
-        let output = self.dir.path().join("audio.m4a");
-        encode::audio(&self.tools, &settings(), input, &output, None)?;
-        Ok(Some(output))
+    /// Joins these chunks and compares the film with the source.
+    fn join(&self, chunks: &[PathBuf], accept_damage: bool) -> Result<Vec<Check>, Failure> {
+        let (tools, package) = (&self.tools, self.recipe.settings.package());
+        let mut parts = join::Parts::default();
+        for rendition in &self.recipe.renditions {
+            let files = chunks.iter().map(|dir| encode::part(dir, rendition));
+            parts.renditions.push(files.collect());
+        }
+        for input in &self.pieces.audio {
+            parts.audio.push(input.with_extension("m4a"));
+            encode::audio(tools, 160, input, &input.with_extension("m4a"))?;
+        }
+        for file in extras::extract(tools, &self.source, &self.plan, package, self.dir.path())? {
+            let name = file.file_name().unwrap().to_str().unwrap().to_owned();
+            parts.extras.push((name, file));
+        }
+        let dir = self.new_dir("film");
+        join::join(tools, &self.plan, &self.recipe, &parts, &dir)?;
+        self.verify(accept_damage)
     }
 
-    /// Joins these parts and compares the film with the source.
-    fn join(&self, parts: &[PathBuf], accept_damage: bool) -> Result<Vec<Check>, Failure> {
-        let scratch = tempfile::tempdir_in(self.dir.path()).unwrap();
-        let audio = self.encode_audio()?;
-        join::join(
-            &self.tools,
-            &self.plan,
-            parts,
-            audio.as_deref(),
-            scratch.path(),
-            &self.film(),
-            None,
-        )?;
-        verify::verify(&self.tools, &self.source, &self.film(), accept_damage)
+    fn verify(&self, accept_damage: bool) -> Result<Vec<Check>, Failure> {
+        let (film, tracks) = (self.film(), &self.recipe.settings.tracks);
+        Ok(verify::verify(&self.tools, &self.source, &film, tracks, accept_damage)?.checks)
     }
 
     fn finish(&self, accept_damage: bool) -> Result<Vec<Check>, Failure> {
@@ -110,8 +129,14 @@ impl Work {
         self.join(&parts, accept_damage)
     }
 
+    /// Returns the file or the directory of the result.
     fn film(&self) -> PathBuf {
-        self.dir.path().join("film.mp4")
+        let (dir, settings) = (self.dir.path().join("film"), &self.recipe.settings);
+        let file = dir.join(self.recipe.renditions[0].name());
+        match settings.is_directory() {
+            true => dir,
+            false => file.with_extension(settings.package().extension()),
+        }
     }
 }
 
@@ -316,7 +341,9 @@ fn show(film: &Path, entries: &str) -> String {
             "-show_entries",
             entries,
         ])
-        .arg(film)
+        // ffprobe reads the path of a playlist as a URL.
+        .current_dir(film.parent().unwrap())
+        .arg(film.file_name().unwrap())
         .output()
         .unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
@@ -394,31 +421,45 @@ fn the_display_and_the_brightness_of_an_hdr_film_are_kept() {
     let colors = "colorprim=bt2020:transfer=smpte2084:colormatrix=bt2020nc";
     let display = "G(13250,34500)B(7500,3000)R(34000,16000)WP(15635,16450)L(10000000,50)";
     let args = format!(
-        "{PICTURE} -pix_fmt yuv420p10le -c:v libx265 -preset ultrafast -x265-params \
+        "{SHORT} -pix_fmt yuv420p10le -c:v libx265 -preset ultrafast -x265-params \
          log-level=none:keyint=25:{colors}:master-display={display}:max-cll=1000,400"
     );
-    let Some(work) = transcode(&args, "film.mkv") else {
-        return;
-    };
-    let headers = Command::new("ffmpeg")
-        .args(["-nostdin", "-v", "trace", "-i"])
-        .arg(work.film())
-        .args(["-c", "copy", "-bsf:v", "trace_headers", "-frames:v", "1"])
-        .args(["-f", "null", "-"])
-        .output()
-        .unwrap();
-    let headers = String::from_utf8_lossy(&headers.stderr).into_owned();
-    for (name, value) in [
-        ("display_primaries_x[2]", "= 34000"),
-        ("max_display_mastering_luminance", "= 10000000"),
-        ("max_content_light_level", "= 1000"),
-    ] {
-        let line = headers.lines().find(|line| line.contains(name));
-        assert!(
-            line.is_some_and(|line| line.ends_with(value)),
-            "{name}: {line:?}"
-        );
+    let Some(tools) = tools() else { return };
+    let dir = tempfile::tempdir().unwrap();
+    let source = dir.path().join("film.mkv");
+    assert!(make(&args, &source));
+    for codec in ["h264", "hevc", "av1"] {
+        let work = split_with(&tools, &source, settings_with(&format!("--codec {codec}"))).unwrap();
+        let checks = work.finish(false).unwrap();
+        assert!(verify::all_passed(&checks), "{codec}: {checks:#?}");
+        let headers = Command::new("ffmpeg")
+            .args(["-nostdin", "-v", "trace", "-i"])
+            .arg(work.film())
+            .args(["-c", "copy", "-bsf:v", "trace_headers", "-frames:v", "1"])
+            .args(["-f", "null", "-"])
+            .output()
+            .unwrap();
+        let headers = String::from_utf8_lossy(&headers.stderr).into_owned();
+        let expected = match codec {
+            "av1" => [
+                ("primary_chromaticity_x[0]", "= 44564"),
+                ("luminance_max", "= 256000"),
+                ("max_cll", "= 1000"),
+            ],
+            _ => [
+                ("display_primaries_x[2]", "= 34000"),
+                ("max_display_mastering_luminance", "= 10000000"),
+                ("max_content_light_level", "= 1000"),
+            ],
+        };
+        for (name, value) in expected {
+            let line = headers.lines().find(|line| line.contains(name));
+            let is_kept = line.is_some_and(|line| line.ends_with(value));
+            assert!(is_kept, "{codec} {name}: {line:?}");
+        }
     }
+    let refused = split_with(&tools, &source, settings_with("--codec vp9")).err();
+    assert!(refused.unwrap().to_string().contains("HDR metadata"));
 }
 
 #[test]
@@ -520,10 +561,10 @@ fn an_incomplete_upload_is_rejected_unless_it_is_accepted() {
         let source = dir.path().join(name);
         let args = "-f lavfi -i testsrc2=s=160x90:r=25:d=2 -f lavfi -i sine=d=2 -c:v libx264 -preset ultrafast -movflags +faststart";
         assert!(make(args, &source));
-        plan_film(&tools, &source, None, false).expect(name);
+        plan_film(&tools, &source, &Settings::default()).expect(name);
         let whole = std::fs::read(&source).unwrap();
         std::fs::write(&source, &whole[..whole.len() * 6 / 10]).unwrap();
-        let failure = plan_film(&tools, &source, None, false).unwrap_err();
+        let failure = plan_film(&tools, &source, &Settings::default()).unwrap_err();
         assert!(
             failure.to_string().contains("--accept-damage"),
             "{name}: {failure}"
@@ -556,14 +597,14 @@ fn a_recording_can_start_within_a_group_of_pictures() {
         let whole = std::fs::read(&source).unwrap();
         let mut recording = whole[whole.len() / 8..].to_vec();
         std::fs::write(&source, &recording).unwrap();
-        plan_film(&tools, &source, None, false).expect(codec);
+        plan_film(&tools, &source, &Settings::default()).expect(codec);
         let checks = split_film(&tools, &source).unwrap().finish(false).unwrap();
         assert!(verify::all_passed(&checks), "{codec}: {checks:#?}");
         assert!(checks[0].seen.contains("left out"), "{codec}: {checks:#?}");
         let middle = recording.len() / 2;
         recording[middle..][..2000].fill(0x55);
         std::fs::write(&source, &recording).unwrap();
-        let failure = plan_film(&tools, &source, None, false).expect_err(codec);
+        let failure = plan_film(&tools, &source, &Settings::default()).expect_err(codec);
         assert!(
             failure.to_string().contains("errors after"),
             "{codec}: {failure}"
@@ -585,7 +626,7 @@ fn missing_packets_of_a_broadcast_are_detected() {
     let middle = stream.len() / PACKET_BYTES / 2 * PACKET_BYTES;
     stream.drain(middle..middle + 60 * PACKET_BYTES);
     std::fs::write(&source, stream).unwrap();
-    let failure = plan_film(&tools, &source, None, false).unwrap_err();
+    let failure = plan_film(&tools, &source, &Settings::default()).unwrap_err();
     let reason = failure.to_string();
     assert!(reason.contains("pictures are missing"), "{reason}");
 }
@@ -618,8 +659,8 @@ fn codecs_that_no_container_for_chunks_supports() {
             continue;
         };
         assert_eq!(
-            work.pieces.audio.is_some(),
-            !codecs.contains("-an"),
+            work.pieces.audio.is_empty(),
+            codecs.contains("-an"),
             "{name}"
         );
     }

@@ -1,0 +1,158 @@
+//! Reads the boxes (ISO/IEC 14496-12) of the MP4 files with one track that ffmpeg wrote for this program. Starting
+//! ffprobe for each chunk would take longer than encoding a short one.
+
+use crate::ffmpeg::{Failure, tool};
+use std::fs::File;
+use std::ops::Range;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+/// Maximum size of a box that is read. The tables of a chunk need about 20 bytes for each frame.
+const TABLE_BYTES_MAX: u64 = 256 << 20;
+/// The bytes of a visual sample entry before its boxes.
+const VISUAL_ENTRY_BYTES: usize = 78;
+
+type Kind = [u8; 4];
+
+/// The description of a video track.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Header {
+    /// The size of the file.
+    pub bytes: u64,
+    /// The number of frames outside of fragments.
+    pub samples: u32,
+    /// The type and the content of the box that configures the decoder.
+    pub configuration: (Kind, Vec<u8>),
+}
+
+/// A fragment, which starts with a key frame.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fragment {
+    /// Its place in the file.
+    pub bytes: Range<u64>,
+    /// The ticks of its times in one second.
+    pub timescale: u32,
+    /// The display time of its first frame.
+    pub start: u64,
+    /// Its duration.
+    pub duration: u64,
+}
+
+impl Header {
+    /// Reads the header of a file.
+    pub fn read(path: &Path) -> Result<Self, Failure> {
+        parse(path, |file, bytes| {
+            let (_, movie) = top_level(file, bytes).find(|(kind, _)| kind == b"moov")?;
+            let movie = content(file, &movie)?;
+            let mut path = [b"trak", b"mdia", b"minf", b"stbl"].into_iter();
+            let table = path.try_fold(&movie[..], find)?;
+            let (_, entry) = children(find(table, b"stsd")?.get(8..)?).next()?;
+            let (kind, configuration) = children(entry.get(VISUAL_ENTRY_BYTES..)?)
+                .find(|(kind, _)| [b"avcC", b"hvcC", b"av1C", b"vpcC"].contains(&kind))?;
+            Some(Self {
+                bytes,
+                samples: u32::from_be_bytes(at(find(table, b"stsz")?, 8)?),
+                configuration: (kind, configuration.to_vec()),
+            })
+        })
+    }
+
+    /// Returns the name by which a player decides whether it supports the track (RFC 6381).
+    pub fn codec(&self) -> Option<String> {
+        let (kind, bytes) = &self.configuration;
+        Some(match kind {
+            b"avcC" => {
+                let [profile, constraints, level] = at(bytes, 1)?;
+                format!("avc1.{profile:02x}{constraints:02x}{level:02x}")
+            }
+            b"hvcC" => {
+                let ([first], [constraints], [level]) =
+                    (at(bytes, 1)?, at(bytes, 6)?, at(bytes, 12)?);
+                let compatible = u32::from_be_bytes(at(bytes, 2)?).reverse_bits();
+                let (profile, tier) = (first & 31, if first & 32 == 0 { 'L' } else { 'H' });
+                format!("hvc1.{profile}.{compatible:X}.{tier}{level}.{constraints:X}")
+            }
+            b"av1C" => {
+                let [first, flags] = at(bytes, 1)?;
+                let tier = if flags & 128 == 0 { 'M' } else { 'H' };
+                let bits = if flags & 64 == 0 { 8 } else { 10 };
+                format!("av01.{}.{:02}{tier}.{bits:02}", first >> 5, first & 31)
+            }
+            _ => {
+                let [profile, level, format] = at(bytes, 4)?;
+                format!("vp09.{profile:02}.{level:02}.{:02}", format >> 4)
+            }
+        })
+    }
+}
+
+/// Returns the fragments of a file in which each one begins with a segment index. There is at least one, and the bytes
+/// before it initialize the decoder.
+pub fn fragments(path: &Path) -> Result<Vec<Fragment>, Failure> {
+    parse(path, |file, bytes| {
+        let mut fragments: Vec<Fragment> = Vec::new();
+        for (_, place) in top_level(file, bytes).filter(|(kind, _)| kind == b"sidx") {
+            // Only version 1 has these offsets.
+            let index = content(file, &place).filter(|it| it.first() == Some(&1))?;
+            let start = u64::from_be_bytes(at(&index, 12)?);
+            if let Some(previous) = fragments.last_mut() {
+                previous.bytes.end = place.start;
+                previous.duration = start.checked_sub(previous.start)?;
+            }
+            fragments.push(Fragment {
+                bytes: place.start..bytes,
+                timescale: u32::from_be_bytes(at(&index, 8)?).max(1),
+                start,
+                duration: u32::from_be_bytes(at(&index, 36)?).into(),
+            });
+        }
+        Some(fragments).filter(|it| !it.is_empty())
+    })
+}
+
+fn parse<T>(path: &Path, read: impl FnOnce(&File, u64) -> Option<T>) -> Result<T, Failure> {
+    let file = File::open(path).map_err(tool::cannot("read", path))?;
+    let data = file.metadata().map_err(tool::cannot("read", path))?;
+    read(&file, data.len()).ok_or_else(|| {
+        let name = path.file_name().unwrap_or_default().display();
+        Failure::unreadable(format!("{name} contains no frames: its data is damaged"))
+    })
+}
+
+/// Returns the type and the place of each box of a file with this length.
+fn top_level(file: &File, bytes: u64) -> impl Iterator<Item = (Kind, Range<u64>)> {
+    let mut start = 0_u64;
+    std::iter::from_fn(move || {
+        let mut head = [0; 16];
+        file.read_at(&mut head, start).ok()?;
+        let size = match u32::from_be_bytes(at(&head, 0)?) {
+            1 => u64::from_be_bytes(at(&head, 8)?),
+            size => size.into(),
+        };
+        let end = (start.checked_add(size)).filter(|end| size >= 8 && *end <= bytes)?;
+        Some((at(&head, 4)?, std::mem::replace(&mut start, end)..end))
+    })
+}
+
+fn content(file: &File, place: &Range<u64>) -> Option<Vec<u8>> {
+    let size = Some(place.end - place.start - 8).filter(|size| *size <= TABLE_BYTES_MAX)?;
+    let mut content = vec![0; size as usize];
+    file.read_exact_at(&mut content, place.start + 8).ok()?;
+    Some(content)
+}
+
+fn children(mut bytes: &[u8]) -> impl Iterator<Item = (Kind, &[u8])> {
+    std::iter::from_fn(move || {
+        let (child, rest) = bytes.split_at_checked(u32::from_be_bytes(at(bytes, 0)?) as usize)?;
+        bytes = rest;
+        Some((at(child, 4)?, child.get(8..)?))
+    })
+}
+
+fn find<'a>(bytes: &'a [u8], kind: &Kind) -> Option<&'a [u8]> {
+    children(bytes).find_map(|(found, content)| (found == *kind).then_some(content))
+}
+
+fn at<const N: usize>(bytes: &[u8], offset: usize) -> Option<[u8; N]> {
+    bytes.get(offset..)?.first_chunk().copied()
+}

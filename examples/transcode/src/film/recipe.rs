@@ -1,0 +1,144 @@
+//! Decides how a source is encoded, and refuses one whose properties the result cannot keep.
+
+use super::codec::Codec;
+use super::ladder::{self, RUNGS_MAX, Rendition};
+use super::plan::Plan;
+use super::ratio::Ratio;
+use super::settings::{Package, Settings};
+use crate::ffmpeg::Failure;
+use crate::ffmpeg::streams::{Streams, Video};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// Maximum number of channels of AAC in ffmpeg.
+const CHANNELS_MAX: u32 = 8;
+/// Maximum number of cover pictures. They are files of one job.
+const COVERS_MAX: usize = 8;
+
+/// The parameters of the film that every encoder needs.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Recipe {
+    /// The video stream of the source.
+    pub video: Video,
+    /// Unit of the timestamps in the result.
+    pub time_base: Ratio,
+    /// Set if the frame rate is constant.
+    pub constant_rate: Option<Ratio>,
+    /// The renditions, the largest first.
+    pub renditions: Vec<Rendition>,
+    /// The settings of the user.
+    pub settings: Settings,
+}
+
+impl Recipe {
+    /// Returns the parameters of a planned film. Fails like [`check`].
+    pub fn new(plan: &Plan, settings: &Settings) -> Result<Self, Failure> {
+        check(&plan.streams, settings)?;
+        Ok(Self {
+            video: plan.streams.video.clone(),
+            time_base: plan.time_base,
+            constant_rate: plan.constant_rate,
+            renditions: ladder::renditions(&plan.streams.video, settings),
+            settings: settings.clone(),
+        })
+    }
+
+    /// Returns the frames per second, on average if the rate is variable.
+    pub fn frame_rate(&self) -> Ratio {
+        self.constant_rate.unwrap_or(self.video.frame_rate)
+    }
+
+    /// Whether the result has 10 bits.
+    pub fn is_deep(&self) -> bool {
+        self.video.appearance.deep && !self.settings.eight_bit
+    }
+
+    /// Returns a sentence for each way in which the result differs from the source or from the request.
+    pub fn notes(&self) -> Vec<String> {
+        let mut notes = Vec::new();
+        for rung in &self.settings.ladder {
+            if !self.renditions.iter().any(|it| it.rung == *rung) {
+                notes.push(format!("The source is too small for {}p.", rung.lines));
+            }
+        }
+        for rendition in &self.renditions {
+            if self.video.appearance.fields.is_some() && rendition.fields.is_none() {
+                notes.push(format!("{} is deinterlaced.", rendition.name()));
+            }
+        }
+        if self.is_deep() && self.settings.codec == Codec::H264 {
+            notes.push(
+                "Few devices play H.264 with 10 bits; consider --codec hevc or --eight-bit.".into(),
+            );
+        }
+        notes
+    }
+}
+
+/// Fails with advice if the settings contradict each other, or if the result would lose a property of the source.
+pub fn check(streams: &Streams, settings: &Settings) -> Result<(), Failure> {
+    let refuse = |reason: String| Err(Failure::Unreadable(reason));
+    let (codec, ladder) = (settings.codec, &settings.ladder);
+    let (name, (_, crf_max), side_min) = (codec.name(), codec.crf(), codec.side_min());
+    let sizes: BTreeSet<u32> = ladder.iter().map(|rung| rung.lines).collect();
+    if sizes.len() < ladder.len() || sizes.len() > RUNGS_MAX {
+        return refuse(format!("--ladder takes up to {RUNGS_MAX} different sizes"));
+    }
+    if (ladder.windows(2)).any(|pair| pair[0].kbps.is_some() != pair[1].kbps.is_some()) {
+        return refuse("give all sizes in --ladder a bit rate, or none of them".to_owned());
+    }
+    if settings.crf.is_some_and(|crf| crf > crf_max) {
+        return refuse(format!("the highest --crf of {name} is {crf_max}"));
+    }
+    let renditions = ladder::renditions(&streams.video, settings);
+    if let Some(small) = (renditions.iter()).find(|it| it.width.min(it.height) < side_min) {
+        return refuse(format!(
+            "{}x{} is too small for {name}, which needs {side_min} pixels on each side; use --codec h264",
+            small.width, small.height
+        ));
+    }
+    if streams.pictures > 1 {
+        return refuse(format!(
+            "the film has {} video streams, and the result has only one; copy the one that you want first: \
+             ffmpeg -i IN -map 0:V:0 -map 0:a? -map 0:s? -c copy OUT.mkv",
+            streams.pictures
+        ));
+    }
+    let hdr = &streams.video.appearance.hdr;
+    if hdr.needs_dolby_vision {
+        return refuse(
+            "the colors of the film are only right with Dolby Vision, which cannot be kept; use a source in HDR10"
+                .to_owned(),
+        );
+    }
+    if codec == Codec::Vp9 && (hdr.display.is_some() || hdr.light.is_some()) {
+        return refuse(
+            "VP9 cannot keep the HDR metadata of the film; use --codec hevc or --codec av1".into(),
+        );
+    }
+    if let Some(track) = streams.audio.iter().find(|it| it.channels > CHANNELS_MAX) {
+        return refuse(format!(
+            "an audio track has {} channels, but the limit is {CHANNELS_MAX}; choose other tracks with --audio",
+            track.channels
+        ));
+    }
+    for track in streams.subtitles.iter().filter(|it| !it.is_text()) {
+        let in_matroska = ["dvd_subtitle", "dvb_subtitle", "hdmv_pgs_subtitle"];
+        let advice = match in_matroska.contains(&&*track.codec) {
+            true if settings.package() == Package::Mkv => continue,
+            true => "use --package mkv, or ",
+            false => "",
+        };
+        return refuse(format!(
+            "the result cannot contain subtitles in {}; {advice}leave them out with --subtitles",
+            track.codec
+        ));
+    }
+    if streams.covers.len() > COVERS_MAX {
+        return refuse(format!(
+            "the film has more than {COVERS_MAX} cover pictures; remove them first: \
+             ffmpeg -i IN -map 0:V -map 0:a? -map 0:s? -c copy OUT.mkv"
+        ));
+    }
+    Ok(())
+}

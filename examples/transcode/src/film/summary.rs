@@ -1,0 +1,67 @@
+//! The record of a finished film, from which its reports are made.
+
+use super::encode::Encoded;
+use super::plan::Plan;
+use super::quality::Quality;
+use super::recipe::Recipe;
+use super::verify::Check;
+use serde::{Deserialize, Serialize};
+
+/// How a film was cut and encoded.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Summary {
+    /// The source and its cuts.
+    pub plan: Plan,
+    /// The renditions and the settings.
+    pub recipe: Recipe,
+    /// For each rendition, its chunks in order. It is empty before they are encoded.
+    pub encoded: Vec<Vec<Encoded>>,
+    /// The ID of the job that joined them.
+    pub join: Option<String>,
+}
+
+impl Summary {
+    /// Returns the length of the film.
+    pub fn length_s(&self) -> f64 {
+        self.plan.length_us as f64 / 1e6
+    }
+
+    /// Returns the average bit rate of the chunks of a rendition.
+    pub fn kbps(&self, chunks: &[Encoded]) -> f64 {
+        chunks.iter().map(|it| it.bytes as f64).sum::<f64>() / 125.0 / self.length_s()
+    }
+
+    /// Returns the mean of a metric over the frames of a rendition, and its value in the worst chunk.
+    pub fn quality(&self, chunks: &[Encoded], metric: fn(Quality) -> f64) -> Option<(f64, f64)> {
+        let mut chunks = chunks.iter().zip(&self.plan.chunks);
+        chunks.try_fold((0.0, f64::MAX), |(mean, worst), (encoded, chunk)| {
+            let value = metric(encoded.quality?);
+            let share = f64::from(chunk.frames) / f64::from(self.plan.frames);
+            Some((mean + value * share, worst.min(value)))
+        })
+    }
+
+    /// Checks for each rendition that all chunks meet the target, if there is one.
+    pub fn quality_checks(&self) -> Vec<Check> {
+        let Some(target) = self.recipe.settings.quality else {
+            return Vec::new();
+        };
+        let renditions = self.recipe.renditions.iter().zip(&self.encoded);
+        let checks = renditions.map(|(rendition, chunks)| {
+            let is_missed = |it: &&Encoded| !it.quality.is_some_and(|it| target.is_met(it));
+            let (missed, all) = (chunks.iter().filter(is_missed).count(), chunks.len());
+            let again = chunks.iter().filter(|it| it.tries > 1).count();
+            let seen = match missed {
+                0 => format!("all {all} chunks meet {target}; {again} were encoded again"),
+                _ => format!(
+                    "{missed} of {all} chunks miss {target}; raise the bit rate or lower the target"
+                ),
+            };
+            Check {
+                rendition: rendition.name(),
+                ..Check::new("quality", missed == 0, seen)
+            }
+        });
+        checks.collect()
+    }
+}

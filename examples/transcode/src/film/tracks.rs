@@ -1,0 +1,111 @@
+//! The audio and subtitle tracks of a film, and the choice among them.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The subtitle codecs that ffmpeg converts to text. The others are pictures.
+const TEXT_CODECS: [&str; 6] = ["subrip", "ass", "ssa", "mov_text", "webvtt", "text"];
+
+/// A stream other than the picture.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Track {
+    /// Its number among all streams of the source.
+    pub index: usize,
+    /// Its codec, as ffprobe names it.
+    pub codec: String,
+    /// The number of channels of sound.
+    pub channels: u32,
+    /// Its language and its name.
+    pub tags: BTreeMap<String, String>,
+    /// Its purposes, such as `default` and `forced`.
+    pub dispositions: Vec<String>,
+}
+
+impl Track {
+    /// Returns the language, if it is known.
+    pub fn language(&self) -> Option<&str> {
+        let language = self.tags.get("language").map(String::as_str);
+        language.filter(|language| *language != "und")
+    }
+
+    /// Whether it has this purpose.
+    pub fn is(&self, disposition: &str) -> bool {
+        self.dispositions.iter().any(|it| it == disposition)
+    }
+
+    /// Whether it contains subtitles as text.
+    pub fn is_text(&self) -> bool {
+        TEXT_CODECS.contains(&&*self.codec)
+    }
+}
+
+/// The tracks to keep.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, clap::Args)]
+#[serde(default)]
+pub struct Selection {
+    /// The audio tracks to keep: all, none, or languages and numbers such as eng,3
+    #[arg(long, default_value = "all", value_name = "TRACKS")]
+    pub audio: String,
+    /// The subtitle tracks to keep: all, none, or languages and numbers such as eng,3
+    #[arg(long, default_value = "all", value_name = "TRACKS")]
+    pub subtitles: String,
+}
+
+impl Default for Selection {
+    fn default() -> Self {
+        Self {
+            audio: "all".to_owned(),
+            subtitles: "all".to_owned(),
+        }
+    }
+}
+
+/// Returns the tracks that `choice` names, in the order of the source. Tracks are numbered from 1. `option` is the name
+/// of the option for the error.
+pub fn choose(tracks: Vec<Track>, choice: &str, option: &str) -> Result<Vec<Track>, String> {
+    match choice {
+        "all" => return Ok(tracks),
+        "none" => return Ok(Vec::new()),
+        _ => {}
+    }
+    let names = |track: &Track, number: usize, name: &str| {
+        name.parse() == Ok(number) || track.language().unwrap_or("und") == name
+    };
+    let numbered = || tracks.iter().zip(1..);
+    let mut wanted = choice.split(',');
+    if let Some(name) = wanted.find(|name| !numbered().any(|(it, number)| names(it, number, name)))
+    {
+        let known = numbered().map(|(it, n)| format!(", {n} ({})", it.language().unwrap_or("und")));
+        return Err(format!(
+            "the film has no track {name:?} for {option}; choose among all, none{}",
+            known.collect::<String>()
+        ));
+    }
+    let chosen = numbered().filter(|(it, n)| choice.split(',').any(|name| names(it, *n, name)));
+    Ok(chosen.map(|(track, _)| track.clone()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tracks_are_chosen_by_language_or_number() {
+        let tracks = ["eng", "ger", "eng"].iter().enumerate();
+        let tracks = tracks.map(|(index, language)| Track {
+            index,
+            tags: [("language".to_owned(), (*language).to_owned())].into(),
+            ..Track::default()
+        });
+        let chosen = |choice| {
+            let chosen = choose(tracks.clone().collect(), choice, "--audio")?;
+            Ok::<Vec<_>, String>(chosen.iter().map(|track| track.index).collect())
+        };
+        assert_eq!(chosen("all").unwrap(), [0, 1, 2]);
+        assert_eq!(chosen("eng").unwrap(), [0, 2]);
+        assert_eq!(chosen("3,ger").unwrap(), [1, 2]);
+        assert!(chosen("none").unwrap().is_empty());
+        assert!(chosen("eng,4").unwrap_err().contains("2 (ger)"));
+    }
+}

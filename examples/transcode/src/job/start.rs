@@ -1,0 +1,119 @@
+//! Starts the run of a film. From then on, the film needs only the cluster and its workers.
+//!
+//! The key of the film identifies the run, so the start can be repeated: by this process after a lost response, or by
+//! another one for the same film.
+
+use crate::film::settings::Settings;
+use crate::item::Request;
+use anyhow::{Context as _, bail};
+use quorate_work_queue::{Code, NewRun, PipelineSpec, Queue, Run, RunState};
+use sha2::{Digest as _, Sha256};
+use std::path::{Path, PathBuf};
+
+/// The label of the jobs of a film. Its value is the key of the film.
+pub const LABEL: &str = "film";
+/// Change this number if the same film with the same settings is cut or encoded in another way.
+const PLAN_VERSION: u32 = 5;
+
+/// The run of a film.
+#[derive(Clone, Debug)]
+pub struct Film {
+    /// The cluster.
+    pub queue: Queue,
+    /// The name of the queue and of the pipeline.
+    pub name: String,
+    /// Identifies the film by its content, the settings, and the place of the result.
+    pub key: String,
+    /// The run.
+    pub run: Run,
+}
+
+/// Returns the absolute path of a film. The film is read several times, so it cannot be a pipe.
+pub fn find_film(film: &Path) -> anyhow::Result<PathBuf> {
+    let found = film
+        .canonicalize()
+        .with_context(|| format!("cannot find the film {}", film.display()))?;
+    match found.is_file() {
+        true => Ok(found),
+        false => bail!("{} is not a regular file; name a film", film.display()),
+    }
+}
+
+/// Starts a run in the pipeline `name`, or continues the run with the same content, request and `place`. Dead jobs are
+/// retried, because the user has probably corrected the cause. `queue` needs a blob store.
+pub async fn start(
+    queue: &Queue,
+    name: &str,
+    source: &Path,
+    request: &Request,
+    place: &[u8],
+) -> anyhow::Result<Film> {
+    define(queue, name).await?;
+    // The name of a film can contain bytes that the name of a blob cannot.
+    let scratch = tempfile::tempdir().context("cannot create a temporary directory")?;
+    let extension = source.extension().and_then(|it| it.to_str());
+    let extension = extension.filter(|it| it.chars().all(|it| it.is_ascii_alphanumeric()));
+    let link = (scratch.path().join("source")).with_extension(extension.unwrap_or_default());
+    std::os::unix::fs::symlink(source, &link).context("cannot create a temporary file")?;
+    let blob = queue.upload(&link).await?;
+    let key = key(&blob.sha256, place, &request.settings)?;
+    let mut item = queue.item(request).await?;
+    item.inputs.push(blob);
+    item.labels.push((LABEL.into(), key.as_str().into()));
+    let mut new = NewRun::new(vec![item]);
+    new.key = Some(key.as_str().into());
+    // The key covers everything that changes the film.
+    new.fingerprint = Some(0);
+    let run = queue.start_run(name, new).await?;
+    if run.view().await?.state == RunState::Held {
+        run.retry().await?;
+    }
+    Ok(Film {
+        queue: queue.clone(),
+        name: name.to_owned(),
+        key,
+        run,
+    })
+}
+
+/// Stores the pipeline unless it exists, so that an operator can change it, for example to require resources.
+async fn define(queue: &Queue, name: &str) -> anyhow::Result<()> {
+    match queue.pipeline(name, None).await {
+        Err(error) if error.code == Code::NotFound => {}
+        found => return Ok(found.map(drop)?),
+    }
+    let mut spec = PipelineSpec::from_toml(include_str!("../../pipeline.toml"))?;
+    for stage in &mut spec.stages {
+        stage.queue = Some(name.parse()?);
+    }
+    let stored = queue.put_pipeline(name, spec).await;
+    stored.with_context(|| format!("cannot create the pipeline {name}"))
+}
+
+fn key(content: &str, place: &[u8], settings: &Settings) -> anyhow::Result<String> {
+    // Measuring does not change the film.
+    let settings = Settings {
+        measure: false,
+        ..settings.clone()
+    };
+    let parts = serde_json::to_vec(&(content, place, settings, PLAN_VERSION))?;
+    let hash = Sha256::digest(parts);
+    Ok(hash[..16].iter().map(|it| format!("{it:02x}")).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_key_names_content_place_and_settings() {
+        let mut settings = Settings::default();
+        let base = key("film", b"/out", &settings).unwrap();
+        assert_ne!(base, key("film", b"/other", &settings).unwrap());
+        assert_ne!(base, key("other film", b"/out", &settings).unwrap());
+        settings.measure = true;
+        assert_eq!(base, key("film", b"/out", &settings).unwrap());
+        settings.crf = Some(23);
+        assert_ne!(base, key("film", b"/out", &settings).unwrap());
+    }
+}

@@ -1,0 +1,184 @@
+//! Ladders, codecs, quality, tracks and packages.
+
+use super::{PICTURE, SHORT, Work, failed, make, settings_with, show, split_with, tools};
+use std::fs;
+use std::path::{Path, PathBuf};
+use transcode::film::{encode, test_film, verify};
+
+/// Creates a film in a directory that has subtitles, a font and a cover. `DIR` in `args` is this directory.
+fn source(args: &str, name: &str) -> Option<(tempfile::TempDir, PathBuf)> {
+    tools()?;
+    let dir = tempfile::tempdir().unwrap();
+    let cue = "1\n00:00:01,200 --> 00:00:02,000\nGrüße\n";
+    fs::write(dir.path().join("text.srt"), cue).unwrap();
+    fs::write(dir.path().join("font.ttf"), "a font").unwrap();
+    if args.contains("cover.png") {
+        let cover = "-f lavfi -i color=red:s=32x32 -frames:v 1";
+        assert!(make(cover, &dir.path().join("cover.png")));
+    }
+    let source = dir.path().join(name);
+    let args = args.replace("DIR", dir.path().to_str().unwrap());
+    assert!(make(&args, &source));
+    Some((dir, source))
+}
+
+/// Transcodes a film. All checks must pass.
+fn transcode(source: &Path, options: &str) -> Work {
+    let work = split_with(&tools().unwrap(), source, settings_with(options)).unwrap();
+    let checks = work.finish(false).unwrap();
+    assert!(verify::all_passed(&checks), "{options}: {checks:#?}");
+    work
+}
+
+fn refusal(source: &Path, options: &str) -> String {
+    let result = split_with(&tools().unwrap(), source, settings_with(options));
+    result.err().expect(options).to_string()
+}
+
+/// Proves that the renditions have their sizes and bit rates and change at the same times, and that the checks read the
+/// segments.
+#[test]
+fn a_ladder_in_segments() {
+    let Some(tools) = tools() else { return };
+    let dir = tempfile::tempdir().unwrap();
+    let source = dir.path().join("film.mp4");
+    test_film::make(&tools, 5, &source).unwrap();
+    let options = "--package hls --ladder 180p:400k,90p:100k --chunk-seconds 3";
+    let work = transcode(&source, options);
+    let read = |name: &str| fs::read_to_string(work.film().join(name)).unwrap();
+    assert_eq!(read("180p.m3u8").replace("180p", "90p"), read("90p.m3u8"));
+    assert!(read("audio-1.m3u8").contains("audio-1-2.m4s"));
+    let master = read("master.m3u8");
+    for (name, size, kbps) in [("180p", "320x180", 400), ("90p", "160x90", 100)] {
+        let line = master.lines().find(|line| line.contains(size)).unwrap();
+        assert!(line.contains("CODECS=\"avc1.64"), "{line}");
+        let sizes = show(&work.film().join(format!("{name}.m3u8")), "packet=size");
+        let bytes: u32 = sizes.split(' ').flat_map(str::parse::<u32>).sum();
+        let percent = bytes * 8 / 5 / 10 / kbps;
+        assert!((80..120).contains(&percent), "{name}: {percent}%");
+    }
+    let widths = show(&work.film().join("manifest.mpd"), "stream=width");
+    assert!(widths.starts_with("320 160"), "{widths}");
+    fs::remove_file(work.film().join("90p-1.m4s")).unwrap();
+    assert_eq!(failed(&work.verify(false).unwrap()), ["readable"]);
+}
+
+/// Proves that a chunk below the target is encoded again, and that it can be joined with the others.
+#[test]
+fn each_codec_raises_the_quality_of_a_difficult_chunk() {
+    let noise = "noise=alls=14:allf=t:enable='gte(t,1)'";
+    let args = format!(
+        "-f lavfi -i color=gray:s=128x96:r=10:d=2 -vf {noise} -c:v libx264 -preset ultrafast -qp 1 -g 10"
+    );
+    let Some((_dir, source)) = source(&args, "film.mp4") else {
+        return;
+    };
+    for (codec, rate) in [
+        ("h264", "--crf 35"),
+        ("hevc", "--crf 35"),
+        ("av1", "--crf 55"),
+        ("vp9", "--crf 55"),
+    ] {
+        let options = format!("--codec {codec} {rate} --quality psnr=38");
+        let work = transcode(&source, &options);
+        assert_eq!(show(&work.film(), "stream=codec_name"), codec);
+        let [easy, hard] = [0, 1].map(|at| work.encoded.borrow()[at][0]);
+        assert!(easy.tries == 1 && hard.tries > 1, "{easy:?} {hard:?}");
+        assert!(hard.quality.unwrap().psnr >= 38.0, "{codec}: {hard:?}");
+    }
+    // Twice the bit rate is the limit.
+    let settings = settings_with("--ladder 96p:50k --quality ssim=0.999");
+    let work = split_with(&tools().unwrap(), &source, settings).unwrap();
+    work.encode(1).unwrap();
+    let encode::Encoded { tries, quality, .. } = work.encoded.borrow()[0][0];
+    assert!(tries == 2 && quality.unwrap().ssim < 0.999, "{quality:?}");
+}
+
+#[test]
+fn chunks_start_at_scene_cuts_between_key_frames() {
+    let scenes = "testsrc2=s=160x96:d=1.2[a];smptebars=s=160x96:d=1.28[b];rgbtestsrc=s=160x96:d=1[c];\
+                  [a][b][c]concat=3";
+    let args = format!("-filter_complex {scenes} -preset veryfast -g 50 -sc_threshold 0");
+    let Some((_dir, source)) = source(&args, "film.mp4") else {
+        return;
+    };
+    let chunks = transcode(&source, "--scene-cuts").plan.chunks;
+    let starts: Vec<u32> = chunks.iter().map(|chunk| chunk.first_frame).collect();
+    assert_eq!(starts, [0, 30, 62]);
+}
+
+#[test]
+fn all_tracks_keep_their_names_and_times_in_each_package() {
+    let args = format!(
+        "{PICTURE} -f lavfi -i sine=d=3 -i DIR/text.srt -map 0 -map 1 -map 1 -map 2 -preset ultrafast -c:a flac \
+         -metadata:s:a:0 language=eng -metadata:s:a:1 language=ger -metadata:s:a:1 title=Kommentar \
+         -disposition:a:0 0 -disposition:a:1 default -metadata:s:s language=ger -output_ts_offset 7 \
+         -attach DIR/font.ttf -metadata:s:t:0 mimetype=font/ttf -attach DIR/cover.png -metadata:s:t:1 mimetype=image/png"
+    );
+    let Some((_dir, source)) = source(&args, "film.mkv") else {
+        return;
+    };
+    let has_cue = |film: &Path| {
+        let packets = show(film, "packet=codec_type,pts_time,duration_time");
+        packets.contains("subtitle 1.200000 0.800000")
+    };
+    let work = transcode(&source, "--package mkv");
+    let entries =
+        "stream=codec_name:stream_disposition=default:stream_tags=language,title,filename";
+    let expected = "aac 0 eng aac 1 ger Kommentar subrip 0 ger ttf 0 font.ttf png 0 cover.png";
+    let seen = show(&work.film(), entries);
+    assert!(seen.ends_with(expected), "{seen}");
+    assert!(has_cue(&work.film()));
+
+    let work = transcode(&source, "--audio ger");
+    let seen = show(&work.film(), "stream=codec_name:stream_tags=handler_name");
+    let expected = "h264 VideoHandler aac Kommentar mov_text SubtitleHandler png";
+    assert_eq!(seen, expected);
+    assert!(has_cue(&work.film()));
+
+    let work = transcode(&source, "--package dash");
+    let read = |name: &str| fs::read_to_string(work.film().join(name)).unwrap();
+    assert!(read("subtitles-1.vtt").contains("00:01.200 --> 00:02.000\nGrüße"));
+    assert!(read("master.m3u8").contains(r#"NAME="Kommentar",LANGUAGE="ger",DEFAULT=YES"#));
+    assert_eq!(read("manifest.mpd").matches(r#"lang="ger""#).count(), 2);
+    assert!(work.film().join("cover.png").is_file());
+
+    assert!(refusal(&source, "--audio fre").contains("1 (eng), 2 (ger)"));
+}
+
+#[test]
+fn what_cannot_be_kept_is_refused_with_advice() {
+    let args = format!("{SHORT} -map 0 -map 0 -preset ultrafast");
+    let Some((_dir, angles)) = source(&args, "film.mkv") else {
+        return;
+    };
+    assert!(refusal(&angles, "").contains("2 video streams"));
+    let args = format!("{SHORT} -f lavfi -i anullsrc=cl=hexadecagonal:d=0.4 -c:a pcm_s16le");
+    let (_dir, channels) = source(&args, "film.mkv").unwrap();
+    assert!(refusal(&channels, "").contains("16 channels"));
+    let small = refusal(&channels, "--audio none --codec av1 --ladder 48p");
+    assert!(small.contains("too small for AV1"), "{small}");
+
+    // One picture of two pixels in the format of Blu-ray, which ffmpeg cannot create from text.
+    let segments: [(u8, &[u8]); 5] = [
+        (
+            0x16,
+            &[
+                0, 160, 0, 96, 16, 0, 0, 128, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0,
+            ],
+        ),
+        (0x17, &[1, 0, 0, 0, 0, 0, 0, 2, 0, 1]),
+        (0x14, &[0, 0, 1, 235, 128, 128, 255]),
+        (0x15, &[0, 0, 0, 192, 0, 0, 8, 0, 2, 0, 1, 1, 1, 0, 0]),
+        (0x80, &[]),
+    ];
+    let segment = |(kind, data): (u8, &[u8])| {
+        [b"PG", &[0; 8][..], &[kind, 0, data.len() as u8], data].concat()
+    };
+    let pictures = channels.with_file_name("text.sup");
+    fs::write(&pictures, segments.map(segment).concat()).unwrap();
+    let args = format!("{SHORT} -i {} -c:s copy", pictures.display());
+    let (_dir, source) = source(&args, "film.mkv").unwrap();
+    assert!(refusal(&source, "").contains("use --package mkv"));
+    transcode(&source, "--package mkv");
+}
