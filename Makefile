@@ -20,10 +20,10 @@ test: export PROPTEST_RNG_SEED ?= 1
 # The film of `make demo`. The shell reads it, so that its name can contain any character.
 export INPUT
 
-.PHONY: help build images e2e demo test chaos fuzz soak bench profile bench-nats bench-etcd lint features package deny clean
+.PHONY: help build images e2e demo demo-ladder test chaos fuzz soak bench profile bench-nats bench-etcd lint features package deny clean
 
 help: ## list the targets
-	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):.*## /\1|/' | awk -F'|' '{ printf "make %-10s %s\n", $$1, $$2 }'
+	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):.*## /\1|/' | awk -F'|' '{ printf "make %-12s %s\n", $$1, $$2 }'
 
 build: ## build the crates and the quorate binary, optimized
 	$(CARGO) build --release
@@ -48,6 +48,12 @@ demo: ## transcode a film with three queue nodes and three workers while some ar
 	examples/transcode/need-ffmpeg
 	$(CARGO) build -p quorate -p transcode
 	exec $(TARGET)/debug/transcode demo --dir target/demo $${INPUT:+-- "$$INPUT"}
+
+demo-ladder: ## the same with three renditions in HLS, a target for their quality, and a report
+	examples/transcode/need-ffmpeg
+	$(CARGO) build -p quorate -p transcode
+	exec $(TARGET)/debug/transcode demo --dir target/demo-ladder --ladder 360p,240p,144p --crf 28 --preset veryfast \
+	    --package hls --quality psnr=35 --no-compare --report target/demo-ladder/report.html $${INPUT:+-- "$$INPUT"}
 
 test: ## run every test: units, models, sockets, killed processes, simulated clusters, planted bugs
 	examples/transcode/need-ffmpeg
@@ -87,6 +93,9 @@ fuzz: ## pass changed inputs to each parser of outside bytes; SECONDS=10 for eac
 soak: features package deny ## run everything with large counts for about three hours: 50,000 simulated clusters of each pattern, 200 faults on processes
 	$(CARGO) build --release -p quorate -p quorate-tests
 	$(CARGO) test --release --workspace --all-features --no-fail-fast
+	$(CARGO) test --release --workspace --all-features --test films -- --ignored
+	$(MAKE) --no-print-directory demo-ladder
+	examples/transcode/check-playback target/demo-ladder/film $(TARGET)/playback
 	$(TARGET)/release/simulate --from 100000 --seeds 50000
 	$(TARGET)/release/simulate --pattern election --from 100000 --seeds 50000
 	$(TARGET)/release/chaos --seed 7 --seconds 900 --kills 100 --pauses 40 --partitions 60
@@ -146,4 +155,4 @@ deny: ## check the licenses, sources and known vulnerabilities of dependencies w
 
 clean: ## remove all build results and the files of the demo
 	$(CARGO) clean
-	rm -rf target/demo
+	rm -rf target/demo target/demo-ladder
