@@ -4,6 +4,7 @@
     reason = "each new command and query needs a decision"
 )]
 
+use crate::blobs::{OWN, is_url};
 use crate::machine::{
     Blob, Command, DependencyId, NewJob, ObjectId, Query, SessionId, Settle, Settlement, Subject,
 };
@@ -57,9 +58,9 @@ pub(super) fn of_command(command: &Command) -> Need<'_> {
             Role::Worker,
             then.as_ref().map_or(ANY, |then| named(&then.queue)),
         ),
-        Command::Extend { lease, .. } | Command::Checkpoint { lease, .. } => {
-            (Role::Worker, Object::Id(ObjectId::Lease(*lease)))
-        }
+        Command::Extend { lease, .. }
+        | Command::Checkpoint { lease, .. }
+        | Command::Emit { lease, .. } => (Role::Worker, Object::Id(ObjectId::Lease(*lease))),
         Command::OpenSession { queue, .. } => (Role::Worker, queue.as_ref().map_or(ANY, named)),
         Command::CloseSession { session } => {
             (Role::Worker, Object::Id(ObjectId::Session(*session)))
@@ -75,6 +76,13 @@ pub(super) fn of_command(command: &Command) -> Need<'_> {
         Command::PutSchedule { name, .. } | Command::DeleteSchedule { name } => {
             (Role::Operator, named(name))
         }
+        Command::PutPipeline { pipeline, .. } | Command::DeletePipeline { pipeline } => {
+            (Role::Operator, named(pipeline))
+        }
+        Command::StartRun { pipeline, .. }
+        | Command::FeedRun { pipeline, .. }
+        | Command::CancelRun { pipeline, .. }
+        | Command::RetryRun { pipeline, .. } => (Role::Producer, named(pipeline)),
         Command::DeleteQueue { queue } => (Role::Admin, named(queue)),
         // Only the leader sends these.
         Command::ExpireLeases { .. }
@@ -100,6 +108,14 @@ pub(super) fn of_parts(command: &Command) -> Vec<Need<'_>> {
         Command::PutSchedule { schedule, .. } => of_job(&schedule.job)
             .chain([receiver(&schedule.queue)])
             .collect(),
+        // Whoever defines a pipeline lets its producers enqueue in the queues of its stages.
+        Command::PutPipeline { spec, .. } => {
+            let queues = spec.stages.iter().filter_map(|stage| stage.queue.as_ref());
+            queues.map(receiver).collect()
+        }
+        Command::StartRun { .. } | Command::FeedRun { .. } | Command::Emit { .. } => {
+            of_references(command.new_items().iter().flat_map(|item| &item.inputs)).collect()
+        }
         Command::Configure { settings, .. } => settings.dead_letter.iter().map(receiver).collect(),
         Command::Redrive { redrive, .. } => redrive.to.iter().map(receiver).collect(),
         Command::Settle { then, .. } => {
@@ -121,6 +137,9 @@ pub(super) fn of_parts(command: &Command) -> Vec<Need<'_>> {
         | Command::QuarantineWorker { .. }
         | Command::ReleaseWorker { .. }
         | Command::DeleteSchedule { .. }
+        | Command::DeletePipeline { .. }
+        | Command::CancelRun { .. }
+        | Command::RetryRun { .. }
         | Command::DeleteQueue { .. }
         | Command::ExpireLeases { .. }
         | Command::RevokeLeases { .. }
@@ -166,28 +185,29 @@ fn of_job(job: &NewJob) -> impl Iterator<Item = Need<'_>> {
 /// Returns the roles for files that a worker will fetch. URLs of other stores are the concern of the application.
 fn of_references<'a>(blobs: impl IntoIterator<Item = &'a Blob>) -> impl Iterator<Item = Need<'a>> {
     let uris = blobs.into_iter().map(|blob| &*blob.uri);
-    let stored = uris.filter(|uri| uri.starts_with("file://") || !uri.contains("://"));
+    let stored = uris.filter(|uri| is_url(uri) || !uri.contains("://"));
     stored.map(|uri| (Role::Reader, of_blob(uri)))
 }
 
 /// Returns the object to which a blob belongs.
 pub(super) fn of_blob(name: &str) -> Object<'_> {
-    // A `file:` URL has an empty segment.
+    // A URL has an empty segment.
     if name.split('/').any(|part| matches!(part, "" | "." | "..")) {
         return ALL;
     }
+    let own = name.strip_prefix(OWN).and_then(|rest| rest.split_once('/'));
+    let name = own.map_or(name, |(_cluster, rest)| rest);
     let (first, rest) = name.split_once('/').unwrap_or((name, ""));
     let second = rest.split('/').next().unwrap_or_default();
-    let is_hash = |len| second.len() == len && second.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_hash = second.len() == 64 && second.bytes().all(|byte| byte.is_ascii_hexdigit());
     match first {
         "jobs" => second
             .parse()
             .map_or(ALL, |job| Object::Id(ObjectId::Job(job))),
         // The Rust library and `quorate submit` store files under a hash, which only their jobs contain.
-        "values" if is_hash(64) => ANY,
-        "submitted" if is_hash(16) => ANY,
-        "values" | "submitted" => ALL,
-        _ if Name::new(first).is_ok() => Object::Names(Scope::Name(first)),
+        "values" | "submitted" if is_hash => ANY,
+        "values" | "submitted" | "quorate" => ALL,
+        _ if own.is_none() && Name::new(first).is_ok() => Object::Names(Scope::Name(first)),
         _ => ALL,
     }
 }
@@ -198,12 +218,17 @@ pub(super) fn of_query(query: &Query) -> Need<'_> {
         Query::Queue { queue: name }
         | Query::Jobs { queue: name, .. }
         | Query::Schedule { name }
+        | Query::Pipeline { pipeline: name, .. }
+        | Query::Run { pipeline: name, .. }
+        | Query::Runs { pipeline: name, .. }
+        | Query::RunResults { pipeline: name, .. }
         | Query::Events {
             subject: Subject::Queue(name),
             ..
         } => named(name),
         Query::Job { job }
         | Query::WaitJob { job, .. }
+        | Query::JobItems { job, .. }
         | Query::Events {
             subject: Subject::Job(job),
             ..
@@ -215,6 +240,7 @@ pub(super) fn of_query(query: &Query) -> Need<'_> {
         Query::Queues { .. }
         | Query::Batches { .. }
         | Query::Schedules { .. }
+        | Query::Pipelines { .. }
         | Query::Workers { .. }
         | Query::Worker { .. } => ANY,
     };

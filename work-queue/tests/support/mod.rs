@@ -263,6 +263,7 @@ impl State {
                 checkpoint: job.checkpoint.clone(),
                 traceparent: None,
                 joins: job.joins,
+                stage: None,
                 batch: None,
             });
             self.leased.insert(id, job);
@@ -465,6 +466,7 @@ impl QueueService for FakeQueue {
 
     async fn cluster(&self) -> Result<ClusterInfo, Error> {
         Ok(ClusterInfo {
+            cluster_id: "c".into(),
             node_id: self.node,
             leader: self.lock().leader,
             ..ClusterInfo::default()

@@ -17,7 +17,7 @@ const DEPENDENCY_BYTES: usize = 16;
 #[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Blob {
-    /// Name in the blob store, as the upload returned it, or a `file:` URL within the store. A name has at most 1,024
+    /// Name in the blob store, as the upload returned it, or a `file:` or `s3:` URL within the store. A name has at most 1,024
     /// bytes.
     #[cfg_attr(feature = "server", schema(value_type = String, min_length = 1))]
     pub uri: Arc<str>,
@@ -200,7 +200,7 @@ pub struct Settings {
     #[serde(deserialize_with = "integer")]
     #[cfg_attr(feature = "server", schema(maximum = 31_622_400_000_u64))]
     pub ageing_ms: u64,
-    /// The queue to which dead jobs move. Jobs of batches stay.
+    /// The queue to which dead jobs move. Jobs of batches and runs stay.
     pub dead_letter: Option<Name>,
     pub concurrency: Concurrency,
     pub rate: Rate,
