@@ -16,6 +16,7 @@ pub mod scenes;
 pub mod segments;
 pub mod settings;
 pub mod split;
+pub mod summary;
 pub mod sync;
 pub mod test_film;
 pub mod tracks;
