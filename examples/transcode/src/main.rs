@@ -55,6 +55,8 @@ enum Command {
         #[arg(long)]
         accept_damage: bool,
     },
+    #[command(flatten)]
+    Inspection(transcode::inspect::Command),
     /// Run a program that ends with its parent process
     #[command(name = tether::SUBCOMMAND, hide = true)]
     Tether {
@@ -84,6 +86,7 @@ fn main() -> ExitCode {
 fn execute(command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Tether { parent, program } => Err(tether::become_program(parent, &program)),
+        Command::Inspection(command) => command.execute(),
         Command::Item => Ok(do_item()),
         Command::TestFilm { output, seconds } => with_tools(|tools| {
             let output = tool::absolute(&output)?;

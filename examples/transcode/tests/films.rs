@@ -3,6 +3,9 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stderr, reason = "a test")]
 
+#[path = "films/inspect.rs"]
+mod inspect;
+
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use transcode::ffmpeg::{Failure, Tools};
