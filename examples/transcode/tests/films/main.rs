@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::print_stderr, reason = "a test")]
 
 mod corpus;
+mod inspect;
 mod results;
 
 use clap::{Args as _, FromArgMatches as _};
