@@ -213,8 +213,16 @@ impl Attempt<'_> {
                 },
                 _ = save.tick() => {
                     let mut saving = pin!(self.save(checkpoints, false));
+                    // A slow blob store must not hide the progress of the command from the stall timer.
+                    let reporting = async {
+                        loop {
+                            tokio::time::sleep(PROGRESS_EVERY).await;
+                            self.report(&tail).await;
+                        }
+                    };
                     tokio::select! {
                         () = &mut saving => {}
+                        () = reporting => {}
                         // The next iteration handles the exit, because `wait` returns it again.
                         _ = process.wait(deadline) => self.transfer(saving).await,
                         () = self.context.cancelled() => {}

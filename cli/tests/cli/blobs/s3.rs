@@ -232,6 +232,36 @@ fn work_pauses_while_the_store_is_down() {
     site.completed(second);
 }
 
+/// Proves that the progress of a command is reported while its checkpoint waits for the store.
+#[test]
+fn a_checkpoint_that_cannot_be_stored_does_not_stall_its_attempt() {
+    let Some(bucket) = Bucket::new("checkpoint") else {
+        return;
+    };
+    let site = Site::start(bucket.env());
+    let settings = br#"{"max_attempts":1,"stall_ms":4000}"#;
+    assert!(site.http("PUT /v1/queues/q", settings).0 < 300);
+    bucket.inject(|head| {
+        if head.contains(".checkpoint/") {
+            Fault::Error(500, "InternalError")
+        } else {
+            Fault::None
+        }
+    });
+    let id = site.submit(&["q", "1"]);
+    let _worker = site.worker(
+        "q",
+        r#"head -c 100000 /dev/zero > "$WORK_CHECKPOINT_DIR/state"
+           until [ -e "$0/end" ]; do n=$((n + 1)); echo "$n/100000" >> "$WORK_PROGRESS_FILE"; sleep 0.2; done"#,
+    );
+    // The delays between these requests add up to more than the stall timer.
+    until(|| bucket.requests(".checkpoint/") >= 11);
+    bucket.inject(|_| Fault::None);
+    std::fs::write(site.dev.path("end"), "").unwrap();
+    let job = site.completed(&id);
+    assert_eq!(job["attempts"].as_array().unwrap().len(), 1, "{job}");
+}
+
 /// Proves that the library moves large values through a bucket, and that a listing has all pages and the exact names.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_library_stores_values_and_lists_a_prefix() {
