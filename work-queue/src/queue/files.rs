@@ -2,7 +2,7 @@
 
 use super::Queue;
 use super::large::failed;
-use crate::blobs::{BlobError, Blobs, Listing, OWN, Source};
+use crate::blobs::{BlobEntry, BlobError, Blobs, Listing, OWN, Source};
 use crate::machine::{Answer, Blob, BlobStoreView, FolderState, Query};
 use futures::TryStreamExt as _;
 use quorate_core::error::Error;
@@ -40,6 +40,19 @@ pub(crate) fn check_quota(view: &BlobStoreView) -> Result<(), Error> {
         view.settings.quota_bytes
     );
     Ok(())
+}
+
+/// Whether a copy stays for at least half of the keep time, so that the caller has time to refer to it. The view contains its state.
+fn is_reusable(copy: &BlobEntry, view: &BlobStoreView) -> bool {
+    match view.states.first() {
+        Some(FolderState::Due) => false,
+        // The keep time has not started before the copy was written.
+        Some(FolderState::Kept) => {
+            let age = copy.modified.elapsed().unwrap_or_default();
+            age < Duration::from_millis(view.settings.keep_ms / 2)
+        }
+        _ => true,
+    }
 }
 
 impl Queue {
@@ -86,17 +99,12 @@ impl Queue {
             if copy.is_none_or(|(_, found)| found != name) {
                 continue;
             }
-            // A reference to a copy that the cleanup is about to delete would be rejected.
             let names = vec![entry.name.as_str().into()];
             let view = self
                 .query(Query::BlobStore { names })
                 .await
                 .and_then(Answer::blob_store);
-            if view
-                .map_err(BlobError::Request)?
-                .states
-                .contains(&FolderState::Due)
-            {
+            if !is_reusable(&entry, &view.map_err(BlobError::Request)?) {
                 continue;
             }
             if entry.upload.is_some() {

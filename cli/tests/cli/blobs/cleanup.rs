@@ -6,6 +6,7 @@ use crate::support::text;
 use futures::TryStreamExt as _;
 use quorate_work_queue::Blobs;
 use serde_json::{Value, json};
+use std::time::{Duration, SystemTime};
 
 fn names(blobs: &Blobs) -> Vec<String> {
     let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -182,6 +183,30 @@ fn an_incomplete_upload_is_discarded_even_if_a_collector_is_killed() {
         bucket.sha256(input["uri"].as_str().unwrap()),
         input["sha256"]
     );
+}
+
+/// Proves that an unused copy is used again only if it cannot be deleted before its job is enqueued.
+#[test]
+fn a_copy_is_not_used_again_near_the_end_of_its_keep_time() {
+    let dir = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", dir.path().display());
+    let site = Site::start(vec![("QUORATE_BLOBS", url)]);
+    site.json(&["blobs", "configure", "--keep", "1h"]);
+    std::fs::write(site.dev.path("film"), "film").unwrap();
+    let unused_copy = |queue: &str| {
+        let id = site.submit(&[queue, "--glob", "film"]);
+        let name = site.job(&id)["inputs"][0]["uri"].take();
+        site.json(&["jobs", "cancel", &id]);
+        until(|| site.http(&format!("DELETE /v1/queues/{queue}"), b"").0 == 204);
+        until(|| site.json(&["blobs", "gc"])["unused_files"] != 0);
+        dir.path().join(name.as_str().unwrap())
+    };
+    let first = unused_copy("a");
+    assert_eq!(unused_copy("b"), first);
+    let written = SystemTime::now() - Duration::from_secs(31 * 60);
+    let file = std::fs::File::open(&first).unwrap();
+    file.set_modified(written).unwrap();
+    assert_ne!(unused_copy("c"), first);
 }
 
 /// Proves that a reached quota refuses uploads and holds jobs back without charging attempts.

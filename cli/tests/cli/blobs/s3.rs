@@ -77,6 +77,8 @@ fn an_upload_continues_after_its_process_was_killed() {
         return;
     };
     let site = Site::start(bucket.env());
+    // moto dates each upload to 2010, so one that a cleanup has seen would be too old to continue.
+    site.json(&["blobs", "configure", "--interval", "off"]);
     std::fs::write(site.dev.path("film"), content(LARGE, 0)).unwrap();
     bucket.inject(|head| {
         if head.contains("partNumber=2") {
