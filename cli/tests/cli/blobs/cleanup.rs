@@ -58,6 +58,10 @@ fn only_unused_files_of_the_cluster_are_deleted(site: &Site, open: impl Fn() -> 
         format!("{own}notes"),
         lost.replace(&own, "quorate/0/"),
     ];
+    assert_eq!(
+        site.http(&format!("PUT /v1/blobs/{}", foreign[2]), b"").0,
+        400
+    );
     foreign.iter().for_each(|name| put(name));
     foreign.sort();
     site.json(&["blobs", "configure", "--keep", "0s"]);

@@ -193,7 +193,15 @@ pub(super) async fn put(
     api.authorized.check_upload(&caller, &name).await?;
     if name.starts_with(OWN) {
         let query = Query::BlobStore { names: Vec::new() };
-        check_quota(&api.service.query(&caller, query).await?.blob_store()?)?;
+        let view = api.service.query(&caller, query).await?.blob_store()?;
+        // The roles, the quota and the cleanup of this cluster do not cover the folders of others.
+        let folder = format!("{OWN}{}/", view.cluster_id);
+        ensure!(
+            name.starts_with(&folder),
+            InvalidArgument,
+            "name: this cluster stores its files below {folder}; use that folder, or a name outside {OWN}"
+        );
+        check_quota(&view)?;
     }
     let announced = request.headers().get(CONTENT_LENGTH);
     let announced = announced.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
