@@ -163,7 +163,13 @@ areas! {
         Histogram(JOB_SECONDS), "quorate_queue_lease_seconds" [QUEUE] "Time from the grant of a lease to its end, with any outcome." "If it exceeds the run time, attempts hang or are lost. Set `stall_ms`, or lower `lease_ms`.";
         Histogram(JOB_SECONDS), "quorate_queue_run_seconds" [QUEUE] "Duration of the attempts that completed their jobs." "Profile the workers, or split the jobs.";
         Gauge, "quorate_queue_sessions" [] "Open sessions of workers." "Let HTTP workers reuse their sessions.";
-        Gauge, "quorate_queue_capacity_used_ratio" [listed("limit", &["queues", "sessions", "batches", "schedules"])] "Used share of a fixed limit of the cluster." "Delete what is no longer used, or start another cluster.";
+        Gauge, "quorate_queue_capacity_used_ratio" [listed("limit", &["queues", "sessions", "batches", "schedules", "unused_folders"])] "Used share of a fixed limit of the cluster." "Delete what is no longer used, or start another cluster. Unused folders: shorten the keep time of files, because their deletion is delayed at 1.";
+        Gauge, "quorate_blobs_files" [listed("state", &["used", "unused"])] "Files of this cluster in the blob store, as the last cleanup has counted them. Unused ones wait for the end of the keep time." "Used: shorten the retention of jobs. Unused: shorten the keep time with `quorate blobs configure`.";
+        Gauge, "quorate_blobs_size_bytes" [listed("state", &["used", "unused"])] "Size of these files. The sum counts toward the quota." "At the quota, uploads fail and workers return their jobs. Raise the quota, or shorten the retention or the keep time.";
+        Gauge, "quorate_blobs_quota_bytes" [] "Quota of these files, or 0 if there is none." "None.";
+        Gauge, "quorate_blobs_deleted_files" [] "Files that the last cleanup has deleted." "None.";
+        Gauge, "quorate_blobs_deleted_bytes" [] "Size of the files that the last cleanup has deleted." "None.";
+        Gauge, "quorate_blobs_cleanup_timestamp_seconds" [] "Unix time at which the last cleanup of files ended, or 0." "If the highest value of all nodes is old, set `QUORATE_BLOBS` on the servers, and read the log of the leader.";
     }
     "Leader election" ["leader-election serve"] {
         Gauge, "quorate_election_holders" [ELECTION] "1 if the election has a leader." "At 0 with candidates, a lock delay runs or all candidates have resigned. Run `quorate election get`.";

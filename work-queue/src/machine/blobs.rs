@@ -49,7 +49,7 @@ const MARK_MS: u64 = DAY_MS;
 const ABANDONED_MS: u64 = 30 * DAY_MS;
 
 /// The limit on rows. The keep time of further folders starts when there is room.
-const ROWS_MAX: usize = 1_000_000;
+pub(super) const ROWS_MAX: usize = 1_000_000;
 
 /// The approximate memory of a row with its index.
 const ROW_MEMORY: usize = 160;
@@ -326,7 +326,7 @@ impl QueueStateMachine {
             states.push(match Folder::of(name) {
                 Some(folder) if matches!(state, FolderState::Unused | FolderState::Due) => {
                     self.folders.unlink(folder);
-                    if self.folders.rows.len() < ROWS_MAX {
+                    if self.folders.rows.len() < self.capacity.unused_folders {
                         let expires = now.saturating_add_ms(expires_ms);
                         assert!(
                             self.folders.link(

@@ -4,7 +4,7 @@
 
 use super::rows::{QueueId, count_mut};
 use super::store::QueueStateMachine;
-use super::types::{AttemptOutcome, Counts, Rule, State, WorkerState, limits};
+use super::types::{AttemptOutcome, BlobStoreView, Counts, Rule, State, WorkerState, limits};
 use quorate_core::metrics::{Distribution, catalog};
 use quorate_core::types::{LogTime, Name};
 use std::collections::BTreeMap;
@@ -162,6 +162,8 @@ pub struct Statistics {
     pub queues: Vec<QueueStatistics>,
     /// The name, the current number and the limit of each kind of object. Empty unless this replica leads.
     pub capacity: Vec<(&'static str, usize, usize)>,
+    /// `None` unless this replica leads.
+    pub blobs: Option<BlobStoreView>,
 }
 
 impl QueueStateMachine {
@@ -207,10 +209,20 @@ impl QueueStateMachine {
                 ("sessions", self.sessions.len(), self.capacity.sessions),
                 ("batches", self.batches.len(), self.capacity.batches),
                 ("schedules", self.schedules.len(), limits::SCHEDULES_MAX),
+                (
+                    "unused_folders",
+                    self.folders.rows.len(),
+                    self.capacity.unused_folders,
+                ),
             ];
         }
         let queues = rows.into_values().collect();
-        Statistics { queues, capacity }
+        let blobs = now.map(|now| self.blob_store_view(&[], now));
+        Statistics {
+            queues,
+            capacity,
+            blobs,
+        }
     }
 
     fn add_backlog(&self, id: QueueId, now: LogTime, backlog: &mut Backlog) {

@@ -8,7 +8,7 @@
 //! batch needs it, and its retention then starts.
 
 use super::advance::Alarm;
-use super::blobs::{BlobsHeader, Folders};
+use super::blobs::{self, BlobsHeader, Folders};
 use super::dedupe::Windows;
 use super::dependency::{self, Resolution};
 use super::history::History;
@@ -49,6 +49,7 @@ pub(super) struct Capacity {
     pub(super) queues: usize,
     pub(super) sessions: usize,
     pub(super) batches: usize,
+    pub(super) unused_folders: usize,
     pub(super) kept_jobs: u64,
     pub(super) kept_bytes: u64,
     /// Maximum steps of each kind that [`super::QueueStateMachine::advance`] takes in a log entry. At a few microseconds each,
@@ -64,6 +65,7 @@ impl Default for Capacity {
             queues: limits::QUEUES_MAX,
             sessions: limits::SESSIONS_MAX,
             batches: limits::BATCHES_MAX,
+            unused_folders: blobs::ROWS_MAX,
             kept_jobs: limits::KEPT_JOBS_MAX,
             kept_bytes: limits::KEPT_BYTES_MAX,
             steps: 1_000,

@@ -73,6 +73,7 @@ pub(crate) async fn collect(
         dry_run,
         cluster_id: view.cluster_id,
         usage: BlobUsage::default(),
+        untracked: 0,
         failure: None,
     };
     // This fails before the listing if the caller lacks the role.
@@ -92,6 +93,12 @@ pub(crate) async fn collect(
     if !dry_run {
         collector.send(Vec::new(), Some(collector.usage)).await?;
     }
+    if collector.untracked > 0 {
+        tracing::warn!(
+            folders = collector.untracked,
+            "the cluster tracks no further unused folders, so their deletion is delayed; shorten the keep time with `quorate blobs configure`"
+        );
+    }
     collector.failure.map_or(Ok(collector.usage), Err)
 }
 
@@ -102,6 +109,8 @@ struct Collector<'a> {
     dry_run: bool,
     cluster_id: Arc<str>,
     usage: BlobUsage,
+    /// The number of unused folders whose keep time has not started, because the state machine has no room for them.
+    untracked: usize,
     /// The first file that could not be deleted. It must not keep the others from being deleted.
     failure: Option<Error>,
 }
@@ -158,6 +167,8 @@ impl Collector<'_> {
                 Internal,
                 "the reply to the cleanup is incomplete"
             );
+            let untracked = decided.iter().filter(|it| **it == FolderState::Unused);
+            self.untracked += untracked.count();
             states.extend(names.into_keys().zip(decided));
         }
         let state = |entry: &BlobEntry| states.get(&Folder::of(&entry.name)?).copied();

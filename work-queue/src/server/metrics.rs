@@ -1,11 +1,11 @@
 //! The metrics of a replica of the queue.
 
-use crate::machine::{Activity, Backlog};
+use crate::machine::{Activity, Backlog, BlobStoreView};
 use crate::node::QueueNode;
 use quorate_core::metrics::{ALL, Scrape};
 use quorate_core::types::Name;
 
-/// Returns the metrics of the replication and of the queues.
+/// Returns the metrics of the replication, the queues and the blob store.
 pub(super) async fn collect(node: QueueNode, queues_max: usize) -> Scrape {
     let mut scrape = node.metrics().await;
     let statistics = node.inspect(move |replica, now| {
@@ -31,7 +31,36 @@ pub(super) async fn collect(node: QueueNode, queues_max: usize) -> Scrape {
             add_backlog(&mut scrape, queue, backlog);
         }
     }
+    if let Some(view) = &statistics.blobs {
+        add_blobs(&mut scrape, view);
+    }
     scrape
+}
+
+fn add_blobs(scrape: &mut Scrape, view: &BlobStoreView) {
+    let (usage, quota) = (&view.usage, view.settings.quota_bytes);
+    let used_files = usage.files.saturating_sub(usage.unused_files);
+    let used_bytes = usage.bytes.saturating_sub(usage.unused_bytes);
+    for (state, files, bytes) in [
+        ("used", used_files, used_bytes),
+        ("unused", usage.unused_files, usage.unused_bytes),
+    ] {
+        scrape.add("quorate_blobs_files", &[state], files as f64);
+        scrape.add("quorate_blobs_size_bytes", &[state], bytes as f64);
+    }
+    scrape.add("quorate_blobs_quota_bytes", &[], quota as f64);
+    scrape.add(
+        "quorate_blobs_deleted_files",
+        &[],
+        usage.deleted_files as f64,
+    );
+    scrape.add(
+        "quorate_blobs_deleted_bytes",
+        &[],
+        usage.deleted_bytes as f64,
+    );
+    let seconds = view.measured.map_or(0.0, |at| at.0 as f64 / 1000.0);
+    scrape.add("quorate_blobs_cleanup_timestamp_seconds", &[], seconds);
 }
 
 fn add_activity(scrape: &mut Scrape, queue: &str, activity: &Activity) {

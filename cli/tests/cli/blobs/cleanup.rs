@@ -4,6 +4,7 @@ use super::bucket::{Bucket, Fault};
 use super::{Site, content, until};
 use crate::support::text;
 use futures::TryStreamExt as _;
+use quorate_core::runtime::healthcheck;
 use quorate_work_queue::Blobs;
 use serde_json::{Value, json};
 use std::time::{Duration, SystemTime};
@@ -226,6 +227,12 @@ fn the_quota_refuses_new_files() {
     site.json(&["blobs", "configure", "--quota", "4", "--interval", "1s"]);
     until(|| site.dev.get("/v1/blob-store")["full"] == true);
     assert!(text(&site.dev.ends(0, &["blobs", "usage"]).stdout).contains("reached"));
+    until(|| {
+        let page = healthcheck::get(site.dev.ops, "/metrics", Duration::from_secs(30));
+        let metrics = page.unwrap().1;
+        metrics.contains("\nquorate_blobs_size_bytes{state=\"used\"} 4\n")
+            && metrics.contains("\nquorate_blobs_quota_bytes 4\n")
+    });
     let refused = site
         .command(&["submit", "q", "--glob", "film"])
         .output()

@@ -412,3 +412,25 @@ fn an_escaped_url_is_a_reference_and_the_marks_of_deleted_files_expire() {
         assert_eq!(world.rig.machine.folders.rows.len(), rows);
     }
 }
+
+#[test]
+fn the_limit_on_unused_folders_only_delays_their_deletion() {
+    let mut world = World::new();
+    world.rig.machine.capacity.unused_folders = 1;
+    for _ in 0..2 {
+        world.input(0);
+    }
+    // The second keep time starts in the cleanup after the one that has removed the mark of the first folder.
+    let day_ms = 24 * 3_600_000;
+    for (ms, deleted) in [(0, 0), (KEEP_MS, 1), (day_ms, 0), (0, 0), (KEEP_MS, 1)] {
+        world.rig.pass(ms);
+        world.collect();
+        let files = world.files.values();
+        assert_eq!(files.filter(|file| file.is_deleted).count(), deleted);
+        let statistics = world.rig.machine.statistics(Some(world.rig.now), 0);
+        let is_full = statistics.capacity.contains(&("unused_folders", 1, 1));
+        assert_eq!(is_full, ms != day_ms);
+        // A collector deletes the files of a marked folder, so later listings lack them.
+        world.files.retain(|_, file| !file.is_deleted);
+    }
+}
