@@ -4,8 +4,10 @@ use super::bucket::{Bucket, Fault};
 use super::{Site, content, until};
 use crate::support::text;
 use futures::TryStreamExt as _;
+use quorate_core::runtime::healthcheck;
 use quorate_work_queue::Blobs;
 use serde_json::{Value, json};
+use std::time::{Duration, SystemTime};
 
 fn names(blobs: &Blobs) -> Vec<String> {
     let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -57,6 +59,10 @@ fn only_unused_files_of_the_cluster_are_deleted(site: &Site, open: impl Fn() -> 
         format!("{own}notes"),
         lost.replace(&own, "quorate/0/"),
     ];
+    assert_eq!(
+        site.http(&format!("PUT /v1/blobs/{}", foreign[2]), b"").0,
+        400
+    );
     foreign.iter().for_each(|name| put(name));
     foreign.sort();
     site.json(&["blobs", "configure", "--keep", "0s"]);
@@ -184,6 +190,30 @@ fn an_incomplete_upload_is_discarded_even_if_a_collector_is_killed() {
     );
 }
 
+/// Proves that an unused copy is used again only if it cannot be deleted before its job is enqueued.
+#[test]
+fn a_copy_is_not_used_again_near_the_end_of_its_keep_time() {
+    let dir = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", dir.path().display());
+    let site = Site::start(vec![("QUORATE_BLOBS", url)]);
+    site.json(&["blobs", "configure", "--keep", "1h"]);
+    std::fs::write(site.dev.path("film"), "film").unwrap();
+    let unused_copy = |queue: &str| {
+        let id = site.submit(&[queue, "--glob", "film"]);
+        let name = site.job(&id)["inputs"][0]["uri"].take();
+        site.json(&["jobs", "cancel", &id]);
+        until(|| site.http(&format!("DELETE /v1/queues/{queue}"), b"").0 == 204);
+        until(|| site.json(&["blobs", "gc"])["unused_files"] != 0);
+        dir.path().join(name.as_str().unwrap())
+    };
+    let first = unused_copy("a");
+    assert_eq!(unused_copy("b"), first);
+    let written = SystemTime::now() - Duration::from_secs(31 * 60);
+    let file = std::fs::File::open(&first).unwrap();
+    file.set_modified(written).unwrap();
+    assert_ne!(unused_copy("c"), first);
+}
+
 /// Proves that a reached quota refuses uploads and holds jobs back without charging attempts.
 #[test]
 fn the_quota_refuses_new_files() {
@@ -197,6 +227,12 @@ fn the_quota_refuses_new_files() {
     site.json(&["blobs", "configure", "--quota", "4", "--interval", "1s"]);
     until(|| site.dev.get("/v1/blob-store")["full"] == true);
     assert!(text(&site.dev.ends(0, &["blobs", "usage"]).stdout).contains("reached"));
+    until(|| {
+        let page = healthcheck::get(site.dev.ops, "/metrics", Duration::from_secs(30));
+        let metrics = page.unwrap().1;
+        metrics.contains("\nquorate_blobs_size_bytes{state=\"used\"} 4\n")
+            && metrics.contains("\nquorate_blobs_quota_bytes 4\n")
+    });
     let refused = site
         .command(&["submit", "q", "--glob", "film"])
         .output()

@@ -77,6 +77,8 @@ fn an_upload_continues_after_its_process_was_killed() {
         return;
     };
     let site = Site::start(bucket.env());
+    // moto dates each upload to 2010, so one that a cleanup has seen would be too old to continue.
+    site.json(&["blobs", "configure", "--interval", "off"]);
     std::fs::write(site.dev.path("film"), content(LARGE, 0)).unwrap();
     bucket.inject(|head| {
         if head.contains("partNumber=2") {
@@ -230,6 +232,36 @@ fn work_pauses_while_the_store_is_down() {
     until(|| site.job(second)["attempts"][0]["outcome"] == "released");
     bucket.inject(|_| Fault::None);
     site.completed(second);
+}
+
+/// Proves that the progress of a command is reported while its checkpoint waits for the store.
+#[test]
+fn a_checkpoint_that_cannot_be_stored_does_not_stall_its_attempt() {
+    let Some(bucket) = Bucket::new("checkpoint") else {
+        return;
+    };
+    let site = Site::start(bucket.env());
+    let settings = br#"{"max_attempts":1,"stall_ms":4000}"#;
+    assert!(site.http("PUT /v1/queues/q", settings).0 < 300);
+    bucket.inject(|head| {
+        if head.contains(".checkpoint/") {
+            Fault::Error(500, "InternalError")
+        } else {
+            Fault::None
+        }
+    });
+    let id = site.submit(&["q", "1"]);
+    let _worker = site.worker(
+        "q",
+        r#"head -c 100000 /dev/zero > "$WORK_CHECKPOINT_DIR/state"
+           until [ -e "$0/end" ]; do n=$((n + 1)); echo "$n/100000" >> "$WORK_PROGRESS_FILE"; sleep 0.2; done"#,
+    );
+    // The delays between these requests add up to more than the stall timer.
+    until(|| bucket.requests(".checkpoint/") >= 11);
+    bucket.inject(|_| Fault::None);
+    std::fs::write(site.dev.path("end"), "").unwrap();
+    let job = site.completed(&id);
+    assert_eq!(job["attempts"].as_array().unwrap().len(), 1, "{job}");
 }
 
 /// Proves that the library moves large values through a bucket, and that a listing has all pages and the exact names.
