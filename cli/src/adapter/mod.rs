@@ -17,12 +17,12 @@ use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Json, Router};
 use convert::config::{self, Config};
-use convert::exposition::{format_labels, write_header, write_sample};
 use convert::statsd::Registry;
 use futures::future::join_all;
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
 use probe::{Probe, Purpose};
+use quorate_core::metrics::{Format, Scrape};
 use quorate_core::runtime::{ClusterInfo, ContainerSpec, Pattern, Settings, Shutdown, ops};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -174,26 +174,20 @@ async fn metrics(State(adapters): State<Arc<Adapters>>) -> impl IntoResponse {
         up.push(("statsd", registry.is_up(Instant::now())));
         skipped.push(("statsd", registry.skipped));
     }
-    let name = "quorate_adapter_up";
-    let help = "Whether a source of the application works.";
-    write_header(&mut text, name, "gauge", help);
+    let mut scrape = Scrape::default();
     for (source, is_up) in up {
-        let labels = format_labels([("source", source)]);
-        write_sample(&mut text, name, &labels, f64::from(is_up));
+        scrape.add("quorate_adapter_up", &[source], f64::from(is_up));
     }
-    let name = "quorate_adapter_skipped_total";
-    let help = "Values of the application that were not converted.";
-    write_header(&mut text, name, "counter", help);
     for (source, skipped) in skipped {
         for (reason, count) in [
             ("missing", skipped.missing),
             ("invalid", skipped.invalid),
             ("limit", skipped.limit),
         ] {
-            let labels = format_labels([("source", source), ("reason", reason)]);
-            write_sample(&mut text, name, &labels, count as f64);
+            let labels = [reason, source];
+            scrape.add("quorate_adapter_skipped_total", &labels, count as f64);
         }
     }
-    let kind = "text/plain; version=0.0.4; charset=utf-8";
-    ([(CONTENT_TYPE, kind)], text)
+    text.push_str(&scrape.render(Format::Prometheus));
+    ([(CONTENT_TYPE, Format::Prometheus.content_type())], text)
 }

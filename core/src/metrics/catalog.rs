@@ -129,6 +129,7 @@ const FANOUT: Label = objects("fanout");
 const SHARD: Label = objects("shard");
 const REPLICA: Label = objects("replica");
 const PATTERN: Label = bounded("pattern", "one value");
+const SOURCE: Label = bounded("source", "the sources in the adapters file");
 const PEER: Label = bounded("peer", "the other members");
 const LISTENER: Label = bounded("listener", "the listeners of the process");
 const METHOD: Label = bounded("method", "8 values");
@@ -248,6 +249,10 @@ areas! {
         Counter, "quorate_election_lost_total" [ELECTION, listed("reason", &["expired", "transferred", "revoked", "ended"])] "Leaderships that ended during `Guard::run` of the Rust library." "Expired: look at the renewal margin.";
         Histogram(JOB_SECONDS), "quorate_election_renewal_margin_seconds" [] "Validity that was left when a lease of this process was renewed." "Near 0, raise `ttl_ms`, or find what pauses the process or its network.";
         Counter, "quorate_election_renewals_failed_total" [] "Renewals that have failed and are retried." "Check the cluster and the network.";
+    }
+    "Adapters" ["/app/metrics"] {
+        Gauge, "quorate_adapter_up" [SOURCE] "1 if the page of a source was read, if `health` is good, or if `statsd` has received a valid line within `max_age_ms`." "At 0, check the application. The log has the reason for a page or `health`.";
+        Counter, "quorate_adapter_skipped_total" [listed("reason", &["missing", "invalid", "limit"]), SOURCE] "Values of the application that are missing in its page, invalid, or above a limit." "Compare the adapters file with the page, or use fewer labels.";
     }
     "Client of a cluster" ["work-queue sidecar", "leader-election sidecar", "work", "source"] {
         Counter, "quorate_client_failovers_total" [] "Switches to another server after a failure." "Check the servers in `QUORATE_SERVERS`, and the network.";

@@ -175,8 +175,6 @@ fn docs_dashboards_and_alerts_name_only_metrics_of_the_catalog() {
                 .into_iter()
                 .flatten()
                 .any(|name| catalog::find(name).is_some())
-                // These are among the metrics of the application (docs/adapters.md).
-                && !word.starts_with("quorate_adapter_")
                 && !crates.contains(&&word["quorate_".len()..])
             {
                 unknown.insert(format!("{path}: {word}"));
