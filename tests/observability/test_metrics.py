@@ -132,6 +132,10 @@ class Metrics(unittest.TestCase):
         self.assertEqual({queue for series in metrics for queue in re.findall(r'queue="(.+?)"', series)}, {"*"})
         totals = ['quorate_queue_enqueued_total{queue="*"}', 'quorate_queue_depth{queue="*"}', "quorate_metrics_aggregated"]
         self.assertEqual([metrics[series] for series in totals], [9, 5, 1])
+        call(server.api, "PUT", "/v1/pipelines/p", {"stages": [{"name": "s"}]})
+        post("pipelines/p/runs", {"items": [{"payload": 1}]})
+        for limit in ["pipelines", "runs"]:
+            self.assertGreater(server.metrics()[f'quorate_queue_capacity_used_ratio{{limit="{limit}"}}'], 0)
 
     def test_an_election_reports_its_terms_and_many_elections_only_their_total(self):
         server = Container(self.enterContext(Processes()), "serve", "leader-election", "--data-dir", "d", "--metrics-objects-max", 2)

@@ -164,7 +164,7 @@ areas! {
         Histogram(JOB_SECONDS), "quorate_queue_lease_seconds" [QUEUE] "Time from the grant of a lease to its end, with any outcome." "If it exceeds the run time, attempts hang or are lost. Set `stall_ms`, or lower `lease_ms`.";
         Histogram(JOB_SECONDS), "quorate_queue_run_seconds" [QUEUE] "Duration of the attempts that completed their jobs." "Profile the workers, or split the jobs.";
         Gauge, "quorate_queue_sessions" [] "Open sessions of workers." "Let HTTP workers reuse their sessions.";
-        Gauge, "quorate_queue_capacity_used_ratio" [listed("limit", &["queues", "sessions", "batches", "schedules"])] "Used share of a fixed limit of the cluster." "Delete what is no longer used, or start another cluster.";
+        Gauge, "quorate_queue_capacity_used_ratio" [listed("limit", &["queues", "sessions", "batches", "schedules", "pipelines", "runs"])] "Used share of a fixed limit of the cluster." "Delete what is no longer used, or start another cluster.";
     }
     "Leader election" ["leader-election serve"] {
         Gauge, "quorate_election_holders" [ELECTION] "1 if the election has a leader." "At 0 with candidates, a lock delay runs or all candidates have resigned. Run `quorate election get`.";

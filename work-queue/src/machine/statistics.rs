@@ -207,6 +207,12 @@ impl QueueStateMachine {
                 ("sessions", self.sessions.len(), self.capacity.sessions),
                 ("batches", self.batches.len(), self.capacity.batches),
                 ("schedules", self.schedules.len(), limits::SCHEDULES_MAX),
+                (
+                    "pipelines",
+                    self.pipelines.versions.len(),
+                    limits::PIPELINES_MAX,
+                ),
+                ("runs", self.pipelines.runs.len(), limits::RUNS_MAX),
             ];
         }
         let queues = rows.into_values().collect();
