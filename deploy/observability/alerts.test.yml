@@ -4,6 +4,7 @@ tests:
   - interval: 1m
     input_series:
       - { series: 'quorate_raft_role{job="bad",role="leader"}', values: 0x60 }
+      - { series: 'quorate_raft_role{job="down",role="leader"}', values: 1x9 stale }
       - { series: 'quorate_raft_role{job="good",instance="a",role="leader"}', values: 1x9 0x50 }
       - { series: 'quorate_raft_role{job="good",instance="b",role="leader"}', values: 0x9 1x50 }
     alert_rule_test:
@@ -13,6 +14,10 @@ tests:
           - exp_labels: { severity: critical, job: bad }
             exp_annotations:
               summary: "bad has no Raft leader"
+              description: "The cluster serves no requests. Start a majority of its members, and run `quorate doctor`."
+          - exp_labels: { severity: critical, job: down }
+            exp_annotations:
+              summary: "down has no Raft leader"
               description: "The cluster serves no requests. Start a majority of its members, and run `quorate doctor`."
   - interval: 1m
     input_series:

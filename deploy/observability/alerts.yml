@@ -3,8 +3,11 @@
 groups:
   - name: quorate-cluster
     rules:
+      # If all replicas are down, they have no series. The rule therefore remembers a cluster for a day.
       - alert: QuorateNoLeader
-        expr: max by (job) (quorate_raft_role{role="leader"}) == 0
+        expr: |
+          group by (job) (last_over_time(quorate_raft_role{role="leader"}[1d]))
+          unless max by (job) (quorate_raft_role{role="leader"}) == 1
         for: 1m
         labels: { severity: critical }
         annotations:
