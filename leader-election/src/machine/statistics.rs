@@ -166,7 +166,11 @@ impl ElectionStateMachine {
                 occupancy,
             }]
         } else {
-            let counted = self.tally.elections.keys();
+            // An idle cluster applies no entries, and therefore prunes nothing.
+            let counted = self.tally.elections.iter().filter_map(|(name, (_, last))| {
+                let age_ms = leading.map_or(0, |(_, now)| now.saturating_ms_since(*last));
+                (age_ms <= REMOVED_KEPT_MS).then_some(name)
+            });
             let removed = counted.filter(|name| !self.elections.contains_key(name));
             let names = self.elections.iter().map(|(name, _)| name).chain(removed);
             let names = names.take(elections_max);
@@ -227,6 +231,19 @@ mod tests {
         assert_eq!(margin.smallest(), seconds(1));
         margin.record(seconds(5), at(60));
         assert_eq!(margin.smallest(), seconds(4));
+    }
+
+    #[test]
+    fn a_removed_election_is_not_reported_as_vacant_for_ever() {
+        let mut machine = ElectionStateMachine::default();
+        let (name, leader_state) = (Name::new("e").unwrap(), ElectionLeaderState::default());
+        machine.tally.is_counting = true;
+        machine.tally.count(&name, LogTime(0), |it| it.terms += 1);
+        let reported = [REMOVED_KEPT_MS, REMOVED_KEPT_MS + 1].map(|ms| {
+            let leading = Some((&leader_state, LogTime(ms)));
+            machine.statistics(leading, 1).elections.len()
+        });
+        assert_eq!(reported, [1, 0]);
     }
 
     #[test]
