@@ -112,6 +112,11 @@ fn start_attempt(operation: &'static str, kind: SpanKind, lease: &Lease) -> Span
     span.link(&created, Vec::new());
     span.set(MESSAGE_ID, || lease.job.to_string());
     span.set("quorate.job.attempt", || i64::from(lease.attempt));
+    if let Some(stage) = &lease.stage {
+        span.set("quorate.pipeline", || stage.pipeline.to_string());
+        span.set("quorate.run", || stage.run.to_string());
+        span.set("quorate.stage", || stage.name.to_string());
+    }
     span
 }
 

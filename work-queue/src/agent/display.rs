@@ -97,6 +97,8 @@ impl ProgressDisplay {
             attempt = lease.attempt,
             batch = lease.batch.map(|(batch, _)| batch).or(lease.joins).map(tracing::field::display),
             index = lease.batch.map(|(_, index)| index),
+            run = lease.stage.as_ref().map(|stage| tracing::field::display(stage.run)),
+            stage = lease.stage.as_ref().map(|stage| stage.name.as_str()),
             input = lease.inputs.first().and_then(|file| file.uri.rsplit('/').next()),
         );
         if self.lines {

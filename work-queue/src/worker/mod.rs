@@ -343,6 +343,8 @@ where
             queue = %lease.queue,
             job = %lease.job,
             attempt = lease.attempt,
+            run = lease.stage.as_ref().map(|stage| tracing::field::display(stage.run)),
+            stage = lease.stage.as_ref().map(|stage| stage.name.as_str()),
             traceparent = lease.traceparent.as_deref(),
         );
         if let Err(failure) = self.queue.load_payload(&mut lease).await {

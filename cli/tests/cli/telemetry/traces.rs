@@ -89,6 +89,28 @@ fn one_trace_connects_the_producer_the_job_its_attempt_and_the_next_job() {
     }
 }
 
+#[test]
+fn the_jobs_of_all_stages_belong_to_the_trace_of_their_run() {
+    let collector = Collector::start();
+    let variables = collector.variables("http/protobuf");
+    let server = Process::start(QUEUE, &variables);
+    let stages = json!([{"name": "a"}, {"name": "b", "from": ["a"]}]);
+    server.ok("PUT /v1/pipelines/p", "", &json!({"stages": stages}));
+    let items = json!({"items": [{"payload": 1}]});
+    let run = server.ok("POST /v1/pipelines/p/runs", "", &items)["id"].clone();
+    let request = collector.span("POST /v1/pipelines/{pipeline}/runs", None);
+    for stage in ["a", "b"] {
+        let queue = format!("p--{stage}");
+        let worker = server.client(&["work", &queue, "--", "true"], &variables);
+        for operation in ["receive", "process"] {
+            let span = collector.span(&format!("{operation} {queue}"), Some(&request));
+            assert_eq!(attribute(&span, "quorate.run"), run);
+            assert_eq!(attribute(&span, "quorate.stage"), stage);
+        }
+        assert_eq!(worker.line("stage", stage)["run"], run);
+    }
+}
+
 /// Serves an application that records the trace contexts of its requests. The first request below `/hedge` hangs, and the
 /// first one below `/retry` fails.
 fn application(
