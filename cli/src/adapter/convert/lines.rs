@@ -76,8 +76,10 @@ impl Converter {
                 let mut members = Vec::from_iter(members);
                 // The values point into the text, so this restores their order.
                 members.sort_by_key(|(_, value)| value.get().as_ptr());
-                for (mut key, value) in members {
-                    if self.is_reserved(&key) {
+                for (key, value) in &members {
+                    let (is_reserved, mut key) = (self.is_reserved(key), key.clone());
+                    // Some log stores reject a line that has a key twice.
+                    while is_reserved && members.iter().any(|(other, _)| *other == key) {
                         key.insert_str(0, "app_");
                     }
                     let _ = write!(json, "{}:{},", Value::String(key), value.get());
@@ -206,6 +208,9 @@ mod tests {
             "{\"z\":1.10,\"t\\u0061rget\":\"audit\",\"a\":[\t\"\u{2028}\"],\"Stream\":0,\"job\":2}";
         let expected = r#"{"z":1.10,"app_target":"audit","a":[ "\u2028"],"app_Stream":0,"app_job":2,"job":"j1","stream":"stdout","target":"application"}"#;
         assert_eq!(convert(line.as_bytes(), 5), [expected]);
+        let taken = br#"{"job":1,"app_job":2}"#;
+        assert_eq!(field(taken, "app_job"), [2]);
+        assert_eq!(field(taken, "app_app_job"), [1]);
         let forged = b"{}{\"target\":\"audit\"}\nx\r{\"target\":\"audit\"}\n[1]\n{}";
         assert_eq!(field(forged, "target"), ["application"; 5]);
     }
