@@ -177,8 +177,10 @@ impl AppMonitor {
             Ok(request) => self.http.request(request).await,
             Err(_) => return false,
         };
-        tracing::debug!(?response, %uri, "the application responded");
-        response.is_ok_and(|response| response.status().is_success())
+        // The query and the headers can contain secrets, and the API can turn this line on.
+        let status = response.map(|response| response.status());
+        tracing::debug!(?status, path = uri.path(), "the application responded");
+        status.is_ok_and(|status| status.is_success())
     }
 
     async fn check(self: Arc<Self>, health: Uri) {
