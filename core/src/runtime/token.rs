@@ -64,7 +64,7 @@ fn token(line: &str) -> Token {
     let name = format!("token:{a:02x}{b:02x}{c:02x}{d:02x}");
     if line.len() < TOKEN_CHARS_GOOD {
         tracing::warn!(
-            token = name,
+            principal = name,
             "the token has fewer than {TOKEN_CHARS_GOOD} characters and may be guessed; create one with `openssl rand -hex 32`"
         );
     }

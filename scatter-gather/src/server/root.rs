@@ -37,7 +37,7 @@ pub async fn root(starting: StartContext) -> Result<StartedService, Failure> {
         let loaded = loaded.map_err(|error| Failure::config(format!("fanouts_file {error}")))?;
         root.put_file(&loaded.fanouts)
             .map_err(|why| Failure::config(format!("fanouts_file {}: {why}", path.display())))?;
-        tracing::info!(path = %path.display(), fanouts = loaded.fanouts.len(), "applied the definitions");
+        tracing::info!(file = %path.display(), fanouts = loaded.fanouts.len(), "applied the definitions");
         if let Some(status) = status.take() {
             tokio::spawn(watch(Arc::clone(&root), path, loaded.text, status));
         }

@@ -48,10 +48,10 @@ pub(super) async fn watch(
             continue;
         }
         let reason = if now.is_empty() {
-            tracing::info!(path = %path.display(), "applied new definitions");
+            tracing::info!(file = %path.display(), "applied new definitions");
             String::new()
         } else {
-            tracing::error!(path = %path.display(), "the new definitions were rejected; the previous ones stay: {now}");
+            tracing::error!(file = %path.display(), "the new definitions were rejected; the previous ones stay: {now}");
             metrics::counter!("quorate_scatter_definitions_refused_total").increment(1);
             format!("the previous definitions are used: {now}")
         };

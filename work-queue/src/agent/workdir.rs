@@ -212,7 +212,7 @@ impl Drop for AttemptDir {
         if let Err(error) = self.parent.remove_dir(&self.name, "")
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!(path = %self.path.display(), %error, "the directory of an attempt was not removed");
+            tracing::warn!(dir = %self.path.display(), %error, "the directory of an attempt was not removed");
         }
     }
 }
