@@ -51,11 +51,9 @@ pub(super) fn of_root(root: &Root, objects_max: usize) -> Scrape {
         }
         for shard in &view.shards {
             for replica in &shard.replicas {
-                // The ops listener needs no credentials, and a query may contain a secret.
-                let url = replica.url.split('?').next().unwrap_or_default();
                 let labels = match is_total {
                     true => [fanout, ALL, ALL],
-                    false => [fanout, &shard.shard, url],
+                    false => [fanout, &shard.shard, &replica.url],
                 };
                 add_replica(&mut scrape, labels, replica);
                 // A sum of these counters would decrease when a replica is removed.
