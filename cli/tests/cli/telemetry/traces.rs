@@ -99,11 +99,11 @@ fn the_jobs_of_all_stages_belong_to_the_trace_of_their_run() {
     let items = json!({"items": [{"payload": 1}]});
     let run = server.ok("POST /v1/pipelines/p/runs", "", &items)["id"].clone();
     let request = collector.span("POST /v1/pipelines/{pipeline}/runs", None);
-    for stage in ["a", "b"] {
-        let queue = format!("p--{stage}");
-        let worker = server.client(&["work", &queue, "--", "true"], &variables);
+    let workers =
+        ["p--a", "p--b"].map(|queue| server.client(&["work", queue, "--", "true"], &variables));
+    for (stage, worker) in ["a", "b"].into_iter().zip(&workers) {
         for operation in ["receive", "process"] {
-            let span = collector.span(&format!("{operation} {queue}"), Some(&request));
+            let span = collector.span(&format!("{operation} p--{stage}"), Some(&request));
             assert_eq!(attribute(&span, "quorate.run"), run);
             assert_eq!(attribute(&span, "quorate.stage"), stage);
         }
