@@ -129,6 +129,7 @@ const FANOUT: Label = objects("fanout");
 const SHARD: Label = objects("shard");
 const REPLICA: Label = objects("replica");
 const PATTERN: Label = bounded("pattern", "one value");
+const SOURCE: Label = bounded("source", "the sources in the adapters file");
 const PEER: Label = bounded("peer", "the other members");
 const LISTENER: Label = bounded("listener", "the listeners of the process");
 const METHOD: Label = bounded("method", "8 values");
@@ -163,7 +164,7 @@ areas! {
         Histogram(JOB_SECONDS), "quorate_queue_lease_seconds" [QUEUE] "Time from the grant of a lease to its end, with any outcome." "If it exceeds the run time, attempts hang or are lost. Set `stall_ms`, or lower `lease_ms`.";
         Histogram(JOB_SECONDS), "quorate_queue_run_seconds" [QUEUE] "Duration of the attempts that completed their jobs." "Profile the workers, or split the jobs.";
         Gauge, "quorate_queue_sessions" [] "Open sessions of workers." "Let HTTP workers reuse their sessions.";
-        Gauge, "quorate_queue_capacity_used_ratio" [listed("limit", &["queues", "sessions", "batches", "schedules", "unused_folders"])] "Used share of a fixed limit of the cluster." "Delete what is no longer used, or start another cluster. Unused folders: shorten the keep time of files, because their deletion is delayed at 1.";
+        Gauge, "quorate_queue_capacity_used_ratio" [listed("limit", &["queues", "sessions", "batches", "schedules", "pipelines", "runs", "unused_folders"])] "Used share of a fixed limit of the cluster." "Delete what is no longer used, or start another cluster. Unused folders: shorten the keep time of files, because their deletion is delayed at 1.";
         Gauge, "quorate_blobs_files" [listed("state", &["used", "unused"])] "Files of this cluster in the blob store, as the last cleanup has counted them. Unused ones wait for the end of the keep time." "Used: shorten the retention of jobs. Unused: shorten the keep time with `quorate blobs configure`.";
         Gauge, "quorate_blobs_size_bytes" [listed("state", &["used", "unused"])] "Size of these files. The sum counts toward the quota." "At the quota, uploads fail and workers return their jobs. Raise the quota, or shorten the retention or the keep time.";
         Gauge, "quorate_blobs_quota_bytes" [] "Quota of these files, or 0 if there is none." "None.";
@@ -254,6 +255,10 @@ areas! {
         Counter, "quorate_election_lost_total" [ELECTION, listed("reason", &["expired", "transferred", "revoked", "ended"])] "Leaderships that ended during `Guard::run` of the Rust library." "Expired: look at the renewal margin.";
         Histogram(JOB_SECONDS), "quorate_election_renewal_margin_seconds" [] "Validity that was left when a lease of this process was renewed." "Near 0, raise `ttl_ms`, or find what pauses the process or its network.";
         Counter, "quorate_election_renewals_failed_total" [] "Renewals that have failed and are retried." "Check the cluster and the network.";
+    }
+    "Adapters" ["/app/metrics"] {
+        Gauge, "quorate_adapter_up" [SOURCE] "1 if the page of a source was read, if `health` is good, or if `statsd` has received a valid line within `max_age_ms`." "At 0, check the application. The log has the reason for a page or `health`.";
+        Counter, "quorate_adapter_skipped_total" [listed("reason", &["missing", "invalid", "limit"]), SOURCE] "Values of the application that are missing in its page, invalid, or above a limit." "Compare the adapters file with the page, or use fewer labels.";
     }
     "Client of a cluster" ["work-queue sidecar", "leader-election sidecar", "work", "source"] {
         Counter, "quorate_client_failovers_total" [] "Switches to another server after a failure." "Check the servers in `QUORATE_SERVERS`, and the network.";

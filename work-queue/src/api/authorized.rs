@@ -511,9 +511,7 @@ impl QueueService for Authorized {
         'caller: 'future,
         Self: 'future,
     {
-        if caller.permissions.is_none()
-            && !caller.is_audited(needs::of_command(&command).0)
-        {
+        if caller.permissions.is_none() && !caller.is_audited(needs::of_command(&command).0) {
             return crate::messaging::execute(&*self.service, caller, command);
         }
         Box::pin(self.checked_execute(caller, command))

@@ -228,6 +228,12 @@ impl QueueStateMachine {
                 ("batches", self.batches.len(), self.capacity.batches),
                 ("schedules", self.schedules.len(), limits::SCHEDULES_MAX),
                 (
+                    "pipelines",
+                    self.pipelines.versions.len(),
+                    limits::PIPELINES_MAX,
+                ),
+                ("runs", self.pipelines.runs.len(), limits::RUNS_MAX),
+                (
                     "unused_folders",
                     self.folders.rows.len(),
                     self.capacity.unused_folders,

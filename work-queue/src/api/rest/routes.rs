@@ -3,8 +3,8 @@
 use super::bodies::*;
 use super::call::{Received, Shown};
 use super::json::{
-    Batch, BatchResult, BlobStatus, CancelledJobs, Count, Emitted, Enqueued, Job, Kept, Page, Pipeline, Queue,
-    Redriven, Renewed, Run, RunItem, Scaling, Schedule, Worker,
+    Batch, BatchResult, BlobStatus, CancelledJobs, Count, Emitted, Enqueued, Job, Kept, Page,
+    Pipeline, Queue, Redriven, Renewed, Run, RunItem, Scaling, Schedule, Worker,
 };
 use super::leases::{Leased, SettledMany, kept};
 use super::pipelines::{Definition, items};
