@@ -261,7 +261,7 @@ async fn a_typed_pipeline_passes_on_payloads_files_and_labels() {
             })
             .stage::<usize>("rule", StageKind::Filter)
             .configure(|stage| {
-                (stage.label, stage.values) = (Some("kept".into()), vec!["yes".into()])
+                (stage.label, stage.values) = (Some("kept".into()), vec!["yes".into()]);
             })
             .split("route", async |n, _| {
                 Ok::<_, JobError>(["large", "small", "other"].get(n))

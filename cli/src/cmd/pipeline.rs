@@ -16,7 +16,7 @@ use clap::{Args, Subcommand};
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::runtime::{Pattern, Settings};
 use quorate_work_queue::agent::{self, JobExecutor};
-use quorate_work_queue::{Name, Queue, Run, RunId, Stage};
+use quorate_work_queue::{Error, Name, Queue, Run, RunId, Stage};
 use std::path::PathBuf;
 
 /// Define pipelines, run their stages, and start and watch their runs
@@ -249,12 +249,12 @@ impl Pipeline {
             Command::Retry(run) => context.block_on(async {
                 let (_, run) = run.open().await?;
                 run.retry().await?;
-                output.print(&run.view().await.map_err(|error| error.after_execution())?)
+                output.print(&run.view().await.map_err(Error::after_execution)?)
             }),
             Command::Cancel(run) => context.block_on(async {
                 let (_, run) = run.open().await?;
                 run.cancel().await?;
-                output.print(&run.view().await.map_err(|error| error.after_execution())?)
+                output.print(&run.view().await.map_err(Error::after_execution)?)
             }),
         }
     }
