@@ -173,13 +173,18 @@ impl QueueStateMachine {
     }
 
     /// Fails if a queue is draining, or has no room for this number of jobs and bytes.
-    pub(super) fn check_room(
+    fn check_room(&self, queue: QueueId, new_jobs: u64, new_bytes: u64) -> Result<(), Error> {
+        self.check_not_draining(queue)?;
+        self.check_not_full(queue, new_jobs, new_bytes)
+    }
+
+    /// Fails if a queue has no room for this number of jobs and bytes.
+    pub(super) fn check_not_full(
         &self,
         queue: QueueId,
         new_jobs: u64,
         new_bytes: u64,
     ) -> Result<(), Error> {
-        self.check_not_draining(queue)?;
         let (row, index) = (self.queue(queue), self.index(queue));
         let (name, settings) = (&row.name, &row.settings);
         for (what, new, held, max) in [

@@ -11,12 +11,12 @@ use super::check;
 use super::keys::Keys;
 use super::pipeline::{ItemKey, Purpose, StageLink};
 use super::planted::{self, Bug};
-use super::rows::{Job, JobLinks};
+use super::rows::{Job, JobLinks, QueueId};
 use super::run::overlap;
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{
     AttemptOutcome, Completion, Handover, Item, JobId, LeaseId, NewJob, PipelineSpec, Reply, RunId,
-    SessionId, Stage, StageKind, State, limits,
+    SessionId, Settle, Settlement, Stage, StageKind, State, limits,
 };
 use quorate_core::error::Error;
 use quorate_core::hash;
@@ -192,8 +192,36 @@ impl<'a> Plan<'a> {
 }
 
 impl QueueStateMachine {
-    /// Fails unless the queues accept all jobs of a plan.
-    pub(super) fn check_plan(&mut self, plan: &Plan<'_>) -> Result<(), Error> {
+    /// Takes a step from the budget of the log entry for each stage that an item enters. A small command can cause many of them.
+    fn charge(&mut self, plan: &Plan<'_>) {
+        let effects = plan.effects.iter();
+        let steps = effects.filter(|(_, it)| matches!(it, Effect::Entered));
+        self.steps_left = self.steps_left.saturating_sub(steps.count());
+    }
+
+    /// Fails if the log entry has used up its budget, and one of these settlements would hand over an item.
+    pub(super) fn check_handovers(&mut self, settle: &[Settle]) -> Result<(), Error> {
+        let hands_over = |it: &Settle| {
+            matches!(it.settlement, Settlement::Complete(_))
+                && self.live_job(it.lease).and_then(Job::stage).is_some()
+        };
+        if self.steps_left == 0 && settle.iter().any(hands_over) {
+            self.claim_steps(0)?;
+        }
+        Ok(())
+    }
+
+    /// Fails unless the queues accept all jobs of a plan. `emitter` is the queue of the running job that emits the items.
+    ///
+    /// A queue may stay full, or keep draining, until that job ends. The job must therefore never wait for room in its own
+    /// queue, or for a drain.
+    pub(super) fn check_plan(
+        &mut self,
+        plan: &Plan<'_>,
+        emitter: Option<QueueId>,
+    ) -> Result<(), Error> {
+        // A plan takes time even if it is rejected.
+        self.charge(plan);
         let mut added = BTreeMap::<&Name, Vec<(Option<Arc<Keys>>, u64)>>::new();
         for (stage, effect) in &plan.effects {
             if let (Effect::Job(_, job), Some(queue)) = (effect, &plan.spec.stages[*stage].queue) {
@@ -207,27 +235,22 @@ impl QueueStateMachine {
         }
         for (name, jobs) in &added {
             let (queue, bytes) = (self.queue_id(name)?, jobs.iter().map(|job| job.1).sum());
-            self.check_room(queue, jobs.len() as u64, bytes)?;
+            match emitter {
+                None => self.check_not_draining(queue)?,
+                Some(own) if own == queue => continue,
+                Some(_) => {}
+            }
+            self.check_not_full(queue, jobs.len() as u64, bytes)?;
             let keyed = jobs
                 .iter()
                 .filter_map(|(keys, bytes)| Some((keys.as_deref()?, *bytes)));
             self.check_quotas(queue, keyed)?;
         }
-        // Only the copies are charged, because the size of the log entry already limits the items themselves.
-        let entered = plan
-            .effects
-            .iter()
-            .filter(|(_, it)| matches!(it, Effect::Job(..) | Effect::Stored(..)));
-        match entered
-            .count()
-            .checked_sub(limits::JOBS_PER_ENQUEUE_MAX + 1)
-        {
-            Some(copies) => self.claim_steps(copies),
-            None => Ok(()),
-        }
+        Ok(())
     }
 
     pub(super) fn execute_plan(&mut self, ctx: &mut Ctx<'_>, run: RunId, plan: Plan<'_>) {
+        self.charge(&plan);
         for (stage, effect) in plan.effects {
             let row = &mut self.run_mut(run).stages[stage];
             match effect {
@@ -281,6 +304,7 @@ impl QueueStateMachine {
         items: Vec<Item>,
     ) -> Result<Reply, Error> {
         let id = self.live(lease, session)?;
+        self.claim_steps(0)?;
         let job = self.job(id);
         if job.state == State::Completed || self.is_cancelled(job) {
             return Err(check::ended(job, lease, AttemptOutcome::Cancelled));
@@ -313,7 +337,7 @@ impl QueueStateMachine {
             );
             plan.leave(link.stage, link.child(index, item), None);
         }
-        self.check_plan(&plan)?;
+        self.check_plan(&plan, Some(job.queue))?;
         self.change(ctx, id, |job| {
             let link = job.links_mut().stage.as_mut();
             link.expect("the job belongs to a run").emitted = emitted;

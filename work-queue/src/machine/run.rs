@@ -71,6 +71,7 @@ impl QueueStateMachine {
             OverQuota,
             "this cluster already contains {runs} runs, which is the limit; cancel runs that will never end, or shorten the retention_ms of pipelines"
         );
+        self.claim_steps(0)?;
         let mut stages = Vec::with_capacity(spec.stages.len());
         for stage in &spec.stages {
             let queue = stage.queue.as_ref().map(|queue| self.queue_or_new(queue));
@@ -81,7 +82,7 @@ impl QueueStateMachine {
         }
         let (_, fed) = overlap(0, 0, new.items.len())?;
         let plan = Plan::input(&spec, new.traceparent.clone(), 0, new.items);
-        self.check_plan(&plan)?;
+        self.check_plan(&plan, None)?;
         let id = RunId(ctx.next_id(Slot::of(name)));
         if let (Some(key), Some(ms)) = (&new.key, new.key_window_ms) {
             let row = (JobId(id.0), ctx.time.saturating_add_ms(ms));
@@ -204,9 +205,10 @@ impl QueueStateMachine {
             return Ok(Reply::Count(fed.into()));
         }
         let spec = Arc::clone(self.pipelines.spec(id));
-        let items = items.into_iter().skip(known);
-        let plan = Plan::input(&spec, run.traceparent.clone(), run.fed, items);
-        self.check_plan(&plan)?;
+        let (traceparent, next) = (run.traceparent.clone(), run.fed);
+        self.claim_steps(0)?;
+        let plan = Plan::input(&spec, traceparent, next, items.into_iter().skip(known));
+        self.check_plan(&plan, None)?;
         let run = self.run_mut(id);
         (run.fed, run.is_open) = (fed, !close);
         self.execute_plan(ctx, id, plan);

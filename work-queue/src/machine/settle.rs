@@ -38,6 +38,7 @@ impl QueueStateMachine {
         settle: Vec<Settle>,
         then: Option<&LeaseRequest>,
     ) -> Result<Reply, Error> {
+        self.check_handovers(&settle)?;
         // The command is atomic: if the request for work is rejected, nothing is settled.
         let admitted = then.map(|request| self.admit(ctx, request)).transpose()?;
         let settle = settle.into_iter();

@@ -59,10 +59,9 @@ impl QueueStateMachine {
                 self.hand_over(ctx, key.job, &link);
             }
             if after.is_none() {
-                self.take_items(
-                    ItemKey::first(id, Purpose::Group(key.job), key.stage),
-                    usize::MAX,
-                );
+                let group = ItemKey::first(id, Purpose::Group(key.job), key.stage);
+                let removed = self.take_items(group, usize::MAX).len();
+                self.steps_left = self.steps_left.saturating_sub(removed);
             }
             if is_idle {
                 self.review_run(ctx, id);

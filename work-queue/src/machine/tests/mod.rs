@@ -9,6 +9,7 @@ mod batches;
 mod control;
 mod events;
 mod golden;
+mod handovers;
 mod leader_state;
 mod leases;
 mod model;
