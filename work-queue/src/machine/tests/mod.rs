@@ -10,6 +10,7 @@ mod blobs;
 mod control;
 mod events;
 mod golden;
+mod handovers;
 mod leader_state;
 mod leases;
 mod model;
