@@ -141,7 +141,7 @@ deny: ## check the licenses, sources and known vulnerabilities of dependencies w
 	    || micromamba create --quiet --yes --prefix $(abspath $(TARGET))/cargo-deny --channel conda-forge cargo-deny || true
 	command -v cargo-deny > /dev/null || $(CARGO) install --locked cargo-deny
 	$(CARGO) deny check licenses bans sources
-	$(CARGO) deny --manifest-path tests/browser/Cargo.toml check --allow unused-license-exception licenses bans sources
+	$(CARGO) deny --manifest-path tests/browser/Cargo.toml check --allow license-not-encountered --allow license-exception-not-encountered licenses bans sources
 	if $(CARGO) deny fetch db; then
 	    $(CARGO) deny check advisories
 	else
