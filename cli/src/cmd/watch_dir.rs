@@ -80,7 +80,7 @@ impl WatchDir {
             return Err(Failure::usage("--dedupe-window is at most 366 days"));
         }
         let settings = Settings::load(Pattern::WorkQueue, &self.flags.values)?;
-        telemetry::init(&settings, Destination::Stderr)?;
+        telemetry::init(&settings, Destination::Stderr, "quorate-watch-dir")?;
         let (definition, items) = (Definition::of(&self.pipeline)?, self.items.parse()?);
         let store = require_store(connect::blobs(&settings)?)?;
         let queue = connect::queue_of(&settings)?.blobs(store.clone());

@@ -2,6 +2,7 @@
 
 use super::message::{Span, THUMBNAILS, clock};
 use super::timeline::{Second, Timeline, bitrate};
+use crate::say::escape;
 
 const WIDTH: f64 = 1200.0;
 const MARGIN: f64 = 32.0;
@@ -228,10 +229,4 @@ impl Canvas<'_> {
             r#"<text x="{x:.1}" y="{y:.1}" font-size="{size}" fill="{color}" text-anchor="{anchor}">{text}</text>"#
         ));
     }
-}
-
-fn escape(text: &str) -> String {
-    let text = text.replace('&', "&amp;").replace('"', "&quot;");
-    let text = text.replace('<', "&lt;").replace('>', "&gt;");
-    text.replace(char::is_control, " ")
 }
