@@ -6,6 +6,7 @@
 use crate::background;
 use crate::error::{Code, Error};
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
@@ -62,12 +63,16 @@ impl Budget {
             return Ok((answer.await?, Counted::default()));
         }
         let budget = self.clone();
-        let task = background::spawn(async move {
+        let mut fetch = Box::pin(async move {
             let answer = answer.await?;
             let counted = budget.count(bytes(&answer));
             Ok((answer, counted))
         });
-        let fetched = AbortOnDropHandle::new(task).await;
+        // The first poll sends the request. Tasks start in any order, which would reorder the requests of one stream.
+        if let Poll::Ready(fetched) = futures::poll!(&mut fetch) {
+            return fetched;
+        }
+        let fetched = AbortOnDropHandle::new(background::spawn(fetch)).await;
         fetched.map_err(|error| Error::new(Code::Internal, error.to_string()))?
     }
 }
