@@ -307,6 +307,23 @@ async fn each_outcome_is_logged_and_counted_with_its_queue() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_job_that_stalls_and_then_stops_uses_up_its_attempts() {
+    let queue = Queue::in_memory().await.unwrap();
+    let mut settings = quorate_work_queue::Settings::default();
+    (settings.stall_ms, settings.max_attempts) = (1_000, 2);
+    queue.configure("hung", settings).await.unwrap();
+    let job = queue.enqueue("hung", &()).await.unwrap();
+    let worker = Worker::new(&queue, "hung").spawn(async |_: Job<()>, context: Context| {
+        context.cancelled().await;
+        Err::<(), JobError>(anyhow::anyhow!("stopped").into())
+    });
+    let error = queue.wait::<()>(job).await.unwrap_err().to_string();
+    assert!(error.contains("stall_ms"), "{error}");
+    assert_eq!(outcomes(&queue, job).await, [Failed, Failed]);
+    worker.unwrap().stop().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn jobs_that_a_handler_enqueues_inherit_its_trace_context() {
     async fn enqueue(queue: Queue) -> anyhow::Result<Vec<JobId>> {
         let batch = queue.batch("next").join("next", &()).create().await?;

@@ -6,7 +6,7 @@ use quorate_core::text::count;
 use serde::{Deserialize, Serialize};
 
 /// The error of a stalled attempt.
-pub(super) const STALLED: &str = "no progress within the stall_ms of the queue";
+pub(crate) const STALLED: &str = "no progress within the stall_ms of the queue";
 
 /// The reason why a job is dead. The number in a variant counts the attempts that were charged to the limit that the job reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

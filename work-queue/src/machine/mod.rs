@@ -62,6 +62,7 @@ mod waiting;
 mod worker;
 
 pub(crate) use blobs::Folder;
+pub(crate) use death::STALLED;
 pub use leader_state::QueueLeaderState;
 pub use statistics::{Activity, Backlog, Flow, QueueStatistics, Statistics};
 pub use store::QueueStateMachine;

@@ -43,7 +43,7 @@ pub(crate) struct Shared {
     /// Reading of `CLOCK_BOOTTIME` until which the handler may run. A revocation does not change it.
     run_until: AtomicU64,
     stop: CancellationToken,
-    reason: OnceLock<StopReason>,
+    pub(super) reason: OnceLock<StopReason>,
     progress: Mutex<Option<Progress>>,
     /// Number of the last checkpoint.
     checkpoints: AtomicU64,

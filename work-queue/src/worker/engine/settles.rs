@@ -1,10 +1,11 @@
 //! Sends the outcomes of jobs to the queue. Each is sent until it is recorded or rejected, or until its lease has expired.
 
+use super::super::context::StopReason;
 use super::super::held_lease::Phase;
 use super::Engine;
 use crate::check;
 use crate::machine::{
-    Failure, JobId, LeaseId, Settle, Settled, Settlement, limits, unexpected_reply,
+    Failure, JobId, LeaseId, STALLED, Settle, Settled, Settlement, limits, unexpected_reply,
 };
 use crate::wire::Wire as _;
 use quorate_core::clock;
@@ -17,7 +18,7 @@ pub(super) const IN_FLIGHT_MAX: usize = 4;
 
 impl Engine {
     /// Handles the end of a handler.
-    pub(super) fn ended(&mut self, (lease, settlement): (LeaseId, Settlement)) {
+    pub(super) fn ended(&mut self, (lease, mut settlement): (LeaseId, Settlement)) {
         if let Some(held) = self.held.get_mut(&lease)
             && let Phase::Running(started) = held.phase
         {
@@ -28,6 +29,10 @@ impl Engine {
             self.free_slots.insert(held.shared.slot);
             if settlement == Settlement::Release {
                 held.invalidate();
+                // A release is not counted, so a job that always stalls would run again and again.
+                if held.shared.reason.get() == Some(&StopReason::LeaseEnded) {
+                    settlement = Settlement::Fail(Failure::new(STALLED));
+                }
             }
             self.outcome(lease, settlement);
         }
