@@ -46,11 +46,17 @@ impl Api {
         selection: Selection,
     ) -> Result<Cancelled, Error> {
         caller.require("cancel_jobs", Role::Operator, queue.into())?;
+        ensure!(
+            caller.key.is_none() || selection.dry_run || selection.range.1.is_some(),
+            InvalidArgument,
+            "Idempotency-Key: the response is not stored, so a repeated request would cancel later jobs; set through to the last_job_id of a dry run, or omit the key"
+        );
         let dry_run = if selection.dry_run { ", dry run" } else { "" };
         let object = format!("{queue}, {}{dry_run}", selection.state);
-        // The audit log has one line for all jobs.
+        // The audit log has one line for all jobs. A key would store one response for each job.
         let each = RequestContext {
             is_interactive: false,
+            key: None,
             ..caller.clone()
         };
         let cancel = self.cancel_selected(&each, queue, selection);

@@ -345,6 +345,9 @@ async fn many_jobs_are_counted_and_not_listed() {
         enqueue().await;
     }
     assert_eq!(rows().await, few);
+    let (request, key) = ("POST /v1/queues/a-1/cancel", [("idempotency-key", "k")]);
+    let keyed = api.rest_with("a-operator", request, &key, json!({})).await;
+    assert!(keyed.text.contains("set through"), "{keyed:?}");
     let cancelled = cancel(json!({"label": "odd=0", "through": preview["last_job_id"]})).await;
     assert_eq!(
         (&preview["count"], &cancelled["count"]),
