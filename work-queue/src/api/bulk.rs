@@ -31,6 +31,8 @@ pub(super) struct Selection {
 #[derive(Default)]
 pub(super) struct Cancelled {
     pub(super) count: u64,
+    /// Whether a selected job belongs to a run, which is cancelled with it.
+    pub(super) has_runs: bool,
     /// The last selected job.
     pub(super) last: Option<JobId>,
     /// The job after which another request continues, if not all jobs were examined.
@@ -76,7 +78,7 @@ impl Api {
             "state: {state} jobs cannot be cancelled; select another state"
         );
         let is_in_range = |job: &JobId| through.is_none_or(|through| *job <= through);
-        let mut jobs = Vec::new();
+        let (mut jobs, mut has_runs) = (Vec::new(), false);
         for _ in 0..PAGES_MAX {
             let query = Query::Jobs {
                 queue: queue.clone(),
@@ -86,7 +88,10 @@ impl Api {
                 limit: limits::PAGE_MAX,
             };
             let (page, next) = self.query(caller, query).await?.jobs()?;
-            jobs.extend(page.iter().map(|job| job.id).filter(is_in_range));
+            for job in page.iter().filter(|job| is_in_range(&job.id)) {
+                jobs.push(job.id);
+                has_runs |= job.stage.is_some();
+            }
             after = next.filter(is_in_range);
             if after.is_none() {
                 break;
@@ -94,6 +99,7 @@ impl Api {
         }
         let mut cancelled = Cancelled {
             count: jobs.len() as u64,
+            has_runs,
             last: jobs.last().copied(),
             next: after,
         };

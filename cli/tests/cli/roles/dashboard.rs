@@ -172,6 +172,11 @@ async fn each_page_and_action_needs_the_role_of_its_request_in_rest() {
         .await
         .get("/id")
         .into();
+    let operator = Browser::sign_in(&queue, "a-operator").await;
+    let preview = operator
+        .submit("/ui/queues/a-p--only/cancel", "dry_run=true")
+        .await;
+    assert!(preview.text.contains("its whole run"), "{preview:?}");
     leader(&election, "a").await;
     compare(&queue, &[QUEUE, CLUSTER].concat(), &names).await;
     compare(&election, &[ELECTION, CLUSTER].concat(), &names).await;

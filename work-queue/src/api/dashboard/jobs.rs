@@ -252,6 +252,10 @@ pub(super) async fn cancel(
         let outcome = format!("Cancelled {}.", cancelled.count.of("job"));
         return Ok(visit.done(outcome, &filter.path(&queue, state)));
     }
+    let runs = match cancelled.has_runs {
+        true => " Jobs of pipelines are among them, and each cancels its whole run.",
+        false => "",
+    };
     let preview = Preview {
         visit: &visit,
         queue: &queue,
@@ -260,7 +264,9 @@ pub(super) async fn cancel(
         state,
         count: cancelled.count,
         is_partial: cancelled.next.is_some(),
-        effect: "A cancelled job never runs again. Jobs that are enqueued after this preview are not affected.".to_owned(),
+        effect: format!(
+            "A cancelled job never runs again.{runs} Jobs that are enqueued after this preview are not selected."
+        ),
         limit: ("through", cancelled.last.unwrap_or_default().to_string()),
     };
     Ok(preview.page())
