@@ -353,6 +353,12 @@ async fn many_jobs_are_counted_and_not_listed() {
     let (request, key) = ("POST /v1/queues/a-1/cancel", [("idempotency-key", "k")]);
     let keyed = api.rest_with("a-operator", request, &key, json!({})).await;
     assert!(keyed.text.contains("set through"), "{keyed:?}");
+    let last = preview["last_job_id"].as_str().unwrap();
+    let later = browser
+        .submit("/ui/queues/a-1/cancel", &format!("later={last}"))
+        .await;
+    let start = format!(r#"name="page_token" value="{last}""#);
+    assert!(later.text.contains(&start), "{later:?}");
     let cancelled = cancel(json!({"label": "odd=0", "through": preview["last_job_id"]})).await;
     assert_eq!(
         (&preview["count"], &cancelled["count"]),

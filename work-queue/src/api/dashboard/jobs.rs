@@ -87,10 +87,21 @@ pub(super) struct Filter {
     rate: String,
     /// The last job that the preview has selected.
     through: String,
+    /// Requests another preview, which begins after this job.
+    later: String,
     dry_run: bool,
 }
 
 impl Filter {
+    /// Turns a request for later jobs into a preview that begins there.
+    fn continued(mut self) -> Self {
+        if !self.later.is_empty() {
+            self.page_token = std::mem::take(&mut self.later);
+            self.dry_run = true;
+        }
+        self
+    }
+
     fn parsed_label(&self) -> Result<Option<Label>, Error> {
         (!self.label.is_empty())
             .then(|| label(&self.label))
@@ -170,7 +181,8 @@ struct Preview<'a> {
     filter: &'a Filter,
     state: State,
     count: u64,
-    is_partial: bool,
+    /// The job at which the preview has stopped, if it has not examined all.
+    next: Option<JobId>,
     effect: String,
     /// The field that limits the action to what the preview has found.
     limit: (&'static str, String),
@@ -192,6 +204,7 @@ pub(super) async fn redrive(
     Path(queue): Path<Name>,
     Form(filter): Form<Filter>,
 ) -> Result<Response, Error> {
+    let filter = filter.continued();
     let rate = optional("rate", &filter.rate)?;
     let redrive = Redrive {
         label: filter.parsed_label()?,
@@ -206,7 +219,7 @@ pub(super) async fn redrive(
     let command = Command::Redrive {
         queue: queue.clone(),
         redrive,
-        after: None,
+        after: optional("page_token", &filter.page_token)?,
     };
     let (count, next) = api.execute(&visit.caller, command).await?.redriven()?;
     if !filter.dry_run {
@@ -227,7 +240,7 @@ pub(super) async fn redrive(
         filter: &filter,
         state: State::Dead,
         count,
-        is_partial: next.is_some(),
+        next,
         effect: format!("They become ready {when}, and their counts of failures are reset."),
         limit: ("max", count.to_string()),
     };
@@ -240,11 +253,15 @@ pub(super) async fn cancel(
     Path(queue): Path<Name>,
     Form(filter): Form<Filter>,
 ) -> Result<Response, Error> {
+    let filter = filter.continued();
     let state = filter.state.unwrap_or(State::Ready);
     let selection = Selection {
         state,
         label: filter.parsed_label()?,
-        range: (None, optional("through", &filter.through)?),
+        range: (
+            optional("page_token", &filter.page_token)?,
+            optional("through", &filter.through)?,
+        ),
         dry_run: filter.dry_run,
     };
     let cancelled = api.cancel_jobs(&visit.caller, &queue, selection).await?;
@@ -263,7 +280,7 @@ pub(super) async fn cancel(
         filter: &filter,
         state,
         count: cancelled.count,
-        is_partial: cancelled.next.is_some(),
+        next: cancelled.next,
         effect: format!(
             "A cancelled job never runs again.{runs} Jobs that are enqueued after this preview are not selected."
         ),
