@@ -10,6 +10,7 @@ use quorate_core::access::Role;
 use quorate_core::error::Error;
 use quorate_core::runtime::dashboard::{Instant as _, Number as _, Visit, bar};
 use quorate_core::runtime::extract::{Path, Query as Params};
+use quorate_core::types::Name;
 
 /// Returns the number of jobs that a batch has, or expects.
 fn total(batch: &BatchView) -> u64 {
@@ -67,12 +68,14 @@ pub(super) async fn show(
         limit: ROWS / 2,
     };
     let (children, next) = api.query(&visit.caller, query).await?.results()?;
+    let may_produce = |queue: &Name| visit.may(Role::Producer, queue.as_str());
+    let may_cancel = may_produce(&batch.queue) && batch.join_queue.as_ref().is_none_or(may_produce);
     let page = Page {
         visit: &visit,
         batch: &batch,
         children,
         next,
-        can_cancel: !batch.state.is_final() && visit.may(Role::Producer, batch.queue.as_str()),
+        can_cancel: !batch.state.is_final() && may_cancel,
     };
     let json = ["", "/results"].map(|end| format!("/v1/batches/{id}{end}"));
     Ok(visit.page(
