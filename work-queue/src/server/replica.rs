@@ -59,7 +59,7 @@ async fn start(
     Ok(service.with_cluster(node))
 }
 
-/// Takes a sample for the history. It reads one page of each list, and no job.
+/// Takes a sample for the history. It reads one page of queues and one of workers.
 async fn sample(node: QueueNode) -> Result<Observed, Error> {
     let (caller, limit) = (RequestContext::default(), limits::PAGE_MAX);
     let query = |query| QueueService::query(&node, &caller, query);
