@@ -146,6 +146,7 @@ async fn compare(api: &Api, rows: &[Row], names: &Value) {
                 !operation.is_empty() || page.status == rest.status,
                 "{client}: {path}: {page:?}"
             );
+            assert!(page.status != 403 || !page.text.contains("data-updates"));
             if client == "b-admin" && page.status == 200 {
                 assert!(
                     !page.text.contains("a-1") && !page.text.contains("/a-p"),

@@ -164,7 +164,10 @@ impl Visit {
             detail: sentence(detail),
             has_cluster: status.is_server_error() && self.site.cluster.is_some(),
         };
-        (status, self.page(title, "", &[], &page)).into_response()
+        let mut visit = self.clone();
+        // Each update would write another denial to the audit log.
+        visit.is_live &= status != StatusCode::FORBIDDEN;
+        (status, visit.page(title, "", &[], &page)).into_response()
     }
 
     /// Returns the redirection to a page that shows the outcome of an action.
