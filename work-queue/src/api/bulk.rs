@@ -31,6 +31,8 @@ pub(super) struct Selection {
 #[derive(Default)]
 pub(super) struct Cancelled {
     pub(super) count: u64,
+    /// Whether a selected job belongs to a run, which is cancelled with it.
+    pub(super) has_runs: bool,
     /// The last selected job.
     pub(super) last: Option<JobId>,
     /// The job after which another request continues, if not all jobs were examined.
@@ -46,11 +48,17 @@ impl Api {
         selection: Selection,
     ) -> Result<Cancelled, Error> {
         caller.require("cancel_jobs", Role::Operator, queue.into())?;
+        ensure!(
+            caller.key.is_none() || selection.dry_run || selection.range.1.is_some(),
+            InvalidArgument,
+            "Idempotency-Key: the response is not stored, so a repeated request would cancel later jobs; set through to the last_job_id of a dry run, or omit the key"
+        );
         let dry_run = if selection.dry_run { ", dry run" } else { "" };
         let object = format!("{queue}, {}{dry_run}", selection.state);
-        // The audit log has one line for all jobs.
+        // The audit log has one line for all jobs. A key would store one response for each job.
         let each = RequestContext {
             is_interactive: false,
+            key: None,
             ..caller.clone()
         };
         let cancel = self.cancel_selected(&each, queue, selection);
@@ -70,7 +78,7 @@ impl Api {
             "state: {state} jobs cannot be cancelled; select another state"
         );
         let is_in_range = |job: &JobId| through.is_none_or(|through| *job <= through);
-        let mut jobs = Vec::new();
+        let (mut jobs, mut has_runs) = (Vec::new(), false);
         for _ in 0..PAGES_MAX {
             let query = Query::Jobs {
                 queue: queue.clone(),
@@ -80,7 +88,10 @@ impl Api {
                 limit: limits::PAGE_MAX,
             };
             let (page, next) = self.query(caller, query).await?.jobs()?;
-            jobs.extend(page.iter().map(|job| job.id).filter(is_in_range));
+            for job in page.iter().filter(|job| is_in_range(&job.id)) {
+                jobs.push(job.id);
+                has_runs |= job.stage.is_some();
+            }
             after = next.filter(is_in_range);
             if after.is_none() {
                 break;
@@ -88,6 +99,7 @@ impl Api {
         }
         let mut cancelled = Cancelled {
             count: jobs.len() as u64,
+            has_runs,
             last: jobs.last().copied(),
             next: after,
         };

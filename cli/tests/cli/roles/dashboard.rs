@@ -146,6 +146,7 @@ async fn compare(api: &Api, rows: &[Row], names: &Value) {
                 !operation.is_empty() || page.status == rest.status,
                 "{client}: {path}: {page:?}"
             );
+            assert!(page.status != 403 || !page.text.contains("data-updates"));
             if client == "b-admin" && page.status == 200 {
                 assert!(
                     !page.text.contains("a-1") && !page.text.contains("/a-p"),
@@ -172,6 +173,11 @@ async fn each_page_and_action_needs_the_role_of_its_request_in_rest() {
         .await
         .get("/id")
         .into();
+    let operator = Browser::sign_in(&queue, "a-operator").await;
+    let preview = operator
+        .submit("/ui/queues/a-p--only/cancel", "dry_run=true")
+        .await;
+    assert!(preview.text.contains("its whole run"), "{preview:?}");
     leader(&election, "a").await;
     compare(&queue, &[QUEUE, CLUSTER].concat(), &names).await;
     compare(&election, &[ELECTION, CLUSTER].concat(), &names).await;
@@ -345,6 +351,15 @@ async fn many_jobs_are_counted_and_not_listed() {
         enqueue().await;
     }
     assert_eq!(rows().await, few);
+    let (request, key) = ("POST /v1/queues/a-1/cancel", [("idempotency-key", "k")]);
+    let keyed = api.rest_with("a-operator", request, &key, json!({})).await;
+    assert!(keyed.text.contains("set through"), "{keyed:?}");
+    let last = preview["last_job_id"].as_str().unwrap();
+    let later = browser
+        .submit("/ui/queues/a-1/cancel", &format!("later={last}"))
+        .await;
+    let start = format!(r#"name="page_token" value="{last}""#);
+    assert!(later.text.contains(&start), "{later:?}");
     let cancelled = cancel(json!({"label": "odd=0", "through": preview["last_job_id"]})).await;
     assert_eq!(
         (&preview["count"], &cancelled["count"]),
