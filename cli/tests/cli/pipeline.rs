@@ -359,6 +359,25 @@ fn the_same_command_continues_a_run_and_a_dead_job_holds_it_until_a_retry() {
 }
 
 #[test]
+fn more_input_and_emitted_items_than_a_queue_holds_wait_for_room() {
+    let bench = Bench::new(
+        Dev::start(),
+        &[
+            stage("emit", "map", &[], r#"seq $n >> "$WORK_EMIT_FILE""#),
+            stage("copy", "map", &["emit"], r#"echo $n > "$result""#),
+        ],
+    );
+    for queue in ["p--emit", "p--copy"] {
+        bench
+            .dev
+            .ends(0, &["queue", "set", queue, "--max-jobs", "2"]);
+    }
+    let _worker = bench.work(&[]);
+    bench.start_run(&["3", "1", "1"]);
+    assert_eq!(bench.results(), ["1", "2", "3", "1", "1"]);
+}
+
+#[test]
 fn bad_pipelines_and_unknown_commands_are_refused() {
     let map = |name, from| stage(name, "map", from, r#"echo $WORK_STAGE >> "$DIR/ran""#);
     let bench = Bench::new(Dev::start(), &[]);

@@ -18,7 +18,7 @@ pub use batch::{Batch, BatchBuilder};
 pub use jobs::{Enqueued, JobBuilder, requests};
 pub(crate) use large::is_value;
 pub use pipelines::Run;
-pub(crate) use pipelines::item_requests;
+pub(crate) use pipelines::{halve_request, item_requests};
 pub use producer::{Producer, Receipt};
 pub use results::JobFailed;
 

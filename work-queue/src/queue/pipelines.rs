@@ -11,6 +11,7 @@ use quorate_core::error::Error;
 use quorate_core::types::Name;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// Splits items into requests. Returns each with the index of its first item. There is at least one request.
@@ -23,6 +24,23 @@ pub(crate) fn item_requests(mut first: u32, items: Vec<Item>) -> Vec<(u32, Vec<I
         (std::mem::replace(&mut first, next), items)
     });
     requests.collect()
+}
+
+/// Puts the halves of a request in front of the other `requests`, if it has failed because it exceeds the whole capacity of a
+/// queue. Otherwise returns its error.
+pub(crate) fn halve_request(
+    requests: &mut VecDeque<(u32, Vec<Item>)>,
+    (first, mut items): (u32, Vec<Item>),
+    error: Error,
+) -> Result<(), Error> {
+    if error.code != crate::Code::TooLarge || items.len() < 2 {
+        return Err(error);
+    }
+    let rest = items.split_off(items.len() / 2);
+    let next = first.saturating_add(items.len().try_into().unwrap_or(u32::MAX));
+    requests.push_front((next, rest));
+    requests.push_front((first, items));
+    Ok(())
 }
 
 impl Queue {
@@ -196,18 +214,20 @@ impl Run {
     }
 
     async fn send(&self, requests: Vec<(u32, Vec<Item>)>, close: bool) -> Result<(), Error> {
-        let (mut left, mut fed) = (requests.len(), 0);
-        for (first, items) in requests {
-            left -= 1;
-            if left == 0 || u64::from(first) + items.len() as u64 > fed {
+        let (mut requests, mut fed) = (VecDeque::from(requests), 0);
+        while let Some((first, items)) = requests.pop_front() {
+            if requests.is_empty() || u64::from(first) + items.len() as u64 > fed {
                 let command = Command::FeedRun {
                     pipeline: self.pipeline.clone(),
                     run: self.id,
                     first,
-                    items,
-                    close: close && left == 0,
+                    items: items.clone(),
+                    close: close && requests.is_empty(),
                 };
-                fed = self.queue.execute(command).await?.count()?;
+                match self.queue.execute(command).await {
+                    Ok(reply) => fed = reply.count()?,
+                    Err(error) => halve_request(&mut requests, (first, items), error)?,
+                }
             }
         }
         Ok(())

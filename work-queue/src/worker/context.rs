@@ -9,6 +9,7 @@ use quorate_core::clock;
 use quorate_core::error::{Error, Kind};
 use quorate_core::retry::Backoff;
 use quorate_core::types::{FencingToken, MonoInstant};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -214,17 +215,19 @@ impl Context {
             ),
         };
         let (lease, session) = (self.shared.lease, Some(self.shared.session));
-        for (first, items) in crate::queue::item_requests(first, items) {
+        let mut requests = VecDeque::from(crate::queue::item_requests(first, items));
+        while let Some((first, items)) = requests.pop_front() {
             let command = Command::Emit {
                 lease,
                 session,
                 first,
-                items,
+                items: items.clone(),
             };
             let (caller, mut backoff) = (RequestContext::default(), Backoff::default());
             while let Err(error) = service.execute(&caller, command.clone()).await {
                 if error.outcome == Kind::Rejected || self.is_cancelled() {
-                    return Err(error);
+                    crate::queue::halve_request(&mut requests, (first, items), error)?;
+                    break;
                 }
                 let pause = backoff.failed(&error, "cannot emit items");
                 let _ = tokio::time::timeout(pause, self.cancelled()).await;
