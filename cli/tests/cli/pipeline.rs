@@ -253,6 +253,24 @@ fn items_start_while_their_command_runs_and_a_second_attempt_does_not_repeat_the
     assert_eq!(bench.results(), expected);
 }
 
+#[test]
+fn a_command_that_overwrites_its_emit_file_fails() {
+    let emit = r#"echo 1 > "$WORK_EMIT_FILE"; until [ -e "$DIR/1" ]; do sleep 0.05; done; echo 234 > "$WORK_EMIT_FILE""#;
+    let emit = with(
+        stage("emit", "map", &[], emit),
+        "job",
+        json!({"max_attempts": 1}),
+    );
+    let see = stage("see", "map", &["emit"], r#"touch "$DIR/$n""#);
+    let bench = Bench::new(Dev::start(), &[emit, see]);
+    let _worker = bench.work(&[]);
+    bench.start_run(&["0"]);
+    let watch = bench.start("watch.log", &["pipeline", "watch", "p"]);
+    until("the remedy is shown", || {
+        watch.log_tail().contains("append to it with >>")
+    });
+}
+
 /// Only one stage has a worker at a time. The worker is killed after its first command has written the output. The server is
 /// killed after the last completion of the stage, before the next stage has a worker.
 #[test]

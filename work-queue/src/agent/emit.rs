@@ -27,6 +27,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 const ENTRIES_MAX: usize = 1_000_000;
 /// Number of entries that are stored at the same time, which hides the latency of a bucket.
 const UPLOADS_MAX: usize = 8;
+/// Number of bytes of the emit file that are read again, to notice that the command overwrites the file.
+const TAIL_BYTES: usize = 256;
 
 /// Numbers the items of an attempt, and sends those that no earlier attempt has emitted.
 pub(super) struct Outbox<'a> {
@@ -111,6 +113,8 @@ pub(super) struct Emitter<'a> {
     /// The number of bytes that were read from the emit file, if it exists, and its incomplete last line.
     offset: Option<u64>,
     line: Vec<u8>,
+    /// The last bytes before the offset.
+    tail: Vec<u8>,
 }
 
 impl<'a> Emitter<'a> {
@@ -139,6 +143,7 @@ impl<'a> Emitter<'a> {
             names: BTreeSet::new(),
             offset: None,
             line: Vec::new(),
+            tail: Vec::new(),
         }))
     }
 
@@ -183,14 +188,17 @@ impl<'a> Emitter<'a> {
     async fn lines(&mut self, is_end: bool) -> Result<(), Failure> {
         loop {
             let (dir, offset) = (self.dir.clone(), self.offset.unwrap_or(0));
+            let tail = self.tail.clone();
             let read = blocking(move || {
-                let (mut file, mut bytes) = (dir.open_file(EMIT)?, Vec::new());
-                if file.metadata()?.len() < offset {
+                let (mut file, mut bytes) = (dir.open_file(EMIT)?, Vec::<u8>::new());
+                file.seek(io::SeekFrom::Start(offset - tail.len() as u64))?;
+                (&file).take(tail.len() as u64).read_to_end(&mut bytes)?;
+                if bytes != tail {
                     return Err(io::Error::other(
                         "the file was overwritten; append to it with >>",
                     ));
                 }
-                file.seek(io::SeekFrom::Start(offset))?;
+                bytes.clear();
                 file.take(limits::REQUEST_BYTES as u64)
                     .read_to_end(&mut bytes)?;
                 Ok(bytes)
@@ -203,6 +211,9 @@ impl<'a> Emitter<'a> {
             };
             self.offset = Some(offset + bytes.len() as u64);
             self.line.extend(&bytes);
+            if !bytes.is_empty() {
+                self.tail = bytes[bytes.len().saturating_sub(TAIL_BYTES)..].to_vec();
+            }
             let has_more = bytes.len() == limits::REQUEST_BYTES;
             self.outbox
                 .lines(&mut self.line, is_end && !has_more)
