@@ -391,6 +391,8 @@ impl Walk {
                     match fs::openat(entries.fd()?, name, OPEN_DIR, Mode::empty()) {
                         // The directory was removed or replaced after it was listed.
                         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
+                        // The root of a volume has such directories, which only the system can read.
+                        Err(Errno::ACCESS) if path == "lost+found" || path.starts_with('.') => {}
                         dir => self.0.push((path + "/", fs::Dir::new(dir?)?, true)),
                     }
                 }
