@@ -188,6 +188,10 @@ impl Watcher {
         }
         match run.view().await {
             Err(error) if error.code == Code::NotFound => Ok(None),
+            Ok(view) if view.items == 0 && view.state.is_final() => {
+                tracing::warn!(file = entry.name, run = %run.id(), "the run was cancelled before it received this file; change the file to start another run");
+                Ok(None)
+            }
             view => Ok(view
                 .map(|view| view.open && !view.state.is_final())?
                 .then_some(run)),
