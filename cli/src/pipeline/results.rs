@@ -12,7 +12,9 @@ use quorate_work_queue::agent::output_names;
 use quorate_work_queue::{Blob, BlobError, Blobs, ItemView, Run, RunState};
 use std::path::{Path, PathBuf};
 
+// The subcommand already has an argument group of this name.
 #[derive(Debug, Args)]
+#[group(skip)]
 pub(crate) struct Results {
     /// Print only the payloads, one per line
     #[arg(long, conflicts_with = "to")]
