@@ -137,7 +137,17 @@ impl Start {
             false => None,
         };
         let fingerprint = fingerprint(&inputs, &items)?;
+        let before = match queue.pipeline(definition.name.as_str(), None).await {
+            Err(error) if error.code == Code::NotFound => None,
+            before => Some(before?.version),
+        };
         let stored = definition.apply(queue).await?;
+        if before.is_some_and(|version| version != stored.version) {
+            Destination::Stderr.line(format_args!(
+                "the pipeline is now version {}; restart the workers of the stages whose commands have changed",
+                stored.version
+            ));
+        }
         let spec = serde_json::to_vec(&stored.spec).unwrap_or_default();
         let derived = || key("input", &[&spec, &fingerprint.to_le_bytes()]);
         let mut new = NewRun::default();

@@ -435,6 +435,7 @@ fn bad_pipelines_and_unknown_commands_are_refused() {
     // The worker neither runs the command of the cluster, nor its own in place of it.
     bench.write(&[stage("a", "map", &[], r#"echo new >> "$DIR/ran""#)]);
     let run = bench.start_run(&["1"]);
+    assert!(bench.read("stderr").contains("restart the workers"));
     until("the worker declines", || {
         old.log_tail().contains("in version 2 of the pipeline")
     });
