@@ -25,7 +25,7 @@ pub(crate) async fn watch_run(
 ) -> Outcome {
     let (pipeline, id) = (&first.pipeline, first.id);
     // Caches the description of the dead jobs.
-    let notice = RefCell::new((Vec::new(), String::new()));
+    let notice = RefCell::new((Vec::<JobId>::new(), String::new()));
     let get = async |previous: Option<&RunView>| {
         if previous.is_some() {
             // The next request reports any error.
@@ -38,7 +38,10 @@ pub(crate) async fn watch_run(
             .flat_map(|stage| stage.dead_jobs.iter().copied());
         let dead = Vec::from_iter(dead.take(DEAD_MAX));
         if notice.borrow().0 != dead {
-            let text = describe(queue, &view, &dead).await;
+            // The earlier text stays on the screen.
+            let mut new = dead.clone();
+            new.retain(|id| !notice.borrow().0.contains(id));
+            let text = describe(queue, &view, &new).await;
             notice.replace((dead, text));
         }
         let waiting = waiting(queue, &view).await;
