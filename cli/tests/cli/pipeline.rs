@@ -253,6 +253,24 @@ fn items_start_while_their_command_runs_and_a_second_attempt_does_not_repeat_the
     assert_eq!(bench.results(), expected);
 }
 
+#[test]
+fn a_command_that_overwrites_its_emit_file_fails() {
+    let emit = r#"echo 1 > "$WORK_EMIT_FILE"; until [ -e "$DIR/1" ]; do sleep 0.05; done; echo 234 > "$WORK_EMIT_FILE""#;
+    let emit = with(
+        stage("emit", "map", &[], emit),
+        "job",
+        json!({"max_attempts": 1}),
+    );
+    let see = stage("see", "map", &["emit"], r#"touch "$DIR/$n""#);
+    let bench = Bench::new(Dev::start(), &[emit, see]);
+    let _worker = bench.work(&[]);
+    bench.start_run(&["0"]);
+    let watch = bench.start("watch.log", &["pipeline", "watch", "p"]);
+    until("the remedy is shown", || {
+        watch.log_tail().contains("append to it with >>")
+    });
+}
+
 /// Only one stage has a worker at a time. The worker is killed after its first command has written the output. The server is
 /// killed after the last completion of the stage, before the next stage has a worker.
 #[test]
@@ -359,6 +377,25 @@ fn the_same_command_continues_a_run_and_a_dead_job_holds_it_until_a_retry() {
 }
 
 #[test]
+fn more_input_and_emitted_items_than_a_queue_holds_wait_for_room() {
+    let bench = Bench::new(
+        Dev::start(),
+        &[
+            stage("emit", "map", &[], r#"seq $n >> "$WORK_EMIT_FILE""#),
+            stage("copy", "map", &["emit"], r#"echo $n > "$result""#),
+        ],
+    );
+    for queue in ["p--emit", "p--copy"] {
+        bench
+            .dev
+            .ends(0, &["queue", "set", queue, "--max-jobs", "2"]);
+    }
+    let _worker = bench.work(&[]);
+    bench.start_run(&["3", "1", "1"]);
+    assert_eq!(bench.results(), ["1", "2", "3", "1", "1"]);
+}
+
+#[test]
 fn bad_pipelines_and_unknown_commands_are_refused() {
     let map = |name, from| stage(name, "map", from, r#"echo $WORK_STAGE >> "$DIR/ran""#);
     let bench = Bench::new(Dev::start(), &[]);
@@ -398,6 +435,7 @@ fn bad_pipelines_and_unknown_commands_are_refused() {
     // The worker neither runs the command of the cluster, nor its own in place of it.
     bench.write(&[stage("a", "map", &[], r#"echo new >> "$DIR/ran""#)]);
     let run = bench.start_run(&["1"]);
+    assert!(bench.read("stderr").contains("restart the workers"));
     until("the worker declines", || {
         old.log_tail().contains("in version 2 of the pipeline")
     });
