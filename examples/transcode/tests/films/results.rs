@@ -110,10 +110,10 @@ fn chunks_start_at_scene_cuts_between_key_frames() {
 #[test]
 fn all_tracks_keep_their_names_and_times_in_each_package() {
     let args = format!(
-        "{PICTURE} -f lavfi -i sine=d=3 -i DIR/text.srt -map 0 -map 1 -map 1 -map 2 -preset ultrafast -c:a flac \
+        "{PICTURE} -f lavfi -i sine=d=3 -i DIR/text.srt -map 0 -map 1 -map 1 -map 2 -preset ultrafast -c:a flac -c:s copy \
          -metadata:s:a:0 language=eng -metadata:s:a:1 language=ger -metadata:s:a:1 title=Kommentar \
          -disposition:a:0 0 -disposition:a:1 default -metadata:s:s language=ger -output_ts_offset 7 \
-         -attach DIR/font.ttf -metadata:s:t:0 mimetype=font/ttf -attach DIR/cover.png -metadata:s:t:1 mimetype=image/png"
+         -attach DIR/font.ttf -metadata:s:t:0 mimetype=application/x-truetype-font -attach DIR/cover.png -metadata:s:t:1 mimetype=image/png"
     );
     let Some((_dir, source)) = source(&args, "film.mkv") else {
         return;
