@@ -3,6 +3,7 @@
 mod backup;
 mod batch;
 mod bench;
+mod blobs;
 mod certs;
 mod cluster;
 mod completions;
@@ -15,6 +16,7 @@ mod healthcheck;
 mod jobs;
 mod members;
 mod outputs;
+mod pipeline;
 mod queue;
 mod run;
 mod scatter;
@@ -22,6 +24,7 @@ mod schedule;
 mod sharing;
 mod source;
 mod submit;
+mod watch_dir;
 mod why;
 mod work;
 mod workers;
@@ -43,8 +46,11 @@ pub(crate) enum Command {
     Queue(queue::Queue),
     Jobs(jobs::Jobs),
     Batch(batch::Batch),
+    Pipeline(pipeline::Pipeline),
+    WatchDir(watch_dir::WatchDir),
     Schedule(schedule::Schedules),
     Workers(workers::Workers),
+    Blobs(blobs::Blobs),
     Why(why::Diagnosis),
     Election(election::Election),
     Cluster(cluster::Cluster),
@@ -70,6 +76,8 @@ impl Command {
             Self::Queue(queue) => queue.run(context),
             Self::Jobs(jobs) => jobs.run(context),
             Self::Batch(batch) => batch.run(context),
+            Self::Pipeline(pipeline) => pipeline.run(context),
+            Self::WatchDir(watcher) => watcher.run(),
             Self::Election(election) => election.run(context),
             Self::Cluster(cluster) => cluster.run(context),
             Self::Scatter(scatter) => scatter.run(context),
@@ -80,6 +88,7 @@ impl Command {
             Self::Completions(completions) => completions.run(),
             Self::Schedule(schedule) => schedule.run(context),
             Self::Workers(workers) => workers.run(context),
+            Self::Blobs(blobs) => blobs.run(context),
             Self::Why(why) => why.run(context),
         }
     }

@@ -217,7 +217,7 @@ impl Blobs {
     }
 
     /// Returns the name for a URL that begins with the location of the store.
-    pub(crate) fn name_of(&self, url: &str) -> Option<String> {
+    pub fn name_of(&self, url: &str) -> Option<String> {
         self.store.name_of(url).filter(|name| is_plain(name))
     }
 
@@ -265,7 +265,6 @@ impl Blobs {
     }
 
     /// Deletes an entry of a listing.
-    #[expect(dead_code, reason = "for the cleanup")]
     pub(crate) async fn delete(&self, entry: &BlobEntry) -> Result<(), BlobError> {
         self.store.delete(entry).await
     }
