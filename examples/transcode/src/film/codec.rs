@@ -88,8 +88,9 @@ impl Codec {
 /// the bit rate.
 pub fn rate(recipe: &Recipe, rendition: &Rendition, boost: u32) -> Rate {
     let (codec, crf) = (recipe.settings.codec, recipe.settings.crf);
-    // ffmpeg has no second pass for SVT-AV1.
-    if let (Some(kbps), None, false) = (rendition.rung.kbps, crf, codec == Codec::Av1) {
+    // ffmpeg has no second pass for SVT-AV1. To the first pass of libvpx, it states one tick as the duration of a frame.
+    let is_single = codec == Codec::Av1 || codec == Codec::Vp9 && recipe.constant_rate.is_none();
+    if let (Some(kbps), None, false) = (rendition.rung.kbps, crf, is_single) {
         let factor = (f64::from(boost) / 6.0).exp2().min(PEAK.into());
         return Rate::Average((f64::from(kbps) * factor) as u32);
     }

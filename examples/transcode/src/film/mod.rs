@@ -39,7 +39,7 @@ pub fn plan_film(tools: &Tools, source: &Path, settings: &Settings) -> Result<Pl
     }
     let mut scenes = Vec::new();
     if settings.scene_cuts {
-        let miniatures = sync::miniatures(tools, source)?;
+        let miniatures = sync::miniatures(tools, source, &film.streams)?;
         scenes = scenes::cuts(miniatures.get(film.incomplete..).unwrap_or_default());
     }
     plan::plan(&film, settings.chunk_seconds, &scenes)

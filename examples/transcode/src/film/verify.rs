@@ -87,7 +87,7 @@ pub fn verify(
 ) -> Result<Verified, Failure> {
     let began = Instant::now();
     let expected = probe::read_tracks(tools, source, tracks)?;
-    let originals = sync::miniatures(tools, source)?;
+    let originals = sync::miniatures(tools, source, &expected.streams)?;
     let originals = originals.get(expected.incomplete..).unwrap_or_default();
     let source_s = began.elapsed().as_secs_f64();
     let mut checks = vec![complete(&expected, accept_damage)];
@@ -192,7 +192,7 @@ fn compare(
         let [seen, expected] = [&seen, expected].map(|it| it.cues.get(at));
         checks.push(subtitles(seen, expected, origin_s));
     }
-    let pictures = sync::miniatures(tools, film)?;
+    let pictures = sync::miniatures(tools, film, &expected.streams)?;
     checks.push(same_pictures(&pictures, originals));
     checks.push(same_colors(&pictures, originals));
     if sync::is_test_film(&expected.streams) && !seen.audio.is_empty() {

@@ -125,8 +125,8 @@ fn figures(account: &Account) -> String {
         ),
         ("Time in the queue".to_owned(), clock(took_s)),
         (
-            "Speed".to_owned(),
-            format!("{:.2}× real time", length_s / took_s.max(1e-3)),
+            "Speed, of real time".to_owned(),
+            format!("{:.2}×", length_s / took_s.max(1e-3)),
         ),
     ];
     let figures =
@@ -276,9 +276,10 @@ fn workers(jobs: &[JobView]) -> String {
         }
         let mut total_s = 0.0;
         let stacked = sums.into_iter().map(|((_, class), seconds)| {
+            let start_s = total_s;
             total_s += seconds;
             Span {
-                start_s: total_s - seconds,
+                start_s,
                 end_s: total_s,
                 class: class.clone(),
                 title: clock(seconds),

@@ -84,7 +84,10 @@ impl Film {
                 return None;
             }
             Err(failure) => failure.to_string(),
-            Ok((checks, _)) if !verify::all_passed(&checks) => format!("{checks:?}"),
+            Ok((mut checks, _)) if !verify::all_passed(&checks) => {
+                checks.retain(|check| check.passed == Some(false));
+                format!("{checks:?}")
+            }
             Ok((_, work)) => {
                 let (entries, expected) = self.expected;
                 let is_stream = work.recipe.settings.package().is_stream();
@@ -136,7 +139,9 @@ fn each_film_gives_the_right_result_with_each_codec_and_package() {
         let options = codecs.map(|(codec, at)| {
             let package = ["mkv", "hls", "mp4"][at % 3];
             let rate = ["--quality ssim=0.9", "--ladder 720p:400k"][at % 2];
-            format!("--codec {codec} --package {package} {rate}")
+            // The fast presets of SVT-AV1 blur details of such small pictures beyond what the checks accept.
+            let crf = if *codec == "av1" { "--crf 10" } else { "" };
+            format!("--codec {codec} --package {package} {rate} {crf}")
         });
         options.collect()
     });
