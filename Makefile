@@ -54,7 +54,7 @@ demo-ladder: ## the same with three renditions in HLS, a target for their qualit
 	examples/transcode/need-ffmpeg
 	$(CARGO) build -p quorate -p transcode
 	exec $(TARGET)/debug/transcode demo --dir target/demo-ladder --ladder 360p,240p,144p --crf 28 --preset veryfast \
-	    --package hls --quality psnr=35 --no-compare --report target/demo-ladder/report.html $${INPUT:+-- "$$INPUT"}
+	    --package hls --quality psnr=33 --no-compare --report target/demo-ladder/report.html $${INPUT:+-- "$$INPUT"}
 
 test: ## run every test: units, models, sockets, killed processes, simulated clusters, planted bugs
 	examples/transcode/need-ffmpeg
