@@ -10,7 +10,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use transcode::demo::{self, Verdict, bench, family};
-use transcode::ffmpeg::{Failure, Tools, tether, tool};
+use transcode::ffmpeg::{Failure, Tools, Unavailable, tether, tethered_tools, tool};
 use transcode::film::tracks::Selection;
 use transcode::film::{test_film, verify};
 use transcode::{destination, item, report, run, say};
@@ -83,6 +83,7 @@ fn main() -> ExitCode {
             eprintln!("transcode: {error:#}");
             match error.downcast_ref::<Failure>() {
                 Some(Failure::Unreadable(_)) => ExitCode::from(item::EXIT_UNREADABLE),
+                _ if error.is::<Unavailable>() => ExitCode::from(EXIT_UNAVAILABLE),
                 _ => ExitCode::FAILURE,
             }
         }
@@ -152,14 +153,7 @@ fn do_item() -> ExitCode {
 }
 
 fn with_tools(work: impl FnOnce(&Tools) -> anyhow::Result<Verdict>) -> anyhow::Result<ExitCode> {
-    let tools = match Tools::find() {
-        Ok(tools) => tools.tethered(tether::this_binary()?),
-        Err(failure) => {
-            eprintln!("transcode: {failure}");
-            return Ok(ExitCode::from(EXIT_UNAVAILABLE));
-        }
-    };
-    Ok(match work(&tools)? {
+    Ok(match work(&tethered_tools()?)? {
         Verdict::Passed => ExitCode::SUCCESS,
         Verdict::Failed => ExitCode::FAILURE,
     })

@@ -124,6 +124,15 @@ fn the_exit_code_says_whether_another_attempt_makes_sense() {
     );
 }
 
+#[test]
+fn commands_without_ffmpeg_exit_with_69() {
+    for args in [["inspect", "film.mp4"], ["test-film", "film.mp4"]] {
+        let output = Command::new(BINARY).args(args).env("PATH", "").output();
+        let output = output.unwrap();
+        assert_eq!(output.status.code(), Some(69), "{output:?}");
+    }
+}
+
 /// Proves that a tethered program ends when its parent process is killed with SIGKILL.
 #[test]
 fn a_tethered_program_dies_with_its_starter() {

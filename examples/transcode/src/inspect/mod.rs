@@ -13,7 +13,7 @@ mod root;
 mod source;
 mod timeline;
 
-use crate::ffmpeg::{Tools, tether};
+use crate::ffmpeg::tethered_tools;
 use crate::say;
 use anyhow::{Context as _, Result, bail};
 use cache::Cache;
@@ -121,7 +121,7 @@ async fn inspect(options: &Options) -> Result<ExitCode> {
         check_extension(json, "json")?;
     }
     let leaves = if options.leaves.is_empty() {
-        let (tools, cache) = (tools()?, Cache::open(&options.cache)?);
+        let (tools, cache) = (tethered_tools()?, Cache::open(&options.cache)?);
         let slots = cores().div_ceil(LOCAL_LEAVES);
         let films = Films::One(options.film.clone());
         let leaf = |_| FilmLeaf::new(tools.clone(), films.clone(), cache.clone(), slots);
@@ -144,16 +144,13 @@ async fn inspect(options: &Options) -> Result<ExitCode> {
 async fn serve(options: &LeafOptions) -> Result<ExitCode> {
     let (films, cache) = (Films::below(&options.films)?, Cache::open(&options.cache)?);
     let slots = options.slots.map_or_else(cores, |slots| slots.get().into());
-    let router = leaf_router(Arc::new(FilmLeaf::new(tools()?, films, cache, slots)))?;
+    let tools = tethered_tools()?;
+    let router = leaf_router(Arc::new(FilmLeaf::new(tools, films, cache, slots)))?;
     let listener = tokio::net::TcpListener::bind(options.listen).await;
     let listener = listener.with_context(|| format!("cannot listen on {}", options.listen))?;
     say::line(format!("listening on http://{}", listener.local_addr()?));
     axum::serve(listener, router).await?;
     Ok(ExitCode::SUCCESS)
-}
-
-fn tools() -> Result<Tools> {
-    Ok(Tools::find()?.tethered(tether::this_binary()?))
 }
 
 fn cores() -> usize {
