@@ -285,10 +285,14 @@ fn metadata(plan: &Plan) -> String {
 fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
-        if "=;#\\\n".contains(character) {
+        if "=;#\\\r\n".contains(character) {
             escaped.push('\\');
         }
         escaped.push(character);
+    }
+    // ffmpeg continues a line that ends with a backslash, even if it is escaped.
+    if text.ends_with('\\') {
+        escaped.push(' ');
     }
     escaped
 }

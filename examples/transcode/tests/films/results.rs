@@ -147,6 +147,23 @@ fn all_tracks_keep_their_names_and_times_in_each_package() {
 }
 
 #[test]
+fn tags_keep_their_line_ends_and_do_not_swallow_each_other() {
+    let Some((dir, plain)) = source(SHORT, "plain.mkv") else {
+        return;
+    };
+    let film = dir.path().join("film.mkv");
+    let mut command = tools().unwrap().ffmpeg();
+    command.arg("-i").arg(plain).args(["-c", "copy"]);
+    for tag in ["ALBUM=C:\\", "ARTIST=me", "COMMENT=one\r\ntwo"] {
+        command.args(["-metadata", tag]);
+    }
+    assert!(command.arg(&film).status().unwrap().success());
+    let work = transcode(&film, "--package mkv");
+    assert_eq!(show(&work.film(), "format_tags=ARTIST"), "me");
+    assert_eq!(show(&work.film(), "format_tags=COMMENT"), "one two");
+}
+
+#[test]
 fn what_cannot_be_kept_is_refused_with_advice() {
     let args = format!("{SHORT} -map 0 -map 0 -preset ultrafast");
     let Some((_dir, angles)) = source(&args, "film.mkv") else {
