@@ -19,6 +19,8 @@ const REPLACED_TAGS: [&str; 4] = [
     "minor_version",
     "compatible_brands",
 ];
+/// Formats that name other files. A worker does not receive those, and would read its own files instead.
+const PLAYLISTS: [&str; 4] = ["concat", "dash", "hls", "imf"];
 /// The transfer functions of HDR: PQ and HLG.
 const HDR_TRANSFERS: [&str; 2] = ["smpte2084", "arib-std-b67"];
 
@@ -304,6 +306,13 @@ impl Report {
     }
 
     pub(super) fn streams(&self, file: &Path, chosen: &Selection) -> Result<Streams, Failure> {
+        if PLAYLISTS.contains(&self.format.format_name.as_str()) {
+            return Err(Failure::unreadable(format!(
+                "{} is a playlist that names other files; copy the film into one file first: \
+                 ffmpeg -i IN -c copy OUT.mkv",
+                file.display()
+            )));
+        }
         let all = |codec_type| -> Vec<Track> {
             let streams = self.of_type(codec_type);
             streams.map(|(index, it)| it.track(index)).collect()

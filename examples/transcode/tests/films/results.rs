@@ -170,6 +170,9 @@ fn what_cannot_be_kept_is_refused_with_advice() {
         return;
     };
     assert!(refusal(&angles, "").contains("2 video streams"));
+    let playlist = angles.with_file_name("playlist.mp4");
+    fs::write(&playlist, "ffconcat version 1.0\nfile film.mkv\n").unwrap();
+    assert!(refusal(&playlist, "").contains("is a playlist"));
     let args = format!("{SHORT} -f lavfi -i anullsrc=cl=hexadecagonal:d=0.4 -c:a pcm_s16le");
     let (_dir, channels) = source(&args, "film.mkv").unwrap();
     assert!(refusal(&channels, "").contains("16 channels"));
