@@ -397,6 +397,19 @@ pub fn count_packets(tools: &Tools, file: &Path) -> Result<usize, Failure> {
     Ok(packets)
 }
 
+/// Returns the number of channels of the first audio track.
+pub fn channels(tools: &Tools, file: &Path) -> Result<u32, Failure> {
+    let mut command = tools.ffprobe();
+    command
+        .args(["-select_streams", "a:0", "-show_entries", "stream=channels"])
+        .arg(file);
+    let mut channels: Option<u32> = None;
+    tool::lines(command, |line| {
+        channels = channels.or(field(line, "channels").and_then(|it| it.parse().ok()));
+    })?;
+    channels.ok_or_else(|| Failure::unreadable("an encoded audio track has no channels"))
+}
+
 /// The value of `name` in a line of `key=value|key=value`.
 fn field<'a>(line: &'a str, name: &str) -> Option<&'a str> {
     line.split('|')

@@ -135,8 +135,13 @@ impl Joiner<'_> {
             let fragments = segments::cut(whole, &name, self.dir)?;
             Ok::<_, Failure>(Media { name, fragments })
         };
+        // The encoder changes unusual layouts, and the playlists describe its result.
+        let mut plan = self.plan.clone();
+        for (at, track) in plan.streams.audio.iter_mut().enumerate() {
+            track.channels = probe::channels(self.tools, &self.scratch.join(audio_name(at)))?;
+        }
         let mut presentation = Presentation {
-            plan: self.plan,
+            plan: &plan,
             recipe: self.recipe,
             video: Vec::new(),
             audio: Vec::new(),

@@ -164,6 +164,17 @@ fn tags_keep_their_line_ends_and_do_not_swallow_each_other() {
 }
 
 #[test]
+fn playlists_state_the_channels_of_the_result() {
+    let args = format!("{SHORT} -f lavfi -i anullsrc=cl=6.1:r=48000:d=0.4 -c:a flac");
+    let Some((_dir, film)) = source(&args, "film.mkv") else {
+        return;
+    };
+    let work = transcode(&film, "--package hls");
+    let master = fs::read_to_string(work.film().join("master.m3u8")).unwrap();
+    assert!(master.contains(r#"CHANNELS="8""#), "{master}");
+}
+
+#[test]
 fn what_cannot_be_kept_is_refused_with_advice() {
     let args = format!("{SHORT} -map 0 -map 0 -preset ultrafast");
     let Some((_dir, angles)) = source(&args, "film.mkv") else {
