@@ -100,7 +100,8 @@ impl Film {
             }
             Ok(())
         });
-        fetched.await?;
+        let advice = "cannot fetch the result; if its files were deleted, add --again";
+        fetched.await.context(advice)?;
         let summary = item::read_json(&dir.join(SUMMARY_FILE))?;
         std::fs::remove_file(dir.join(SUMMARY_FILE))?;
         Ok(summary)
