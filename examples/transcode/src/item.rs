@@ -86,9 +86,9 @@ pub enum Made {
     Chunk {
         /// Its number, from 0.
         number: usize,
-        /// Its frames.
+        /// The number of frames.
         frames: u32,
-        /// Its renditions.
+        /// The result for each rendition.
         encoded: Vec<Encoded>,
     },
 }

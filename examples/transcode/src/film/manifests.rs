@@ -20,7 +20,7 @@ const AUDIO_CODEC: &str = "mp4a.40.2";
 pub struct Media {
     /// The start of the names of its files.
     pub name: String,
-    /// Its segments.
+    /// The segments, in the order of display.
     pub fragments: Vec<Fragment>,
 }
 
@@ -86,7 +86,7 @@ impl Media {
 pub struct Presentation<'a> {
     /// The plan of the film.
     pub plan: &'a Plan,
-    /// Its renditions.
+    /// The renditions and the settings.
     pub recipe: &'a Recipe,
     /// The segments and the codec of each rendition.
     pub video: Vec<(Media, String)>,

@@ -34,7 +34,7 @@ pub struct Fragment {
     pub timescale: u32,
     /// The display time of its first frame.
     pub start: u64,
-    /// Its duration.
+    /// The duration, in units of the timescale.
     pub duration: u64,
 }
 
