@@ -86,9 +86,9 @@ pub enum Made {
     Chunk {
         /// Its number, from 0.
         number: usize,
-        /// The number of its frames.
+        /// The number of frames.
         frames: u32,
-        /// The renditions, the largest first.
+        /// The result for each rendition.
         encoded: Vec<Encoded>,
     },
 }

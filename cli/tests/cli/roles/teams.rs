@@ -178,10 +178,9 @@ async fn attack_queue(api: &Api) {
         list(api, "a-reader", "/v1/schedules", "name").await,
         ["a-1", "a-2"]
     );
-    assert_eq!(
-        list(api, "a-reader", "/v1/batches", "id").await,
-        [fill("{batch}", &a), shared]
-    );
+    let mut batches = [fill("{batch}", &a), shared];
+    batches.sort();
+    assert_eq!(list(api, "a-reader", "/v1/batches", "id").await, batches);
     assert_eq!(
         list(api, "a-reader", "/v1/workers", "name").await,
         ["host@a-worker"]

@@ -147,12 +147,43 @@ fn all_tracks_keep_their_names_and_times_in_each_package() {
 }
 
 #[test]
+fn tags_keep_their_line_ends_and_do_not_swallow_each_other() {
+    let Some((dir, plain)) = source(SHORT, "plain.mkv") else {
+        return;
+    };
+    let film = dir.path().join("film.mkv");
+    let mut command = tools().unwrap().ffmpeg();
+    command.arg("-i").arg(plain).args(["-c", "copy"]);
+    for tag in ["ALBUM=C:\\", "ARTIST=me", "COMMENT=one\r\ntwo"] {
+        command.args(["-metadata", tag]);
+    }
+    assert!(command.arg(&film).status().unwrap().success());
+    let work = transcode(&film, "--package mkv");
+    assert_eq!(show(&work.film(), "format_tags=ARTIST"), "me");
+    assert_eq!(show(&work.film(), "format_tags=COMMENT"), "one two");
+}
+
+#[test]
+fn playlists_state_the_channels_of_the_result() {
+    let args = format!("{SHORT} -f lavfi -i anullsrc=cl=6.1:r=48000:d=0.4 -c:a flac");
+    let Some((_dir, film)) = source(&args, "film.mkv") else {
+        return;
+    };
+    let work = transcode(&film, "--package hls");
+    let master = fs::read_to_string(work.film().join("master.m3u8")).unwrap();
+    assert!(master.contains(r#"CHANNELS="8""#), "{master}");
+}
+
+#[test]
 fn what_cannot_be_kept_is_refused_with_advice() {
     let args = format!("{SHORT} -map 0 -map 0 -preset ultrafast");
     let Some((_dir, angles)) = source(&args, "film.mkv") else {
         return;
     };
     assert!(refusal(&angles, "").contains("2 video streams"));
+    let playlist = angles.with_file_name("playlist.mp4");
+    fs::write(&playlist, "ffconcat version 1.0\nfile film.mkv\n").unwrap();
+    assert!(refusal(&playlist, "").contains("is a playlist"));
     let args = format!("{SHORT} -f lavfi -i anullsrc=cl=hexadecagonal:d=0.4 -c:a pcm_s16le");
     let (_dir, channels) = source(&args, "film.mkv").unwrap();
     assert!(refusal(&channels, "").contains("16 channels"));
