@@ -45,6 +45,12 @@ def sha256(bucket, key):
     return hashlib.sha256(s3.get_object(Bucket=bucket, Key=key)["Body"].read()).hexdigest()
 
 
+def uploads(bucket):
+    """Returns the number of parts of each incomplete upload, at one instant."""
+    with lock:
+        return [len(it.parts) for it in s3_backends[DEFAULT_ACCOUNT_ID]["aws"].get_bucket(bucket).multiparts.values()]
+
+
 def fill(bucket, keys):
     """Creates empty objects, faster than requests do."""
     for key in keys:

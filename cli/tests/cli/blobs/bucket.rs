@@ -124,11 +124,7 @@ impl Bucket {
 
     /// Returns the number of parts of each incomplete upload.
     pub(crate) fn uploads(&self) -> Vec<usize> {
-        let parts = "len(s3.list_parts(Bucket=BUCKET, Key=it['Key'], UploadId=it['UploadId']).get('Parts', []))";
-        let all = format!(
-            "[{parts} for it in s3.list_multipart_uploads(Bucket=BUCKET).get('Uploads', [])]"
-        );
-        serde_json::from_value(self.python(&all)).unwrap()
+        serde_json::from_value(self.python("uploads(BUCKET)")).unwrap()
     }
 
     /// Sets the rule that chooses the fault for the head of a request, and forgets the earlier requests.
