@@ -2,6 +2,7 @@
 
 use crate::table::Table;
 use quorate_core::text::on_one_line;
+use quorate_work_queue::graph::{Cell, Layout};
 
 /// Size of a box and the distances between boxes, in pixels.
 const WIDTH: usize = 176;
@@ -81,65 +82,17 @@ fn line(lanes: &[Option<usize>], linked: &[usize], [first, middle, last]: [char;
     line.trim_end().to_owned()
 }
 
-/// A place in a column of the picture: a stage, or the space through which an edge passes a column.
-struct Cell {
-    node: Option<usize>,
-    column: usize,
-    /// The cells in the previous column that lead here, with the labels of the edges.
-    from: Vec<(usize, String)>,
-}
-
-/// Puts each stage in the column after its last source.
-fn cells(nodes: &[Node]) -> Vec<Cell> {
-    let (mut cells, mut cell_of) = (Vec::<Cell>::new(), Vec::<usize>::new());
-    for (place, node) in nodes.iter().enumerate() {
-        let columns = node
-            .from
-            .iter()
-            .map(|(from, _)| cells[cell_of[*from]].column + 1);
-        let column = columns.max().unwrap_or(0);
-        let mut from = Vec::new();
-        for (source, label) in &node.from {
-            let mut edge = (cell_of[*source], label.clone());
-            for column in cells[edge.0].column + 1..column {
-                let from = vec![std::mem::replace(&mut edge, (cells.len(), String::new()))];
-                let node = None;
-                cells.push(Cell { node, column, from });
-            }
-            from.push(edge);
-        }
-        cell_of.push(cells.len());
-        let node = Some(place);
-        cells.push(Cell { node, column, from });
-    }
-    cells
-}
-
 /// Returns a picture in which items flow from left to right. It has its own background, so that it is readable on light and
 /// dark pages.
 pub(crate) fn svg(title: &str, nodes: &[Node]) -> String {
-    let cells = cells(nodes);
-    let count = cells.iter().map(|cell| cell.column + 1).max().unwrap_or(1);
-    let in_column = |column| {
-        (0..cells.len())
-            .filter(|at| cells[*at].column == column)
-            .collect()
-    };
-    let columns: Vec<Vec<usize>> = (0..count).map(in_column).collect();
-    let rows = columns.iter().map(Vec::len).max().unwrap_or(1);
-    // The vertical center of each cell. A cell is near its sources, so that few edges cross.
-    let mut centers = vec![0; cells.len()];
-    for mut column in columns {
-        column.sort_by_key(|at| {
-            let from = &cells[*at].from;
-            from.iter().map(|(from, _)| centers[*from]).sum::<usize>() / from.len().max(1)
-        });
-        let top = MARGIN + TITLE + (rows - column.len()) * (HEIGHT + GAP_Y) / 2 + HEIGHT / 2;
-        for (row, at) in column.into_iter().enumerate() {
-            centers[at] = top + row * (HEIGHT + GAP_Y);
-        }
-    }
-    let width = 2 * MARGIN + count * (WIDTH + GAP_X) - GAP_X;
+    let sources = |node: &Node| node.from.iter().map(|(from, _)| *from).collect();
+    let Layout {
+        cells,
+        columns,
+        rows,
+    } = Layout::new(&Vec::from_iter(nodes.iter().map(sources)));
+    let center = |cell: &Cell| MARGIN + TITLE + cell.half_rows * (HEIGHT + GAP_Y) / 2 + HEIGHT / 2;
+    let width = 2 * MARGIN + columns * (WIDTH + GAP_X) - GAP_X;
     let height = 2 * MARGIN + TITLE + rows * (HEIGHT + GAP_Y) - GAP_Y;
     let title = text(title, usize::MAX);
     let mut svg = format!(
@@ -150,10 +103,11 @@ pub(crate) fn svg(title: &str, nodes: &[Node]) -> String {
          <rect width='{width}' height='{height}' rx='8' fill='#fff'/>\n\
          <text x='{MARGIN}' y='36' font-size='16' font-weight='bold'>{title}</text>\n"
     );
-    for (cell, &y) in cells.iter().zip(&centers) {
-        let x = MARGIN + cell.column * (WIDTH + GAP_X);
-        for (from, label) in &cell.from {
-            let (left, middle, from) = (x - GAP_X, x - GAP_X / 2, centers[*from]);
+    for cell in &cells {
+        let (x, y) = (MARGIN + cell.column * (WIDTH + GAP_X), center(cell));
+        for (from, edge) in &cell.from {
+            let label = edge.map_or("", |(stage, source)| &nodes[stage].from[source].1);
+            let (left, middle, from) = (x - GAP_X, x - GAP_X / 2, center(&cells[*from]));
             let end = match cell.node {
                 Some(_) => "' marker-end='url(#arrow)".to_owned(),
                 None => format!("h{WIDTH}"),
@@ -246,11 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn long_edges_have_their_own_space_and_commands_are_escaped() {
-        let passing = cells(&nodes())
-            .into_iter()
-            .filter(|cell| cell.node.is_none());
-        assert_eq!(Vec::from_iter(passing.map(|cell| cell.column)), [2, 1, 2]);
+    fn each_edge_has_one_arrow_and_commands_are_escaped() {
         let svg = svg("p", &nodes());
         assert_eq!(svg.matches("marker-end").count(), 6);
         assert!(svg.contains("a&lt;b&amp;&amp;c") && !svg.contains("a<b"));

@@ -141,8 +141,8 @@ async fn attack_queue(api: &Api) {
     let own = json!({"payload": 1, "depends_on": [a["job"]], "batch": a["batch"], "index": 0, "inputs": [{"uri": url("a-1/film")}]});
     api.rest("a-producer", enqueue, own).await.json();
 
-    // Team b joins the results of a queue that team a can use too.
-    let shared = json!({"queue": "a-2", "join": {"queue": "b-1", "payload": 1}});
+    // Another team joins the results of a queue that team a can use too.
+    let shared = json!({"queue": "a-2", "join": {"queue": "c-1", "payload": 1}});
     let shared = api
         .rest("all-producer", "POST /v1/batches", shared)
         .await

@@ -1,6 +1,5 @@
 //! Finds flashes and beeps, and measures the time between them.
 
-use super::appearance::FieldOrder;
 use super::test_film;
 use crate::ffmpeg::streams::Streams;
 use crate::ffmpeg::{Failure, Tools, tool};
@@ -48,15 +47,14 @@ pub fn is_test_film(streams: &Streams) -> bool {
     streams.title() == Some(test_film::TITLE)
 }
 
-/// Reduces every frame to a miniature, in the order of display. If `source` is interlaced, only the first field counts,
-/// which is the one that deinterlacing keeps.
+/// Reduces every frame to a miniature, in the order of display. If `source` is interlaced, interlaced frames are
+/// deinterlaced first, so that a film which keeps its fields and one which does not both resemble the source.
 pub fn miniatures(tools: &Tools, file: &Path, source: &Streams) -> Result<Vec<Miniature>, Failure> {
     let appearance = &source.video.appearance;
     // ffmpeg rotates the source before this filter.
     let is_upright = !appearance.orientation.transposed && !appearance.orientation.flipped;
-    let field = match appearance.fields.filter(|_| is_upright) {
-        Some(FieldOrder::TopFirst) => "field=top,",
-        Some(FieldOrder::BottomFirst) => "field=bottom,",
+    let deinterlace = match appearance.fields.filter(|_| is_upright) {
+        Some(_) => "bwdif=send_frame:deint=interlaced,",
         None => "",
     };
     let mut command = tools.ffmpeg();
@@ -66,7 +64,7 @@ pub fn miniatures(tools: &Tools, file: &Path, source: &Streams) -> Result<Vec<Mi
         .args(["-map", "0:V:0", "-fps_mode", "passthrough", "-vf"])
         .arg(format!(
             // Planar, because ffmpeg halves the resolution of the colors for packed formats.
-            "{field}scale={}:{}:flags=area+full_chroma_int,format=gbrp",
+            "{deinterlace}scale={}:{}:flags=area+full_chroma_int,format=gbrp",
             MINIATURE.0, MINIATURE.1
         ))
         .args(["-f", "rawvideo", "-"]);
