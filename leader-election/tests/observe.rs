@@ -166,7 +166,12 @@ async fn missed_changes_count_toward_the_memory_of_their_client() {
     let seen = node.observe(&caller, name("e"), Some(first), false);
     let (mut seen, page) = (seen.await.unwrap(), counted());
     assert!((256_000..500_000).contains(&page), "{page}");
-    while seen.next().now_or_never().is_some() {}
+    // A page has 256 changes. If the second page arrives at once, the observer stops within it.
+    for _ in 0..300 {
+        if seen.next().now_or_never().is_none() {
+            break;
+        }
+    }
     let arrived = async {
         while counted() != page {
             tokio::time::sleep(Duration::from_millis(1)).await;
