@@ -4,7 +4,7 @@ use crate::library::both;
 use futures::TryStreamExt as _;
 use quorate_work_queue::{
     Blobs, Code, Context, Dead, Error, Item, Job, NewRun, PipelineSpec, Queue, Run, RunState,
-    Worker, WorkerHandle,
+    Settings, Worker, WorkerHandle,
 };
 use std::time::Duration;
 
@@ -137,6 +137,23 @@ async fn an_input_of_several_requests_continues_where_it_stopped() {
             assert_eq!(run.view().await.unwrap().state, RunState::Completed);
         }
         assert_eq!(results(&queue, &first).await, texts);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn an_input_that_exceeds_its_queue_waits_for_room() {
+    both(async |queue| {
+        let spec = PipelineSpec::from_yaml("stages: [{name: a, queue: q}]").unwrap();
+        queue.put_pipeline("p", spec).await.unwrap();
+        let mut settings = Settings::default();
+        settings.max_jobs = 2;
+        queue.configure("q", settings).await.unwrap();
+        let _worker = crate::library::double(&queue);
+        let new = NewRun::new(items(&queue, ["a", "b", "c"]).await);
+        let run = queue.start_run("p", new).await.unwrap();
+        run.wait().await.unwrap();
+        assert_eq!(results(&queue, &run).await, ["aa", "bb", "cc"]);
     })
     .await;
 }

@@ -7,7 +7,8 @@ use crate::machine::{
     Query, RunId, RunView, limits,
 };
 use futures::{Stream, TryStreamExt as _, stream};
-use quorate_core::error::Error;
+use quorate_core::error::{Code, Error};
+use quorate_core::retry::Backoff;
 use quorate_core::types::Name;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -33,7 +34,7 @@ pub(crate) fn halve_request(
     (first, mut items): (u32, Vec<Item>),
     error: Error,
 ) -> Result<(), Error> {
-    if error.code != crate::Code::TooLarge || items.len() < 2 {
+    if error.code != Code::TooLarge || items.len() < 2 {
         return Err(error);
     }
     let rest = items.split_off(items.len() / 2);
@@ -99,21 +100,38 @@ impl Queue {
         })
     }
 
-    /// Starts a run, or returns the one with the same key and input. A large input is sent in several requests. If one of them
-    /// fails, for example because a queue is full, the run stays open, and a call with the same key and input continues it.
+    /// Starts a run, or returns the one with the same key and input. A large input is sent in several requests. Once the run
+    /// exists, they wait for room in its queues, so the workers must already be running. If the call fails or is dropped meanwhile,
+    /// the run stays open, and a call with the same key and input continues it.
     pub async fn start_run(&self, pipeline: &str, mut new: NewRun) -> Result<Run, Error> {
         let pipeline = Name::new(pipeline)?;
         new.fingerprint
             .get_or_insert_with(|| Item::fingerprint(&new.items));
         new.traceparent = new.traceparent.or_else(quorate_core::trace::traceparent);
         let (close, mut requests) = (!new.open, item_requests(0, std::mem::take(&mut new.items)));
-        new.items.clone_from(&requests[0].1);
-        new.open |= requests.len() > 1;
-        let command = Command::StartRun {
-            pipeline: pipeline.clone(),
-            run: Box::new(new),
+        let start = async |items: &[Item], open| {
+            let (pipeline, items) = (pipeline.clone(), items.to_vec());
+            let run = Box::new(NewRun {
+                items,
+                open,
+                ..new.clone()
+            });
+            self.execute(Command::StartRun { pipeline, run })
+                .await?
+                .run()
         };
-        let (id, existing) = self.execute(command).await?.run()?;
+        let (id, existing) = match start(&requests[0].1, !close || requests.len() > 1).await {
+            Ok((id, false)) => {
+                requests.remove(0);
+                (id, false)
+            }
+            // The items exceed the whole capacity of a queue.
+            Err(error) if error.code == Code::TooLarge && requests[0].1.len() > 1 => {
+                start(&requests[0].1[..1], true).await?
+            }
+            // An existing run may have been opened with fewer items than the first request has.
+            started => started?,
+        };
         let queue = self.clone();
         let run = Run {
             queue,
@@ -121,13 +139,9 @@ impl Queue {
             id,
             existing,
         };
-        // An existing run may have been opened with fewer items than the first request has.
-        if !existing {
-            requests.remove(0);
-        }
-        match run.send(requests, close).await {
+        match run.send(requests, close, Some(Backoff::default())).await {
             // The key has outlived its run.
-            Err(error) if existing && error.code == crate::Code::NotFound => Ok(run),
+            Err(error) if existing && error.code == Code::NotFound => Ok(run),
             sent => sent.map(|()| run),
         }
     }
@@ -210,10 +224,16 @@ impl Run {
     /// Adds items to the input of an open run, at the indexes `first`, `first + 1` and so on. Indexes that the run already has
     /// are ignored, so the call can be repeated. [`RunView::items`] is the next index. `close` ends the input after these items.
     pub async fn feed(&self, first: u32, items: Vec<Item>, close: bool) -> Result<(), Error> {
-        self.send(item_requests(first, items), close).await
+        self.send(item_requests(first, items), close, None).await
     }
 
-    async fn send(&self, requests: Vec<(u32, Vec<Item>)>, close: bool) -> Result<(), Error> {
+    /// Sends input. With a `backoff`, it waits while a queue is full.
+    async fn send(
+        &self,
+        requests: Vec<(u32, Vec<Item>)>,
+        close: bool,
+        mut backoff: Option<Backoff>,
+    ) -> Result<(), Error> {
         let (mut requests, mut fed) = (VecDeque::from(requests), 0);
         while let Some((first, items)) = requests.pop_front() {
             if requests.is_empty() || u64::from(first) + items.len() as u64 > fed {
@@ -224,9 +244,21 @@ impl Run {
                     items: items.clone(),
                     close: close && requests.is_empty(),
                 };
-                match self.queue.execute(command).await {
-                    Ok(reply) => fed = reply.count()?,
-                    Err(error) => halve_request(&mut requests, (first, items), error)?,
+                match (self.queue.execute(command).await, &mut backoff) {
+                    (Ok(reply), backoff) => {
+                        fed = reply.count()?;
+                        backoff.iter_mut().for_each(Backoff::reset);
+                    }
+                    (Err(error), Some(backoff))
+                        if error.code == Code::OverQuota && error.retryable() =>
+                    {
+                        requests.push_front((first, items));
+                        tokio::time::sleep(
+                            backoff.failed(&error, "the input of a run waits for room"),
+                        )
+                        .await;
+                    }
+                    (Err(error), _) => halve_request(&mut requests, (first, items), error)?,
                 }
             }
         }
