@@ -357,7 +357,7 @@ impl Dir {
 }
 
 /// The regular files and the empty directories of a tree, with their paths. The path of a directory ends with a slash. Names
-/// that are not UTF-8 are left out.
+/// that are not UTF-8 and subdirectories that cannot be read are left out.
 #[derive(Debug, Default)]
 pub(crate) struct Walk(
     /// The open directories: the path, the remaining entries, and whether there was none so far.
@@ -393,6 +393,10 @@ impl Walk {
                         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
                         // The root of a volume has such directories, which only the system can read.
                         Err(Errno::ACCESS) if path == "lost+found" || path.starts_with('.') => {}
+                        Err(Errno::ACCESS) => tracing::warn!(
+                            directory = path,
+                            "this directory is skipped, because this user may not read it; change its permissions"
+                        ),
                         dir => self.0.push((path + "/", fs::Dir::new(dir?)?, true)),
                     }
                 }
@@ -487,6 +491,22 @@ mod tests {
 
     fn mode(path: &Path) -> u32 {
         path.metadata().unwrap().mode() & 0o7777
+    }
+
+    #[test]
+    fn a_walk_skips_a_directory_that_it_may_not_read() {
+        let root = tempfile::tempdir().unwrap();
+        chmod(root.path(), Mode::from_raw_mode(0o755)).unwrap();
+        std::fs::create_dir(root.path().join("closed")).unwrap();
+        chmod(root.path().join("closed"), Mode::empty()).unwrap();
+        std::fs::write(root.path().join("file"), "").unwrap();
+        let dir = Dir::existing(root.path()).unwrap();
+        let walked = std::thread::spawn(move || {
+            // This fails for other users than root, who do not need it.
+            let _ = rustix::thread::set_thread_uid(rustix::process::Uid::from_raw(65_534));
+            Vec::from_iter(dir.walk("").unwrap().map(|entry| entry.unwrap().0))
+        });
+        assert_eq!(walked.join().unwrap(), ["file"]);
     }
 
     #[test]
