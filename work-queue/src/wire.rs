@@ -159,8 +159,9 @@ values! {
     BlobSettings = Option<pb::BlobSettings>, |settings| Some(pb::BlobSettings {
         keep_ms: Some(settings.keep_ms), interval_ms: Some(settings.interval_ms), quota_bytes: settings.quota_bytes,
     }), |pb| {
-        let (pb, Self { keep_ms, interval_ms, .. }) = (pb.unwrap_or_default(), Self::default());
-        Ok(Self { keep_ms: pb.keep_ms.unwrap_or(keep_ms), interval_ms: pb.interval_ms.unwrap_or(interval_ms), quota_bytes: pb.quota_bytes })
+        let pb = pb.unwrap_or_default();
+        let keep_ms = pb.keep_ms.ok_or_else(|| Error::invalid("keep_ms: the field is missing; repeat its current value to keep it"))?;
+        Ok(Self { keep_ms, interval_ms: pb.interval_ms.unwrap_or(Self::default().interval_ms), quota_bytes: pb.quota_bytes })
     };
     // The priority of a job. If absent, the default applies.
     u8 = Option<u32>, |priority| Some(priority.into()), |pb| {

@@ -2,6 +2,7 @@
 
 use crate::context::Context;
 use crate::errors::{Failure, Outcome};
+use crate::view::Cleanup;
 use crate::{connect, parse};
 use clap::{ArgGroup, Args, Subcommand};
 use quorate_core::error::Error;
@@ -84,10 +85,7 @@ impl Blobs {
                     );
                     let store = store.map_err(|error| Failure::config(error.to_string()))?;
                     let usage = client.blobs(store).collect_blobs(dry_run).await?;
-                    if dry_run {
-                        output.note("This was a dry run, so nothing was deleted.");
-                    }
-                    output.print(&usage)
+                    output.print(&Cleanup { usage, dry_run })
                 }
             }
         })

@@ -9,24 +9,31 @@ use quorate_work_queue::api::rest as api;
 use quorate_work_queue::{BlobStoreView, BlobUsage};
 use serde::Serialize;
 
-fn add_usage(table: &mut Table, usage: &BlobUsage) {
+/// The result of `quorate blobs gc`.
+pub(crate) struct Cleanup {
+    pub(crate) usage: BlobUsage,
+    pub(crate) dry_run: bool,
+}
+
+fn add_usage(table: &mut Table, usage: &BlobUsage, dry_run: bool) {
+    let deleted = if dry_run { "would delete" } else { "deleted" };
     let files = |files, bytes| format!("{}, {}", count(files, "file"), size(bytes));
     table
         .field("stored", &files(usage.files, usage.bytes))
         .field("unused", &files(usage.unused_files, usage.unused_bytes))
-        .field("deleted", &files(usage.deleted_files, usage.deleted_bytes));
+        .field(deleted, &files(usage.deleted_files, usage.deleted_bytes));
 }
 
-impl Document for BlobUsage {
+impl Document for Cleanup {
     fn document(&self) -> impl Serialize {
-        self
+        self.usage
     }
 }
 
-impl Render for BlobUsage {
+impl Render for Cleanup {
     fn table(&self) -> Table {
         let mut table = Table::fields();
-        add_usage(&mut table, self);
+        add_usage(&mut table, &self.usage, self.dry_run);
         table
     }
 }
@@ -58,7 +65,7 @@ impl Render for BlobStoreView {
             .field("quota", &(or_off(settings.quota_bytes, size) + full))
             .field("last cleanup", &self.measured.map_or_else(never, instant));
         if self.measured.is_some() {
-            add_usage(&mut table, &self.usage);
+            add_usage(&mut table, &self.usage, false);
         }
         table
     }

@@ -1773,10 +1773,10 @@ pub struct ListItemsResponse {
     #[prost(string, tag = "2")]
     pub next_page_token: ::prost::alloc::string::String,
 }
-/// The settings for the files below `quorate/CLUSTER_ID/` in the blob store. Absent fields get their default values.
+/// The settings for the files below `quorate/CLUSTER_ID/` in the blob store.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BlobSettings {
-    /// The time for which a file is kept after its last reference has ended. Default two days.
+    /// The time for which a file is kept after its last reference has ended. It is initially two days. Required.
     #[prost(uint64, optional, tag = "1")]
     pub keep_ms: ::core::option::Option<u64>,
     /// The time between two automatic cleanups; 0 disables them. Default 15 minutes.

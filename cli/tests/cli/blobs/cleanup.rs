@@ -68,6 +68,8 @@ fn only_unused_files_of_the_cluster_are_deleted(site: &Site, open: impl Fn() -> 
     site.json(&["blobs", "configure", "--keep", "0s"]);
     assert_eq!(gc(&[])["deleted_files"], 0, "the attempt is live");
     site.json(&["blobs", "configure", "--keep", "1h"]);
+    let (status, error) = site.http("PUT /v1/blob-store", br#"{"quota_bytes":0}"#);
+    assert!(status == 400 && text(&error).contains("keep_ms"));
     let lease = lease["lease_id"].as_str().unwrap();
     assert!(
         site.http(&format!("POST /v1/leases/{lease}/release"), b"{}")

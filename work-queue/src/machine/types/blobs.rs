@@ -4,25 +4,29 @@ use quorate_core::types::{LogTime, integer};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The settings for the files below `quorate/CLUSTER_ID/` in the blob store. Absent fields get their default values.
+/// The settings for the files below `quorate/CLUSTER_ID/` in the blob store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
-#[serde(default, deny_unknown_fields)]
+#[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct BlobSettings {
     /// The time for which a file is kept after its last reference has ended. It must exceed the age of the oldest backup that may
-    /// be restored. Default 172800000, two days.
+    /// be restored. It is initially 172800000, two days. A request must state it, so that it is never shortened by accident.
     #[serde(deserialize_with = "integer")]
     #[cfg_attr(feature = "server", schema(maximum = 9_007_199_254_740_992_u64))]
     pub keep_ms: u64,
     /// The time between two automatic cleanups, which also measure the usage; 0 disables them. Default 900000.
-    #[serde(deserialize_with = "integer")]
+    #[serde(default = "default_interval_ms", deserialize_with = "integer")]
     #[cfg_attr(feature = "server", schema(maximum = 9_007_199_254_740_992_u64))]
     pub interval_ms: u64,
     /// The usage in bytes at which uploads and new attempts are refused; 0, the default, sets no limit.
-    #[serde(deserialize_with = "integer")]
+    #[serde(default, deserialize_with = "integer")]
     #[cfg_attr(feature = "server", schema(maximum = 9_007_199_254_740_992_u64))]
     pub quota_bytes: u64,
+}
+
+fn default_interval_ms() -> u64 {
+    15 * 60 * 1_000
 }
 
 impl Default for BlobSettings {
@@ -30,7 +34,7 @@ impl Default for BlobSettings {
         Self {
             // Twice the age of the oldest backup that the default settings keep.
             keep_ms: 48 * 60 * 60 * 1_000,
-            interval_ms: 15 * 60 * 1_000,
+            interval_ms: default_interval_ms(),
             quota_bytes: 0,
         }
     }
