@@ -5,7 +5,9 @@ use crate::errors::{Exit, Failure, Outcome};
 use crate::progress::{Snapshot, watch};
 use crate::view::{details, run_line, stage_table};
 use quorate_core::text::on_one_line;
-use quorate_work_queue::{JobId, Queue, Run, RunState, RunView};
+use quorate_work_queue::{
+    AttemptOutcome, JobFilter, JobId, Queue, Run, RunId, RunState, RunView, StageView, State,
+};
 use std::cell::RefCell;
 use std::time::Duration;
 
@@ -73,26 +75,54 @@ pub(crate) async fn watch_run(
     }
 }
 
-/// Returns the reason for each stage that has ready jobs and runs none, for example because no worker serves it.
+/// Returns the reason for each stage that makes no progress.
 async fn waiting(queue: &Queue, view: &RunView) -> Vec<String> {
     let mut reasons = Vec::new();
-    for stage in view
-        .stages
-        .iter()
-        .filter(|it| it.counts.ready > 0 && it.counts.leased == 0)
-    {
-        if let Some(name) = &stage.queue
-            && let Ok(state) = queue.inspect(name.as_str()).await
-            && !state.waiting.is_empty()
-        {
-            reasons.push(on_one_line(&format!(
-                "stage {}: {}",
-                stage.name,
-                details(&state.waiting)
-            )));
-        }
+    for stage in &view.stages {
+        let reason = match returned(queue, view.id, stage).await {
+            None => idle(queue, stage).await,
+            reason => reason,
+        };
+        reasons.extend(reason.map(|it| on_one_line(&format!("stage {}: {it}", stage.name))));
     }
     reasons
+}
+
+/// Returns the reason why a stage has ready jobs and runs none, for example because no worker serves it.
+async fn idle(queue: &Queue, stage: &StageView) -> Option<String> {
+    let is_idle = stage.counts.ready > 0 && stage.counts.leased == 0;
+    let name = stage.queue.as_ref().filter(|_| is_idle)?;
+    let waiting = queue.inspect(name.as_str()).await.ok()?.waiting;
+    (!waiting.is_empty()).then(|| details(&waiting))
+}
+
+/// Returns the reason why a worker has returned a job of a stage that has completed none. A return does not count as an attempt,
+/// so the job would neither die nor appear to wait.
+async fn returned(queue: &Queue, run: RunId, stage: &StageView) -> Option<String> {
+    let counts = &stage.counts;
+    let states = [
+        (State::Delayed, counts.delayed),
+        (State::Leased, counts.leased),
+        (State::Ready, counts.ready),
+    ];
+    let (state, _) = states
+        .into_iter()
+        .find(|(_, jobs)| *jobs > 0 && counts.completed == 0)?;
+    let mut filter = JobFilter::default();
+    filter.state = Some(state);
+    let job = queue
+        .jobs(stage.queue.as_ref()?.as_str(), filter, 1)
+        .await
+        .ok()?
+        .pop()?;
+    let job = queue
+        .get(job.id)
+        .await
+        .ok()
+        .filter(|job| job.stage.as_ref().is_some_and(|it| it.run == run))?;
+    let last = job.attempts.iter().rfind(|it| it.outcome.is_some())?;
+    (last.outcome == Some(AttemptOutcome::Released) && !last.error.is_empty())
+        .then(|| format!("worker {} returns its jobs: {}", last.worker, last.error))
 }
 
 /// Describes dead jobs, and skips those that cannot be read.

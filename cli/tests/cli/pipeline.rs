@@ -429,17 +429,27 @@ fn bad_pipelines_and_unknown_commands_are_refused() {
             .contains("matches no file")
     );
     let old = bench.work(&[]);
-    bench.start_run(&["1"]);
-    bench.results();
+    until("the worker runs", || {
+        bench.dev.json(&["workers", "list"])["items"][0]["sessions"] == 1
+    });
 
-    // The worker neither runs the command of the cluster, nor its own in place of it.
+    // The queue does not exist yet, so the cluster does not know its workers and accepts the run. The worker runs neither the
+    // command of the cluster, nor its own in place of it.
     bench.write(&[stage("a", "map", &[], r#"echo new >> "$DIR/ran""#)]);
     let run = bench.start_run(&["1"]);
-    assert!(bench.read("stderr").contains("restart the workers"));
-    until("the worker declines", || {
-        old.log_tail().contains("in version 2 of the pipeline")
+    let watch = bench.start("watch.log", &["pipeline", "watch", "p"]);
+    until("the reason is shown", || {
+        watch
+            .log_tail()
+            .contains("returns its jobs: in version 1 of the pipeline")
     });
-    assert_eq!(bench.read("ran"), "a\n");
+    assert!(old.log_tail().contains("in version 1 of the pipeline"));
+    assert_eq!(bench.read("ran"), "");
+    let (_, error) = bench.ends(2, &["pipeline", "run", &bench.file, "2"]);
+    assert!(
+        error.contains("stage a: its workers do not know its command"),
+        "{error}"
+    );
     bench.write(&[map("a", &[])]);
     assert!(
         bench

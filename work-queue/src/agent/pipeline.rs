@@ -2,7 +2,7 @@
 
 use super::display::ProgressDisplay;
 use super::{Config, JobExecutor, JobHandler, StartError, serve};
-use crate::machine::{Failure, Lease, PipelineSpec, Settlement, Stage};
+use crate::machine::{Failure, Lease, PipelineSpec, Settlement, Stage, limits};
 use crate::pipeline::{Dispatcher, provides};
 use crate::queue::Queue;
 use crate::worker::{Context, Handler, WorkerReport};
@@ -28,6 +28,15 @@ pub async fn run_stages(
 ) -> Result<WorkerReport, StartError> {
     let stages = select(spec, names)?;
     config.provides = provides(spec, &stages, config.provides)?;
+    // Without this list, the cluster assumes that the worker knows all commands.
+    if stages.len() <= limits::RESOURCE_LABELS_MAX
+        && config.provides.iter().len() < limits::RESOURCES_MAX
+    {
+        let commands = Vec::from_iter(stages.iter().filter_map(|stage| stage.command_label()));
+        config.provides = config
+            .provides
+            .labels(Stage::COMMANDS, commands.iter().map(|label| &**label));
+    }
     let board = Arc::new(ProgressDisplay::new(config.display));
     let (mut dispatcher, mut queues) = (Dispatcher::new(pipeline), BTreeMap::new());
     for &stage in &stages {
@@ -84,13 +93,13 @@ pub async fn run_stages(
     Ok(reports.into_iter().sum())
 }
 
-fn is_runnable(stage: &Stage) -> bool {
-    !stage.command.is_empty() || stage.http.is_some()
-}
-
 /// Returns the stages with these names, and those that share a queue with them, because a worker receives their jobs too.
 fn select<'a>(spec: &'a PipelineSpec, names: &[Name]) -> Result<Vec<&'a Stage>, Error> {
-    let mut stages = Vec::from_iter(spec.stages.iter().filter(|stage| is_runnable(stage)));
+    let mut stages = Vec::from_iter(
+        spec.stages
+            .iter()
+            .filter(|stage| stage.command_label().is_some()),
+    );
     ensure!(
         !stages.is_empty(),
         InvalidArgument,
@@ -114,20 +123,13 @@ fn select<'a>(spec: &'a PipelineSpec, names: &[Name]) -> Result<Vec<&'a Stage>, 
 
 /// Fails if a stage in the cluster asks for other work than the stage of this worker does.
 fn compare(stored: &Stage, own: Option<&Stage>, version: u64) -> Result<(), Error> {
-    let work = |stage: &Stage| {
-        (
-            stage.command.clone(),
-            stage.http.clone(),
-            stage.queue.clone(),
-        )
-    };
-    let is_same = own.is_some_and(|own| work(own) == work(stored));
+    let command = stored.command_label();
     let what = stored
         .http
         .clone()
         .unwrap_or_else(|| format!("{:?}", stored.command));
     ensure!(
-        is_same || !is_runnable(stored),
+        command.is_none() || command == own.and_then(Stage::command_label),
         InvalidArgument,
         "in version {version} of the pipeline in the cluster, stage {} runs {what} for the queue {}, but the file of this worker \
          differs; start the worker with the file of that version, or store this file with `quorate pipeline apply`",

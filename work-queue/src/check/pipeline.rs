@@ -261,11 +261,19 @@ fn job(job: &StageJob) -> Result<(), Error> {
     let priority = job.priority.unwrap_or(0);
     range("priority", priority, 0..=NewJob::PRIORITY_MAX.into())?;
     job.max_attempts.map_or(Ok(()), attempts)?;
-    ensure!(
-        job.requires.iter().all(|(name, _)| **name != *Stage::SHARD),
-        InvalidArgument,
-        "requires: only a sharder sets the resource shard; use another name"
-    );
+    for name in [Stage::SHARD, Stage::COMMANDS] {
+        ensure!(
+            job.requires.labels_of(name).is_none(),
+            InvalidArgument,
+            "requires: the resource {name} is reserved for pipelines; use another name"
+        );
+    }
+    // A sharder adds one.
+    at_most(
+        "requires",
+        job.requires.iter().len(),
+        limits::RESOURCES_MAX - 1,
+    )?;
     super::sharing(&job.sharing())
 }
 

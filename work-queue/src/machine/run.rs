@@ -10,10 +10,13 @@ use super::index::step;
 use super::pipeline::{ItemKey, Purpose, RunJob, RunRow, StageRow};
 use super::rows::{Job, QueueId};
 use super::store::{Ctx, QueueStateMachine, Sweep};
-use super::types::{Item, JobId, NewRun, Reply, RunId, limits};
+use super::types::{Item, JobId, NewRun, Reply, RunId, Stage, limits};
 use quorate_core::error::Error;
 use quorate_core::types::{LogTime, Name, Slot};
 use std::sync::Arc;
+
+/// The start of a run does not examine the workers of a queue that has more of them than this.
+const WORKERS_COMPARED_MAX: usize = 1_000;
 
 /// Returns the key of the dedupe window for the key of a run. No queue has the number 0, and no name contains a slash.
 fn window(pipeline: &Name, key: &str) -> WindowKey {
@@ -72,6 +75,9 @@ impl QueueStateMachine {
             "this cluster already contains {runs} runs, which is the limit; cancel runs that will never end, or shorten the retention_ms of pipelines"
         );
         self.claim_steps(0)?;
+        spec.stages
+            .iter()
+            .try_for_each(|it| self.check_command(it))?;
         let mut stages = Vec::with_capacity(spec.stages.len());
         for stage in &spec.stages {
             let queue = stage.queue.as_ref().map(|queue| self.queue_or_new(queue));
@@ -112,6 +118,34 @@ impl QueueStateMachine {
         self.execute_plan(ctx, id, plan);
         self.review_run(ctx, id);
         Ok(Reply::Run(id, false))
+    }
+
+    /// Fails if the queue of a stage has workers, and each of them lists its commands without that of the stage. A queue without
+    /// workers is accepted, because they can start later.
+    fn check_command(&self, stage: &Stage) -> Result<(), Error> {
+        let queue = stage.queue.as_ref().and_then(|name| self.names.get(name));
+        let (Some(queue), Some(command)) = (queue, stage.command_label()) else {
+            return Ok(());
+        };
+        let (names, mut has_workers) = (&self.index(*queue).workers, false);
+        if names.len() > WORKERS_COMPARED_MAX {
+            return Ok(());
+        }
+        for name in names {
+            let worker = self.workers.get(name).filter(|worker| worker.sessions > 0);
+            match worker.map(|worker| worker.provides.labels_of(Stage::COMMANDS)) {
+                Some(Some(known)) if !known.contains(&command) => has_workers = true,
+                Some(_) => return Ok(()),
+                None => {}
+            }
+        }
+        ensure!(
+            !has_workers,
+            InvalidArgument,
+            "stage {}: its workers do not know its command; restart them with the current file of the pipeline",
+            stage.name
+        );
+        Ok(())
     }
 
     /// Inserts a run with everything that is derived from it. Returns false if it contradicts another row.

@@ -111,6 +111,40 @@ fn started(kind: &str, input: &str) -> (Rig, RunId) {
 }
 
 #[test]
+fn a_run_is_rejected_only_while_all_workers_of_a_stage_lack_its_command() {
+    let mut rig = Rig::new();
+    let version = |program: &str| spec(json!([{"name": "a", "queue": "q", "command": [program]}]));
+    let knows = |program| {
+        let label = version(program).stages[0].command_label().unwrap();
+        Resources::new().labels(Stage::COMMANDS, [&*label])
+    };
+    let open = |rig: &mut Rig, worker, provides| {
+        let (worker, queue) = (text(worker), Some(name("q")));
+        match rig.run(Command::OpenSession {
+            worker,
+            queue,
+            provides,
+        }) {
+            Ok(Reply::Session(session)) => session,
+            other => panic!("{other:?}"),
+        }
+    };
+    let start = |rig: &mut Rig| rig.start(NewRun::new(items("x")));
+    rig.put_pipeline(version("new"));
+    start(&mut rig).unwrap();
+    let old = open(&mut rig, "old", knows("old"));
+    for provides in [knows("new"), Resources::new()] {
+        let error = start(&mut rig).unwrap_err();
+        assert!(error.detail.starts_with("stage a: its workers"), "{error}");
+        let session = open(&mut rig, "other", provides);
+        start(&mut rig).unwrap();
+        rig.run(Command::CloseSession { session }).unwrap();
+    }
+    rig.run(Command::CloseSession { session: old }).unwrap();
+    start(&mut rig).unwrap();
+}
+
+#[test]
 fn an_invalid_definition_is_rejected_with_the_name_of_its_stage() {
     let after_a = |mut stage: Value| {
         (stage["name"], stage["from"]) = (json!("b"), json!(["a"]));
@@ -142,7 +176,7 @@ fn an_invalid_definition_is_rejected_with_the_name_of_its_stage() {
         (after_a(json!({"kind": "filter", "label": "k", "command": ["x"]})), "stage b: command: the field is only"),
         (after_a(json!({"kind": "copier", "job": {"priority": 1}})), "stage b: job: the field is only"),
         (after_a(json!({"command": ["x"], "http": "http://x"})), "stage b: http: the field is only"),
-        (after_a(json!({"job": {"requires": {"shard": "1"}}})), "stage b: job: requires: only a sharder"),
+        (after_a(json!({"job": {"requires": {"shard": "1"}}})), "stage b: job: requires: the resource shard is reserved"),
         (after_a(json!({"kind": "splitter", "routes": {"x": "a"}})), "stage b: routes: \"x\" leads to a"),
         (after_a(json!({"kind": "splitter", "label": "k"})), "stage b: routes: an item whose label matches no route"),
         (json!(doubling), "stage m0: each of its items would enter more than 64 stages"),

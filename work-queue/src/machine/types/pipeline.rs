@@ -2,6 +2,7 @@
 
 use super::resources::{self, Resources};
 use quorate_core::types::{LogTime, Name, integer};
+use quorate_core::{codec, hash};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -165,6 +166,8 @@ impl PipelineSpec {
 impl Stage {
     /// The label that a sharder sets, and the resource that the next jobs require.
     pub const SHARD: &str = "shard";
+    /// The resource in which `quorate pipeline work` lists the commands that it knows, each as a hash.
+    pub const COMMANDS: &str = "commands";
     /// The route that matches all names that no other route has.
     pub const OTHER_ROUTES: &str = "*";
 
@@ -196,6 +199,14 @@ impl Stage {
                 self.queue.is_some() || !self.command.is_empty() || self.http.is_some()
             }
         }
+    }
+
+    /// Returns a hash of the work that the stage asks of its workers, or `None` if it has neither a command nor a URL.
+    pub(crate) fn command_label(&self) -> Option<Arc<str>> {
+        (!self.command.is_empty() || self.http.is_some()).then(|| {
+            let work = codec::encode(&(&self.name, &self.command, &self.http, &self.queue));
+            format!("{:016x}", hash::fold_bytes(0, &work)).into()
+        })
     }
 
     /// Returns the next stage for a route of a splitter.

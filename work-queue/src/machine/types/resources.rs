@@ -68,6 +68,12 @@ impl Resources {
         self.0.is_empty()
     }
 
+    /// Returns the labels of a resource, if it exists.
+    pub(crate) fn labels_of(&self, name: &str) -> Option<&[Arc<str>]> {
+        let found = self.iter().find(|(other, _)| ***other == *name);
+        found.map(|(_, resource)| resource.labels())
+    }
+
     /// Returns the name and amount of each resource that is a quantity.
     pub(crate) fn quantities(&self) -> impl Iterator<Item = (&Arc<str>, u64)> {
         self.iter().filter_map(|(name, resource)| match resource {
