@@ -25,27 +25,39 @@ fn describe(operation: &'static str, kind: SpanKind, queue: &Name) -> SpanBuilde
     ])
 }
 
+/// The part of Quorate that executes a command.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Side {
+    Library,
+    #[cfg(feature = "server")]
+    Api,
+}
+
 /// Executes a command, with spans for the jobs that it enqueues or leases.
 pub(crate) fn execute<'a>(
+    side: Side,
     service: &'a dyn QueueService,
     caller: &'a RequestContext,
-    command: Command,
+    mut command: Command,
 ) -> BoxFuture<'a, Result<Reply, Error>> {
-    match trace::is_enabled() {
-        true => Box::pin(execute_traced(service, caller, command)),
-        false => service.execute(caller, command),
+    let spans = match &mut command {
+        _ if !trace::is_enabled() => None,
+        Command::Enqueue { queue, jobs } => start_send(side, queue, jobs),
+        Command::Settle { then: Some(_), .. } => Some(Default::default()),
+        _ => None,
+    };
+    match spans {
+        Some(spans) => Box::pin(execute_traced(service, caller, command, spans)),
+        None => service.execute(caller, command),
     }
 }
 
 async fn execute_traced(
     service: &dyn QueueService,
     caller: &RequestContext,
-    mut command: Command,
+    command: Command,
+    (send, created): (Span, Vec<Span>),
 ) -> Result<Reply, Error> {
-    let (send, created) = match &mut command {
-        Command::Enqueue { queue, jobs } => start_send(queue, jobs),
-        _ => Default::default(),
-    };
     let reply = send.scope(service.execute(caller, command)).await;
     match &reply {
         Ok(Reply::Enqueued(ids)) => end_send(&send, &created, ids),
@@ -64,16 +76,27 @@ async fn execute_traced(
 }
 
 /// Returns the span `send`, and the creation context of each job. A job gets a span `create` unless it has a context that is
-/// more specific than that of the request.
-fn start_send(queue: &Name, jobs: &mut [NewJob]) -> (Span, Vec<Span>) {
-    let current = Span::current();
-    let inherited = trace::traceparent();
+/// more specific than that of the request. Returns `None` if the trace is not sampled.
+fn start_send(side: Side, queue: &Name, jobs: &mut [NewJob]) -> Option<(Span, Vec<Span>)> {
     // The messages of a stream have no context of their own.
-    let parent = current.or_else(|| match &*jobs {
+    let parent = Span::current().or_else(|| match &*jobs {
         [only] => Span::remote(only.traceparent.as_deref()),
         _ => Span::default(),
     });
     let send = parent.start(|| describe("send", SpanKind::Client, queue));
+    if !send.is_recording() {
+        // A producer passes its decision on. A server does not, because storing and sending a context for each job would cost
+        // far more than the sampled spans do.
+        if side == Side::Library
+            && let Some(context) = send.traceparent().map(Arc::from)
+        {
+            for job in jobs {
+                job.traceparent.get_or_insert_with(|| Arc::clone(&context));
+            }
+        }
+        return None;
+    }
+    let inherited = trace::traceparent();
     if jobs.len() > 1 {
         send.set("messaging.batch.message_count", || jobs.len() as i64);
     }
@@ -89,7 +112,7 @@ fn start_send(queue: &Name, jobs: &mut [NewJob]) -> (Span, Vec<Span>) {
         create
     });
     let created = created.collect();
-    (send, created)
+    Some((send, created))
 }
 
 fn end_send(send: &Span, created: &[Span], ids: &[(JobId, bool)]) {
@@ -99,9 +122,7 @@ fn end_send(send: &Span, created: &[Span], ids: &[(JobId, bool)]) {
             create.set("quorate.job.duplicate", || true);
         }
         create.end();
-        if send.is_recording() {
-            send.link(create, vec![KeyValue::new(MESSAGE_ID, job.to_string())]);
-        }
+        send.link(create, vec![KeyValue::new(MESSAGE_ID, job.to_string())]);
     }
 }
 

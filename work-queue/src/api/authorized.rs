@@ -14,6 +14,7 @@ use crate::machine::{
     Answer, BatchView, Command, LeaseId, NewJob, ObjectId, PipelineView, Query, QueueView, Renewal,
     Renewed, Reply, ScheduleView, SessionId, WorkerView, limits,
 };
+use crate::messaging::{self, Side};
 use crate::service::{ClusterInfo, QueueService, RequestContext};
 use async_trait::async_trait;
 use quorate_core::access::{Owners, Role, Scope, StreamOwners, visible_page};
@@ -345,7 +346,7 @@ impl Authorized {
         }
         let (role, operation) = (needs::of_command(&command).0, operation(&command));
         let objects = caller.is_audited(role).then(|| objects(&command));
-        let execute = crate::messaging::execute(&*self.service, caller, command);
+        let execute = messaging::execute(Side::Api, &*self.service, caller, command);
         let mut reply = caller
             .audited(operation, role, objects.unwrap_or_default(), execute)
             .await?;
@@ -512,7 +513,7 @@ impl QueueService for Authorized {
         Self: 'future,
     {
         if caller.permissions.is_none() && !caller.is_audited(needs::of_command(&command).0) {
-            return crate::messaging::execute(&*self.service, caller, command);
+            return messaging::execute(Side::Api, &*self.service, caller, command);
         }
         Box::pin(self.checked_execute(caller, command))
     }

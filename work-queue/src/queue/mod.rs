@@ -26,6 +26,7 @@ use crate::blobs::Blobs;
 use crate::machine::{
     Answer, BatchId, Command, JobId, JobView, NewJob, Query, QueueView, Reply, Settings,
 };
+use crate::messaging::{self, Side};
 use crate::service::{QueueService, RequestContext, with_timeout};
 use crate::worker::link::QueueLink;
 use crate::worker::running::EXIT_DELAY_MAX;
@@ -245,7 +246,7 @@ impl Queue {
 
     async fn execute(&self, command: Command) -> Result<Reply, Error> {
         let (operation, caller) = (command.operation(), with_timeout(self.timeout));
-        let request = crate::messaging::execute(&*self.service, &caller, command);
+        let request = messaging::execute(Side::Library, &*self.service, &caller, command);
         self.call(operation, Kind::Unknown, request).await
     }
 

@@ -90,6 +90,37 @@ fn one_trace_connects_the_producer_the_job_its_attempt_and_the_next_job() {
 }
 
 #[test]
+fn a_job_that_is_not_sampled_stores_only_the_decision_of_its_producer() {
+    let (collector, runtime) = (Collector::start(), tokio::runtime::Runtime::new().unwrap());
+    let sampler = [("OTEL_TRACES_SAMPLER", "parentbased_always_off")];
+    let variables = with(collector.variables("grpc"), &sampler);
+    let server = Process::start(QUEUE, &variables);
+    let respond = |body: Value| axum::routing::get(async move || axum::Json(body));
+    let routes = axum::Router::new()
+        .route(
+            "/api/v1/items",
+            respond(json!({"kind": "ItemList", "apiVersion": "v1", "items": ["a"]})),
+        )
+        .route(
+            "/api/v1/items/a",
+            respond(json!({"kind": "Item", "apiVersion": "v1", "data": 1})),
+        );
+    let url = format!("http://{}", serve(&runtime, routes));
+    let [untraced, traced] =
+        [("untraced", Vec::new()), ("traced", variables)].map(|(queue, variables)| {
+            let _source = server.client(&["source", "--queue", queue, "--url", &url], &variables);
+            until("the job", || {
+                let (_, jobs) =
+                    server.send(&format!("GET /v1/queues/{queue}/jobs"), "", &Value::Null);
+                let get = format!("GET /v1/jobs/{}", jobs["items"][0]["id"].as_str()?);
+                Some(server.ok(&get, "", &Value::Null)["traceparent"].clone())
+            })
+        });
+    assert_eq!(untraced, Value::Null);
+    assert!(traced.as_str().unwrap().ends_with("-00"), "{traced}");
+}
+
+#[test]
 fn the_jobs_of_all_stages_belong_to_the_trace_of_their_run() {
     let collector = Collector::start();
     let variables = collector.variables("http/protobuf");
