@@ -12,8 +12,10 @@ use crate::service::RequestContext;
 use crate::types::{MonoInstant, Principal};
 use axum::body::Body;
 use axum::extract::{FromRequest, FromRequestParts, Request};
-use axum::response::IntoResponse;
+use axum::response::sse::{Event, KeepAlive, Sse};
+use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get};
+use futures::{Stream, StreamExt as _, stream};
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{Extensions, HeaderMap};
@@ -32,6 +34,12 @@ use utoipa::openapi::{OpenApi, RefOr};
 
 /// The part of a gRPC timeout that is reserved for the transfer of the response.
 const ERROR_TRANSFER_MAX: Duration = Duration::from_millis(100);
+
+/// The time between two keep-alive comments on an idle event stream. They let a client detect a dead connection.
+const COMMENT_EVERY: Duration = Duration::from_secs(10);
+
+/// The delay after which a client reconnects when an event stream has ended.
+const RECONNECT_AFTER: Duration = Duration::from_millis(500);
 
 /// A mutation with a JSON body.
 #[derive(Debug)]
@@ -141,6 +149,16 @@ pub fn header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>,
     }
     let text = value.to_str().map(Some);
     text.map_err(|_| Error::invalid(format!("{name}: send visible ASCII characters only")))
+}
+
+/// Returns a response with server-sent events. It begins with a comment, so that a client knows that it is subscribed.
+pub fn event_stream<E: Into<axum::BoxError> + Send + 'static>(
+    events: impl Stream<Item = Result<Event, E>> + Send + 'static,
+) -> Response {
+    let hello = Event::default().retry(RECONNECT_AFTER).comment("listening");
+    let keep_alive = KeepAlive::new().interval(COMMENT_EVERY).text("keep-alive");
+    let events = stream::iter([Ok::<_, E>(hello)]).chain(events);
+    Sse::new(events).keep_alive(keep_alive).into_response()
 }
 
 /// Returns the caller of a gRPC method, without a key.

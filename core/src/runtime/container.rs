@@ -233,7 +233,9 @@ where
                 sampling.await;
             }));
         }
-        service.api = service.api.merge(monitor::router(monitor.clone()));
+        service.api = service
+            .api
+            .merge(monitor::router(monitor.clone(), drain.clone()));
         ingress.open_dashboard(Site::new(dashboard, (guard, common, monitor), &context));
     }
     condition.send_modify(|condition| condition.phase = Phase::Running);

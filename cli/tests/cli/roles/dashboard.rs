@@ -410,6 +410,8 @@ async fn a_hint_is_an_event_a_metric_a_line_on_the_dashboard_and_a_finding() {
     );
     assert_eq!(causes, [&[None][..], &[Some("closed"); 6]].concat());
     assert_eq!(recent["items"][0]["fencing_token"], fencing_token);
+    let subscription = queue.open("a-reader", "GET /v1/hints/events", &[], Default::default());
+    let mut events = subscription.await.into_body();
     // One worker fails every job. Counters have an increase from their second sample on.
     let work = async |worker: &str, end: &str, body: Value| {
         let job = json!({"payload": 1, "max_attempts": 1});
@@ -436,6 +438,13 @@ async fn a_hint_is_an_event_a_metric_a_line_on_the_dashboard_and_a_finding() {
             .await;
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
+    let mut received = String::new();
+    while !received.contains("event: raised\ndata: {\"kind\":\"failing_worker\"") {
+        assert!(Instant::now() < end + TIMEOUT, "{received}");
+        let frame = events.frame().await.unwrap().unwrap();
+        received.push_str(&String::from_utf8_lossy(frame.data_ref().unwrap()));
+    }
+    assert!(received.contains("event: start\n"), "{received}");
     for (api, kind, subject) in [
         (&root, "failing_shard", "shard 0 of a-1"),
         (&election, "unstable_leader", "election a-1"),

@@ -22,6 +22,7 @@ const OPEN: &[&str] = &[
 /// `teams` tests that.
 const FOR_ANY_NAME: &[&str] = &[
     "GET /v1/hints",
+    "GET /v1/hints/events",
     "GET /v1/history",
     "GET /v1/queues",
     "GET /v1/batches",

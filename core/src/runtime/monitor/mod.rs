@@ -5,6 +5,7 @@
 //! begin again when it restarts.
 
 mod certificates;
+mod events;
 mod history;
 mod rest;
 
@@ -24,6 +25,7 @@ use futures::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// The time between two samples.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
@@ -55,6 +57,14 @@ pub struct Hint {
     pub page: String,
     /// The time of the first sample that showed it. The monitor sets it.
     pub since: LogTime,
+}
+
+impl Hint {
+    /// Returns the hint in a list that concerns the same anomaly, whatever its evidence.
+    fn find_in<'a>(&self, hints: &'a [Self]) -> Option<&'a Self> {
+        let key = (self.kind, &self.name, &self.subject);
+        (hints.iter()).find(|it| (it.kind, &it.name, &it.subject) == key)
+    }
 }
 
 /// Takes samples of one source and applies its rules, for as long as it is polled.
@@ -104,6 +114,8 @@ pub struct Monitor {
     pattern: Pattern,
     started: LogTime,
     state: Arc<Mutex<Observations>>,
+    /// Signals that a hint has begun or ended.
+    changed: watch::Sender<()>,
 }
 
 #[derive(Debug, Default)]
@@ -134,6 +146,7 @@ impl Monitor {
             pattern,
             started: LogTime(clock::wall_ms()),
             state: Arc::default(),
+            changed: watch::Sender::new(()),
         }
     }
 
@@ -167,28 +180,29 @@ impl Monitor {
         (all.cloned().collect(), history.now())
     }
 
-    /// Replaces the hints of some kinds, logs those that begin or end, and updates the metric.
+    /// Replaces the hints of some kinds, logs and signals those that begin or end, and updates the metric.
     fn replace(&self, kinds: &[&'static str], found: &[Hint]) {
         let mut state = self.lock();
         let now = state.advance().now();
-        let is_same = |a: &Hint, b: &Hint| a.name == b.name && a.subject == b.subject;
         for &kind in kinds {
             let old = state.hints.remove(kind).unwrap_or_default();
             let of_kind = || found.iter().filter(|hint| hint.kind == kind);
             let mut new = Vec::from_iter(of_kind().take(HINTS_MAX).cloned());
             for hint in &mut new {
-                let known = old.iter().find(|old| is_same(old, hint));
+                let known = hint.find_in(&old);
                 hint.since = known.map_or(now, |known| known.since);
                 if known.is_none() {
                     let [subject, problem, detail] =
                         [&hint.subject, &hint.problem, &hint.detail].map(|it| on_one_line(it));
                     tracing::warn!(target: "hint", kind, subject, problem, detail, "anomaly found");
+                    self.changed.send_replace(());
                 }
             }
             for hint in &old {
-                if !new.iter().any(|new| is_same(new, hint)) {
+                if hint.find_in(&new).is_none() {
                     let subject = on_one_line(&hint.subject);
                     tracing::info!(target: "hint", kind, subject, "anomaly no longer found");
+                    self.changed.send_replace(());
                 }
             }
             metrics::gauge!("quorate_hints", "pattern" => self.pattern.as_str(), "kind" => kind)

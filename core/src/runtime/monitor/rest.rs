@@ -1,6 +1,6 @@
 //! `GET /v1/hints` and `GET /v1/history`.
 
-use super::{Hint, MINUTE_MS, MINUTES, Monitor, Series};
+use super::{Hint, MINUTE_MS, MINUTES, Monitor, Series, events};
 use crate::access::{Role, Scope};
 use crate::error::Error;
 use crate::runtime::api::QueryCaller;
@@ -12,6 +12,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use tokio_util::sync::CancellationToken;
 use utoipa::{IntoParams, ToSchema};
 
 /// The number of series in a response, which then has about half a megabyte at most.
@@ -19,11 +20,14 @@ const PAGE_LEN: usize = 100;
 
 /// The OpenAPI description of these calls, which each pattern merges into its own.
 #[derive(Debug, utoipa::OpenApi)]
-#[openapi(paths(hints, history))]
+#[openapi(paths(hints, events::hint_events, history))]
 pub struct ApiDoc;
 
-pub(in crate::runtime) fn router(monitor: Monitor) -> Router {
+/// Returns the routes. Their streams end when `drain` is cancelled.
+pub(in crate::runtime) fn router(monitor: Monitor, drain: CancellationToken) -> Router {
+    let stream = get(events::hint_events).with_state((monitor.clone(), drain));
     Router::new()
+        .route("/v1/hints/events", stream)
         .route("/v1/hints", get(hints))
         .route("/v1/history", get(history))
         .with_state(monitor)
@@ -32,7 +36,7 @@ pub(in crate::runtime) fn router(monitor: Monitor) -> Router {
 /// An anomaly with its evidence.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Hint)]
-struct HintView {
+pub(super) struct HintView {
     /// The name of the rule. Later versions add rules.
     kind: &'static str,
     /// The queue, election or fan-out that it concerns. Empty for nodes and certificates.
@@ -52,6 +56,21 @@ struct HintView {
     since: String,
 }
 
+impl From<Hint> for HintView {
+    fn from(hint: Hint) -> Self {
+        Self {
+            kind: hint.kind,
+            name: hint.name,
+            subject: hint.subject,
+            problem: hint.problem,
+            detail: hint.detail,
+            remedy: hint.remedy,
+            evidence: hint.evidence.into_iter().collect(),
+            since: hint.since.rfc3339(),
+        }
+    }
+}
+
 /// All hints on one page.
 #[derive(Serialize, ToSchema)]
 struct Hints {
@@ -66,18 +85,12 @@ async fn hints(
     QueryCaller(caller): QueryCaller,
 ) -> Result<Json<Hints>, Error> {
     caller.require("get_hints", Role::Reader, Scope::Any)?;
-    let view = |hint: Hint| HintView {
-        kind: hint.kind,
-        name: hint.name,
-        subject: hint.subject,
-        problem: hint.problem,
-        detail: hint.detail,
-        remedy: hint.remedy,
-        evidence: hint.evidence.into_iter().collect(),
-        since: hint.since.rfc3339(),
-    };
     Ok(Json(Hints {
-        items: monitor.hints(&caller).into_iter().map(view).collect(),
+        items: monitor
+            .hints(&caller)
+            .into_iter()
+            .map(HintView::from)
+            .collect(),
         next_page_token: None,
     }))
 }

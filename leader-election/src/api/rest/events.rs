@@ -9,22 +9,17 @@ use crate::api::json::{Change, Election};
 use crate::check;
 use crate::service::Observed;
 use axum::extract::State;
-use axum::response::sse::{Event, KeepAlive, Sse};
-use futures::{Stream, StreamExt as _};
+use axum::response::Response;
+use axum::response::sse::Event;
+use futures::StreamExt as _;
 use http::HeaderMap;
 use quorate_core::error::{Code, Error};
-use quorate_core::runtime::api::{QueryCaller, header};
+use quorate_core::runtime::api::{QueryCaller, event_stream, header};
 use quorate_core::runtime::extract::{Path, Query as Parameters};
 use quorate_core::types::Name;
 use serde::Deserialize;
-use std::time::Duration;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
-
-/// The interval between keep-alive comments on an idle stream. They let a client detect a dead connection.
-const COMMENT_EVERY: Duration = Duration::from_secs(10);
-/// The delay after which a client reconnects when the stream has ended.
-const RECONNECT_AFTER: Duration = Duration::from_millis(500);
 
 pub(super) fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(events))
@@ -67,7 +62,7 @@ async fn events(
     Path(election): Path<Name>,
     headers: HeaderMap,
     Parameters(query): Parameters<EventsQuery>,
-) -> Result<Sse<impl Stream<Item = Result<Event, Error>>>, Error> {
+) -> Result<Response, Error> {
     check::after_revision(query.after_revision)?;
     let after = match header(&headers, "last-event-id")? {
         None => query.after_revision,
@@ -85,10 +80,7 @@ async fn events(
         // A failure ends the stream. The client reconnects after the last event that it received.
         .take_while(|observed| std::future::ready(observed.is_ok()))
         .map(move |observed| event(&election, observed?));
-    let hello = Event::default().retry(RECONNECT_AFTER).comment("listening");
-    let events = futures::stream::once(std::future::ready(Ok(hello))).chain(events);
-    let keep_alive = KeepAlive::new().interval(COMMENT_EVERY).text("keep-alive");
-    Ok(Sse::new(events).keep_alive(keep_alive))
+    Ok(event_stream(events))
 }
 
 fn event(election: &Name, observed: Observed) -> Result<Event, Error> {

@@ -7,24 +7,18 @@ use crate::machine::{EventKind, JobId, Position, QueueEvent, Subject};
 use crate::service::RequestContext;
 use axum::Router;
 use axum::extract::State;
-use axum::response::sse::{self, KeepAlive, Sse};
+use axum::response::sse;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
-use futures::{FutureExt as _, StreamExt as _, stream};
+use futures::{FutureExt as _, StreamExt as _};
 use http::{HeaderMap, StatusCode};
 use quorate_core::error::Error;
-use quorate_core::runtime::api::{QueryCaller, header};
+use quorate_core::runtime::api::{QueryCaller, event_stream, header};
 use quorate_core::runtime::extract::{Path, Query};
 use quorate_core::types::Name;
 use serde::Deserialize;
 use std::future::ready;
 use std::pin::Pin;
-use std::time::Duration;
-
-/// Time between two keep-alive comments on an idle stream. They let a client detect a dead connection.
-const COMMENT_EVERY: Duration = Duration::from_secs(10);
-/// The delay after which a client reconnects when the stream has ended.
-const RECONNECT_AFTER: Duration = Duration::from_millis(500);
 
 pub(super) fn routes() -> Router<Api> {
     Router::new()
@@ -108,13 +102,7 @@ async fn send(
     }
     // A failure ends the stream. The client reconnects after the last event that it received.
     let events = events.scan((), |(), event| ready(event.ok().map(encode)));
-    let hello = sse::Event::default()
-        .retry(RECONNECT_AFTER)
-        .comment("listening");
-    let keep_alive = KeepAlive::new().interval(COMMENT_EVERY).text("keep-alive");
-    Ok(Sse::new(stream::iter([Ok(hello)]).chain(events))
-        .keep_alive(keep_alive)
-        .into_response())
+    Ok(event_stream(events))
 }
 
 fn encode(event: QueueEvent) -> Result<sse::Event, axum::Error> {
