@@ -61,7 +61,7 @@ macro_rules! methods {
                 get_schedule GetScheduleRequest ScheduleStatus = Schedule { name };
                 list_schedules ListSchedulesRequest ListSchedulesResponse = Schedules { after = page_token, limit = page_size };
                 get_worker GetWorkerRequest Worker = Worker { worker };
-                list_workers ListWorkersRequest ListWorkersResponse = Workers { after = page_token, limit = page_size };
+                list_workers ListWorkersRequest ListWorkersResponse = Workers { after = page_token, limit = page_size, queue };
                 get_pipeline GetPipelineRequest Pipeline = Pipeline { pipeline, version };
                 list_pipelines ListPipelinesRequest ListPipelinesResponse = Pipelines { after = page_token, limit = page_size };
                 get_run GetRunRequest Run = Run { pipeline, run, revision, wait_ms };

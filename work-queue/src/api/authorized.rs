@@ -402,7 +402,7 @@ impl Authorized {
         check::query(&query)?;
         let may_read = |name: &Name| caller.may(Role::Reader, name.into());
         macro_rules! page {
-            ($list:ident $content:ident $view:ident $key:ident, $after:expr, $limit:expr, $show:expr) => {{
+            ($list:ident $content:ident $view:ident $key:ident, $after:expr, $limit:expr, $show:expr $(, $field:ident: $value:expr)?) => {{
                 let len = if $limit == 0 {
                     limits::PAGE_DEFAULT
                 } else {
@@ -412,6 +412,7 @@ impl Authorized {
                     let query = Query::$list {
                         after,
                         limit: limits::PAGE_MAX,
+                        $($field: $value,)?
                     };
                     self.service.query(caller, query).await?.$content()
                 };
@@ -433,8 +434,18 @@ impl Authorized {
             Query::Pipelines { after, limit } => {
                 page!(Pipelines pipelines PipelineView name, after, limit, |it: &mut PipelineView| may_read(&it.name))
             }
-            Query::Workers { after, limit } => {
-                page!(Workers workers WorkerView name, after, limit, |it: &mut WorkerView| redact(caller, it))
+            Query::Workers {
+                after,
+                limit,
+                queue: None,
+            } => {
+                page!(Workers workers WorkerView name, after, limit, |it: &mut WorkerView| redact(caller, it), queue: None)
+            }
+            // The caller may read the queue, and therefore see each of its workers.
+            query @ Query::Workers { .. } => {
+                let (mut workers, next) = self.service.query(caller, query).await?.workers()?;
+                workers.retain_mut(|it| redact(caller, it));
+                Answer::Workers(workers, next)
             }
             Query::Worker { worker } => {
                 Answer::Worker(Box::new(self.visible_worker(caller, &worker).await?))

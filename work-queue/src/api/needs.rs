@@ -225,6 +225,9 @@ pub(super) fn of_query(query: &Query) -> Need<'_> {
         | Query::Run { pipeline: name, .. }
         | Query::Runs { pipeline: name, .. }
         | Query::RunResults { pipeline: name, .. }
+        | Query::Workers {
+            queue: Some(name), ..
+        }
         | Query::Events {
             subject: Subject::Queue(name),
             ..
@@ -246,7 +249,7 @@ pub(super) fn of_query(query: &Query) -> Need<'_> {
         | Query::Batches { .. }
         | Query::Schedules { .. }
         | Query::Pipelines { .. }
-        | Query::Workers { .. }
+        | Query::Workers { queue: None, .. }
         | Query::Worker { .. } => ANY,
     };
     (Role::Reader, object)

@@ -107,7 +107,11 @@ impl QueueStateMachine {
             Query::Worker { worker } => {
                 Answer::Worker(Box::new(self.worker_view(&worker, self.worker(&worker)?)))
             }
-            Query::Workers { after, limit } => self.workers_page(after, limit),
+            Query::Workers {
+                after,
+                limit,
+                queue,
+            } => self.workers_page(after, limit, queue.as_ref()),
             Query::Pipeline { pipeline, version } => self.pipeline_view(&pipeline, version)?,
             Query::Pipelines { after, limit } => self.pipelines_page(after, limit),
             Query::Run { pipeline, run, .. } => Answer::Run(Box::new(self.run_view(
@@ -215,13 +219,19 @@ impl QueueStateMachine {
         Answer::Schedules(page, None)
     }
 
-    fn workers_page(&self, after: Option<Arc<str>>, limit: u32) -> Answer {
+    fn workers_page(&self, after: Option<Arc<str>>, limit: u32, queue: Option<&Name>) -> Answer {
         let from = (
             after.map_or(Bound::Unbounded, Bound::Excluded),
             Bound::Unbounded,
         );
+        let names: Box<dyn Iterator<Item = &Arc<str>> + '_> =
+            match queue.map(|it| self.names.get(it)) {
+                None => Box::new(self.workers.range(from).map(|(name, _)| name)),
+                Some(Some(id)) => Box::new(self.index(*id).workers.range::<Arc<str>, _>(from)),
+                Some(None) => Box::new(std::iter::empty()),
+            };
         let (mut page, mut bytes) = (Vec::<WorkerView>::new(), 0);
-        for (name, row) in self.workers.range(from) {
+        for (name, row) in names.filter_map(|name| Some((name, self.workers.get(name)?))) {
             if page.len() == page_len(limit) || bytes >= limits::ANSWER_BYTES_MAX {
                 let last = page.last().map(|view| view.name.clone());
                 return Answer::Workers(page, last);

@@ -121,7 +121,11 @@ impl Queue {
 
     /// Returns the first `limit` workers by name.
     pub async fn workers(&self, limit: usize) -> Result<Vec<WorkerView>, Error> {
-        let query = |after, limit| Query::Workers { after, limit };
+        let query = |after, limit| Query::Workers {
+            after,
+            limit,
+            queue: None,
+        };
         self.list(limit, query, Answer::workers).await
     }
 

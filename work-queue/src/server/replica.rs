@@ -66,9 +66,13 @@ async fn sample(node: QueueNode) -> Result<Observed, Error> {
     let (queues, _) = query(Query::Queues { after: None, limit })
         .await?
         .queues()?;
-    let (workers, _) = query(Query::Workers { after: None, limit })
-        .await?
-        .workers()?;
+    let (workers, _) = query(Query::Workers {
+        after: None,
+        limit,
+        queue: None,
+    })
+    .await?
+    .workers()?;
     let flows = node.inspect(move |replica, _| replica.machine().flows(limit as usize));
     let flows = flows.await.unwrap_or_default();
     Ok(Observed {

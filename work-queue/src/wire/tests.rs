@@ -642,7 +642,7 @@ proptest! {
     ) {
         let (name, reason) = (Arc::<str>::from("w"), "r".to_owned());
         check_query(Query::Worker { worker: name.clone() });
-        check_query(Query::Workers { after: Some(name.clone()), limit: 1 });
+        check_query(Query::Workers { after: Some(name.clone()), limit: 1, queue: Some(queue.clone()) });
         let jobs = vec![WorkerJob { job, lease, queue: queue.clone(), started }];
         let queues = vec![WorkerQueue { queue, state, reason, since, until, running, completed, failed, lost }];
         let view = WorkerView { name: name.clone(), provides, used, sessions, started, seen, jobs, queues };

@@ -83,6 +83,7 @@ const QUEUE: &[Row] = &[
     ("/ui/queues/a-1/jobs?state=leased", "", "GET /v1/queues/a-1/jobs", ""),
     ("/ui/jobs/{job}", "", "GET /v1/jobs/{job}", ""),
     ("/ui/workers", "", "GET /v1/workers", ""),
+    ("/ui/workers?queue=a-1", "", "GET /v1/workers?queue=a-1", ""),
     ("/ui/worker?name={worker}", "", "GET /v1/workers/{worker}", ""),
     ("/ui/batches", "", "GET /v1/batches", ""),
     ("/ui/batches/{batch}", "", "GET /v1/batches/{batch}", ""),

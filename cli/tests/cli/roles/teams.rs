@@ -232,6 +232,16 @@ async fn attack_queue(api: &Api) {
             .await
             .json();
     }
+    let of_queue = api
+        .get("a-reader", "/v1/workers?queue=a-2&page_size=1")
+        .await;
+    assert_eq!(of_queue.get("/items/0/name"), "shared");
+    assert!(!of_queue.text.contains("b-2"), "{of_queue:?}");
+    assert!(
+        api.get("a-reader", "/v1/workers?queue=b-2")
+            .await
+            .is_denied()
+    );
     let shared = api.get("a-reader", "/v1/workers/shared").await;
     assert!(
         shared.text.contains("a-2") && !shared.text.contains("b-2"),

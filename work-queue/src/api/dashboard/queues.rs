@@ -4,7 +4,7 @@ use super::jobs::Table as JobTable;
 use super::workers::state as worker_state;
 use super::{Paging, ROWS, no_such_action, optional, word, worker_page};
 use crate::api::Api;
-use crate::machine::{Command, Query, QueueView, Rule, State, WorkerQueue, WorkerView, limits};
+use crate::machine::{Command, Query, QueueView, Rule, State, WorkerQueue, WorkerView};
 use askama::Template;
 use axum::extract::State as With;
 use axum::response::Response;
@@ -270,7 +270,8 @@ pub(super) async fn show(
     let (jobs, _) = api.query(&visit.caller, query).await?.jobs()?;
     let query = Query::Workers {
         after: None,
-        limit: limits::PAGE_MAX,
+        limit: PREVIEW_ROWS as u32,
+        queue: Some(name.clone()),
     };
     let (all_workers, next) = api.query(&visit.caller, query).await?.workers()?;
     let workers = all_workers.iter();
@@ -278,8 +279,6 @@ pub(super) async fn show(
         workers.filter_map(|it| Some((it, it.queues.iter().find(|it| it.queue == name)?)));
     let mut workers = Vec::from_iter(workers);
     workers.sort_by_key(|(worker, record)| (record.reason.is_empty(), worker.sessions == 0));
-    let has_more_workers = next.is_some() || workers.len() > PREVIEW_ROWS;
-    workers.truncate(PREVIEW_ROWS);
     let series = visit.series("queue", Some(name.as_str()));
     let page = Page {
         visit: &visit,
@@ -293,13 +292,13 @@ pub(super) async fn show(
             jobs,
         }),
         workers,
-        has_more_workers,
+        has_more_workers: next.is_some(),
         is_operator: visit.may(Role::Operator, name.as_str()),
     };
     let json = [
         format!("/v1/queues/{name}"),
         format!("/v1/history?name={name}"),
-        "/v1/workers".to_owned(),
+        format!("/v1/workers?queue={name}"),
     ];
     Ok(visit.page(name.as_str(), "Queues", &json, &page))
 }

@@ -1,6 +1,6 @@
 //! The list of workers, and the page of a worker.
 
-use super::{Paging, ROWS, encoded, no_such_action, worker_page};
+use super::{ROWS, encoded, no_such_action, optional, worker_page};
 use crate::api::Api;
 use crate::machine::{Command, Query, WorkerQueue, WorkerState, WorkerView};
 use askama::Template;
@@ -26,10 +26,19 @@ pub(super) fn state(worker: &WorkerView, record: &WorkerQueue) -> (&'static str,
     }
 }
 
+/// Selects a page of the workers of one queue, or of all workers.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Filter {
+    queue: String,
+    page_token: String,
+}
+
 #[derive(Template)]
 #[template(path = "workers.html")]
 struct List<'a> {
     visit: &'a Visit,
+    queue: Option<Name>,
     workers: Vec<WorkerView>,
     next: Option<Arc<str>>,
     hints: Vec<Hint>,
@@ -38,20 +47,29 @@ struct List<'a> {
 pub(super) async fn list(
     With(api): With<Api>,
     visit: Visit,
-    Params(paging): Params<Paging>,
+    Params(filter): Params<Filter>,
 ) -> Result<Response, Error> {
-    let after = (!paging.page_token.is_empty()).then(|| paging.page_token.into());
-    let query = Query::Workers { after, limit: ROWS };
+    let queue: Option<Name> = optional("queue", &filter.queue)?;
+    let query = Query::Workers {
+        after: (!filter.page_token.is_empty()).then(|| filter.page_token.into()),
+        limit: ROWS,
+        queue: queue.clone(),
+    };
     let (workers, next) = api.query(&visit.caller, query).await?.workers()?;
     let mut hints = visit.hints(None);
     hints.retain(|hint| hint.page.starts_with(&worker_page("")));
+    let json = [match &queue {
+        Some(queue) => format!("/v1/workers?queue={queue}"),
+        None => "/v1/workers".to_owned(),
+    }];
     let page = List {
         visit: &visit,
+        queue,
         workers,
         next,
         hints,
     };
-    Ok(visit.page("Workers", "Workers", &["/v1/workers".to_owned()], &page))
+    Ok(visit.page("Workers", "Workers", &json, &page))
 }
 
 #[derive(Template)]

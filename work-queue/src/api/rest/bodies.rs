@@ -651,6 +651,16 @@ queries! {
         page_token: String,
     }
 
+    /// Selects the workers of a list.
+    WorkersQuery {
+        /// Only the workers of this queue.
+        queue: Option<Name>,
+        /// Number of items in the page, at most 1000. Default 100.
+        #[param(maximum = 1000)] page_size: u32,
+        /// An opaque string: the `next_page_token` of the previous page.
+        page_token: String,
+    }
+
     /// The time to wait for the end of a job, batch or run.
     WaitQuery {
         /// How long to wait until it is final, up to 60000. Default 0.

@@ -185,8 +185,8 @@ routes! {
     }
     "workers" {
         /// Lists workers by name.
-        get "/v1/workers" list_workers [page: PageQuery] -> 200 Page<Worker>: |call|
-            call.show(Query::Workers { after: start(page.page_token)?, limit: page.page_size }, Answer::workers).await;
+        get "/v1/workers" list_workers [page: WorkersQuery] -> 200 Page<Worker>: |call|
+            call.show(Query::Workers { after: start(page.page_token)?, limit: page.page_size, queue: page.queue }, Answer::workers).await;
         /// Returns a worker with its resources, jobs, outcomes and quarantines.
         get "/v1/workers/{worker}" get_worker (worker: String) -> 200 Worker: |call|
             call.show(Query::Worker { worker: worker.into() }, Answer::worker).await;

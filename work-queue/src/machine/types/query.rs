@@ -60,8 +60,12 @@ pub enum Query {
     Schedules { after: Option<Name>, limit: u32 },
     /// One worker.
     Worker { worker: Arc<str> },
-    /// Workers after this name.
-    Workers { after: Option<Arc<str>>, limit: u32 },
+    /// Workers after this name, either those of one queue or all.
+    Workers {
+        after: Option<Arc<str>>,
+        limit: u32,
+        queue: Option<Name>,
+    },
     /// The queues of jobs, batches and leases, and the workers of sessions. Only nodes send it, to check roles.
     Owners { ids: Vec<ObjectId> },
     /// A version of a pipeline, or the current one.
