@@ -4,6 +4,7 @@ use crate::context::Context;
 use crate::doctor::{Hint, Report};
 use crate::errors::{Exit, Failure, Outcome};
 use crate::output::{Document, Render};
+use crate::rest;
 use crate::table::Table;
 use clap::Args;
 use futures::future::join_all;
@@ -13,20 +14,14 @@ use quorate_core::node::HostSettings;
 use quorate_core::runtime::settings::{Origin, ServeFlags};
 use quorate_core::runtime::{Pattern, Settings};
 use quorate_core::service::ClusterService as _;
-use quorate_scatter_gather::pool::{Call, LeafUrl, Protocol};
-use quorate_scatter_gather::server::upstream;
 use quorate_work_queue::Blobs;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 
 /// The limit on the response time of a server or a peer.
 const TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The limit on the size of the hints of a server.
-const HINTS_BYTES_MAX: u64 = 16 << 20;
 
 /// The subject of the findings about the settings and the host of this process.
 const HERE: &str = "this host";
@@ -150,39 +145,18 @@ async fn examine_peers(settings: &Settings, report: &mut Report) {
     }
 }
 
-/// Returns the hints of a server, unless it cannot be reached or the client lacks the role.
-async fn hints(settings: &Settings, server: &str) -> Option<Vec<Hint>> {
-    #[derive(Deserialize)]
-    struct Page {
-        items: Vec<Hint>,
-    }
-    let url = LeafUrl::parse(server).ok()?;
-    let token = settings.servers_token().ok()?;
-    let headers = token.map(|token| (http::header::AUTHORIZATION, token.authorization()));
-    let call = Call {
-        headers: Arc::new(headers.into_iter().collect()),
-        ..Call::new(
-            http::Method::GET,
-            "/v1/hints".parse().ok()?,
-            HINTS_BYTES_MAX,
-        )
-    };
-    let host = upstream::hosts(settings, Some(("servers", &url)))
-        .ok()?
-        .host(&url, Protocol::Http2);
-    let reply = tokio::time::timeout(TIMEOUT, host.call(&call))
-        .await
-        .ok()?
-        .ok()?;
-    serde_json::from_slice(&reply.body)
-        .ok()
-        .map(|page: Page| page.items)
+/// Returns the hints of a server.
+async fn hints(settings: &Settings, server: &str) -> Outcome<Vec<Hint>> {
+    let page = tokio::time::timeout(TIMEOUT, rest::get(settings, server, "/v1/hints")).await;
+    let page = page.map_err(|_| Error::new(Code::DeadlineExceeded, "no response"))??;
+    let hints = serde_json::from_value(page["items"].clone());
+    hints.map_err(|error| Failure::new(Exit::Refused, format!("unexpected response: {error}")))
 }
 
 /// Checks the connection to each server, and then their cluster. `hints` has those of each server.
 async fn examine_servers(
     config: &client::Config,
-    hints: &[Option<Vec<Hint>>],
+    hints: &[Outcome<Vec<Hint>>],
     report: &mut Report,
 ) {
     let requests = config.servers.iter().map(async |server| {
@@ -196,6 +170,19 @@ async fn examine_servers(
     let responses = join_all(requests).await.into_iter().zip(hints);
     for (server, (response, hints)) in config.servers.iter().zip(responses) {
         report.examined.push(server.clone());
+        let needs_hints = |failure: &Failure| match &response {
+            // A client of a cluster that lacks the role for hints has no problem.
+            Ok((_, cluster)) => !cluster.cluster_id.is_empty() && failure.exit != Exit::Config,
+            // Any other error is the finding for this server.
+            Err(error) => error.code == Code::Unimplemented,
+        };
+        if let Err(failure) = hints
+            && needs_hints(failure)
+        {
+            let problem = format!("its hints cannot be read: {failure}");
+            let remedy = "correct `QUORATE_SERVERS` or the role of this client, or read the log of the server";
+            report.add("servers", server, &problem, remedy);
+        }
         match response {
             Ok((_, cluster)) if cluster.cluster_id.is_empty() => report.add(
                 "membership",
@@ -211,7 +198,7 @@ async fn examine_servers(
             }
             Ok(_) => {}
             // A root of scatter/gather has hints, but no cluster.
-            Err(error) if error.code == Code::Unimplemented && hints.is_some() => {}
+            Err(error) if error.code == Code::Unimplemented => {}
             Err(error) => unusable(server, &error, report),
         }
     }

@@ -479,6 +479,9 @@ async fn a_hint_is_an_event_a_metric_a_line_on_the_dashboard_and_a_finding() {
             }
         }
     }
+    let doctor = root.command("none", &["doctor"]).output().unwrap().stdout;
+    let doctor = String::from_utf8(doctor).unwrap();
+    assert!(doctor.contains("its hints cannot be read"), "{doctor}");
     let later = election
         .get("a-reader", "/v1/elections/a-1/leaderships")
         .await
