@@ -189,6 +189,18 @@ async fn use_the_work_queue(browser: &Browser) {
     check(browser, "pipeline", "running").await;
     browser.click("#runs th a", "Items in").await;
     check(browser, "run", "with 1 item").await;
+    let split = server.call("POST /v1/queues/film--split/leases", json!({"worker": "w"}));
+    let fail = format!(
+        "POST /v1/leases/{}/fail",
+        id(&split["leases"][0]["lease_id"])
+    );
+    server.call(&fail, json!({"error": "e", "retry": false}));
+    browser.sees_later("It is held by 1 dead job.").await;
+    browser
+        .click("#retry button", "The dead jobs run again.")
+        .await;
+    let queue = server.call("GET /v1/queues/film--split", Value::Null);
+    assert_eq!(queue["counts"]["ready"], 1, "{queue}");
     browser
         .click("#cancel button", "The run is cancelled.")
         .await;
@@ -263,10 +275,27 @@ async fn use_the_fanouts(browser: &Browser) {
     browser.driver.goto("about:blank").await.unwrap();
 }
 
+async fn use_the_cluster(browser: &Browser) {
+    let nodes = Server::cluster("leader-election");
+    let leader =
+        |node: &Server| node.call("GET /v1/cluster", Value::Null)["leader"]["node_id"].as_u64();
+    browser.open(&nodes[0], "/ui/cluster").await;
+    check(browser, "cluster-of-three", "continues if it loses 1 voter").await;
+    let next = if leader(&nodes[0]) == Some(2) { 3 } else { 2 };
+    browser
+        .sees_later(&format!("Transfer to node {next}"))
+        .await;
+    let button = format!("#control button[value='{next}']");
+    browser.click(&button, &format!("Node {next} leads.")).await;
+    assert_eq!(leader(&nodes[next - 1]), Some(next as u64));
+    browser.driver.goto("about:blank").await.unwrap();
+}
+
 async fn use_all(has_script: bool) {
     let browser = Browser::start(has_script).await;
     use_the_elections(&browser).await;
     use_the_fanouts(&browser).await;
+    use_the_cluster(&browser).await;
     use_the_work_queue(&browser).await;
     browser.driver.quit().await.unwrap();
 }

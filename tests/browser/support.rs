@@ -114,6 +114,17 @@ impl Server {
         Self::start(command, dir, address, (&ops, "GET /readyz"))
     }
 
+    /// Starts three nodes of a pattern. Each becomes ready only when the others run.
+    pub fn cluster(pattern: &str) -> [Self; 3] {
+        let ids = ["1", "2", "3"];
+        let peers = &ids.map(|id| format!("{id}={}", free_address())).join(",");
+        let start = |id: &str| Self::quorate(pattern, "", &["--node-id", id, "--peers", peers]);
+        std::thread::scope(|scope| {
+            let threads = ids.map(|id| scope.spawn(move || start(id)));
+            threads.map(|thread| thread.join().unwrap())
+        })
+    }
+
     fn start(
         mut command: Command,
         dir: tempfile::TempDir,
