@@ -1,5 +1,7 @@
-//! Makes text from clients, jobs and servers safe to show in terminals and logs.
+//! Formats text, and makes text from clients, jobs and servers safe to show in terminals and logs.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
+
+use std::fmt::Write as _;
 
 /// Whether a character controls the terminal, or changes the order in which it shows other characters.
 pub fn is_control(c: char) -> bool {
@@ -28,6 +30,16 @@ pub fn count(number: impl Into<u64>, noun: &str) -> String {
     let number = number.into();
     let plural = if number == 1 { "" } else { "s" };
     format!("{number} {noun}{plural}")
+}
+
+/// Returns two lowercase hexadecimal digits for each byte.
+pub fn hex(bytes: &[u8]) -> String {
+    let mut hex = String::with_capacity(2 * bytes.len());
+    for byte in bytes {
+        // Writing to a String cannot fail.
+        let _ = write!(hex, "{byte:02x}");
+    }
+    hex
 }
 
 #[cfg(test)]

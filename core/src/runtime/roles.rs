@@ -12,11 +12,11 @@
 use super::exit::Failure;
 use crate::access::{NamePattern, Permissions, Role};
 use crate::files::{self, Reloaded};
+use crate::text::hex;
 use crate::tls::listener::NAME_CHARS_MAX;
 use crate::types::{Name, Principal};
 use sha2::{Digest as _, Sha256};
 use std::collections::{HashMap, HashSet};
-use std::fmt::Write as _;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -302,11 +302,7 @@ pub fn token_file_hashes(path: &Path) -> Result<Vec<String>, Failure> {
 }
 
 fn sha256(bytes: &[u8]) -> String {
-    let mut hex = String::with_capacity(64);
-    for byte in Sha256::digest(bytes) {
-        let _ = write!(hex, "{byte:02x}");
-    }
-    hex
+    hex(&Sha256::digest(bytes))
 }
 
 #[cfg(test)]

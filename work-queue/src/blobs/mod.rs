@@ -11,10 +11,12 @@ mod directory;
 mod error;
 #[cfg(feature = "s3")]
 mod s3;
+mod source;
 
 pub use error::BlobError;
 #[cfg(feature = "agent")]
 pub(crate) use error::disk_hint;
+pub(crate) use source::Source;
 
 use crate::dir::temporary_name;
 use crate::machine::Blob;
@@ -24,9 +26,9 @@ use directory::Directory;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 use percent_encoding::percent_decode_str;
-use sha2::{Digest as _, Sha256};
+use source::Hash;
 use std::ffi::OsString;
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -380,70 +382,6 @@ impl Blobs {
     }
 }
 
-/// The content of a write, which is hashed while it is read.
-pub(crate) struct Source {
-    chunks: stream::Fuse<Chunks>,
-    /// The probable size, if it is known.
-    #[cfg_attr(
-        not(feature = "s3"),
-        allow(dead_code, reason = "for the size of parts")
-    )]
-    size: Option<u64>,
-    hash: Hash,
-    expected: Option<Blob>,
-}
-
-impl Source {
-    pub(crate) fn new(chunks: Chunks, size: Option<u64>) -> Self {
-        Self {
-            chunks: chunks.fuse(),
-            size,
-            hash: Hash::default(),
-            expected: None,
-        }
-    }
-
-    pub(crate) fn bytes(bytes: Bytes) -> Self {
-        let size = Some(bytes.len() as u64);
-        Self::new(stream::iter([Ok(bytes)]).boxed(), size)
-    }
-
-    pub(crate) fn open(path: &Path) -> Result<Self, BlobError> {
-        let what = path.display().to_string();
-        match std::fs::File::open(path) {
-            Ok(file) => Ok(Self::file(file, what)),
-            Err(error) => Err(BlobError::failed(what, error)),
-        }
-    }
-
-    fn file(file: std::fs::File, what: String) -> Self {
-        let size = file.metadata().ok().map(|metadata| metadata.len());
-        Self::new(chunks_of(file, what), size)
-    }
-
-    /// Makes the source fail at its end unless it has this size and hash, so that nothing else is stored.
-    pub(crate) fn expecting(mut self, blob: Blob) -> Self {
-        self.expected = Some(blob);
-        self
-    }
-
-    async fn next(&mut self) -> Result<Option<Bytes>, BlobError> {
-        let chunk = self.chunks.try_next().await?;
-        match (&chunk, &self.expected) {
-            (Some(chunk), _) => self.hash.update(chunk),
-            (None, Some(expected)) => drop(self.hash.clone().checked(expected)?),
-            (None, None) => {}
-        }
-        Ok(chunk)
-    }
-
-    /// Reads the rest, and returns the reference to the whole content.
-    pub(crate) async fn finish(mut self, uri: &str) -> Result<Blob, BlobError> {
-        while self.next().await?.is_some() {}
-        Ok(self.hash.blob(uri))
-    }
-}
-
 /// Returns the content of a file. `what` names the operation in errors.
 fn chunks_of(file: std::fs::File, what: String) -> Chunks {
     let chunks = ReaderStream::with_capacity(tokio::fs::File::from_std(file), CHUNK_BYTES);
@@ -468,57 +406,6 @@ pub(crate) fn url_path(url: &str) -> Option<PathBuf> {
     let bytes = percent_decode_str(path).collect();
     path.starts_with('/')
         .then(|| OsString::from_vec(bytes).into())
-}
-
-/// Computes the size and SHA-256 of a stream.
-#[derive(Clone, Default)]
-struct Hash {
-    sha: Sha256,
-    size: u64,
-}
-
-impl Hash {
-    fn update(&mut self, bytes: &[u8]) {
-        self.sha.update(bytes);
-        self.size += bytes.len() as u64;
-    }
-
-    /// Returns the reference to this content.
-    fn blob(self, uri: &str) -> Blob {
-        Blob {
-            uri: Arc::from(uri),
-            sha256: Arc::from(hex(&self.sha.finalize())),
-            size: self.size,
-        }
-    }
-
-    /// Returns the reference to this content if it matches `expected`. References from users may omit size and hash.
-    fn checked(self, expected: &Blob) -> Result<Blob, BlobError> {
-        let found = self.blob(&expected.uri);
-        let damaged = |found: String, expected_text: String| BlobError::Damaged {
-            uri: expected.uri.to_string(),
-            found,
-            expected: expected_text,
-        };
-        if expected.size != 0 && expected.size != found.size {
-            let size = format!("{} bytes", found.size);
-            return Err(damaged(size, expected.size.to_string()));
-        }
-        if !expected.sha256.is_empty() && expected.sha256 != found.sha256 {
-            let hash = format!("SHA-256 {}", found.sha256);
-            return Err(damaged(hash, expected.sha256.to_string()));
-        }
-        Ok(found)
-    }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    let mut hex = String::with_capacity(2 * bytes.len());
-    for byte in bytes {
-        // Writing to a String cannot fail.
-        let _ = write!(hex, "{byte:02x}");
-    }
-    hex
 }
 
 #[cfg(test)]

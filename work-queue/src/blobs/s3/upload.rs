@@ -3,7 +3,6 @@
 //! An upload below `quorate/` is conditional. It stays in the bucket if it is interrupted, so that the next write of the name can
 //! continue it, until the cleanup removes it. No cleanup covers other names, so their uploads are discarded at once.
 
-use super::super::hex;
 use super::list::{self, Row};
 use super::request::{Fault, Request};
 use super::{BlobError, Bucket, OWN, Source};
@@ -11,6 +10,7 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use http::Method;
 use md5::{Digest as _, Md5};
+use quorate_core::text::hex;
 use serde::Deserialize;
 use std::collections::VecDeque;
 use std::fmt::Write as _;
