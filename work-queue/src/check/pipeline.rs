@@ -1,6 +1,7 @@
 //! Reads and validates the definitions of pipelines, and checks the items of runs.
 
-use super::{at_most, attempts, blobs, bytes, each, labels, optional, range, text, within};
+use super::field::{at_most, blobs, bytes, each, optional, range, text, within};
+use super::job::{attempts, labels};
 use crate::machine::{
     Item, NewJob, NewRun, PipelineSpec, Sharing, Stage, StageJob, StageKind, limits,
 };
@@ -31,7 +32,7 @@ impl PipelineSpec {
 #[cfg(feature = "pipeline-files")]
 fn unreadable(error: impl std::fmt::Display) -> Error {
     let mut detail = error.to_string().trim_end().into();
-    super::truncate(&mut detail, limits::ERROR_BYTES_MAX);
+    super::field::truncate(&mut detail, limits::ERROR_BYTES_MAX);
     Error::invalid(detail.to_string())
 }
 
@@ -274,7 +275,7 @@ fn job(job: &StageJob) -> Result<(), Error> {
         job.requires.iter().len(),
         limits::RESOURCES_MAX - 1,
     )?;
-    super::sharing(&job.sharing())
+    super::job::sharing(&job.sharing())
 }
 
 impl StageJob {

@@ -1,0 +1,395 @@
+//! Checks the limits of requests.
+//!
+//! [`crate::node`] checks each request before it enters the log, so that REST, gRPC and embedded callers get the same errors. The
+//! state machine checks each settlement itself, because a rejected one must not affect the others in its request. Human-readable
+//! texts (errors, log tails) that are too long are truncated and not rejected, because the report of a failure must not be lost.
+#![cfg_attr(not(test), deny(clippy::disallowed_methods))]
+
+mod field;
+mod job;
+mod pipeline;
+mod resources;
+mod settings;
+
+pub(crate) use field::{range, text, within};
+pub(crate) use job::new_job;
+pub(crate) use resources::resources;
+
+use crate::machine::{
+    Blob, Command, Handover, LeaseRequest, NewJob, Progress, Query, Redrive, Renewal, Settlement,
+    State, limits,
+};
+use field::{COUNT_MAX, at_most, blob, blobs, bytes, each, optional, truncate, truncate_start};
+use quorate_core::error::Error;
+use quorate_core::types::Name;
+use std::sync::Arc;
+
+/// Maximum size of the jobs of one enqueue, in bytes. A larger list does not fit into a log entry.
+const ENQUEUE_BYTES_MAX: usize = 1020 << 10;
+
+/// Checks a command of a caller, and sorts the labels of its jobs.
+///
+/// # Errors
+/// Fails if the command exceeds a limit, or if only the leader may propose it.
+#[deny(
+    clippy::wildcard_enum_match_arm,
+    reason = "each new command needs a decision"
+)]
+pub fn command(command: &mut Command) -> Result<(), Error> {
+    match command {
+        Command::Configure { settings, .. } => settings::settings(settings),
+        Command::Redrive { queue, redrive, .. } => self::redrive(queue, redrive),
+        Command::PutSchedule { schedule, .. } => job::schedule(schedule),
+        Command::PutPipeline { pipeline, spec } => spec.check(pipeline),
+        Command::StartRun { run, .. } => pipeline::new_run(run),
+        Command::FeedRun { items, .. } | Command::Emit { items, .. } => pipeline::items(items),
+        Command::ConfigureBlobs { settings } => {
+            range("keep_ms", settings.keep_ms, 0..=COUNT_MAX)?;
+            range("interval_ms", settings.interval_ms, 0..=COUNT_MAX)?;
+            range("quota_bytes", settings.quota_bytes, 0..=COUNT_MAX)
+        }
+        Command::CollectBlobs {
+            cluster_id, names, ..
+        } => text("cluster_id", cluster_id).and_then(|()| blob_names(names)),
+        Command::Enqueue { jobs, .. } => {
+            ensure!(
+                !jobs.is_empty(),
+                InvalidArgument,
+                "jobs: the list is empty; pass at least one job"
+            );
+            at_most("jobs", jobs.len(), limits::JOBS_PER_ENQUEUE_MAX)?;
+            each("jobs", jobs.iter_mut(), new_job)?;
+            let len: usize = jobs.iter().map(NewJob::bytes).sum();
+            ensure!(
+                len <= ENQUEUE_BYTES_MAX,
+                TooLarge,
+                "jobs: the list has {len} bytes, but the limit is {ENQUEUE_BYTES_MAX}; split it into several requests"
+            );
+            Ok(())
+        }
+        Command::Settle { settle, then } => {
+            at_most("settle", settle.len(), limits::LEASES_PER_REQUEST_MAX)?;
+            let then = then.as_ref().map_or(Ok(()), lease_request);
+            if settle.is_empty() {
+                return then;
+            }
+            then.map_err(|e| within("then", e))
+        }
+        Command::Extend { lease_ms, .. } => self::lease_ms(*lease_ms),
+        Command::Checkpoint { data, .. } => bytes("data", data.len(), limits::RESULT_BYTES_MAX),
+        Command::OpenSession {
+            worker, provides, ..
+        } => text("worker", worker).and_then(|()| resources("provides", provides)),
+        Command::QuarantineWorker { worker, reason, .. } => {
+            truncate(reason, limits::TEXT_BYTES_MAX);
+            text("worker", worker)
+        }
+        Command::ReleaseWorker { worker, .. } => text("worker", worker),
+        Command::CreateBatch { join, key, .. } => {
+            if let Some((_, job)) = join {
+                ensure!(
+                    job.batch.is_none() && job.dedupe_key.is_none(),
+                    InvalidArgument,
+                    "join.batch, join.dedupe_key: leave them out; a batch enqueues its join once"
+                );
+                ensure!(
+                    job.rules().depends_on.is_empty(),
+                    InvalidArgument,
+                    "join.depends_on: leave it out; let a job of the batch have these dependencies"
+                );
+                new_job(job).map_err(|e| within("join", e))?;
+            }
+            optional("key", key.as_ref())
+        }
+        Command::SealBatch { expected, .. } => {
+            range("expected", *expected, 0..=limits::BATCH_JOBS_MAX.into())
+        }
+        Command::ExpireLeases { .. }
+        | Command::RevokeLeases { .. }
+        | Command::ForgetSessions { .. }
+        | Command::Tick { .. }
+        | Command::Evict { .. } => bail!(
+            Forbidden,
+            "only the leader proposes this command; settle the lease, cancel the job or close the session"
+        ),
+        Command::Drain { .. }
+        | Command::DeleteSchedule { .. }
+        | Command::DeletePipeline { .. }
+        | Command::CancelRun { .. }
+        | Command::RetryRun { .. }
+        | Command::DeleteQueue { .. }
+        | Command::Pause { .. }
+        | Command::Resume { .. }
+        | Command::Purge { .. }
+        | Command::CloseSession { .. }
+        | Command::CancelJob { .. }
+        | Command::RetryJob { .. }
+        | Command::CancelBatch { .. }
+        | Command::SkipChild { .. } => Ok(()),
+        #[cfg(feature = "next-level")]
+        Command::Mark { .. } => Ok(()),
+    }
+}
+
+/// Checks a query.
+///
+/// # Errors
+/// Fails if the page is too large or the wait too long.
+pub fn query(query: &Query) -> Result<(), Error> {
+    match query {
+        Query::Worker { worker } => text("worker", worker)?,
+        Query::BlobStore { names } => blob_names(names)?,
+        Query::Owners { ids } => at_most("ids", ids.len(), limits::PAGE_MAX as usize)?,
+        _ => {}
+    }
+    let page_size = query.page_size().unwrap_or(0);
+    range("page_size", page_size, 0..=limits::PAGE_MAX.into())?;
+    wait_ms(u64::try_from(query.wait().as_millis()).unwrap_or(u64::MAX))
+}
+
+/// Checks a heartbeat, and truncates the texts in its progress reports.
+///
+/// # Errors
+/// Fails if there are too many leases, or if a progress report contains an invalid number.
+pub fn renewal(renewal: &mut Renewal) -> Result<(), Error> {
+    let Renewal {
+        leases, progress, ..
+    } = renewal;
+    at_most("leases", leases.len(), limits::LEASES_PER_RENEWAL_MAX)?;
+    at_most("progress", progress.len(), limits::LEASES_PER_RENEWAL_MAX)?;
+    each("progress", progress.iter_mut(), |(_, progress)| {
+        self::progress(progress)
+    })
+}
+
+/// Checks the time that a caller waits for work or for a change.
+pub(crate) fn wait_ms(wait_ms: u64) -> Result<(), Error> {
+    range("wait_ms", wait_ms, 0..=limits::WAIT_MS_MAX)
+}
+
+/// Checks the duration of a lease.
+pub(crate) fn lease_ms(lease_ms: u64) -> Result<(), Error> {
+    range("lease_ms", lease_ms, limits::LEASE_MS)
+}
+
+/// Checks a settlement, and truncates its texts.
+pub(crate) fn settlement(settlement: &mut Settlement) -> Result<(), Error> {
+    match settlement {
+        Settlement::Complete(done) => {
+            bytes("result", done.result.len(), limits::RESULT_BYTES_MAX)?;
+            blobs("outputs", &done.outputs)?;
+            done.handover.take_if(|it| **it == Handover::default());
+            if let Some(Handover { routes, .. }) = done.handover.as_deref() {
+                at_most("routes", routes.len(), limits::STAGES_MAX)?;
+                routes.iter().try_for_each(|route| text("routes", route))?;
+            }
+            log(done.log.as_deref())
+        }
+        Settlement::Fail(failure) => {
+            truncate(&mut failure.error, limits::ERROR_BYTES_MAX);
+            truncate_start(&mut failure.log_tail, limits::LOG_TAIL_BYTES_MAX);
+            log(failure.log.as_deref())?;
+            let delay_ms = failure.delay_ms.unwrap_or(0);
+            range("delay_ms", delay_ms, 0..=limits::DELAY_MS_MAX)
+        }
+        Settlement::Release => Ok(()),
+    }
+}
+
+fn log(log: Option<&Blob>) -> Result<(), Error> {
+    log.map_or(Ok(()), blob).map_err(|e| within("log", e))
+}
+
+fn progress(progress: &mut Progress) -> Result<(), Error> {
+    for (field, value) in [("done", progress.done), ("total", progress.total)] {
+        ensure!(
+            value.is_finite() && value >= 0.0,
+            InvalidArgument,
+            "{field}: the value is not a number of 0 or more; use 0 if it is unknown"
+        );
+    }
+    truncate(&mut progress.unit, limits::PROGRESS_UNIT_BYTES_MAX);
+    truncate(&mut progress.message, limits::PROGRESS_MESSAGE_BYTES_MAX);
+    Ok(())
+}
+
+/// Checks the options of a redrive of this queue.
+pub(crate) fn redrive(queue: &Name, redrive: &Redrive) -> Result<(), Error> {
+    for (field, value) in [("max", redrive.max), ("rate", redrive.rate)] {
+        range(field, value.unwrap_or(1), 1..=i32::MAX as u64)?;
+    }
+    optional("error_contains", redrive.error_contains.as_ref())?;
+    if let Some((key, _)) = &redrive.label {
+        text("label", key)?;
+    }
+    ensure!(
+        redrive.to.as_ref() != Some(queue),
+        InvalidArgument,
+        "to: the jobs are already in queue {queue}; leave the field out to run its dead jobs again, or name another queue"
+    );
+    match (redrive.state.unwrap_or(State::Dead), &redrive.to) {
+        (State::Dead, _) | (State::Ready | State::Delayed, Some(_)) => Ok(()),
+        (state @ (State::Ready | State::Delayed), None) => {
+            bail!(
+                InvalidArgument,
+                "to: the field is missing; name the queue to which the {state} jobs move"
+            )
+        }
+        (state, _) => bail!(
+            InvalidArgument,
+            "state: {state} jobs cannot be redriven; use dead, ready or delayed"
+        ),
+    }
+}
+
+fn blob_names(names: &[Arc<str>]) -> Result<(), Error> {
+    at_most("names", names.len(), limits::BLOB_NAMES_MAX)?;
+    names.iter().try_for_each(|name| text("names", name))
+}
+
+fn lease_request(request: &LeaseRequest) -> Result<(), Error> {
+    text("worker", &request.worker)?;
+    resources("provides", &request.provides)?;
+    let max = limits::LEASES_PER_REQUEST_MAX as u64;
+    range("max", request.max, 1..=max)?;
+    request.lease_ms.map_or(Ok(()), lease_ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::machine::{BackoffSettings, BatchId, SessionId, Settings};
+    use quorate_core::error::Code;
+
+    fn code(mut command: Command) -> Option<Code> {
+        self::command(&mut command).err().map(|error| error.code)
+    }
+
+    fn job() -> NewJob {
+        NewJob::default()
+    }
+
+    fn enqueue(jobs: Vec<NewJob>) -> Option<Code> {
+        let queue = Name::new("q").unwrap();
+        code(Command::Enqueue { queue, jobs })
+    }
+
+    #[test]
+    fn jobs_that_exceed_a_limit_are_rejected() {
+        let payload = |len| NewJob {
+            payload: vec![0; len].into(),
+            ..job()
+        };
+        let label = |key: &str| (Arc::from(key), Arc::from("v"));
+        let labels = |keys: [&str; 2]| NewJob {
+            labels: keys.map(label).to_vec(),
+            ..job()
+        };
+        let key = |key: &str| NewJob {
+            dedupe_key: Some(key.into()),
+            ..job()
+        };
+        let input = |sha256: &str| NewJob {
+            inputs: vec![Blob {
+                uri: "a".into(),
+                sha256: sha256.into(),
+                size: 1,
+            }],
+            ..job()
+        };
+        let max = limits::PAYLOAD_BYTES_MAX;
+        assert_eq!(
+            enqueue(vec![payload(max), labels(["b", "a"]), key("k"), input("")]),
+            None
+        );
+        assert_eq!(enqueue(vec![job(), payload(max + 1)]), Some(Code::TooLarge));
+        let invalid = [
+            vec![],
+            vec![job(); limits::JOBS_PER_ENQUEUE_MAX + 1],
+            vec![
+                job(),
+                NewJob {
+                    priority: 16,
+                    ..job()
+                },
+            ],
+            vec![NewJob {
+                max_attempts: Some(0),
+                ..job()
+            }],
+            vec![key("")],
+            vec![NewJob {
+                batch: Some((BatchId(1), 0)),
+                ..key("k")
+            }],
+            vec![NewJob {
+                batch: Some((BatchId(1), limits::BATCH_JOBS_MAX)),
+                ..job()
+            }],
+            vec![labels(["a", "a"])],
+            vec![input("ABC")],
+        ];
+        for jobs in invalid {
+            assert_eq!(
+                enqueue(jobs.clone()),
+                Some(Code::InvalidArgument),
+                "{jobs:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn settings_out_of_range_are_rejected() {
+        let good = Settings::default;
+        let backoff = BackoffSettings {
+            initial_ms: 10,
+            max_ms: 9,
+        };
+        let configure = |settings: Settings| {
+            let queue = Name::new("q").unwrap();
+            code(Command::Configure {
+                queue,
+                settings: settings.into(),
+            })
+        };
+        assert_eq!(configure(good()), None);
+        for settings in [
+            Settings {
+                lease_ms: 499,
+                ..good()
+            },
+            Settings {
+                max_attempts: 0,
+                ..good()
+            },
+            Settings { backoff, ..good() },
+            Settings {
+                retention_ms: 9_999.into(),
+                ..good()
+            },
+            Settings {
+                retention_ms: (limits::DELAY_MS_MAX + 1).into(),
+                ..good()
+            },
+            Settings {
+                stall_ms: u64::MAX,
+                ..good()
+            },
+        ] {
+            assert_eq!(
+                configure(settings.clone()),
+                Some(Code::InvalidArgument),
+                "{settings:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_the_leader_ends_leases_and_sessions() {
+        let sessions = vec![SessionId(1)];
+        assert_eq!(
+            code(Command::ForgetSessions { sessions }),
+            Some(Code::Forbidden)
+        );
+    }
+}
