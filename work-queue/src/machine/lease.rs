@@ -1,6 +1,7 @@
 //! Grants, extends and revokes leases, and stores the checkpoints of their holders.
 
 use super::planted::{self, Bug};
+use super::requester::Requester;
 use super::rows::{AttemptRow, JobFlags, LiveLease, QueueId};
 use super::settle::LeaseEnd;
 use super::store::{Ctx, QueueStateMachine};
@@ -8,7 +9,6 @@ use super::types::{
     AttemptOutcome, Event, ExpireCause, JobId, Lease, LeaseId, LeaseRequest, Reply, RevokeCause,
     SessionId, Sharing, State, limits,
 };
-use super::worker::Requester;
 use bytes::Bytes;
 use quorate_core::error::Error;
 use std::collections::BTreeSet;

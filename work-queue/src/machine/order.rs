@@ -4,10 +4,10 @@
 
 use super::lanes::{Candidate, NEVER, Policy as _, by_priority};
 use super::planted::{self, Bug};
+use super::requester::Requester;
 use super::rows::{Job, QueueId};
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{JobId, NewJob, Order, State};
-use super::worker::Requester;
 
 /// Returns the value by which the first jobs of different priorities are compared: the time of the enqueue plus `ageing_ms` for each
 /// priority level, or only the priority. The lowest one comes first. It does not change with time, because all jobs age equally.

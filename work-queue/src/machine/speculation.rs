@@ -6,10 +6,10 @@
 
 use super::advance::Alarm;
 use super::limit::round_up;
+use super::requester::Requester;
 use super::rows::{Job, QueueId};
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{JobId, State};
-use super::worker::Requester;
 use quorate_core::types::LogTime;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;

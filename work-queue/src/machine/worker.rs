@@ -1,35 +1,21 @@
-//! Workers: their resources, their outcomes, and their quarantine. A worker consists of all sessions with the same name.
-//!
-//! A failure alone does not show whether the job or the worker is at fault. It becomes a *strike* against the worker when another
-//! worker completes the job, unless the failing worker has completed any job in the meantime. Enough strikes quarantine the
-//! worker, which then receives no jobs of that queue. When the quarantine expires, the worker is on *probation*: it receives one
-//! job at a time until it completes one.
-//!
-//! A worker with a long series of failures is *suspect* even before it has strikes. It receives no speculative copies, and leaves
-//! a job that it has just failed to other workers.
+//! Workers, their resources and their leases. A worker consists of all sessions with the same name.
 
 use super::advance::Alarm;
-use super::planted::{self, Bug};
-use super::rows::{Job, PAIR_MEMORY, QueueId};
+use super::quarantine::WorkerRecord;
+use super::rows::{PAIR_MEMORY, QueueId};
 use super::store::{Ctx, QueueStateMachine};
-use super::types::{
-    AttemptOutcome, JobId, LeaseId, LeaseRequest, Reply, Resource, Resources, SessionId, WorkerJob,
-    WorkerQueue, WorkerState, WorkerView,
-};
+use super::types::{LeaseId, Resource, Resources, SessionId, WorkerJob, WorkerState, WorkerView};
 use quorate_core::error::Error;
-use quorate_core::hash;
-use quorate_core::text::count;
-use quorate_core::types::{LogTime, Name};
+use quorate_core::types::LogTime;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The time for which a worker is stored after its last session, so that a restart does not clear its strikes.
-const KEPT_MS: u64 = 3_600_000;
+const RETENTION_MS: u64 = 3_600_000;
 
-/// The approximate memory of a worker, and of each of its queues, in addition to their texts.
+/// The approximate memory of a worker, in addition to its texts and records.
 const WORKER_MEMORY: usize = 1024;
-const RECORD_MEMORY: usize = 256;
 
 /// Maximum number of queues that are woken when resources of a worker become free. Its requests to further queues find the free
 /// resources when the worker repeats them.
@@ -49,37 +35,6 @@ pub(super) struct Worker {
     pub(super) queues: BTreeMap<QueueId, WorkerRecord>,
 }
 
-/// The record of a worker in one queue.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct WorkerRecord {
-    pub(super) state: WorkerState,
-    pub(super) since: LogTime,
-    until: Option<LogTime>,
-    cause: Option<Cause>,
-    completed: u64,
-    failed: u64,
-    lost: u64,
-    /// The number of attempts that failed, stalled or were lost since `cleared`. `strikes` counts those that became strikes.
-    streak: u32,
-    strikes: u32,
-    /// When the worker last completed a job or was released from quarantine.
-    cleared: LogTime,
-    /// The time until which the worker is suspect. Each failure sets it once `streak` has reached the `failures` of the queue's
-    /// quarantine settings.
-    suspect_until: Option<LogTime>,
-}
-
-/// The reason for a quarantine.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Cause {
-    /// The job of the last strike.
-    Strikes(JobId),
-    /// The job that failed during the probation.
-    Probation(JobId),
-    /// The reason that an operator gave.
-    Operator(Arc<str>),
-}
-
 /// The live leases of a worker, and the resources that they use.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Usage {
@@ -89,6 +44,11 @@ pub(super) struct Usage {
 }
 
 impl Usage {
+    /// Returns the number of live leases in a queue.
+    pub(super) fn running(&self, queue: QueueId) -> u32 {
+        self.leases.get(&queue).copied().unwrap_or(0)
+    }
+
     /// Adds a live lease, or removes it.
     pub(super) fn count(&mut self, queue: QueueId, requires: &Resources, add: bool) {
         let leases = self.leases.entry(queue).or_default();
@@ -108,76 +68,25 @@ impl Usage {
     }
 }
 
-static IDLE: Usage = Usage {
+/// The usage of a worker without sessions.
+pub(super) static IDLE: Usage = Usage {
     sessions: BTreeSet::new(),
     leases: BTreeMap::new(),
     quantities: BTreeMap::new(),
 };
 
-/// A worker that requests the jobs of one queue.
-pub(super) struct Requester<'a> {
-    pub(super) name: &'a Arc<str>,
-    provides: &'a Resources,
-    used: &'a BTreeMap<Arc<str>, u64>,
-    state: WorkerState,
-    running: u32,
-    /// See [`WorkerRecord::suspect_until`].
-    is_suspect: bool,
-}
-
-impl<'a> Requester<'a> {
-    /// Returns a healthy worker without leases.
-    pub(super) fn idle(name: &'a Arc<str>, provides: &'a Resources) -> Self {
-        Self {
-            name,
-            provides,
-            used: &IDLE.quantities,
-            state: WorkerState::Active,
-            running: 0,
-            is_suspect: false,
-        }
-    }
-
-    /// Whether it has these resources free.
-    pub(super) fn fits(&self, requires: &Resources) -> bool {
-        match planted::is_active(Bug::ResourcesNotUsedUp) {
-            true => self.provides.cover(requires, &IDLE.quantities),
-            false => self.provides.cover(requires, self.used),
-        }
-    }
-
-    /// Whether it is not quarantined, not on probation, and has no recent series of failures.
-    pub(super) fn is_healthy(&self) -> bool {
-        self.state == WorkerState::Active && !self.is_suspect
-    }
-
-    /// Whether its state allows another job.
-    pub(super) fn may_start(&self) -> bool {
-        match self.state {
-            WorkerState::Active => true,
-            WorkerState::Quarantined => planted::is_active(Bug::QuarantinedWorkerServed),
-            WorkerState::Probation => self.running == 0,
-        }
-    }
-
-    /// Returns a number that is equal for workers that accept the same jobs, by which waiting requests are grouped. If the choice
-    /// also depends on this worker's health or leases, the number is a hash of its name. `is_copying` is whether the queue allows
-    /// speculative copies.
-    pub(super) fn class(&self, is_copying: bool) -> u64 {
-        match !self.is_healthy() || !self.used.is_empty() || (is_copying && self.running > 0) {
-            true => hash::of_text(self.name.bytes()),
-            false => self.provides.class(),
-        }
-    }
-}
-
 impl Worker {
+    /// Whether it must be stored, because it has a session or is quarantined in a queue.
+    fn is_needed(&self) -> bool {
+        let mut records = self.queues.values();
+        self.sessions > 0 || records.any(|it| it.state == WorkerState::Quarantined)
+    }
+
     /// Returns the time at which a quarantine or a suspicion ends, or at which a worker without sessions and quarantines is
     /// removed.
     fn alarm(&self) -> Option<LogTime> {
         let all = || self.queues.values();
-        let is_needed = self.sessions > 0 || all().any(|it| it.state == WorkerState::Quarantined);
-        match is_needed {
+        match self.is_needed() {
             true => all()
                 .flat_map(|it| it.until.into_iter().chain(it.suspect_until))
                 .min(),
@@ -185,58 +94,16 @@ impl Worker {
                 all()
                     .map(|it| it.since)
                     .fold(self.seen, Ord::max)
-                    .saturating_add_ms(KEPT_MS),
+                    .saturating_add_ms(RETENTION_MS),
             ),
         }
     }
 
     fn memory(&self, name: &str) -> u64 {
-        let reason = |record: &WorkerRecord| match &record.cause {
-            Some(Cause::Operator(reason)) => reason.len(),
-            _ => 0,
-        };
-        let queues = self.queues.values().map(|it| RECORD_MEMORY + reason(it));
+        let queues = self.queues.values().map(WorkerRecord::memory);
         let resources = self.provides.bytes() + PAIR_MEMORY * self.provides.items();
         (WORKER_MEMORY + name.len() + resources + queues.sum::<usize>()) as u64
     }
-}
-
-impl WorkerRecord {
-    fn enter(
-        &mut self,
-        state: WorkerState,
-        now: LogTime,
-        until: Option<LogTime>,
-        cause: Option<Cause>,
-    ) {
-        (self.state, self.since, self.until, self.cause) = (state, now, until, cause);
-    }
-
-    fn clear(&mut self, now: LogTime) {
-        (self.streak, self.strikes, self.cleared) = (0, 0, now);
-        self.suspect_until = None;
-    }
-
-    /// Returns the reason for the quarantine or the probation.
-    pub(super) fn reason(&self) -> String {
-        match &self.cause {
-            None => String::new(),
-            Some(Cause::Strikes(job)) => format!(
-                "other workers completed {} that it had failed, the last of which is {job}",
-                count(self.strikes, "job")
-            ),
-            Some(Cause::Probation(job)) => format!("it failed {job} during its probation"),
-            Some(Cause::Operator(reason)) if reason.is_empty() => {
-                "an operator quarantined it".to_owned()
-            }
-            Some(Cause::Operator(reason)) => format!("an operator quarantined it: {reason}"),
-        }
-    }
-}
-
-fn is_fault(outcome: AttemptOutcome) -> bool {
-    use AttemptOutcome::{Failed, Lost, Stalled};
-    matches!(outcome, Failed | Stalled | Lost)
 }
 
 impl QueueStateMachine {
@@ -251,43 +118,6 @@ impl QueueStateMachine {
         self.usage.get(name).unwrap_or(&IDLE)
     }
 
-    /// Returns the worker of a request. The name of its session takes precedence.
-    pub(super) fn requester<'a>(
-        &'a self,
-        queue: QueueId,
-        request: &'a LeaseRequest,
-    ) -> Requester<'a> {
-        let session = request
-            .session
-            .and_then(|session| self.sessions.get(&session));
-        let name = session.map_or(&request.worker, |session| &session.worker);
-        let record = self
-            .workers
-            .get(name)
-            .and_then(|row| row.queues.get(&queue));
-        let usage = self.usage(name);
-        Requester {
-            name,
-            provides: &request.provides,
-            used: &usage.quantities,
-            state: record.map_or(WorkerState::Active, |record| record.state),
-            running: usage.leases.get(&queue).copied().unwrap_or(0),
-            is_suspect: record.is_some_and(|record| record.suspect_until.is_some()),
-        }
-    }
-
-    /// Whether a suspect worker must leave a ready job that it has just failed to other workers, which currently hold leases. A
-    /// worker that fails every job immediately would otherwise use up all attempts before another worker can complete the job,
-    /// and would never get a strike.
-    pub(super) fn must_leave_to_others(&self, job: &Job, requester: &Requester<'_>) -> bool {
-        let last = job.run.as_ref().and_then(|run| run.tried.last());
-        requester.is_suspect
-            && self.index(job.queue).slots > requester.running.into()
-            && last.is_some_and(|last| {
-                last.worker == *requester.name && last.ended.is_some_and(|(_, end)| is_fault(end))
-            })
-    }
-
     /// Changes a worker and everything that is derived from it. Creates it if it does not exist.
     pub(super) fn change_worker(
         &mut self,
@@ -300,15 +130,9 @@ impl QueueStateMachine {
             ..Worker::default()
         });
         edit(&mut row);
-        // A worker without sessions is normally stored for `KEPT_MS`. The limit keeps a client that invents names from filling
+        // A worker without sessions is normally stored for `RETENTION_MS`. The limit keeps a client that invents names from filling
         // the memory.
-        let is_kept = row.sessions > 0
-            || self.workers.len() < self.capacity.sessions
-            || row
-                .queues
-                .values()
-                .any(|it| it.state == WorkerState::Quarantined);
-        if is_kept {
+        if row.is_needed() || self.workers.len() < self.capacity.sessions {
             self.link_worker(name.clone(), row);
         }
     }
@@ -353,10 +177,9 @@ impl QueueStateMachine {
         self.change_worker(name, now, |row| {
             (row.seen, row.provides) = (now, provides.clone());
             if let Some(queue) = queue {
-                row.queues.entry(queue).or_insert_with(|| WorkerRecord {
-                    since: now,
-                    ..WorkerRecord::default()
-                });
+                row.queues
+                    .entry(queue)
+                    .or_insert_with(|| WorkerRecord::new(now));
             }
         });
     }
@@ -366,138 +189,6 @@ impl QueueStateMachine {
         self.change_worker(name, now, |row| {
             (row.sessions, row.seen) = (row.sessions.saturating_sub(1), now);
         });
-    }
-
-    /// Adds the outcome of an attempt that has just ended to the record of its worker. A completion also gives strikes to the
-    /// workers in `tried`, which have failed this job before, each with the time of its last failure.
-    pub(super) fn record_outcome(
-        &mut self,
-        now: LogTime,
-        (queue, id): (QueueId, JobId),
-        (name, outcome): (&Arc<str>, AttemptOutcome),
-        tried: BTreeMap<Arc<str>, LogTime>,
-    ) {
-        let rule = self.queue(queue).settings.quarantine;
-        let until = rule.map(|rule| now.saturating_add_ms(rule.duration_ms));
-        let Some(record) = self.record_mut(name, queue) else {
-            return;
-        };
-        let is_on_probation = record.state == WorkerState::Probation;
-        match outcome {
-            AttemptOutcome::Completed => record.completed += 1,
-            AttemptOutcome::Failed | AttemptOutcome::Stalled => record.failed += 1,
-            AttemptOutcome::Lost => record.lost += 1,
-            _ => return,
-        }
-        if is_fault(outcome) {
-            record.streak = record.streak.saturating_add(1);
-            if rule.is_some_and(|rule| record.streak >= rule.failures) {
-                self.change_record(name, queue, now, |record| record.suspect_until = until);
-            }
-            if is_on_probation && rule.is_some() {
-                self.set_state(
-                    name,
-                    queue,
-                    now,
-                    (WorkerState::Quarantined, until),
-                    Some(Cause::Probation(id)),
-                );
-            }
-            return;
-        }
-        if is_on_probation
-            || (record.state == WorkerState::Active && record.suspect_until.is_some())
-        {
-            self.set_state(name, queue, now, (WorkerState::Active, None), None);
-        } else if record.state == WorkerState::Active {
-            record.clear(now);
-        }
-        for (other, failed) in tried.into_iter().filter(|(other, _)| other != name) {
-            if let (Some(rule), Some(record)) = (rule, self.record_mut(&other, queue))
-                && record.state == WorkerState::Active
-                && failed > record.cleared
-            {
-                record.strikes += 1;
-                if record.strikes >= rule.failures {
-                    self.set_state(
-                        &other,
-                        queue,
-                        now,
-                        (WorkerState::Quarantined, until),
-                        Some(Cause::Strikes(id)),
-                    );
-                }
-            }
-        }
-    }
-
-    /// Returns the workers that have failed a job, each with the time of its last failure. The result is empty unless the queue
-    /// has quarantine settings.
-    pub(super) fn faults(&self, job: &Job) -> BTreeMap<Arc<str>, LogTime> {
-        let has_quarantine = self.queue(job.queue).settings.quarantine.is_some();
-        let Some(run) = job.run.as_ref().filter(|_| has_quarantine) else {
-            return BTreeMap::new();
-        };
-        let faults = run.tried.iter().filter_map(|tried| {
-            let (at, outcome) = tried.ended?;
-            is_fault(outcome).then(|| (tried.worker.clone(), at))
-        });
-        faults.collect()
-    }
-
-    /// Returns a record for changes that affect neither the alarm nor the memory of its worker.
-    fn record_mut(&mut self, name: &Arc<str>, queue: QueueId) -> Option<&mut WorkerRecord> {
-        self.workers.get_mut(name)?.queues.get_mut(&queue)
-    }
-
-    fn change_record(
-        &mut self,
-        name: &Arc<str>,
-        queue: QueueId,
-        now: LogTime,
-        edit: impl FnOnce(&mut WorkerRecord),
-    ) {
-        self.change_worker(name, now, |row| edit(row.queues.entry(queue).or_default()));
-    }
-
-    fn set_state(
-        &mut self,
-        name: &Arc<str>,
-        queue: QueueId,
-        now: LogTime,
-        (state, until): (WorkerState, Option<LogTime>),
-        cause: Option<Cause>,
-    ) {
-        self.change_record(name, queue, now, |record| {
-            record.enter(state, now, until, cause);
-            if state == WorkerState::Active {
-                record.clear(now);
-            }
-        });
-    }
-
-    /// Quarantines a worker with this reason, or releases it if `reason` is `None`.
-    pub(super) fn quarantine(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        queue: &Name,
-        name: &Arc<str>,
-        reason: Option<Arc<str>>,
-    ) -> Result<Reply, Error> {
-        let queue = self.queue_id(queue)?;
-        self.worker(name)?;
-        let state = reason
-            .as_ref()
-            .map_or(WorkerState::Active, |_| WorkerState::Quarantined);
-        self.set_state(
-            name,
-            queue,
-            ctx.time,
-            (state, None),
-            reason.map(Cause::Operator),
-        );
-        self.emit_ready(ctx, queue);
-        Ok(Reply::Done)
     }
 
     /// Handles the alarm of a worker: ends its quarantines and suspicions, or removes it.
@@ -514,8 +205,7 @@ impl QueueStateMachine {
                 self.emit_ready(ctx, *queue);
             }
             if record.until.is_some_and(|until| until <= ctx.time) {
-                let cause = record.cause.take();
-                record.enter(WorkerState::Probation, ctx.time, None, cause);
+                record.start_probation(ctx.time);
                 self.emit_ready(ctx, *queue);
             }
         }
@@ -578,16 +268,8 @@ impl QueueStateMachine {
             .queues
             .iter()
             .filter(|(queue, _)| !self.is_deleted(**queue));
-        let queues = queues.map(|(queue, record)| WorkerQueue {
-            queue: self.queue(*queue).name.clone(),
-            state: record.state,
-            reason: record.reason(),
-            since: record.since,
-            until: record.until,
-            running: usage.leases.get(queue).copied().unwrap_or(0),
-            completed: record.completed,
-            failed: record.failed,
-            lost: record.lost,
+        let queues = queues.map(|(queue, record)| {
+            record.view(self.queue(*queue).name.clone(), usage.running(*queue))
         });
         let used = usage.quantities.iter();
         WorkerView {
