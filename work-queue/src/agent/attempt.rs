@@ -1,6 +1,5 @@
 //! One attempt to run a job with a command, from its input files to its outcome.
 
-use super::Setup;
 use super::checkpoint::{self, Checkpoints};
 use super::display::Entry;
 use super::emit::Emitter;
@@ -8,6 +7,7 @@ use super::files::{self, io_failure};
 use super::process::Process;
 use super::progress::parse::Parser;
 use super::progress::tail::Tail;
+use super::setup::Setup;
 use super::stage;
 use super::workdir::{AttemptDir, PROGRESS};
 use crate::blobs::{BlobError, Blobs};
@@ -76,20 +76,10 @@ impl Attempt<'_> {
         let mut checkpoints = Checkpoints::new(&dir.dir, &prefix).await;
         let emitter =
             Emitter::new(self, dir, &prefix).map_err(cannot_start("cannot watch for items"))?;
-        let job = dir.env(self.lease).into_iter();
-        let job = job.map(|(name, value)| (name.into(), value));
-        let mut process = Process::start(
-            &self.setup.helper,
-            &self.setup.argv,
-            dir.path(),
-            self.setup.env.iter().cloned().chain(job),
-            self.setup.isolation(),
-            self.context.run_until(),
-            (&self.setup.config, self.lease),
-        )
-        .await
-        .map_err(io_failure(&self.setup.argv[0].to_string_lossy()))
-        .map_err(cannot_start("cannot start the command"))?;
+        let mut process = Process::start(self.setup, dir, self.lease, self.context.run_until())
+            .await
+            .map_err(io_failure(&self.setup.argv[0].to_string_lossy()))
+            .map_err(cannot_start("cannot start the command"))?;
         let succeeded = CancellationToken::new();
         let emitting = async {
             match emitter {
@@ -100,7 +90,7 @@ impl Attempt<'_> {
         .boxed()
         .shared();
         let exit = tokio::select! {
-            exit = self.attend(&mut process, dir, &mut checkpoints) => exit,
+            exit = self.supervise(&mut process, dir, &mut checkpoints) => exit,
             // After a request to stop, the command still gets its grace period.
             Some(failure) = emitting.clone().map(|ended| ended.err().filter(|_| !self.context.is_cancelled())) => {
                 return Err(failure);
@@ -228,17 +218,17 @@ impl Attempt<'_> {
 
     /// Waits for the exit of the command. Meanwhile reports its progress and saves its checkpoints. Returns `None` if the
     /// command had to be stopped.
-    async fn attend(
+    async fn supervise(
         &self,
         process: &mut Process,
         dir: &AttemptDir,
         checkpoints: &mut Checkpoints,
     ) -> io::Result<Option<Exit>> {
-        let total = self.setup.total_of(&self.lease.payload);
+        let total = self.setup.total_frames(&self.lease.payload);
         let tail = Tail::new(&dir.dir, PROGRESS, Parser::with_total(total));
         let tail = Arc::new(Mutex::new(tail));
         let deadline = || self.context.run_until();
-        let mut look = tokio::time::interval(PROGRESS_EVERY);
+        let mut poll = tokio::time::interval(PROGRESS_EVERY);
         let mut save = tokio::time::interval(CHECKPOINT_EVERY);
         loop {
             tokio::select! {
@@ -253,7 +243,7 @@ impl Attempt<'_> {
                     };
                     return process.stop(grace, deadline).await.map(|_| None);
                 }
-                _ = look.tick() => tokio::select! {
+                _ = poll.tick() => tokio::select! {
                     () = self.report(&tail) => {}
                     // The next iteration handles the exit, because `wait` returns it again.
                     _ = process.wait(deadline) => {}

@@ -40,7 +40,7 @@ pub(crate) struct ProgressDisplay {
 /// A job on the display. Dropping it removes its bar.
 #[derive(Debug)]
 pub(crate) struct Entry<'a> {
-    board: &'a ProgressDisplay,
+    display: &'a ProgressDisplay,
     /// The fields that identify the job in log lines.
     span: tracing::Span,
     /// The text that identifies the job above the bars: its ID, its place in a batch, and the name of its first input file.
@@ -111,7 +111,7 @@ impl ProgressDisplay {
             tracing::info!(target: JOBS, parent: &span, slot, "job begins");
         }
         Entry {
-            board: self,
+            display: self,
             name,
             span,
             title,
@@ -136,7 +136,7 @@ impl Entry<'_> {
                 bar.set_position(thousandths(progress.done.min(progress.total)));
             }
             bar.set_message(format!("{}: {}", self.title, text(progress)));
-        } else if self.board.lines {
+        } else if self.display.lines {
             let mut at = self.line_at.lock().unwrap_or_else(PoisonError::into_inner);
             if at.elapsed() >= LINE_EVERY {
                 *at = Instant::now();
@@ -173,14 +173,14 @@ impl Entry<'_> {
         let took = humantime::format_duration(Duration::from_millis(
             u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX),
         ));
-        if let Some(bars) = &self.board.bars {
+        if let Some(bars) = &self.display.bars {
             // The line stays above the bars. A closed terminal is no reason to fail.
             let _ = bars.println(format!("{} {how} after {took}", self.name));
-        } else if self.board.lines
+        } else if self.display.lines
             && matches!(settlement, Settlement::Fail(failure) if !failure.is_release())
         {
             tracing::warn!(target: JOBS, parent: &self.span, %took, "job {how}");
-        } else if self.board.lines {
+        } else if self.display.lines {
             tracing::info!(target: JOBS, parent: &self.span, %took, "job {how}");
         }
     }

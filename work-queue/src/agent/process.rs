@@ -1,15 +1,15 @@
 //! Runs the command of an attempt, and captures the last part of its output.
 
+use super::StdoutUse;
 use super::output::OutputCopy;
-use super::{Config, StdoutUse};
+use super::setup::Setup;
+use super::workdir::AttemptDir;
 use crate::machine::{Lease, limits};
-use quorate_core::supervisor::{Exit, Helper, Isolation, Supervised};
+use quorate_core::supervisor::{Exit, Isolation, Supervised};
 use quorate_core::types::MonoInstant;
 use rustix::process::Uid;
 use std::collections::VecDeque;
-use std::ffi::OsString;
 use std::io;
-use std::path::Path;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -40,16 +40,14 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts `argv` in `dir` with the environment `env`.
-    pub(crate) async fn start(
-        helper: &Helper,
-        argv: &[OsString],
-        dir: &Path,
-        env: impl IntoIterator<Item = (OsString, OsString)>,
-        isolation: Isolation,
+    /// Starts the command of `setup` for a job. It is killed at `deadline`, unless [`Process::wait`] extends that time.
+    pub(super) async fn start(
+        setup: &Setup,
+        dir: &AttemptDir,
+        lease: &Lease,
         deadline: MonoInstant,
-        (config, lease): (&Config, &Lease),
     ) -> io::Result<Self> {
+        let (config, isolation) = (&setup.config, setup.isolation());
         let (stdout, exited) = (config.stdout, CancellationToken::new());
         let copy = |stream| {
             let observer = config.output.as_deref()?;
@@ -72,8 +70,9 @@ impl Process {
         let result =
             (stdout == Some(StdoutUse::Result)).then(|| Log::new(limits::RESULT_BYTES_MAX + 1));
         let stderr = pipe(&log, copy(stdout.map_or("output", |_| "stderr")))?;
-        let mut command = helper.command(argv, deadline, isolation);
-        command.current_dir(dir).envs(env);
+        let mut command = setup.helper.command(&setup.argv, deadline, isolation);
+        command.current_dir(dir.path());
+        command.envs(setup.env.iter().cloned()).envs(dir.env(lease));
         match (stdout, &result) {
             (Some(StdoutUse::Log), _) => match copy("stdout") {
                 None => command.stdout(Stdio::inherit()),

@@ -1,0 +1,126 @@
+//! Prepares everything that the attempts of a command share, so that a wrong configuration fails before any job is leased.
+
+use super::config::ShutdownTimes;
+use super::renames::Renames;
+use super::workdir::AgentDir;
+use super::{Config, StartError, User};
+use crate::blobs::Blobs;
+use quorate_core::supervisor::{Helper, Isolation};
+use std::ffi::{OsStr, OsString};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+/// State that all attempts of a command share.
+#[derive(Debug)]
+pub(super) struct Setup {
+    pub(super) config: Config,
+    pub(super) argv: Vec<OsString>,
+    /// The environment of the command, without the variables of the job.
+    pub(super) env: Vec<(OsString, OsString)>,
+    pub(super) helper: Helper,
+    pub(super) dir: AgentDir,
+    pub(super) blobs: Option<Blobs>,
+    pub(super) shutdown: ShutdownTimes,
+    pub(super) renames: Renames,
+}
+
+impl Setup {
+    pub(super) fn new(config: &Config, argv: &[OsString]) -> Result<Self, StartError> {
+        let (command, args) = argv.split_first().ok_or(StartError::EmptyCommand)?;
+        let mut full = vec![find(command)?.into_os_string()];
+        full.extend_from_slice(args);
+        let helper = match &config.helper {
+            Some(helper) => helper.clone(),
+            None => Helper::own().map_err(StartError::Helper)?,
+        };
+        if config.user.is_some() && !User::is_permitted() {
+            return Err(StartError::User);
+        }
+        Ok(Self {
+            argv: full,
+            env: environment(config),
+            helper,
+            dir: AgentDir::create(&config.work_dir, config.user.as_ref())?,
+            blobs: config.blobs.as_deref().map(Blobs::open).transpose()?,
+            shutdown: ShutdownTimes::new(config),
+            renames: Renames::default(),
+            config: config.clone(),
+        })
+    }
+
+    pub(super) fn isolation(&self) -> Isolation {
+        match self.config.user {
+            Some(User { uid, gid, .. }) => Isolation::User { uid, gid },
+            None => Isolation::Isolated,
+        }
+    }
+
+    /// Returns the total number of frames from the payload.
+    pub(super) fn total_frames(&self, payload: &[u8]) -> Option<f64> {
+        let pointer = self.config.progress_total.as_deref()?;
+        let payload: serde_json::Value = serde_json::from_slice(payload).ok()?;
+        payload.pointer(pointer)?.as_f64()
+    }
+}
+
+/// Returns the environment of the command, without the variables of the job. The command inherits only a few variables, because
+/// the others may reveal the agent's secrets.
+fn environment(config: &Config) -> Vec<(OsString, OsString)> {
+    let inherited = |name: &str| Some((name.into(), std::env::var_os(name)?));
+    let home = match &config.user {
+        Some(user) => user.home.as_ref().map(|home| ("HOME".into(), home.into())),
+        None => inherited("HOME"),
+    };
+    let inherited = ["PATH", "LANG", "TMPDIR"].into_iter().filter_map(inherited);
+    // A later value replaces an earlier one.
+    inherited
+        .chain(home)
+        .chain(config.env.iter().cloned())
+        .collect()
+}
+
+/// Returns the absolute path of a command, because it runs in another directory than the agent.
+fn find(command: &OsStr) -> Result<PathBuf, StartError> {
+    let path = Path::new(command);
+    let is_path = path.components().count() > 1;
+    let candidates: Vec<PathBuf> = if is_path {
+        vec![path.to_owned()]
+    } else {
+        let dirs = std::env::var_os("PATH").unwrap_or_default();
+        std::env::split_paths(&dirs)
+            .map(|dir| dir.join(path))
+            .collect()
+    };
+    let mut found = None;
+    for candidate in candidates {
+        let Ok(meta) = candidate.metadata() else {
+            continue;
+        };
+        if meta.is_file() && meta.permissions().mode() & 0o111 != 0 {
+            return std::path::absolute(&candidate)
+                .map_err(|_| StartError::NoCommand(command.to_owned()));
+        }
+        found = found.or(Some(candidate));
+    }
+    Err(match found {
+        Some(path) => StartError::NotExecutable(path),
+        None => StartError::NoCommand(command.to_owned()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_is_found_before_anything_is_leased_or_the_start_fails() {
+        assert!(find(OsStr::new("sh")).unwrap().is_absolute());
+        assert!(find(OsStr::new("/bin/sh")).unwrap().is_absolute());
+        let gone = find(OsStr::new("no-such-command-anywhere")).unwrap_err();
+        assert!(matches!(gone, StartError::NoCommand(_)), "{gone}");
+        let gone = find(OsStr::new("/no/such/command")).unwrap_err();
+        assert!(matches!(gone, StartError::NoCommand(_)), "{gone}");
+        let plain = find(OsStr::new("/etc/passwd")).unwrap_err();
+        assert!(matches!(plain, StartError::NotExecutable(_)), "{plain}");
+    }
+}
