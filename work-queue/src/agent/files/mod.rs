@@ -1,0 +1,44 @@
+//! The files of an attempt: inputs, outputs, and the manifest of a join job.
+
+mod inputs;
+mod local;
+mod manifest;
+mod outputs;
+
+pub use inputs::output_names;
+pub(super) use inputs::{fetch, fetch_inputs};
+pub(super) use local::{LocalFile, list, open, read};
+pub(super) use manifest::{ManifestBlob, manifest_blobs, write_manifest};
+pub(super) use outputs::{minified, prefix, result_of, store_folder, store_outputs};
+
+use crate::blobs::{BlobError, disk_hint};
+use crate::machine::Failure;
+use std::io;
+
+impl From<BlobError> for Failure {
+    fn from(error: BlobError) -> Self {
+        let setting = match error {
+            BlobError::NoStore | BlobError::Missing { .. } | BlobError::Elsewhere { .. } => {
+                " (QUORATE_BLOBS)"
+            }
+            _ => "",
+        };
+        Self {
+            retry: error.is_transient(),
+            // The job is not at fault if a bucket fails.
+            uncounted: matches!(
+                error,
+                BlobError::Unavailable { .. } | BlobError::Rejected { .. }
+            ),
+            ..Self::new(format!("{error}{setting}"))
+        }
+    }
+}
+
+/// Returns the failure of an attempt whose local file cannot be read or written.
+pub(crate) fn io_failure(name: &str) -> impl FnOnce(io::Error) -> Failure {
+    move |error| {
+        let hint = disk_hint(&error);
+        Failure::new(format!("{name}: {error}{hint}"))
+    }
+}
