@@ -1,0 +1,114 @@
+//! Proves how REST stores files and refers to them.
+
+use super::lease_one;
+use crate::container::Container;
+use bytes::Bytes;
+use quorate_proto::queue as pb;
+use serde_json::{Value, json};
+use std::time::Duration;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpStream;
+
+/// Proves that a blob is returned as it was stored, is replaced as a whole, and appears only when it is complete.
+#[tokio::test]
+async fn blobs() {
+    let container = Container::start(true).await;
+    let http = container.http();
+    let content: Vec<u8> = (0..3_000_000u32).map(|n| (n % 251) as u8).collect();
+    let stored = http
+        .send(
+            "PUT",
+            "/v1/blobs/films/a.mp4",
+            &[],
+            Bytes::from(content.clone()),
+        )
+        .await;
+    assert_eq!(stored.status, 201);
+    let stored = stored.json();
+    assert_eq!(
+        (&stored["uri"], &stored["size"]),
+        (&json!("films/a.mp4"), &json!(content.len()))
+    );
+    assert_eq!(stored["sha256"].as_str().unwrap().len(), 64);
+    assert_eq!(http.get("/v1/blobs/films/a.mp4").await.body, content);
+
+    let empty = http
+        .send("PUT", "/v1/blobs/films/a.mp4", &[], Bytes::new())
+        .await
+        .ok();
+    let hash_of_nothing = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+    assert_eq!(empty["sha256"], hash_of_nothing);
+    assert!(http.get("/v1/blobs/films/a.mp4").await.body.is_empty());
+
+    // An incomplete body stores nothing.
+    {
+        let mut stream = TcpStream::connect(container.address).await.unwrap();
+        let head = format!(
+            "PUT /v1/blobs/half HTTP/1.1\r\nHost: {}\r\nContent-Length: 1000\r\n\r\nhalf",
+            container.address
+        );
+        stream.write_all(head.as_bytes()).await.unwrap();
+        stream.shutdown().await.unwrap();
+    }
+    for _ in 0..20 {
+        assert_eq!(http.get("/v1/blobs/half").await.status, 404);
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+/// Proves that REST shows outputs as URLs that can be opened, downloaded and sent back, and that the state contains names.
+#[tokio::test]
+async fn outputs_are_urls_in_rest_and_names_in_the_state() {
+    let container = Container::start(true).await;
+    let http = container.http();
+    let root = container
+        .blobs
+        .as_ref()
+        .unwrap()
+        .path()
+        .canonicalize()
+        .unwrap();
+    let name = "a b%41-_.txt";
+    std::fs::write(root.join(name), "content").unwrap();
+    let url = format!("file://{}/a%20b%2541-_.txt", root.display());
+    let files = json!([{ "uri": url }, { "uri": "file:///elsewhere" }]);
+    let uris = |files: &Value| json!([{ "uri": files[0]["uri"] }, { "uri": files[1]["uri"] }]);
+
+    let batch = http
+        .post("/v1/batches", &json!({ "queue": "q" }))
+        .await
+        .ok();
+    let batch = batch["id"].as_str().unwrap();
+    let job = json!({ "payload": 1, "inputs": files, "batch": batch, "index": 0 });
+    http.post("/v1/queues/q/jobs", &job).await.ok();
+    let leased = lease_one(&http).await;
+    let lease = &leased["leases"][0];
+    assert_eq!(lease["inputs"][0]["uri"], name);
+    let [id, lease] = ["job_id", "lease_id"].map(|field| lease[field].as_str().unwrap());
+    let complete = format!("/v1/leases/{lease}/complete");
+    http.post(&complete, &json!({ "outputs": files }))
+        .await
+        .ok();
+
+    for (path, outputs) in [
+        (format!("/v1/jobs/{id}"), "/outputs"),
+        ("/v1/queues/q/jobs".to_owned(), "/items/0/outputs"),
+        (format!("/v1/batches/{batch}/results"), "/items/0/outputs"),
+    ] {
+        assert_eq!(
+            uris(http.get(&path).await.ok().pointer(outputs).unwrap()),
+            files
+        );
+    }
+    assert_eq!(
+        http.get(&format!("/v1/blobs/{url}")).await.text(),
+        "content"
+    );
+    assert_eq!(http.get("/v1/blobs/file:///etc/passwd").await.status, 400);
+    let request = pb::ListJobsRequest {
+        queue: "q".into(),
+        ..Default::default()
+    };
+    let jobs = container.grpc().list_jobs(request).await.unwrap();
+    assert_eq!(jobs.into_inner().items[0].outputs[0].uri, name);
+}

@@ -1,0 +1,89 @@
+//! Proves that pipelines work over REST.
+
+use super::JSON;
+use crate::container::Container;
+use serde_json::json;
+
+/// Proves that a worker with only HTTP can run each step of a pipeline, whose definition may be TOML, YAML or JSON.
+#[tokio::test]
+async fn pipelines() {
+    let container = Container::start(false).await;
+    let http = container.http();
+    let send = async |method, path: &str, kind, body: String| {
+        http.send(method, path, &[("content-type", kind)], body.into())
+            .await
+    };
+    let post = async |path: &str, body: serde_json::Value| {
+        send("POST", path, JSON.1, body.to_string()).await.ok()
+    };
+    let toml = "stages = [{ name = 'a', job.requires.gpu = 0 }, { name = 'b', kind = 'filter', from = ['a'] }, { name = 'c', kind = 'join', from = ['b'] }]";
+    let yaml = "stages: [{name: a, job: {requires: {gpu: 0}}}, {name: b, kind: filter, from: [a]}, {name: c, kind: join, from: [b]}]";
+    let stored = send("PUT", "/v1/pipelines/p", "application/toml", toml.into())
+        .await
+        .ok();
+    let json = json!({"stages": stored["stages"]}).to_string();
+    for (kind, text) in [("application/yaml", yaml.into()), (JSON.1, json)] {
+        assert_eq!(
+            send("PUT", "/v1/pipelines/p", kind, text).await.ok(),
+            stored
+        );
+    }
+    let unknown = send(
+        "PUT",
+        "/v1/pipelines/p",
+        "application/toml",
+        toml.replace("kind", "knid"),
+    )
+    .await;
+    assert!(
+        unknown.status == 400 && unknown.text().contains("knid"),
+        "{}",
+        unknown.text()
+    );
+
+    let run = post(
+        "/v1/pipelines/p/runs",
+        json!({"items": [{"payload": 0, "labels": {"k": "v"}}]}),
+    )
+    .await;
+    let run = format!("/v1/pipelines/p/runs/{}", run["id"].as_str().unwrap());
+    let lease = async |stage: &str| {
+        let leased = post(
+            &format!("/v1/queues/p--{stage}/leases"),
+            json!({"worker": "w"}),
+        )
+        .await;
+        let lease = &leased["leases"][0];
+        assert_eq!(lease["stage"]["name"], stage);
+        [("leases", "lease_id"), ("jobs", "job_id")]
+            .map(|(all, id)| format!("/v1/{all}/{}", lease[id].as_str().unwrap()))
+    };
+    let [a, _] = lease("a").await;
+    let emitted = post(
+        &format!("{a}/emit"),
+        json!({"first": 0, "items": [{"payload": 1}, {"payload": 2}]}),
+    )
+    .await;
+    assert_eq!(emitted, json!({"emitted": 2}));
+    post(&format!("{a}/complete"), json!({})).await;
+    for drop in [true, false] {
+        let [b, _] = lease("b").await;
+        post(&format!("{b}/complete"), json!({"drop": drop})).await;
+    }
+    let [c, job] = lease("c").await;
+    let item =
+        json!({"stage": "c", "path": [0, 1], "payload": 2, "inputs": [], "labels": {"k": "v"}});
+    assert_eq!(
+        http.get(&format!("{job}/items")).await.ok()["items"],
+        json!([item])
+    );
+    post(&format!("{c}/complete"), json!({"result": "all"})).await;
+    assert_eq!(
+        http.get(&format!("{run}?wait_ms=60000")).await.ok()["state"],
+        "completed"
+    );
+    assert_eq!(
+        http.get(&format!("{run}/results")).await.ok()["items"][0]["payload"],
+        "all"
+    );
+}
