@@ -206,14 +206,17 @@ impl Job {
     /// Returns all references of the job.
     #[inline]
     pub(super) fn blobs(&self) -> impl Iterator<Item = &Blob> {
-        let inputs = self.extra.iter().flat_map(|extra| &extra.options.inputs);
+        let inputs = self
+            .options
+            .iter()
+            .flat_map(|options| &options.new_job.inputs);
         let written = self.run.iter().flat_map(|run| {
             let outcome = run.outcome.iter();
             let outputs = outcome.flat_map(|done| done.outputs.iter().chain(done.log.as_deref()));
             let logs = run
-                .tried
+                .attempts
                 .iter()
-                .filter_map(|tried| tried.failure.as_ref()?.log.as_deref());
+                .filter_map(|attempt| attempt.failure.as_ref()?.log.as_deref());
             outputs.chain(logs)
         });
         inputs.chain(written)

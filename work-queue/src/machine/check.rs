@@ -36,14 +36,14 @@ impl QueueStateMachine {
             ))
         };
         let id = *self.leases.get(&lease).ok_or_else(unknown)?;
-        let tried = self.job(id).tried(lease).ok_or_else(unknown)?;
+        let attempt = self.job(id).attempt(lease).ok_or_else(unknown)?;
         let session = session.filter(|session| *session != SessionId::NONE);
         ensure!(
-            session.is_none_or(|session| session == tried.session),
+            session.is_none_or(|session| session == attempt.session),
             Forbidden,
             "lease {lease} belongs to another session; use only the leases of your session"
         );
-        Ok(match tried.ended {
+        Ok(match attempt.ended {
             None => LeaseStatus::Live(id),
             Some((_, outcome)) => LeaseStatus::Ended(id, outcome),
         })
@@ -60,8 +60,8 @@ impl QueueStateMachine {
 
 /// Returns the error for operations on a lease that ended with this outcome.
 pub(super) fn ended(job: &Job, lease: LeaseId, outcome: AttemptOutcome) -> Error {
-    let last = job.run.as_ref().and_then(|run| run.tried.last());
-    let is_last = last.is_some_and(|tried| tried.lease == lease);
+    let last = job.run.as_ref().and_then(|run| run.attempts.last());
+    let is_last = last.is_some_and(|attempt| attempt.lease == lease);
     let reason = match outcome {
         AttemptOutcome::Completed | AttemptOutcome::Failed | AttemptOutcome::Released => {
             let detail =

@@ -243,27 +243,27 @@ pub(super) fn new_row(
     let mut flags = JobFlags::default();
     flags.set(JobFlags::JSON, job.payload_is_json);
     let (payload, priority) = (job.payload, job.priority.min(NewJob::PRIORITY_MAX));
-    let options = NewJob {
+    let new_job = NewJob {
         payload: Bytes::new(),
         payload_is_json: false,
         priority: NewJob::PRIORITY_DEFAULT,
         ..job
     };
-    let extra = JobOptions {
-        options,
+    let options = JobOptions {
+        new_job,
         joins,
         links: links.map(Box::new),
         keys: None,
     };
-    let extra = match common {
-        Some(common) => Some(extra.stored_with(common)),
-        None => (extra != JobOptions::default()).then(|| Arc::new(extra)),
+    let options = match common {
+        Some(common) => Some(options.stored_with(common)),
+        None => (options != JobOptions::default()).then(|| Arc::new(options)),
     };
     let mut row = Job {
         payload,
         enqueued: ctx.time,
         at: ctx.time,
-        extra,
+        options,
         run: None,
         queue,
         state: State::Ready,

@@ -81,30 +81,30 @@ impl KeysCache {
         let rest = sharing.requires.class() ^ u64::from(sharing.weight.unwrap_or(0));
         let hash = texts.into_iter().fold(rest, hash::fold_bytes);
         let known = self.by_hash.get(&hash);
-        if let Some(known) = known.filter(|it| it.options.sharing.as_ref() == Some(sharing)) {
+        if let Some(known) = known.filter(|it| it.new_job.sharing.as_ref() == Some(sharing)) {
             return Arc::clone(known);
         }
         if self.bytes > CACHE_BYTES_MAX {
             *self = Self::default();
         }
         let new = Arc::new(JobOptions {
-            options: NewJob {
+            new_job: NewJob {
                 sharing: Some(Arc::clone(sharing)),
                 ..NewJob::default()
             },
             keys: Some(Keys::new(sharing)),
             ..JobOptions::default()
         });
-        self.bytes += new_job_memory(&new.options);
+        self.bytes += new_job_memory(&new.new_job);
         self.by_hash.insert(hash, Arc::clone(&new));
         new
     }
 
     /// Sets the keys in the options of a job that is about to be stored, unless they are set.
-    pub(super) fn complete(&mut self, extra: &mut Arc<JobOptions>) {
-        if let (Some(sharing), None) = (&extra.options.sharing, &extra.keys) {
+    pub(super) fn complete(&mut self, options: &mut Arc<JobOptions>) {
+        if let (Some(sharing), None) = (&options.new_job.sharing, &options.keys) {
             let common = self.get(sharing);
-            *extra = JobOptions::clone(extra).stored_with(common);
+            *options = JobOptions::clone(options).stored_with(common);
         }
     }
 }
@@ -112,11 +112,11 @@ impl KeysCache {
 impl JobOptions {
     /// Returns these options with the keys in `common`, which [`KeysCache::get`] has returned for them.
     pub(super) fn stored_with(mut self, common: Arc<Self>) -> Arc<Self> {
-        self.options.sharing = None;
+        self.new_job.sharing = None;
         if self == Self::default() {
             return common;
         }
-        self.options.sharing.clone_from(&common.options.sharing);
+        self.new_job.sharing.clone_from(&common.new_job.sharing);
         self.keys.clone_from(&common.keys);
         Arc::new(self)
     }

@@ -207,7 +207,7 @@ fn owned(machine: &QueueStateMachine, renewal: &Renewal) -> BTreeSet<LeaseId> {
 
 /// Whether the job of this lease was cancelled.
 fn is_cancelled(job: &Job, lease: LeaseId) -> bool {
-    let ended = job.tried(lease).and_then(|tried| tried.ended);
+    let ended = job.attempt(lease).and_then(|attempt| attempt.ended);
     match ended {
         Some((_, outcome)) => outcome == AttemptOutcome::Cancelled,
         None => job.cancel_requested(),

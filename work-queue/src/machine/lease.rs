@@ -129,10 +129,10 @@ impl QueueStateMachine {
                 assert!(run.grant.is_none(), "a ready job has no live lease");
                 (run.grant, job.state, job.at) = (Some(grant), State::Leased, now);
             }
-            if run.tried.len() >= limits::ATTEMPTS_KEPT_MAX {
-                forgotten = Some(run.tried.remove(0).lease);
+            if run.attempts.len() >= limits::ATTEMPTS_KEPT_MAX {
+                forgotten = Some(run.attempts.remove(0).lease);
             }
-            run.tried.push(AttemptRow {
+            run.attempts.push(AttemptRow {
                 number: run.deliveries,
                 lease: grant.lease,
                 session: grant.session,
@@ -169,7 +169,7 @@ impl QueueStateMachine {
     fn view(&self, id: JobId, lease: LeaseId, lease_ms: u64) -> Lease {
         let job = self.job(id);
         let run = job.run.as_deref();
-        let options = job.extra.as_ref().map(|extra| &extra.options);
+        let new_job = job.options.as_ref().map(|options| &options.new_job);
         Lease {
             id: lease,
             job: id,
@@ -178,10 +178,10 @@ impl QueueStateMachine {
             lease_ms,
             payload: job.payload.clone(),
             payload_is_json: job.flags.has(JobFlags::JSON),
-            inputs: options.map(|it| it.inputs.clone()).unwrap_or_default(),
-            labels: options.map(|it| it.labels.clone()).unwrap_or_default(),
+            inputs: new_job.map(|it| it.inputs.clone()).unwrap_or_default(),
+            labels: new_job.map(|it| it.labels.clone()).unwrap_or_default(),
             checkpoint: run.and_then(|run| run.checkpoint.clone()),
-            traceparent: options.and_then(|it| it.traceparent.clone()),
+            traceparent: new_job.and_then(|it| it.traceparent.clone()),
             joins: job.joins(),
             batch: job.batch(),
             stage: self.stage_info(job),

@@ -72,8 +72,8 @@ impl QueuePolicy<'_> {
     pub(super) fn reached_limit(&self, key: Option<Key>, slots: u64) -> Option<u32> {
         let limits = self.settings.concurrency;
         let limit = key.map_or(limits.max, |_| limits.per_key);
-        let extra = u64::from(planted::is_active(Bug::LimitExceeded));
-        limit.filter(|limit| slots >= u64::from(*limit) + extra)
+        let excess = u64::from(planted::is_active(Bug::LimitExceeded));
+        limit.filter(|limit| slots >= u64::from(*limit) + excess)
     }
 
     /// Whether a job may start, for a key or for the queue with this number of live leases.

@@ -198,9 +198,9 @@ impl QueueStateMachine {
         let Some(run) = job.run.as_ref().filter(|_| has_quarantine) else {
             return BTreeMap::new();
         };
-        let faults = run.tried.iter().filter_map(|tried| {
-            let (at, outcome) = tried.ended?;
-            is_fault(outcome).then(|| (tried.worker.clone(), at))
+        let faults = run.attempts.iter().filter_map(|attempt| {
+            let (at, outcome) = attempt.ended?;
+            is_fault(outcome).then(|| (attempt.worker.clone(), at))
         });
         faults.collect()
     }

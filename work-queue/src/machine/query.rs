@@ -287,7 +287,11 @@ impl QueueStateMachine {
             failures: run.failures,
             losses: run.losses,
             releases: run.releases,
-            attempts: run.tried.iter().map(|tried| tried.view(run)).collect(),
+            attempts: run
+                .attempts
+                .iter()
+                .map(|attempt| attempt.view(run))
+                .collect(),
             progress: run
                 .grant
                 .filter(|_| job.state == State::Leased)
@@ -306,7 +310,7 @@ impl QueueStateMachine {
 }
 
 fn finished(job: &Job, run: &ExecutionState) -> Option<LogTime> {
-    let last = run.decisive().and_then(|tried| tried.ended);
+    let last = run.decisive().and_then(|attempt| attempt.ended);
     match job.state {
         State::Completed | State::Dead => Some(last.map_or(job.at, |(at, _)| at)),
         State::Cancelled => Some(job.at),

@@ -97,7 +97,7 @@ impl QueueStateMachine {
     /// worker that fails every job immediately would otherwise use up all attempts before another worker can complete the job,
     /// and would never get a strike.
     pub(super) fn must_leave_to_others(&self, job: &Job, requester: &Requester<'_>) -> bool {
-        let last = job.run.as_ref().and_then(|run| run.tried.last());
+        let last = job.run.as_ref().and_then(|run| run.attempts.last());
         requester.is_suspect
             && self.index(job.queue).slots > requester.running.into()
             && last.is_some_and(|last| {

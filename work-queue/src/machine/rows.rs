@@ -89,7 +89,7 @@ pub(super) struct Job {
     /// For a delayed job: when it becomes ready. Otherwise: when it entered its state.
     pub(super) at: LogTime,
     /// The options that few jobs have. Jobs with equal options can share one allocation.
-    pub(super) extra: Option<Arc<JobOptions>>,
+    pub(super) options: Option<Arc<JobOptions>>,
     pub(super) run: Option<Box<ExecutionState>>,
     pub(super) queue: QueueId,
     pub(super) state: State,
@@ -134,7 +134,7 @@ impl JobFlags {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct JobOptions {
     /// The job as it was enqueued, without the payload, content type and priority, which are in `Job`.
-    pub(super) options: NewJob,
+    pub(super) new_job: NewJob,
     /// For a join job: its batch.
     pub(super) joins: Option<BatchId>,
     pub(super) links: Option<Box<JobLinks>>,
@@ -164,7 +164,7 @@ pub(super) struct ExecutionState {
     /// The live lease. A completed job still has one while the slower of two concurrent attempts is being revoked.
     pub(super) grant: Option<LiveLease>,
     /// The most recent attempts, oldest first.
-    pub(super) tried: SmallVec<[AttemptRow; 1]>,
+    pub(super) attempts: SmallVec<[AttemptRow; 1]>,
     /// Number of leases granted so far.
     pub(super) deliveries: u32,
     pub(super) failures: u32,
@@ -237,42 +237,42 @@ pub(super) struct Batch {
 impl Job {
     /// Returns an option of the job.
     pub(super) fn option<T>(&self, option: impl FnOnce(&NewJob) -> Option<T>) -> Option<T> {
-        option(&self.extra.as_ref()?.options)
+        option(&self.options.as_ref()?.new_job)
     }
 
     pub(super) fn rules(&self) -> &JobRules {
-        self.extra
+        self.options
             .as_ref()
-            .map_or(JobRules::NONE, |extra| extra.options.rules())
+            .map_or(JobRules::NONE, |options| options.new_job.rules())
     }
 
     /// Returns the sharing options of a stored job with the digests of their keys, or `None` if the job has the default options.
     pub(super) fn keys(&self) -> Option<&Arc<Keys>> {
-        self.extra.as_ref()?.keys.as_ref()
+        self.options.as_ref()?.keys.as_ref()
     }
 
     pub(super) fn sharing(&self) -> &Sharing {
-        self.extra
+        self.options
             .as_ref()
-            .map_or(Sharing::NONE, |extra| extra.options.sharing())
+            .map_or(Sharing::NONE, |options| options.new_job.sharing())
     }
 
     /// Returns the size of the job as it was enqueued.
     #[inline]
     pub(super) fn enqueued_bytes(&self) -> u64 {
-        let options = self.extra.as_ref().map_or(0, |extra| {
-            let keys = extra.keys.as_ref().map_or(0, |keys| keys.bytes);
-            extra.options.bytes_without_sharing() + keys
+        let options = self.options.as_ref().map_or(0, |options| {
+            let keys = options.keys.as_ref().map_or(0, |keys| keys.bytes);
+            options.new_job.bytes_without_sharing() + keys
         });
         (self.payload.len() + options) as u64
     }
 
     pub(super) fn links(&self) -> Option<&JobLinks> {
-        self.extra.as_ref()?.links.as_deref()
+        self.options.as_ref()?.links.as_deref()
     }
 
     pub(super) fn links_mut(&mut self) -> &mut JobLinks {
-        Arc::make_mut(self.extra.get_or_insert_default())
+        Arc::make_mut(self.options.get_or_insert_default())
             .links
             .get_or_insert_default()
     }
@@ -308,21 +308,21 @@ impl Job {
     }
 
     pub(super) fn has_label(&self, label: &(Arc<str>, Arc<str>)) -> bool {
-        self.extra
+        self.options
             .as_ref()
-            .is_some_and(|extra| extra.options.labels.contains(label))
+            .is_some_and(|options| options.new_job.labels.contains(label))
     }
 
     /// Returns the last error that a worker has reported, in this queue or before the job moved.
     pub(super) fn last_error(&self) -> Option<&Arc<str>> {
-        let mut attempts = self.run.iter().flat_map(|run| &run.tried).rev();
-        let own = attempts.find_map(|tried| Some(&tried.failure.as_ref()?.error));
+        let mut attempts = self.run.iter().flat_map(|run| &run.attempts).rev();
+        let own = attempts.find_map(|attempt| Some(&attempt.failure.as_ref()?.error));
         own.or_else(|| Some(&self.links()?.origin.as_ref()?.error))
     }
 
     /// Returns the dedupe key, unless it was freed. Keys with a time window are not returned, because `dedupe` stores them.
     pub(super) fn held_key(&self) -> Option<&Arc<str>> {
-        let key = self.extra.as_ref()?.options.dedupe_key.as_ref()?;
+        let key = self.options.as_ref()?.new_job.dedupe_key.as_ref()?;
         let has_window = matches!(self.rules().dedupe, Some(Dedupe::WindowMs(_)));
         (!has_window && !self.flags.has(JobFlags::KEY_FREED)).then_some(key)
     }
@@ -362,12 +362,12 @@ impl Job {
 
     /// Returns the job as it was enqueued.
     pub(super) fn as_enqueued(&self) -> NewJob {
-        let options = self.option(|options| Some(options.clone()));
+        let new_job = self.option(|new_job| Some(new_job.clone()));
         NewJob {
             payload: self.payload.clone(),
             payload_is_json: self.flags.has(JobFlags::JSON),
             priority: self.priority,
-            ..options.unwrap_or_default()
+            ..new_job.unwrap_or_default()
         }
     }
 
@@ -376,7 +376,7 @@ impl Job {
     }
 
     pub(super) fn joins(&self) -> Option<BatchId> {
-        self.extra.as_ref()?.joins
+        self.options.as_ref()?.joins
     }
 
     /// Returns the live leases.
@@ -397,10 +397,14 @@ impl Job {
             .any(|grant| grant.revoking == Some(RevokeCause::Cancelled))
     }
 
-    pub(super) fn tried(&self, lease: LeaseId) -> Option<&AttemptRow> {
-        self.run
-            .as_ref()
-            .and_then(|run| run.tried.iter().rev().find(|tried| tried.lease == lease))
+    /// Returns the attempt of a lease, unless it is too old to be stored.
+    pub(super) fn attempt(&self, lease: LeaseId) -> Option<&AttemptRow> {
+        self.run.as_ref().and_then(|run| {
+            run.attempts
+                .iter()
+                .rev()
+                .find(|attempt| attempt.lease == lease)
+        })
     }
 
     /// Whether the job is ready, delayed or blocked.
@@ -458,13 +462,15 @@ impl ExecutionState {
     /// Returns the attempt that determined the state of a job that is no longer leased. This is normally the last attempt. Of a
     /// speculative copy and its original, it is the one that completed the job, or else the one that ended later.
     pub(super) fn decisive(&self) -> Option<&AttemptRow> {
-        let mut tried = self.tried.iter().rev();
-        let last = tried.next()?;
-        let rank = |tried: &AttemptRow| {
-            let ended = tried.ended;
+        let mut newest_first = self.attempts.iter().rev();
+        let last = newest_first.next()?;
+        let rank = |attempt: &AttemptRow| {
+            let ended = attempt.ended;
             ended.map(|(at, outcome)| (outcome == AttemptOutcome::Completed, at))
         };
-        let twin = tried.next().filter(|_| last.number == self.copy_attempt);
+        let twin = newest_first
+            .next()
+            .filter(|_| last.number == self.copy_attempt);
         Some(twin.filter(|twin| rank(twin) > rank(last)).unwrap_or(last))
     }
 
@@ -473,13 +479,16 @@ impl ExecutionState {
         let outputs = outcome.map_or(0, |done| {
             done.outputs.len() + done.handover.as_ref().map_or(0, |it| 1 + it.routes.len())
         });
-        let attempts = self.tried.iter();
-        let attempts = attempts.map(|tried| ATTEMPT_MEMORY + tried.worker.len());
+        let attempts = self.attempts.iter();
+        let attempts = attempts.map(|attempt| ATTEMPT_MEMORY + attempt.worker.len());
         EXECUTION_MEMORY + PAIR_MEMORY * outputs + attempts.sum::<usize>()
     }
 
     fn bytes(&self) -> usize {
-        let failures = self.tried.iter().filter_map(|tried| tried.failure.as_ref());
+        let failures = self
+            .attempts
+            .iter()
+            .filter_map(|attempt| attempt.failure.as_ref());
         self.checkpoint.as_ref().map_or(0, Bytes::len)
             + self.outcome.as_ref().map_or(0, |outcome| outcome.bytes())
             + failures.map(|failure| failure.bytes()).sum::<usize>()

@@ -79,8 +79,8 @@ impl QueueStateMachine {
                     return Ok(());
                 }
                 let job = self.job(id);
-                let tried = job.tried(lease);
-                match tried.filter(|tried| is_recorded(&settlement, job, tried, outcome)) {
+                let attempt = job.attempt(lease);
+                match attempt.filter(|attempt| is_recorded(&settlement, job, attempt, outcome)) {
                     Some(_) => Ok(()),
                     None => Err(check::ended(job, lease, outcome)),
                 }
@@ -138,8 +138,11 @@ impl QueueStateMachine {
             keys.is_some() || settings.concurrency.max.is_some() || settings.quarantine.is_some();
         let max_attempts = job.option(|options| options.max_attempts);
         let max_attempts = max_attempts.unwrap_or(settings.max_attempts);
-        let tried = job.tried(lease).expect("the attempt is stored");
-        let (worker, duration_ms) = (tried.worker.clone(), now.saturating_ms_since(tried.started));
+        let attempt = job.attempt(lease).expect("the attempt is stored");
+        let (worker, duration_ms) = (
+            attempt.worker.clone(),
+            now.saturating_ms_since(attempt.started),
+        );
         self.record_outcome(now, (queue, id), (&worker, outcome), self.faults(job));
         if sharing.idempotent && done.is_some() {
             self.record_duration(queue, duration_ms);
@@ -159,10 +162,13 @@ impl QueueStateMachine {
                 .into_iter()
                 .chain(copy)
                 .find(|other| other.lease != lease);
-            let tried = run.tried.iter_mut().rfind(|tried| tried.lease == lease);
-            let tried = tried.expect("the attempt is stored");
-            (tried.ended, tried.failure) = (Some((now, outcome)), failure);
-            let failure = &tried.failure;
+            let attempt = run
+                .attempts
+                .iter_mut()
+                .rfind(|attempt| attempt.lease == lease);
+            let attempt = attempt.expect("the attempt is stored");
+            (attempt.ended, attempt.failure) = (Some((now, outcome)), failure);
+            let failure = &attempt.failure;
             if done.is_some() {
                 (run.outcome, run.checkpoint) = (done, None);
             } else if has_twin || job.state == State::Completed {
@@ -218,7 +224,7 @@ impl QueueStateMachine {
 fn is_recorded(
     settlement: &Settlement,
     job: &Job,
-    tried: &AttemptRow,
+    attempt: &AttemptRow,
     outcome: AttemptOutcome,
 ) -> bool {
     match (settlement, outcome) {
@@ -227,9 +233,9 @@ fn is_recorded(
             recorded == Some(done)
         }
         (Settlement::Fail(failure), AttemptOutcome::Failed | AttemptOutcome::Released) => {
-            tried.failure.as_deref() == Some(failure)
+            attempt.failure.as_deref() == Some(failure)
         }
-        (Settlement::Release, AttemptOutcome::Released) => tried.failure.is_none(),
+        (Settlement::Release, AttemptOutcome::Released) => attempt.failure.is_none(),
         (Settlement::Fail(_) | Settlement::Release, AttemptOutcome::Cancelled) => true,
         _ => false,
     }

@@ -279,8 +279,8 @@ impl QueueStateMachine {
     /// Inserts a job with everything that is derived from it, except for the counts of its batch. Returns false if it
     /// contradicts another row.
     pub(super) fn link(&mut self, id: JobId, mut job: Job) -> bool {
-        if let Some(extra) = &mut job.extra {
-            self.keys_cache.complete(extra);
+        if let Some(options) = &mut job.options {
+            self.keys_cache.complete(options);
         }
         let index = self.index.get_mut(&job.queue);
         let Some(index) = index.filter(|index| index.slot == Slot::of_id(id.0)) else {
@@ -316,8 +316,8 @@ impl QueueStateMachine {
         for grant in job.grants() {
             self.hold(grant, job.queue, &job.sharing().requires);
         }
-        for tried in job.run.iter().flat_map(|run| &run.tried) {
-            self.leases.insert(tried.lease, id);
+        for attempt in job.run.iter().flat_map(|run| &run.attempts) {
+            self.leases.insert(attempt.lease, id);
         }
         self.folders.count(job.blobs(), true);
         let place = job.batch();
@@ -413,8 +413,8 @@ impl QueueStateMachine {
         self.folders.count(job.blobs(), false);
         let fields = IndexedFields::of(id, &job);
         self.reindex(job.queue, keyed(&job), Some(fields), None);
-        for tried in job.run.iter().flat_map(|run| &run.tried) {
-            self.leases.remove(&tried.lease);
+        for attempt in job.run.iter().flat_map(|run| &run.attempts) {
+            self.leases.remove(&attempt.lease);
         }
         if let Some(key) = job.held_key() {
             self.index_mut(job.queue).dedupe.remove(key);

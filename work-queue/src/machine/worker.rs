@@ -261,7 +261,7 @@ impl QueueStateMachine {
                 job: self.leases[&lease],
                 lease,
                 queue: self.queue(job.queue).name.clone(),
-                started: job.tried(lease)?.started,
+                started: job.attempt(lease)?.started,
             })
         };
         let queues = row
