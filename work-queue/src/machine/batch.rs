@@ -7,7 +7,7 @@
 
 use super::dependency::Resolution;
 use super::enqueue;
-use super::index::{IndexedFields, step};
+use super::index::{IndexedFields, adjust};
 use super::keys::{Key, Keys};
 use super::planted::{self, Bug};
 use super::rows::{Batch, Job, JobFlags, QueueId, count_mut, new_job_memory};
@@ -138,8 +138,8 @@ impl QueueStateMachine {
     fn release_join(&mut self, queue: QueueId, job: &NewJob) {
         self.memory -= new_job_memory(job);
         let index = self.index_mut(queue);
-        step(&mut index.held_bytes, job.bytes() as u64, false);
-        step(&mut index.open_batches, 1, false);
+        adjust(&mut index.held_bytes, job.bytes() as u64, false);
+        adjust(&mut index.open_batches, 1, false);
         self.count_join(queue, job, false);
     }
 
@@ -310,8 +310,8 @@ impl QueueStateMachine {
         let batch = self.batch_mut(id);
         for (fields, add) in [(before, false), (after, true)] {
             if let Some(fields) = fields {
-                step(count_mut(&mut batch.counts, fields.state), 1, add);
-                step(&mut batch.skipped, u64::from(fields.skipped), add);
+                adjust(count_mut(&mut batch.counts, fields.state), 1, add);
+                adjust(&mut batch.skipped, u64::from(fields.skipped), add);
             }
         }
         if batch.closed {
@@ -426,7 +426,7 @@ impl QueueStateMachine {
             let id = JobId(ctx.next_id(self.index(again.queue).slot));
             self.add(ctx, id, again);
         }
-        step(&mut self.index_mut(queue).open_batches, 1, false);
+        adjust(&mut self.index_mut(queue).open_batches, 1, false);
         let retention = self.queue(queue).settings.retention_ms;
         let (retention_ms, resolution) = match state {
             BatchState::Completed => (retention.completed, Resolution::Completed),

@@ -142,7 +142,7 @@ impl IndexedFields {
     }
 
     /// Returns a hash for the digest of the state.
-    pub(super) fn mix(&self) -> u64 {
+    pub(super) fn digest(&self) -> u64 {
         let state = u64::from(class(self.state, self.priority));
         let flags = u64::from(self.slots) << 62
             | u64::from(self.retired)
@@ -231,16 +231,16 @@ impl QueueIndex {
     }
 
     fn account(&mut self, fields: &IndexedFields, add: bool) {
-        step(count_mut(&mut self.counts, fields.state), 1, add);
-        step(&mut self.slots, fields.slots.into(), add);
+        adjust(count_mut(&mut self.counts, fields.state), 1, add);
+        adjust(&mut self.slots, fields.slots.into(), add);
         if let Some(started) = fields.copyable {
             toggle(&mut self.copyable, (started, fields.id), add);
         }
         if fields.evictable {
-            step(&mut self.kept_bytes, fields.bytes, add);
+            adjust(&mut self.kept_bytes, fields.bytes, add);
         } else {
-            step(&mut self.held_jobs, 1, add);
-            step(&mut self.held_bytes, fields.bytes, add);
+            adjust(&mut self.held_jobs, 1, add);
+            adjust(&mut self.held_bytes, fields.bytes, add);
         }
         if let Some(deadline) = fields.deadline {
             if !fields.has_begun {
@@ -393,7 +393,7 @@ impl QueueIndex {
 }
 
 /// Adds to a count or subtracts from it. Panics if the count falls below zero, because the state is then corrupt.
-pub(super) fn step(count: &mut u64, by: u64, add: bool) {
+pub(super) fn adjust(count: &mut u64, by: u64, add: bool) {
     *count = if add {
         count.saturating_add(by)
     } else {

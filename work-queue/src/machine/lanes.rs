@@ -5,7 +5,7 @@
 //! while the limits of its key allow it. It competes in its *flow*, which consists of the jobs with the same priority and fairness
 //! key, and the flows take turns. Each operation takes logarithmic time for each class.
 
-use super::index::{IndexedFields, step, toggle};
+use super::index::{IndexedFields, adjust, toggle};
 use super::keys::{Key, Keys};
 use super::types::{JobId, Resources, State};
 use quorate_core::types::LogTime;
@@ -174,8 +174,8 @@ impl Lanes {
             && let Some(add) = changed(|fields| !fields.state.is_final())
         {
             let held = self.held.entry(key).or_default();
-            step(&mut held.0, 1, add);
-            step(&mut held.1, bytes, add);
+            adjust(&mut held.0, 1, add);
+            adjust(&mut held.1, bytes, add);
             if held.0 == 0 {
                 self.held.remove(&key);
             }
@@ -196,8 +196,8 @@ impl Lanes {
             && let Some(class) = self.classes.get_mut(&keys.class)
             && let Some(fields) = if add { after } else { before }
         {
-            step(&mut class.ready, 1, add);
-            step(&mut self.ready, 1, add);
+            adjust(&mut class.ready, 1, add);
+            adjust(&mut self.ready, 1, add);
             let id = lane_id(keys, fields.priority);
             let lane = class.lanes.entry(id).or_insert_with(|| Lane {
                 priority: fields.priority,
@@ -232,7 +232,7 @@ impl Lanes {
     /// Adds a job to its class, or removes it.
     pub(super) fn count(&mut self, key: Key, requires: &Resources, add: bool) {
         match self.classes.get_mut(&key) {
-            Some(class) if add || class.jobs > 1 => step(&mut class.jobs, 1, add),
+            Some(class) if add || class.jobs > 1 => adjust(&mut class.jobs, 1, add),
             Some(_) => {
                 self.classes.remove(&key);
                 self.size -= requires.items();

@@ -298,19 +298,19 @@ impl StateMachine for QueueStateMachine {
     }
 
     fn snapshot_begin(&mut self) {
-        self.begin();
+        self.begin_snapshot();
     }
 
     fn snapshot_slice(&mut self, bytes_max: usize) -> Option<Vec<u8>> {
-        self.slice(bytes_max)
+        self.next_slice(bytes_max)
     }
 
     fn restore_slice(&mut self, slice: &[u8]) -> Result<(), CodecError> {
-        self.restore(slice)
+        self.restore_records(slice)
     }
 
     fn finish_restore(&mut self) -> Result<(), CodecError> {
-        self.finish()
+        self.complete_restore()
     }
 
     fn end_sessions(&mut self, ctx: &mut ApplyContext<'_, Event>) -> u64 {
@@ -318,7 +318,7 @@ impl StateMachine for QueueStateMachine {
     }
 
     fn digest(&self, _level: u16) -> u64 {
-        let digest = self.fold();
+        let digest = self.state_digest();
         #[cfg(feature = "next-level")]
         let digest = self.header.next_level.digest(digest);
         digest

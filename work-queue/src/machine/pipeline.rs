@@ -196,7 +196,7 @@ impl ItemKey {
     }
 
     /// Returns a hash for the digest of the state.
-    fn mix(&self, item: &Item) -> u64 {
+    fn digest(&self, item: &Item) -> u64 {
         let words = self.path.iter().map(|index| u64::from(*index));
         let words = words.chain([self.stage as u64, item.bytes() as u64]);
         words.fold(self.run.0, hash::fold)
@@ -328,7 +328,7 @@ impl QueueStateMachine {
     pub(super) fn link_item(&mut self, key: ItemKey, item: Item) -> bool {
         self.memory += key.memory(&item);
         self.folders.count(&item.inputs, true);
-        self.mix ^= key.mix(&item);
+        self.rows_digest ^= key.digest(&item);
         let run = self.pipelines.runs.get(&key.run);
         run.is_some_and(|run| key.stage < run.stages.len())
             && self.pipelines.items.insert(key, item).is_none()
@@ -345,7 +345,7 @@ impl QueueStateMachine {
         let item = item.expect("an item is looked up before it is removed");
         self.memory -= key.memory(&item);
         self.folders.count(&item.inputs, false);
-        self.mix ^= key.mix(&item);
+        self.rows_digest ^= key.digest(&item);
         item
     }
 

@@ -6,7 +6,7 @@
 use super::advance::Alarm;
 use super::dedupe::WindowKey;
 use super::handover::Plan;
-use super::index::step;
+use super::index::adjust;
 use super::pipeline::{ItemKey, Purpose, RunJob, RunRow, StageRow};
 use super::rows::{Job, QueueId};
 use super::store::{Ctx, QueueStateMachine, Sweep};
@@ -294,7 +294,7 @@ impl QueueStateMachine {
         run.next_job = Some(RunJob::first(id));
         let (pipeline, key) = (run.pipeline.clone(), run.key.clone());
         for queue in Vec::from_iter(run.stages.iter().filter_map(|stage| stage.queue)) {
-            step(&mut self.index_mut(queue).open_batches, 1, false);
+            adjust(&mut self.index_mut(queue).open_batches, 1, false);
         }
         self.change_version(&pipeline, |version| version.unfinished -= 1);
         if let Some(key) = key.filter(|_| is_cancelled) {

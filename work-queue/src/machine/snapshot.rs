@@ -47,7 +47,7 @@ enum Record<'a> {
 }
 
 impl QueueStateMachine {
-    pub(super) fn begin(&mut self) {
+    pub(super) fn begin_snapshot(&mut self) {
         self.queues.snapshot_begin();
         self.sessions.snapshot_begin();
         self.jobs.snapshot_begin();
@@ -62,10 +62,10 @@ impl QueueStateMachine {
         self.pipelines.runs.snapshot_begin();
         self.pipelines.items.snapshot_begin();
         self.folders.rows.snapshot_begin();
-        self.snapshot = Some((self.header, self.fold()));
+        self.snapshot = Some((self.header, self.state_digest()));
     }
 
-    pub(super) fn slice(&mut self, bytes_max: usize) -> Option<Vec<u8>> {
+    pub(super) fn next_slice(&mut self, bytes_max: usize) -> Option<Vec<u8>> {
         let mut out = Vec::with_capacity(bytes_max.min(1 << 20));
         if let Some((header, digest)) = self.snapshot.take() {
             codec::encode_into(&Record::Header(header, digest), &mut out);
@@ -97,7 +97,7 @@ impl QueueStateMachine {
         (!out.is_empty()).then_some(out)
     }
 
-    pub(super) fn restore(&mut self, mut slice: &[u8]) -> Result<(), CodecError> {
+    pub(super) fn restore_records(&mut self, mut slice: &[u8]) -> Result<(), CodecError> {
         while !slice.is_empty() {
             let (record, rest) = codec::decode_prefix(slice)?;
             slice = rest;
@@ -129,26 +129,26 @@ impl QueueStateMachine {
     }
 
     /// Completes a restore. Fails if the snapshot is not complete.
-    pub(super) fn finish(&mut self) -> Result<(), CodecError> {
+    pub(super) fn complete_restore(&mut self) -> Result<(), CodecError> {
         let header = self.snapshot.take();
         let (header, digest) = header.ok_or_else(|| malformed("the snapshot has no header"))?;
         self.header = header;
         self.history = History::after(header.revision);
         let children = self.batches.iter().map(|(_, batch)| batch.children());
-        if self.fold() != digest || children.sum::<u64>() != self.children.len() as u64 {
+        if self.state_digest() != digest || children.sum::<u64>() != self.children.len() as u64 {
             return Err(malformed("the snapshot is not complete"));
         }
         Ok(())
     }
 
     /// Returns a digest of the state.
-    pub(super) fn fold(&self) -> u64 {
+    pub(super) fn state_digest(&self) -> u64 {
         [
             self.queues.len() as u64,
             self.sessions.len() as u64,
             self.jobs.len() as u64,
             self.batches.len() as u64,
-            self.mix,
+            self.rows_digest,
             u64::from(self.header.queue_last),
             self.leases.len() as u64,
             self.holds.len() as u64,

@@ -9,7 +9,7 @@
 //! associative.
 
 use super::handover::{Moving, Plan, new_job};
-use super::index::step;
+use super::index::adjust;
 use super::pipeline::{ItemKey, Purpose, RunJob};
 use super::planted::{self, Bug};
 use super::rows::{Job, JobFlags, count_mut};
@@ -44,8 +44,8 @@ impl QueueStateMachine {
         self.pipelines.jobs.extend(after);
         let run = self.run_mut(id);
         let stage = &mut run.stages[key.stage];
-        step(count_mut(&mut stage.counts, before), 1, false);
-        step(count_mut(&mut stage.counts, state), 1, true);
+        adjust(count_mut(&mut stage.counts, before), 1, false);
+        adjust(count_mut(&mut stage.counts, state), 1, true);
         stage.skipped += u64::from(after.is_none() && state == State::Dead);
         let is_idle = stage.counts.unfinished() == 0;
         if run.is_expired {

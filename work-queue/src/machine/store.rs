@@ -146,8 +146,8 @@ pub struct QueueStateMachine {
     /// The last queue in which a lease has ended in this log entry, with the worker if that has freed resources. Their waiting
     /// requests are already woken.
     pub(super) woken: Option<(QueueId, Option<Arc<str>>)>,
-    /// XOR of the hashes of all jobs.
-    pub(super) mix: u64,
+    /// The XOR of the digests of all jobs and of all items of pipelines.
+    pub(super) rows_digest: u64,
     /// Approximate memory of the jobs, batches, schedules, pipelines, buckets and workers, and of the texts of the sessions, in bytes.
     pub(super) memory: u64,
 
@@ -497,7 +497,7 @@ impl QueueStateMachine {
             }
         }
         for fields in [before, after].into_iter().flatten() {
-            self.mix ^= fields.mix();
+            self.rows_digest ^= fields.digest();
         }
         self.memory += after.map_or(0, |fields| fields.memory);
         self.memory -= before.map_or(0, |fields| fields.memory);
