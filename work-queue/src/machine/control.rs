@@ -93,7 +93,7 @@ impl QueueStateMachine {
     pub(super) fn delete_queue(&mut self, ctx: &mut Ctx<'_>, name: &Name) -> Result<Reply, Error> {
         let id = self.queue_id(name)?;
         let index = self.index(id);
-        let busy = index.counts.unfinished().max(index.slots);
+        let busy = index.counts.unfinished().max(index.live_leases);
         ensure!(
             busy == 0,
             NotEmpty,

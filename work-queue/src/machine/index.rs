@@ -86,7 +86,7 @@ pub(super) struct IndexedFields {
     pub(super) has_moved: bool,
     is_keyed: bool,
     /// The number of live leases, each of which counts toward the concurrency limits.
-    pub(super) slots: u32,
+    pub(super) live_leases: u32,
     /// The start of the running attempt, if the job may get a speculative copy.
     copyable: Option<LogTime>,
     /// See [`Job::unmet`].
@@ -112,7 +112,7 @@ impl IndexedFields {
             has_begun: job.run.is_some(),
             has_moved,
             is_keyed: job.sharing().is_keyed(),
-            slots: job.grants().map(|grant| u32::from(occupies(grant))).sum(),
+            live_leases: job.grants().map(|grant| u32::from(occupies(grant))).sum(),
             copyable: job.copyable(),
             unmet: job.unmet(),
         }
@@ -144,7 +144,7 @@ impl IndexedFields {
     /// Returns a hash for the digest of the state.
     pub(super) fn digest(&self) -> u64 {
         let state = u64::from(class(self.state, self.priority));
-        let flags = u64::from(self.slots) << 62
+        let flags = u64::from(self.live_leases) << 62
             | u64::from(self.retired)
             | u64::from(self.skipped) << 1
             | u64::from(self.has_moved) << 2;
@@ -178,7 +178,7 @@ pub(super) struct QueueIndex {
     kept: [Timeline; 3],
     pub(super) counts: Counts,
     /// The number of live leases.
-    pub(super) slots: u64,
+    pub(super) live_leases: u64,
     /// The index of the keyed jobs.
     pub(super) lanes: Lanes,
     /// Running jobs that may get a speculative copy, by the start of their attempt.
@@ -232,7 +232,7 @@ impl QueueIndex {
 
     fn account(&mut self, fields: &IndexedFields, add: bool) {
         adjust(count_mut(&mut self.counts, fields.state), 1, add);
-        adjust(&mut self.slots, fields.slots.into(), add);
+        adjust(&mut self.live_leases, fields.live_leases.into(), add);
         if let Some(started) = fields.copyable {
             toggle(&mut self.copyable, (started, fields.id), add);
         }

@@ -39,9 +39,9 @@ pub(super) trait Policy {
     /// Returns the place of a flow. Lower numbers come first, and no two flows have the same one.
     fn turn(&self, flow: &Flow) -> u64;
     /// Whether a job may start for a concurrency key with this number of live leases.
-    fn is_open(&self, key: Key, slots: u64) -> bool;
+    fn is_open(&self, key: Key, live_leases: u64) -> bool;
     /// Whether this number of live leases has reached the limit of a concurrency key.
-    fn is_full(&self, key: Key, slots: u64) -> bool;
+    fn is_full(&self, key: Key, live_leases: u64) -> bool;
 }
 
 /// The key and the priority of a lane, as one number that is fast to compare.
@@ -70,8 +70,8 @@ struct Lane {
 }
 
 impl Lane {
-    fn is_open(&self, slots: &BTreeMap<Key, u64>, policy: &impl Policy) -> bool {
-        let is_open = |key| policy.is_open(key, slots.get(&key).copied().unwrap_or(0));
+    fn is_open(&self, live_leases: &BTreeMap<Key, u64>, policy: &impl Policy) -> bool {
+        let is_open = |key| policy.is_open(key, live_leases.get(&key).copied().unwrap_or(0));
         self.concurrency.is_none_or(is_open)
     }
 
@@ -152,7 +152,7 @@ pub(super) struct Lanes {
     /// The number of ready jobs in all classes.
     ready: u64,
     /// The number of live leases of each concurrency key that has any.
-    slots: BTreeMap<Key, u64>,
+    live_leases: BTreeMap<Key, u64>,
     /// The number and the size of the waiting and running jobs of each fairness key.
     held: BTreeMap<Key, (u64, u64)>,
 }
@@ -180,9 +180,10 @@ impl Lanes {
                 self.held.remove(&key);
             }
         }
-        let [old, new] = [before, after].map(|fields| fields.map_or(0, |fields| fields.slots));
+        let [old, new] =
+            [before, after].map(|fields| fields.map_or(0, |fields| fields.live_leases));
         if let Some(key) = keys.concurrency.filter(|_| old != new) {
-            self.replace_slots(key, old, new, policy);
+            self.replace_live_leases(key, old, new, policy);
         }
 
         let can_run = changed(|fields| {
@@ -205,7 +206,7 @@ impl Lanes {
                 ..Lane::default()
             });
             let is_open = match lane.jobs.is_empty() {
-                true => lane.is_open(&self.slots, policy),
+                true => lane.is_open(&self.live_leases, policy),
                 false => lane.head.is_some(),
             };
             match add {
@@ -251,13 +252,13 @@ impl Lanes {
         }
     }
 
-    /// Replaces the `old` slots of a job by `new` ones.
-    fn replace_slots(&mut self, key: Key, old: u32, new: u32, policy: &impl Policy) {
-        let slots = self.slots.entry(key).or_default();
-        let (before, after) = (*slots, *slots + u64::from(new) - u64::from(old));
-        *slots = after;
+    /// Records that a job with this concurrency key has `new` live leases instead of `old`.
+    fn replace_live_leases(&mut self, key: Key, old: u32, new: u32, policy: &impl Policy) {
+        let live_leases = self.live_leases.entry(key).or_default();
+        let (before, after) = (*live_leases, *live_leases + u64::from(new) - u64::from(old));
+        *live_leases = after;
         if after == 0 {
-            self.slots.remove(&key);
+            self.live_leases.remove(&key);
         }
         if policy.is_full(key, before) != policy.is_full(key, after) {
             self.update_key(key, policy);
@@ -266,7 +267,7 @@ impl Lanes {
 
     /// Opens or closes the lanes of a concurrency key.
     pub(super) fn update_key(&mut self, key: Key, policy: &impl Policy) {
-        let is_open = policy.is_open(key, self.slots(key));
+        let is_open = policy.is_open(key, self.live_leases(key));
         let all = Key::tagged(Some(key), 0)..Key::tagged(Some(key), BY_FAIRNESS);
         for class in self.classes.values_mut() {
             for (_, lane) in class.lanes.range_mut(all.clone()) {
@@ -291,7 +292,7 @@ impl Lanes {
         for class in self.classes.values_mut() {
             class.heads = Heads::default();
             for lane in class.lanes.values_mut() {
-                let is_open = lane.is_open(&self.slots, policy);
+                let is_open = lane.is_open(&self.live_leases, policy);
                 lane.head = None;
                 class.heads.update(lane, is_open, policy);
             }
@@ -374,8 +375,8 @@ impl Lanes {
     }
 
     /// Returns the number of live leases of a concurrency key.
-    pub(super) fn slots(&self, key: Key) -> u64 {
-        self.slots.get(&key).copied().unwrap_or(0)
+    pub(super) fn live_leases(&self, key: Key) -> u64 {
+        self.live_leases.get(&key).copied().unwrap_or(0)
     }
 
     /// Returns the number and the size of the waiting and running jobs of a fairness key.

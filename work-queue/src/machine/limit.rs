@@ -69,16 +69,16 @@ impl QueuePolicy<'_> {
     }
 
     /// Returns the limit of a key or of the queue, if this number of live leases has reached it.
-    pub(super) fn reached_limit(&self, key: Option<Key>, slots: u64) -> Option<u32> {
+    pub(super) fn reached_limit(&self, key: Option<Key>, live_leases: u64) -> Option<u32> {
         let limits = self.settings.concurrency;
         let limit = key.map_or(limits.max, |_| limits.per_key);
         let excess = u64::from(planted::is_active(Bug::LimitExceeded));
-        limit.filter(|limit| slots >= u64::from(*limit) + excess)
+        limit.filter(|limit| live_leases >= u64::from(*limit) + excess)
     }
 
     /// Whether a job may start, for a key or for the queue with this number of live leases.
-    pub(super) fn allows(&self, key: Option<Key>, slots: u64) -> bool {
-        self.reached_limit(key, slots).is_none() && self.empty_until(key).is_none()
+    pub(super) fn allows(&self, key: Option<Key>, live_leases: u64) -> bool {
+        self.reached_limit(key, live_leases).is_none() && self.empty_until(key).is_none()
     }
 }
 
@@ -96,12 +96,12 @@ impl Policy for QueuePolicy<'_> {
         turn.flatten().map_or(0, |turn| turn.number)
     }
 
-    fn is_open(&self, key: Key, slots: u64) -> bool {
-        self.allows(Some(key), slots)
+    fn is_open(&self, key: Key, live_leases: u64) -> bool {
+        self.allows(Some(key), live_leases)
     }
 
-    fn is_full(&self, key: Key, slots: u64) -> bool {
-        self.reached_limit(Some(key), slots).is_some()
+    fn is_full(&self, key: Key, live_leases: u64) -> bool {
+        self.reached_limit(Some(key), live_leases).is_some()
     }
 }
 

@@ -23,7 +23,9 @@ impl QueueStateMachine {
     /// Returns the job that a worker receives next. It is a ready job or, if the worker can run none, a slow running job of
     /// which it gets a speculative copy.
     pub(super) fn next_job(&self, queue: QueueId, requester: &Requester<'_>) -> Option<JobId> {
-        let is_open = self.policy(queue).allows(None, self.index(queue).slots);
+        let is_open = self
+            .policy(queue)
+            .allows(None, self.index(queue).live_leases);
         let is_paused = self.queue(queue).paused && !planted::is_active(Bug::PauseIgnored);
         if is_paused || !is_open || !requester.may_start() {
             return None;

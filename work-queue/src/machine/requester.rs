@@ -99,7 +99,7 @@ impl QueueStateMachine {
     pub(super) fn must_leave_to_others(&self, job: &Job, requester: &Requester<'_>) -> bool {
         let last = job.run.as_ref().and_then(|run| run.attempts.last());
         requester.is_suspect
-            && self.index(job.queue).slots > requester.running.into()
+            && self.index(job.queue).live_leases > requester.running.into()
             && last.is_some_and(|last| {
                 last.worker == *requester.name && last.ended.is_some_and(|(_, end)| is_fault(end))
             })

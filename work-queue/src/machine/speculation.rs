@@ -66,7 +66,7 @@ impl QueueStateMachine {
                     .grants()
                     .all(|grant| *self.worker_of(grant.session) != *requester.name)
                 && requester.fits(&sharing.requires)
-                && key.is_none_or(|key| policy.allows(Some(key), index.lanes.slots(key)))
+                && key.is_none_or(|key| policy.allows(Some(key), index.lanes.live_leases(key)))
         };
         let stragglers = index.copyable.range(..(row.stragglers.before, JobId(0)));
         stragglers

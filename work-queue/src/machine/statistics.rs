@@ -291,7 +291,10 @@ impl QueueStateMachine {
         let used = [
             (index.held_jobs, settings.max_jobs),
             (index.held_bytes, settings.max_bytes),
-            (index.slots, settings.concurrency.max.map_or(0, u64::from)),
+            (
+                index.live_leases,
+                settings.concurrency.max.map_or(0, u64::from),
+            ),
         ];
         for (share, (used, limit)) in backlog.limits_used.iter_mut().zip(used) {
             if limit > 0 {

@@ -186,8 +186,12 @@ impl QueueStateMachine {
         );
         let digest = job.keys().and_then(|keys| keys.concurrency);
         let of_key = digest.zip(key).map(|(digest, key)| {
-            let slots = index.lanes.slots(digest);
-            (Some(digest), slots, format!("concurrency key {key:?}"))
+            let live_leases = index.lanes.live_leases(digest);
+            (
+                Some(digest),
+                live_leases,
+                format!("concurrency key {key:?}"),
+            )
         });
         let (in_class, in_lane) = index.lanes.ready_like(
             job.keys().map(|keys| &**keys),
@@ -195,15 +199,15 @@ impl QueueStateMachine {
             index.counts.ready,
         );
         let mut reasons = Vec::new();
-        for (key, slots, subject) in [(None, index.slots, format!("queue {queue}"))]
+        for (key, live_leases, subject) in [(None, index.live_leases, format!("queue {queue}"))]
             .into_iter()
             .chain(of_key)
         {
             let jobs = key.map_or(index.counts.ready, |_| in_lane);
-            if let Some(limit) = policy.reached_limit(key, slots) {
+            if let Some(limit) = policy.reached_limit(key, live_leases) {
                 let detail = format!(
                     "{subject} has {}, and its limit is {limit}",
-                    count(slots, "lease")
+                    count(live_leases, "lease")
                 );
                 reasons.push((Rule::Concurrency, detail, jobs));
             }
