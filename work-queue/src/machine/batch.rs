@@ -148,7 +148,7 @@ impl QueueStateMachine {
         let requires = &job.sharing().requires;
         self.index_mut(queue)
             .lanes
-            .count(Key::of_class(requires), requires, add);
+            .count(Key::of_requirements(requires), requires, add);
     }
 
     pub(super) fn seal_batch(

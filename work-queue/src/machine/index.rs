@@ -1,7 +1,7 @@
 //! Data derived from the jobs of one queue. Snapshots do not contain it, and a restore rebuilds it.
 //!
 //! One ordered set contains every job of the queue exactly once, so a job is in exactly one state by construction. The *key* of a
-//! job in this set consists of a *class*, which encodes its state and, if it is ready, its priority, followed by the number in
+//! job in this set consists of a *prefix*, which encodes its state and, if it is ready, its priority, followed by the number in
 //! its ID. The jobs in one state are therefore a range of keys.
 //!
 //! A *plain* job has no concurrency key, no fairness key and no required resources. All other jobs are *keyed*, and `lanes`
@@ -22,28 +22,28 @@ use quorate_core::types::{LogTime, NUMBER_BITS, Slot, number_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// All classes, in this order: one for each priority of plain ready jobs, one for each priority of keyed ready jobs, and one for
+/// All prefixes, in this order: one for each priority of plain ready jobs, one for each priority of keyed ready jobs, and one for
 /// each other state.
-const CLASSES: std::ops::RangeInclusive<u8> = 0..=class(State::Cancelled, 0);
+const PREFIXES: std::ops::RangeInclusive<u8> = 0..=prefix(State::Cancelled, 0);
 const KEYED: u8 = NewJob::PRIORITY_MAX + 1;
-const READY_CLASSES: u8 = 2 * KEYED;
+const READY_PREFIXES: u8 = 2 * KEYED;
 
 /// The first key after those of the waiting jobs, which are ready, delayed or blocked.
-pub(super) const WAITING_END: u64 = (class(State::Leased, 0) as u64) << NUMBER_BITS;
+pub(super) const WAITING_END: u64 = (prefix(State::Leased, 0) as u64) << NUMBER_BITS;
 
-const fn class(state: State, priority: u8) -> u8 {
+const fn prefix(state: State, priority: u8) -> u8 {
     match state {
         State::Ready => priority,
-        State::Delayed => READY_CLASSES,
-        State::Blocked => READY_CLASSES + 1,
-        State::Leased => READY_CLASSES + 2,
-        State::Completed => READY_CLASSES + 3,
-        State::Dead => READY_CLASSES + 4,
-        State::Cancelled => READY_CLASSES + 5,
+        State::Delayed => READY_PREFIXES,
+        State::Blocked => READY_PREFIXES + 1,
+        State::Leased => READY_PREFIXES + 2,
+        State::Completed => READY_PREFIXES + 3,
+        State::Dead => READY_PREFIXES + 4,
+        State::Cancelled => READY_PREFIXES + 5,
     }
 }
 
-/// The final states, in the order of their classes.
+/// The final states, in the order of their prefixes.
 const FINAL: [State; 3] = [State::Completed, State::Dead, State::Cancelled];
 
 /// Jobs ordered by a time.
@@ -57,10 +57,10 @@ pub(super) fn toggle<T: Ord>(set: &mut BTreeSet<T>, item: T, add: bool) {
     }
 }
 
-/// Returns the key of a job, which consists of its class and the number in its ID. The key omits the `Slot` in the upper bits of
+/// Returns the key of a job, which consists of its prefix and the number in its ID. The key omits the `Slot` in the upper bits of
 /// the ID, because it is the same for all jobs of a queue.
-fn key(class: u8, number: u64) -> u64 {
-    (u64::from(class) << NUMBER_BITS) + number
+fn key(prefix: u8, number: u64) -> u64 {
+    (u64::from(prefix) << NUMBER_BITS) + number
 }
 
 fn occupies(grant: &LiveLease) -> bool {
@@ -138,12 +138,12 @@ impl IndexedFields {
 
     fn key(&self) -> u64 {
         let place = self.priority + if self.is_keyed { KEYED } else { 0 };
-        key(class(self.state, place), number_of(self.id.0))
+        key(prefix(self.state, place), number_of(self.id.0))
     }
 
     /// Returns a hash for the digest of the state.
     pub(super) fn digest(&self) -> u64 {
-        let state = u64::from(class(self.state, self.priority));
+        let state = u64::from(prefix(self.state, self.priority));
         let flags = u64::from(self.live_leases) << 62
             | u64::from(self.retired)
             | u64::from(self.skipped) << 1
@@ -164,7 +164,7 @@ impl IndexedFields {
 pub(super) struct QueueIndex {
     /// The hash of the queue's name, which forms the upper bits of all IDs in the queue.
     pub(super) slot: Slot,
-    /// Every job of the queue, by class and number.
+    /// Every job of the queue, by prefix and number.
     jobs: DenseTable<u64, ()>,
     /// Delayed jobs by the time they become ready.
     delayed: Timeline,
@@ -254,7 +254,7 @@ impl QueueIndex {
                 );
             }
         }
-        let finals = || usize::from(class(fields.state, 0) - class(FINAL[0], 0));
+        let finals = || usize::from(prefix(fields.state, 0) - prefix(FINAL[0], 0));
         let timed = if fields.state == State::Delayed {
             &mut self.delayed
         } else if fields.evictable {
@@ -276,8 +276,8 @@ impl QueueIndex {
 
     /// Returns the jobs in a state, oldest first. For `State::Ready`, it returns only the plain jobs with this priority.
     pub(super) fn in_state(&self, state: State, priority: u8) -> impl Iterator<Item = JobId> {
-        let class = class(state, priority);
-        self.keys(key(class, 0), key(class + 1, 0))
+        let prefix = prefix(state, priority);
+        self.keys(key(prefix, 0), key(prefix + 1, 0))
             .map(|key| self.job_of(key))
     }
 
@@ -366,22 +366,22 @@ impl QueueIndex {
         next
     }
 
-    /// Returns the first ready job of each class. The oldest ready job is among them.
+    /// Returns the first ready job of each prefix. The oldest ready job is among them.
     pub(super) fn ready_heads(&self) -> impl Iterator<Item = JobId> {
-        (0..READY_CLASSES).filter_map(|class| self.in_state(State::Ready, class).next())
+        (0..READY_PREFIXES).filter_map(|prefix| self.in_state(State::Ready, prefix).next())
     }
 
     /// Returns the first `max` jobs after `after`, by number, in this state or in all states.
     pub(super) fn page(&self, state: Option<State>, after: JobId, max: usize) -> Vec<JobId> {
         let from = number_of(after.0) + 1;
-        let mut page: Vec<JobId> = CLASSES
-            .filter(|of| match state {
+        let mut page: Vec<JobId> = PREFIXES
+            .filter(|candidate| match state {
                 None => true,
-                Some(State::Ready) => *of < READY_CLASSES,
-                Some(state) => *of == class(state, 0),
+                Some(State::Ready) => *candidate < READY_PREFIXES,
+                Some(state) => *candidate == prefix(state, 0),
             })
-            .flat_map(|of| {
-                self.keys(key(of, from), key(of + 1, 0))
+            .flat_map(|prefix| {
+                self.keys(key(prefix, from), key(prefix + 1, 0))
                     .take(max)
                     .map(|key| self.job_of(key))
             })

@@ -25,7 +25,7 @@ impl Key {
         Self::digest(text.as_bytes())
     }
 
-    pub(super) fn of_class(requires: &Resources) -> Self {
+    pub(super) fn of_requirements(requires: &Resources) -> Self {
         Self::digest(&codec::encode(requires))
     }
 
@@ -46,7 +46,7 @@ pub(super) struct Keys {
     pub(super) sharing: Arc<Sharing>,
     pub(super) concurrency: Option<Key>,
     pub(super) fairness: Option<Key>,
-    pub(super) class: Key,
+    pub(super) requirements: Key,
     /// Their part of `Job::bytes` and of `Job::overhead`.
     pub(super) bytes: usize,
     pub(super) overhead: usize,
@@ -58,7 +58,7 @@ impl Keys {
             sharing: Arc::clone(sharing),
             concurrency: sharing.concurrency_key.as_deref().map(Key::of),
             fairness: sharing.fairness_key.as_deref().map(Key::of),
-            class: Key::of_class(&sharing.requires),
+            requirements: Key::of_requirements(&sharing.requires),
             bytes: sharing.bytes(),
             overhead: sharing_overhead(sharing),
         })
@@ -78,7 +78,7 @@ impl KeysCache {
     pub(super) fn get(&mut self, sharing: &Arc<Sharing>) -> Arc<JobOptions> {
         let texts = [&sharing.concurrency_key, &sharing.fairness_key];
         let texts = texts.map(|key| key.as_deref().unwrap_or_default().as_bytes());
-        let rest = sharing.requires.class() ^ u64::from(sharing.weight.unwrap_or(0));
+        let rest = sharing.requires.fingerprint() ^ u64::from(sharing.weight.unwrap_or(0));
         let hash = texts.into_iter().fold(rest, hash::fold_bytes);
         let known = self.by_hash.get(&hash);
         if let Some(known) = known.filter(|it| it.new_job.sharing.as_ref() == Some(sharing)) {

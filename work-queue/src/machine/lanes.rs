@@ -1,9 +1,9 @@
 //! The index of the jobs that have keys or requirements. It finds the next job for a worker without visiting jobs that cannot start.
 //!
-//! Jobs with the same requirements form a *class*. Within a class, the ready jobs with the same priority and the same key form a
-//! *lane*. This key is the concurrency key, or the fairness key if there is none. Only the first job of a lane competes, and only
-//! while the limits of its key allow it. It competes in its *flow*, which consists of the jobs with the same priority and fairness
-//! key, and the flows take turns. Each operation takes logarithmic time for each class.
+//! Jobs with the same requirements form a *requirement class*. Within a class, the ready jobs with the same priority and the same
+//! key form a *lane*. This key is the concurrency key, or the fairness key if there is none. Only the first job of a lane competes,
+//! and only while the limits of its key allow it. It competes in its *flow*, which consists of the jobs with the same priority and
+//! fairness key, and the flows take turns. Each operation takes logarithmic time for each class.
 
 use super::index::{IndexedFields, adjust, toggle};
 use super::keys::{Key, Keys};
@@ -132,8 +132,9 @@ impl Heads {
     }
 }
 
+/// The jobs that have the same requirements.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Class {
+struct RequirementClass {
     requires: Resources,
     /// The number of its jobs that wait, run, can be retried, or are joins that are not enqueued yet.
     jobs: u64,
@@ -146,7 +147,7 @@ struct Class {
 /// The jobs of a queue that have keys or requirements.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Lanes {
-    classes: BTreeMap<Key, Class>,
+    classes: BTreeMap<Key, RequirementClass>,
     /// The number of resources and labels in all classes.
     size: usize,
     /// The number of ready jobs in all classes.
@@ -191,10 +192,10 @@ impl Lanes {
         });
         let is_ready = changed(|fields| fields.state == State::Ready);
         if can_run == Some(true) {
-            self.count(keys.class, &keys.sharing.requires, true);
+            self.count(keys.requirements, &keys.sharing.requires, true);
         }
         if let Some(add) = is_ready
-            && let Some(class) = self.classes.get_mut(&keys.class)
+            && let Some(class) = self.classes.get_mut(&keys.requirements)
             && let Some(fields) = if add { after } else { before }
         {
             adjust(&mut class.ready, 1, add);
@@ -226,7 +227,7 @@ impl Lanes {
             }
         }
         if can_run == Some(false) {
-            self.count(keys.class, &keys.sharing.requires, false);
+            self.count(keys.requirements, &keys.sharing.requires, false);
         }
     }
 
@@ -241,10 +242,10 @@ impl Lanes {
             None => {
                 self.classes.insert(
                     key,
-                    Class {
+                    RequirementClass {
                         requires: requires.clone(),
                         jobs: 1,
-                        ..Class::default()
+                        ..RequirementClass::default()
                     },
                 );
                 self.size += requires.items();
@@ -278,7 +279,7 @@ impl Lanes {
 
     /// Moves a flow to its new turn.
     pub(super) fn update_turn(&mut self, flow: &Flow, new: u64) {
-        for Class { heads, .. } in self.classes.values_mut() {
+        for RequirementClass { heads, .. } in self.classes.values_mut() {
             if let Some(turn) = heads.turns.get_mut(flow)
                 && let Some(ranks) = heads.ranks.remove(&(flow.0, std::mem::replace(turn, new)))
             {
@@ -321,7 +322,7 @@ impl Lanes {
         policy: &impl Policy,
         max: usize,
     ) -> usize {
-        let class = self.classes.get(&keys.class);
+        let class = self.classes.get(&keys.requirements);
         let Some(lane) = class.and_then(|class| class.lanes.get(&lane_id(keys, priority))) else {
             return 0;
         };
@@ -334,9 +335,18 @@ impl Lanes {
         max.min(urgent.len() + older.count())
     }
 
-    /// Returns the number of flows with jobs of this class whose turns come before this one, up to `max`.
-    pub(super) fn flows_ahead(&self, class: Key, priority: u8, turn: u64, max: usize) -> usize {
-        let turns = self.classes.get(&class).map(|class| &class.heads.ranks);
+    /// Returns the number of flows with jobs of these requirements whose turns come before this one, up to `max`.
+    pub(super) fn flows_ahead(
+        &self,
+        requirements: Key,
+        priority: u8,
+        turn: u64,
+        max: usize,
+    ) -> usize {
+        let turns = self
+            .classes
+            .get(&requirements)
+            .map(|class| &class.heads.ranks);
         turns.map_or(0, |turns| {
             turns
                 .range((priority, 0)..(priority, turn))
@@ -349,7 +359,7 @@ impl Lanes {
     /// without keys count as one class.
     pub(super) fn ready_like(&self, keys: Option<&Keys>, priority: u8, ready: u64) -> (u64, u64) {
         let Some((keys, class)) =
-            keys.and_then(|keys| Some((keys, self.classes.get(&keys.class)?)))
+            keys.and_then(|keys| Some((keys, self.classes.get(&keys.requirements)?)))
         else {
             return (ready.saturating_sub(self.ready), 0);
         };
@@ -359,8 +369,9 @@ impl Lanes {
 
     /// Returns a ready job of each class.
     pub(super) fn samples(&self) -> impl Iterator<Item = JobId> {
-        let first =
-            |class: &Class| Some(*class.lanes.first_key_value()?.1.jobs.first_key_value()?.0);
+        let first = |class: &RequirementClass| {
+            Some(*class.lanes.first_key_value()?.1.jobs.first_key_value()?.0)
+        };
         self.classes.values().filter_map(first)
     }
 
@@ -369,9 +380,9 @@ impl Lanes {
         self.size
     }
 
-    /// Whether any job has the requirements of this class.
-    pub(super) fn knows(&self, class: Key) -> bool {
-        self.classes.contains_key(&class)
+    /// Whether any job has the requirements with this digest.
+    pub(super) fn knows(&self, requirements: Key) -> bool {
+        self.classes.contains_key(&requirements)
     }
 
     /// Returns the number of live leases of a concurrency key.

@@ -329,15 +329,15 @@ impl QueueStateMachine {
         ];
         let (mut added, mut classes) = (BTreeMap::new(), BTreeMap::new());
         for (keys, bytes) in jobs {
-            let Keys { sharing, class, .. } = keys;
+            let sharing = &keys.sharing;
             if let (Some(key), Some(text)) = (keys.fairness, &sharing.fairness_key)
                 && limits != [None; 2]
             {
                 let (_, added) = added.entry(key).or_insert((text, [0; 2]));
                 *added = [added[0] + 1, added[1] + bytes];
             }
-            if !sharing.requires.is_empty() && !lanes.knows(*class) {
-                classes.insert(class, sharing.requires.items());
+            if !sharing.requires.is_empty() && !lanes.knows(keys.requirements) {
+                classes.insert(keys.requirements, sharing.requires.items());
             }
         }
         let (name, max) = (&row.name, limits::REQUIREMENTS_MAX);

@@ -262,11 +262,11 @@ impl StateMachine for QueueStateMachine {
         }
         let object = request.queue.clone();
         let Some(&queue) = self.names.get(&object) else {
-            let class = request.provides.class();
+            let class = request.provides.fingerprint();
             return Some(WaitKey { object, class });
         };
         let requester = self.requester(queue, request);
-        let class = || requester.class(self.queue(queue).settings.speculation.is_some());
+        let class = || requester.wait_class(self.queue(queue).settings.speculation.is_some());
         let finds = self.next_job(queue, &requester).is_some();
         (!finds).then(|| WaitKey {
             object,

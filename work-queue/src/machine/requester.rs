@@ -57,12 +57,12 @@ impl<'a> Requester<'a> {
     }
 
     /// Returns a number that is equal for workers that accept the same jobs, by which waiting requests are grouped. If the choice
-    /// also depends on this worker's health or leases, the number is a hash of its name. `is_copying` is whether the queue allows
+    /// also depends on this worker's health or leases, the number is a hash of its name. `allows_copies` is whether the queue allows
     /// speculative copies.
-    pub(super) fn class(&self, is_copying: bool) -> u64 {
-        match !self.is_healthy() || !self.used.is_empty() || (is_copying && self.running > 0) {
+    pub(super) fn wait_class(&self, allows_copies: bool) -> u64 {
+        match !self.is_healthy() || !self.used.is_empty() || (allows_copies && self.running > 0) {
             true => hash::of_text(self.name.bytes()),
-            false => self.provides.class(),
+            false => self.provides.fingerprint(),
         }
     }
 }

@@ -159,12 +159,14 @@ impl QueueStateMachine {
     /// Describes the fairness keys whose turns come before that of a ready job.
     fn turns_ahead(&self, job: &Job, max: usize) -> Option<String> {
         let (index, policy) = (self.index(job.queue), self.policy(job.queue));
-        let (key, class) = match job.keys() {
-            Some(keys) => (keys.fairness, keys.class),
-            None => (None, Key::of_class(&Resources::new())),
+        let (key, requirements) = match job.keys() {
+            Some(keys) => (keys.fairness, keys.requirements),
+            None => (None, Key::of_requirements(&Resources::new())),
         };
         let turn = policy.turn(&(job.priority, key));
-        let keys = index.lanes.flows_ahead(class, job.priority, turn, max);
+        let keys = index
+            .lanes
+            .flows_ahead(requirements, job.priority, turn, max);
         let has_plain = index.in_state(State::Ready, job.priority).next().is_some();
         let keys = keys + usize::from(has_plain && policy.turn(&(job.priority, None)) < turn);
         let at_least = if keys >= max { "at least " } else { "" };

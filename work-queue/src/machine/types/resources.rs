@@ -100,7 +100,7 @@ impl Resources {
     }
 
     /// Returns a hash of the resources, which is 0 if there are none. Waiting requests for work are grouped by it.
-    pub(crate) fn class(&self) -> u64 {
+    pub(crate) fn fingerprint(&self) -> u64 {
         self.iter().fold(0, |hash, (name, resource)| {
             let hash = hash::fold_bytes(hash, name.as_bytes());
             match resource {
