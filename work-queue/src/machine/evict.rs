@@ -19,10 +19,11 @@ impl QueueStateMachine {
     pub(super) fn next_eviction(&self, time: LogTime) -> Option<Command> {
         let kept = |id| {
             let index = self.index(id);
-            (index.kept_bytes, index.kept_jobs())
+            (index.evictable_bytes, index.evictable_jobs())
         };
         let queues = self.names.iter();
-        let queues = queues.filter(|(_, id)| self.index(**id).evictable(time, KEPT_MS).is_some());
+        let queues =
+            queues.filter(|(_, id)| self.index(**id).oldest_evictable(time, KEPT_MS).is_some());
         let queues = queues.map(|(name, id)| (kept(*id), name));
         let ((bytes, jobs), queue) = queues.max()?;
         // Converts `BYTES` to a number of jobs by their average size.
@@ -37,7 +38,7 @@ impl QueueStateMachine {
         let mut evicted = 0;
         while evicted < max
             && let Some(id) = self.names.get(queue)
-            && let Some(oldest) = self.index(*id).evictable(ctx.time, KEPT_MS)
+            && let Some(oldest) = self.index(*id).oldest_evictable(ctx.time, KEPT_MS)
         {
             self.remove(ctx, oldest);
             evicted += 1;

@@ -7,8 +7,8 @@
 //! A *plain* job has no concurrency key, no fairness key and no required resources. All other jobs are *keyed*, and `lanes`
 //! orders them. With strict priorities and FIFO order, the plain ready job with the lowest key is the next plain job to lease.
 //!
-//! A final job is *retired* once no batch needs it, and its retention then starts. A retired job is *kept* if it is stored only
-//! for inspection and may be evicted before its retention ends. Jobs of batches, and dead jobs that have not moved to another
+//! A final job is *retired* once no batch needs it, and its retention then starts. A retired job is *evictable* if it is stored
+//! only for inspection and may be removed before its retention ends. Jobs of batches, and dead jobs that have not moved to another
 //! queue, are never evicted.
 
 use super::dependency::Resolution;
@@ -175,7 +175,7 @@ pub(super) struct QueueIndex {
     /// For each final state, the retired jobs that cannot be evicted, ordered by the time at which they became final.
     retired: [Timeline; 3],
     /// For each final state, the retired jobs that are evicted if too many are stored, in the same order.
-    kept: [Timeline; 3],
+    evictable: [Timeline; 3],
     pub(super) counts: Counts,
     /// The number of live leases.
     pub(super) live_leases: u64,
@@ -187,12 +187,12 @@ pub(super) struct QueueIndex {
     pub(super) straggler_alarm: Option<LogTime>,
     /// The workers that have requested work.
     pub(super) workers: BTreeSet<Arc<str>>,
-    /// Number of jobs that count towards `max_jobs`: all except those in `kept`.
+    /// Number of jobs that count towards `max_jobs`: all except those in `evictable`.
     pub(super) held_jobs: u64,
     /// Size of the jobs in `held_jobs`, and of join jobs that are not enqueued yet.
     pub(super) held_bytes: u64,
-    /// Size of the jobs in `kept`.
-    pub(super) kept_bytes: u64,
+    /// Size of the jobs in `evictable`.
+    pub(super) evictable_bytes: u64,
     pub(super) dedupe: BTreeMap<Arc<str>, JobId>,
     /// Number of batches that are not closed, and of stages of runs that are not final, that name this queue.
     pub(super) open_batches: u64,
@@ -237,7 +237,7 @@ impl QueueIndex {
             toggle(&mut self.copyable, (started, fields.id), add);
         }
         if fields.evictable {
-            adjust(&mut self.kept_bytes, fields.bytes, add);
+            adjust(&mut self.evictable_bytes, fields.bytes, add);
         } else {
             adjust(&mut self.held_jobs, 1, add);
             adjust(&mut self.held_bytes, fields.bytes, add);
@@ -254,13 +254,13 @@ impl QueueIndex {
                 );
             }
         }
-        let finals = || usize::from(prefix(fields.state, 0) - prefix(FINAL[0], 0));
+        let final_index = || usize::from(prefix(fields.state, 0) - prefix(FINAL[0], 0));
         let timed = if fields.state == State::Delayed {
             &mut self.delayed
         } else if fields.evictable {
-            &mut self.kept[finals()]
+            &mut self.evictable[final_index()]
         } else if fields.retired {
-            &mut self.retired[finals()]
+            &mut self.retired[final_index()]
         } else {
             return;
         };
@@ -308,31 +308,36 @@ impl QueueIndex {
     pub(super) fn needed_jobs(&self) -> u64 {
         let c = &self.counts;
         let finals = c.completed + c.dead + c.cancelled;
-        finals - self.retired.iter().map(Timeline::len).sum::<usize>() as u64 - self.kept_jobs()
+        finals
+            - self.retired.iter().map(Timeline::len).sum::<usize>() as u64
+            - self.evictable_jobs()
     }
 
     /// Returns the number of jobs that may be removed before their retention ends.
-    pub(super) fn kept_jobs(&self) -> u64 {
-        self.kept.iter().map(Timeline::len).sum::<usize>() as u64
+    pub(super) fn evictable_jobs(&self) -> u64 {
+        self.evictable.iter().map(Timeline::len).sum::<usize>() as u64
     }
 
     /// Returns the number of dead jobs that count towards `max_jobs`, because they have not moved.
     pub(super) fn held_dead(&self) -> u64 {
-        self.counts.dead - self.kept[1].len() as u64
+        self.counts.dead - self.evictable[1].len() as u64
     }
 
-    /// Returns a job in `kept` whose retention has ended but that was not removed yet.
+    /// Returns a job in `evictable` whose retention has ended but that was not removed yet.
     pub(super) fn expired(&self, now: LogTime, retention: Retention) -> Option<JobId> {
-        FINAL.iter().zip(&self.kept).find_map(|(state, kept)| {
-            let (at, id) = kept.first()?;
-            (at.saturating_add_ms(retention.of(*state)) <= now).then_some(*id)
-        })
+        FINAL
+            .iter()
+            .zip(&self.evictable)
+            .find_map(|(state, evictable)| {
+                let (at, id) = evictable.first()?;
+                (at.saturating_add_ms(retention.of(*state)) <= now).then_some(*id)
+            })
     }
 
-    /// Returns the oldest job in `kept`, if it has been final for at least `kept_ms`.
-    pub(super) fn evictable(&self, now: LogTime, kept_ms: u64) -> Option<JobId> {
-        let (at, id) = self.kept.iter().filter_map(Timeline::first).min()?;
-        (now.saturating_ms_since(*at) >= kept_ms).then_some(*id)
+    /// Returns the oldest job in `evictable`, if it has been final for at least `age_ms`.
+    pub(super) fn oldest_evictable(&self, now: LogTime, age_ms: u64) -> Option<JobId> {
+        let (at, id) = self.evictable.iter().filter_map(Timeline::first).min()?;
+        (now.saturating_ms_since(*at) >= age_ms).then_some(*id)
     }
 
     /// Returns the delayed job that becomes ready next, and when.
@@ -357,8 +362,10 @@ impl QueueIndex {
     /// Returns the next job that becomes ready, whose deadline passes or whose retention ends, and when.
     pub(super) fn next_due(&self, retention: Retention) -> Option<(LogTime, JobId)> {
         let mut next = self.next_waiting();
-        for (state, (retired, kept)) in FINAL.iter().zip(self.retired.iter().zip(&self.kept)) {
-            for (at, id) in retired.first().into_iter().chain(kept.first()) {
+        for (state, (retired, evictable)) in
+            FINAL.iter().zip(self.retired.iter().zip(&self.evictable))
+        {
+            for (at, id) in retired.first().into_iter().chain(evictable.first()) {
                 let due = (at.saturating_add_ms(retention.of(*state)), *id);
                 next = Some(next.map_or(due, |next| next.min(due)));
             }

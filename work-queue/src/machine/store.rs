@@ -509,15 +509,15 @@ impl QueueStateMachine {
     fn evict(&mut self, ctx: &mut Ctx<'_>, queue: QueueId) {
         for _ in 0..EVICT_PER_RETIREMENT {
             let index = self.index(queue);
-            if index.kept_jobs() <= self.capacity.kept_jobs
-                && index.kept_bytes <= self.capacity.kept_bytes
+            if index.evictable_jobs() <= self.capacity.kept_jobs
+                && index.evictable_bytes <= self.capacity.kept_bytes
             {
                 break;
             }
             // The timers can lag behind. A job whose retention has already ended is evicted first, so that it displaces no other
             // job.
             let expired = index.expired(ctx.time, self.queue(queue).settings.retention_ms);
-            match expired.or_else(|| index.evictable(ctx.time, 0)) {
+            match expired.or_else(|| index.oldest_evictable(ctx.time, 0)) {
                 Some(oldest) => self.remove(ctx, oldest),
                 None => break,
             }
