@@ -3,8 +3,8 @@
 //! Most jobs in a backlog are waiting. [`Job`] therefore contains only what a waiting job needs, in 72 bytes, and boxes the rest:
 //! [`JobOptions`] for options that few jobs have, and [`ExecutionState`] for jobs that were leased.
 //!
-//! Snapshots contain these rows in the encoding of `quorate_core::codec`: a row gets new fields only in a new record (see
-//! `snapshot.rs`), and enums grow at the end.
+//! Snapshots contain these rows in the encoding of `quorate_core::codec`: new fields and variants are added only at the
+//! end.
 
 use super::death::{Death, STALLED};
 use super::keys::Keys;

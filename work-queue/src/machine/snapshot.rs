@@ -3,8 +3,8 @@
 //! A slice is a sequence of [`Record`]s in the encoding of `quorate_core::codec`. The slices contain the rows of each table in
 //! the order of their keys. Derived data is rebuilt by the restore.
 //!
-//! **Format rule**: new records and enum variants are added only at the end. To change the fields of a row, add a new record, and
-//! keep the old one readable.
+//! **Format rule**: new records, fields and enum variants are added only at the end. To change a row in any other way, add a new
+//! record, and keep the old one readable.
 
 use super::blobs::{Folder, FolderRow};
 use super::dedupe::WindowKey;
