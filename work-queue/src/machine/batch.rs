@@ -180,8 +180,8 @@ impl QueueStateMachine {
 
     /// Fails unless the indexes of the children are exactly 0..expected.
     fn check_gaps(&self, id: BatchId, expected: u32) -> Result<(), Error> {
-        let runs = || self.runs.range((id, 0)..=(id, u32::MAX));
-        let end = runs().next_back().map_or(0, |(_, end)| *end);
+        let ranges = || self.child_ranges.range((id, 0)..=(id, u32::MAX));
+        let end = ranges().next_back().map_or(0, |(_, end)| *end);
         ensure!(
             end <= expected,
             InvalidArgument,
@@ -195,7 +195,7 @@ impl QueueStateMachine {
         }
         let mut missing = Vec::new();
         let mut next = 0;
-        for (start, end) in runs()
+        for (start, end) in ranges()
             .map(|((_, start), end)| (*start, *end))
             .chain([(expected, expected)])
         {
@@ -284,16 +284,16 @@ impl QueueStateMachine {
             .is_some_and(|batch| batch.state == BatchState::Cancelled)
     }
 
-    /// Inserts a child, and merges its index with the adjacent *runs*, which are ranges of indexes without a gap. Returns the job
-    /// that was at this index before, if any.
+    /// Inserts a child, and merges its index with the adjacent ranges of indexes. Returns the job that was at this index before, if
+    /// any.
     pub(super) fn add_child(&mut self, place: (BatchId, u32), id: JobId) -> Option<JobId> {
         let (batch, index) = place;
         let next = index.saturating_add(1);
-        let end = self.runs.remove(&(batch, next)).unwrap_or(next);
-        match self.runs.range_mut((batch, 0)..place).next_back() {
+        let end = self.child_ranges.remove(&(batch, next)).unwrap_or(next);
+        match self.child_ranges.range_mut((batch, 0)..place).next_back() {
             Some((_, before)) if *before == index => *before = end,
             _ => {
-                self.runs.insert(place, end);
+                self.child_ranges.insert(place, end);
             }
         }
         self.children.insert(place, id)
@@ -421,7 +421,7 @@ impl QueueStateMachine {
         {
             let mut again = self.job(first).clone();
             again.state = State::Ready;
-            again.run = None;
+            again.execution = None;
             again.flags.set(JobFlags::RETIRED, false);
             let id = JobId(ctx.next_id(self.index(again.queue).slot));
             self.add(ctx, id, again);

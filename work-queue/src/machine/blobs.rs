@@ -210,10 +210,10 @@ impl Job {
             .options
             .iter()
             .flat_map(|options| &options.new_job.inputs);
-        let written = self.run.iter().flat_map(|run| {
-            let outcome = run.outcome.iter();
+        let written = self.execution.iter().flat_map(|execution| {
+            let outcome = execution.outcome.iter();
             let outputs = outcome.flat_map(|done| done.outputs.iter().chain(done.log.as_deref()));
-            let logs = run
+            let logs = execution
                 .attempts
                 .iter()
                 .filter_map(|attempt| attempt.failure.as_ref()?.log.as_deref());
@@ -259,7 +259,9 @@ impl QueueStateMachine {
                 && !is_active(Bug::LiveAttemptIgnored)
         };
         let has_checkpoint = |job: &Job| {
-            job.run.as_ref().is_some_and(|run| run.checkpoint.is_some())
+            job.execution
+                .as_ref()
+                .is_some_and(|execution| execution.checkpoint.is_some())
                 && !is_active(Bug::CheckpointIgnored)
         };
         self.folders.references.contains_key(&folder)

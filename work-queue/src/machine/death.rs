@@ -50,23 +50,25 @@ impl Job {
         if self.state != State::Dead {
             return None;
         }
-        let Some(run) = &self.run else {
+        let Some(execution) = &self.execution else {
             let failed = self.links().and_then(|links| links.failed);
             return Some(failed.map_or(Death::Deadline, Death::Dependency));
         };
-        let last = run.decisive()?;
+        let last = execution.decisive()?;
         Some(match last.ended?.1 {
             _ if last.failure.as_ref().is_some_and(|failure| !failure.retry) => Death::Permanent,
-            AttemptOutcome::Stalled => Death::Stalled(run.failures),
-            AttemptOutcome::Lost => Death::Lost(run.losses),
-            AttemptOutcome::Released | AttemptOutcome::Unclaimed => Death::Released(run.releases),
-            _ => Death::Failed(run.failures),
+            AttemptOutcome::Stalled => Death::Stalled(execution.failures),
+            AttemptOutcome::Lost => Death::Lost(execution.losses),
+            AttemptOutcome::Released | AttemptOutcome::Unclaimed => {
+                Death::Released(execution.releases)
+            }
+            _ => Death::Failed(execution.failures),
         })
     }
 
     /// Returns the reason why the job is dead, or an empty text.
     pub(super) fn dead_reason(&self) -> String {
-        let failure = || self.run.as_ref()?.decisive()?.failure.as_ref();
+        let failure = || self.execution.as_ref()?.decisive()?.failure.as_ref();
         let describe = |death: Death| death.describe(failure().map_or("", |it| &it.error));
         self.death().map(describe).unwrap_or_default()
     }

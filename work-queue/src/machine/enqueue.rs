@@ -264,7 +264,7 @@ pub(super) fn new_row(
         enqueued: ctx.time,
         at: ctx.time,
         options,
-        run: None,
+        execution: None,
         queue,
         state: State::Ready,
         priority,

@@ -109,7 +109,7 @@ impl IndexedFields {
             skipped: job.flags.has(JobFlags::SKIPPED),
             evictable: retired && (job.state != State::Dead || has_moved) && job.batch().is_none(),
             deadline: job.deadline(),
-            has_begun: job.run.is_some(),
+            has_begun: job.execution.is_some(),
             has_moved,
             is_keyed: job.sharing().is_keyed(),
             live_leases: job.grants().map(|grant| u32::from(occupies(grant))).sum(),

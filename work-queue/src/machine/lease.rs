@@ -117,23 +117,24 @@ impl QueueStateMachine {
         self.tally.leased(queue, waited_ms);
         let mut forgotten = None;
         self.change(ctx, id, |job| {
-            let run = job.run.get_or_insert_default();
-            run.deliveries = run.deliveries.saturating_add(1);
+            let execution = job.execution.get_or_insert_default();
+            execution.deliveries = execution.deliveries.saturating_add(1);
             if is_copy {
                 assert_eq!(
-                    run.copy_attempt, 0,
+                    execution.copy_attempt, 0,
                     "a job gets at most one speculative copy"
                 );
-                (run.copy, run.copy_attempt) = (Some(Box::new(grant)), run.deliveries);
+                (execution.copy, execution.copy_attempt) =
+                    (Some(Box::new(grant)), execution.deliveries);
             } else {
-                assert!(run.grant.is_none(), "a ready job has no live lease");
-                (run.grant, job.state, job.at) = (Some(grant), State::Leased, now);
+                assert!(execution.grant.is_none(), "a ready job has no live lease");
+                (execution.grant, job.state, job.at) = (Some(grant), State::Leased, now);
             }
-            if run.attempts.len() >= limits::ATTEMPTS_KEPT_MAX {
-                forgotten = Some(run.attempts.remove(0).lease);
+            if execution.attempts.len() >= limits::ATTEMPTS_KEPT_MAX {
+                forgotten = Some(execution.attempts.remove(0).lease);
             }
-            run.attempts.push(AttemptRow {
-                number: run.deliveries,
+            execution.attempts.push(AttemptRow {
+                number: execution.deliveries,
                 lease: grant.lease,
                 session: grant.session,
                 worker,
@@ -168,7 +169,7 @@ impl QueueStateMachine {
     /// Returns a job as its worker receives it.
     fn view(&self, id: JobId, lease: LeaseId, lease_ms: u64) -> Lease {
         let job = self.job(id);
-        let run = job.run.as_deref();
+        let execution = job.execution.as_deref();
         let new_job = job.options.as_ref().map(|options| &options.new_job);
         Lease {
             id: lease,
@@ -180,7 +181,7 @@ impl QueueStateMachine {
             payload_is_json: job.flags.has(JobFlags::JSON),
             inputs: new_job.map(|it| it.inputs.clone()).unwrap_or_default(),
             labels: new_job.map(|it| it.labels.clone()).unwrap_or_default(),
-            checkpoint: run.and_then(|run| run.checkpoint.clone()),
+            checkpoint: execution.and_then(|execution| execution.checkpoint.clone()),
             traceparent: new_job.and_then(|it| it.traceparent.clone()),
             joins: job.joins(),
             batch: job.batch(),
@@ -196,8 +197,14 @@ impl QueueStateMachine {
         edit: impl FnOnce(&mut LiveLease),
     ) {
         self.change(ctx, self.leases[&lease], |job| {
-            let run = job.run.as_mut().expect("a leased job has a run");
-            let mut grants = run.grant.iter_mut().chain(run.copy.as_deref_mut());
+            let execution = job
+                .execution
+                .as_mut()
+                .expect("a leased job has an execution state");
+            let mut grants = execution
+                .grant
+                .iter_mut()
+                .chain(execution.copy.as_deref_mut());
             edit(
                 grants
                     .find(|grant| grant.lease == lease)
@@ -260,8 +267,11 @@ impl QueueStateMachine {
         let last = job.grant(lease).map_or(0, |grant| grant.checkpoint);
         if number == 0 || number >= last || planted::is_active(Bug::CheckpointGoesBack) {
             self.change(ctx, id, |job| {
-                let run = job.run.as_mut().expect("a leased job has a run");
-                run.checkpoint = Some(data);
+                let execution = job
+                    .execution
+                    .as_mut()
+                    .expect("a leased job has an execution state");
+                execution.checkpoint = Some(data);
             });
             self.change_grant(ctx, lease, |grant| grant.checkpoint = last.max(number));
         }

@@ -195,10 +195,10 @@ impl QueueStateMachine {
     /// has quarantine settings.
     pub(super) fn faults(&self, job: &Job) -> BTreeMap<Arc<str>, LogTime> {
         let has_quarantine = self.queue(job.queue).settings.quarantine.is_some();
-        let Some(run) = job.run.as_ref().filter(|_| has_quarantine) else {
+        let Some(execution) = job.execution.as_ref().filter(|_| has_quarantine) else {
             return BTreeMap::new();
         };
-        let faults = run.attempts.iter().filter_map(|attempt| {
+        let faults = execution.attempts.iter().filter_map(|attempt| {
             let (at, outcome) = attempt.ended?;
             is_fault(outcome).then(|| (attempt.worker.clone(), at))
         });

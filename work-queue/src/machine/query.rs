@@ -274,25 +274,25 @@ impl QueueStateMachine {
         ahead_max: usize,
     ) -> JobView {
         let none = ExecutionState::default();
-        let run = job.run.as_deref().unwrap_or(&none);
-        let outcome = run.outcome.as_deref();
+        let execution = job.execution.as_deref().unwrap_or(&none);
+        let outcome = execution.outcome.as_deref();
         JobView {
             id,
             queue: self.queue(job.queue).name.clone(),
             state: job.state,
             job: job.as_enqueued(),
             enqueued: job.enqueued,
-            finished: finished(job, run),
+            finished: finished(job, execution),
             ready_at: (job.state == State::Delayed).then_some(job.at),
-            failures: run.failures,
-            losses: run.losses,
-            releases: run.releases,
-            attempts: run
+            failures: execution.failures,
+            losses: execution.losses,
+            releases: execution.releases,
+            attempts: execution
                 .attempts
                 .iter()
-                .map(|attempt| attempt.view(run))
+                .map(|attempt| attempt.view(execution))
                 .collect(),
-            progress: run
+            progress: execution
                 .grant
                 .filter(|_| job.state == State::Leased)
                 .and_then(|grant| leader.progress(grant.lease).cloned()),
@@ -309,8 +309,8 @@ impl QueueStateMachine {
     }
 }
 
-fn finished(job: &Job, run: &ExecutionState) -> Option<LogTime> {
-    let last = run.decisive().and_then(|attempt| attempt.ended);
+fn finished(job: &Job, execution: &ExecutionState) -> Option<LogTime> {
+    let last = execution.decisive().and_then(|attempt| attempt.ended);
     match job.state {
         State::Completed | State::Dead => Some(last.map_or(job.at, |(at, _)| at)),
         State::Cancelled => Some(job.at),
@@ -319,8 +319,8 @@ fn finished(job: &Job, run: &ExecutionState) -> Option<LogTime> {
 }
 
 fn child_view(index: u32, id: JobId, job: &Job) -> ChildView {
-    let run = job.run.as_deref();
-    let outcome = run.and_then(|run| run.outcome.as_deref());
+    let execution = job.execution.as_deref();
+    let outcome = execution.and_then(|execution| execution.outcome.as_deref());
     ChildView {
         index,
         job: id,

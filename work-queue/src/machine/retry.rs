@@ -64,10 +64,10 @@ impl QueueStateMachine {
             if job.links().is_some() {
                 job.links_mut().failed = None;
             }
-            if let Some(run) = &mut job.run {
-                run.failures = 0;
-                run.losses = 0;
-                run.releases = 0;
+            if let Some(execution) = &mut job.execution {
+                execution.failures = 0;
+                execution.losses = 0;
+                execution.releases = 0;
             }
         });
     }

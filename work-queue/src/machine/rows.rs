@@ -90,7 +90,8 @@ pub(super) struct Job {
     pub(super) at: LogTime,
     /// The options that few jobs have. Jobs with equal options can share one allocation.
     pub(super) options: Option<Arc<JobOptions>>,
-    pub(super) run: Option<Box<ExecutionState>>,
+    /// Present from its first lease on.
+    pub(super) execution: Option<Box<ExecutionState>>,
     pub(super) queue: QueueId,
     pub(super) state: State,
     pub(super) priority: u8,
@@ -304,7 +305,7 @@ impl Job {
     /// Whether the job waits for its first attempt although its deadline has passed.
     pub(super) fn is_overdue(&self, now: LogTime) -> bool {
         self.deadline()
-            .is_some_and(|deadline| deadline <= now && self.run.is_none())
+            .is_some_and(|deadline| deadline <= now && self.execution.is_none())
     }
 
     pub(super) fn has_label(&self, label: &(Arc<str>, Arc<str>)) -> bool {
@@ -315,7 +316,11 @@ impl Job {
 
     /// Returns the last error that a worker has reported, in this queue or before the job moved.
     pub(super) fn last_error(&self) -> Option<&Arc<str>> {
-        let mut attempts = self.run.iter().flat_map(|run| &run.attempts).rev();
+        let mut attempts = self
+            .execution
+            .iter()
+            .flat_map(|execution| &execution.attempts)
+            .rev();
         let own = attempts.find_map(|attempt| Some(&attempt.failure.as_ref()?.error));
         own.or_else(|| Some(&self.links()?.origin.as_ref()?.error))
     }
@@ -351,13 +356,18 @@ impl Job {
 
     /// Returns the end of the last attempt of a delayed job, or the time of its enqueue.
     pub(super) fn delayed_since(&self) -> LogTime {
-        let ended = self.run.as_ref().and_then(|run| run.decisive()?.ended);
+        let ended = self
+            .execution
+            .as_ref()
+            .and_then(|execution| execution.decisive()?.ended);
         ended.map_or(self.enqueued, |(at, _)| at)
     }
 
     /// Returns the number of leases granted so far.
     pub(super) fn attempts(&self) -> u32 {
-        self.run.as_ref().map_or(0, |run| run.deliveries)
+        self.execution
+            .as_ref()
+            .map_or(0, |execution| execution.deliveries)
     }
 
     /// Returns the job as it was enqueued.
@@ -381,8 +391,10 @@ impl Job {
 
     /// Returns the live leases.
     pub(super) fn grants(&self) -> impl Iterator<Item = &LiveLease> {
-        let run = self.run.as_deref();
-        let both = run.map_or([None; 2], |run| [run.grant.as_ref(), run.copy.as_deref()]);
+        let execution = self.execution.as_deref();
+        let both = execution.map_or([None; 2], |execution| {
+            [execution.grant.as_ref(), execution.copy.as_deref()]
+        });
         both.into_iter().flatten()
     }
 
@@ -399,8 +411,9 @@ impl Job {
 
     /// Returns the attempt of a lease, unless it is too old to be stored.
     pub(super) fn attempt(&self, lease: LeaseId) -> Option<&AttemptRow> {
-        self.run.as_ref().and_then(|run| {
-            run.attempts
+        self.execution.as_ref().and_then(|execution| {
+            execution
+                .attempts
                 .iter()
                 .rev()
                 .find(|attempt| attempt.lease == lease)
@@ -417,8 +430,11 @@ impl Job {
     #[inline]
     pub(super) fn bytes(&self) -> u64 {
         let origin = self.links().and_then(|links| links.origin.as_ref());
-        let run = self.run.as_ref().map_or(0, |run| run.bytes());
-        self.enqueued_bytes() + (origin.map_or(0, |origin| origin.error.len()) + run) as u64
+        let execution = self
+            .execution
+            .as_ref()
+            .map_or(0, |execution| execution.bytes());
+        self.enqueued_bytes() + (origin.map_or(0, |origin| origin.error.len()) + execution) as u64
     }
 
     /// Returns the approximate memory of the job in addition to its [`Job::bytes`], in bytes.
@@ -433,8 +449,11 @@ impl Job {
                     + self.stage().map_or(0, StageLink::memory),
             )
         });
-        let run = self.run.as_ref().map_or(0, |run| run.overhead());
-        (JOB_MEMORY + options.unwrap_or(0) + run) as u64
+        let execution = self
+            .execution
+            .as_ref()
+            .map_or(0, |execution| execution.overhead());
+        (JOB_MEMORY + options.unwrap_or(0) + execution) as u64
     }
 }
 
@@ -497,11 +516,11 @@ impl ExecutionState {
 
 impl AttemptRow {
     /// Returns the reason why the attempt has not completed its job.
-    fn error(&self, run: &ExecutionState) -> Arc<str> {
+    fn error(&self, execution: &ExecutionState) -> Arc<str> {
         match (&self.failure, self.ended) {
             (Some(failure), _) => failure.error.clone(),
             (None, Some((_, AttemptOutcome::Stalled))) => STALLED.into(),
-            (None, None | Some((_, AttemptOutcome::Cancelled))) if run.outcome.is_some() => {
+            (None, None | Some((_, AttemptOutcome::Cancelled))) if execution.outcome.is_some() => {
                 "another attempt completed the job first".into()
             }
             _ => "".into(),
@@ -509,10 +528,10 @@ impl AttemptRow {
     }
 
     /// Returns the attempt as queries show it.
-    pub(super) fn view(&self, run: &ExecutionState) -> Attempt {
+    pub(super) fn view(&self, execution: &ExecutionState) -> Attempt {
         let failure = self.failure.as_deref();
         let is_completed = matches!(self.ended, Some((_, AttemptOutcome::Completed)));
-        let outcome = run.outcome.as_ref().filter(|_| is_completed);
+        let outcome = execution.outcome.as_ref().filter(|_| is_completed);
         let log = outcome.and_then(|outcome| outcome.log.as_deref());
         Attempt {
             number: self.number,
@@ -521,14 +540,14 @@ impl AttemptRow {
             started: self.started,
             ended: self.ended.map(|(at, _)| at),
             outcome: self.ended.map(|(_, outcome)| outcome),
-            error: self.error(run),
+            error: self.error(execution),
             exit_code: failure.and_then(|failure| failure.exit_code),
             signal: failure.and_then(|failure| failure.signal),
             log_tail: failure.map_or_else(|| Arc::from(""), |failure| failure.log_tail.clone()),
             log: log
                 .or(failure.and_then(|failure| failure.log.as_deref()))
                 .cloned(),
-            speculative: self.number == run.copy_attempt,
+            speculative: self.number == execution.copy_attempt,
         }
     }
 }

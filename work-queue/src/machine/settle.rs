@@ -155,14 +155,17 @@ impl QueueStateMachine {
             self.wake_after_lease(ctx, queue, freed);
         }
         self.change(ctx, id, |job| {
-            let run = job.run.as_mut().expect("a leased job has a run");
-            let copy = run.copy.take().map(|copy| *copy);
-            run.grant = run
+            let execution = job
+                .execution
+                .as_mut()
+                .expect("a leased job has an execution state");
+            let copy = execution.copy.take().map(|copy| *copy);
+            execution.grant = execution
                 .grant
                 .into_iter()
                 .chain(copy)
                 .find(|other| other.lease != lease);
-            let attempt = run
+            let attempt = execution
                 .attempts
                 .iter_mut()
                 .rfind(|attempt| attempt.lease == lease);
@@ -170,7 +173,7 @@ impl QueueStateMachine {
             (attempt.ended, attempt.failure) = (Some((now, outcome)), failure);
             let failure = &attempt.failure;
             if done.is_some() {
-                (run.outcome, run.checkpoint) = (done, None);
+                (execution.outcome, execution.checkpoint) = (done, None);
             } else if has_twin || job.state == State::Completed {
                 return;
             }
@@ -178,11 +181,11 @@ impl QueueStateMachine {
             let (charged, max) = match outcome {
                 AttemptOutcome::Completed | AttemptOutcome::Cancelled => (&mut uncounted, u32::MAX),
                 AttemptOutcome::Failed | AttemptOutcome::Stalled => {
-                    (&mut run.failures, max_attempts)
+                    (&mut execution.failures, max_attempts)
                 }
-                AttemptOutcome::Lost => (&mut run.losses, max_attempts),
+                AttemptOutcome::Lost => (&mut execution.losses, max_attempts),
                 AttemptOutcome::Released | AttemptOutcome::Unclaimed => {
-                    (&mut run.releases, limits::RELEASES_MAX)
+                    (&mut execution.releases, limits::RELEASES_MAX)
                 }
             };
             if !(planted::is_active(Bug::AttemptUncharged) && outcome == AttemptOutcome::Failed) {
@@ -229,7 +232,10 @@ fn is_recorded(
 ) -> bool {
     match (settlement, outcome) {
         (Settlement::Complete(done), AttemptOutcome::Completed) => {
-            let recorded = job.run.as_ref().and_then(|run| run.outcome.as_deref());
+            let recorded = job
+                .execution
+                .as_ref()
+                .and_then(|execution| execution.outcome.as_deref());
             recorded == Some(done)
         }
         (Settlement::Fail(failure), AttemptOutcome::Failed | AttemptOutcome::Released) => {

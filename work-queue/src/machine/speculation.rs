@@ -40,9 +40,13 @@ pub(super) struct Stragglers {
 impl Job {
     /// Returns the start of the running attempt if it may get a copy.
     pub(super) fn copyable(&self) -> Option<LogTime> {
-        let run = self.run.as_ref().filter(|_| self.state == State::Leased)?;
-        let may =
-            self.sharing().idempotent && run.copy_attempt == 0 && run.grant?.revoking.is_none();
+        let execution = self
+            .execution
+            .as_ref()
+            .filter(|_| self.state == State::Leased)?;
+        let may = self.sharing().idempotent
+            && execution.copy_attempt == 0
+            && execution.grant?.revoking.is_none();
         may.then_some(self.at)
     }
 }

@@ -127,7 +127,7 @@ pub struct QueueStateMachine {
     pub(super) children: BTreeMap<(BatchId, u32), JobId>,
     /// Ranges of child indexes without a gap. Each maps the index of its first child to the index after its last one. They show
     /// which children of a batch are missing, without a scan.
-    pub(super) runs: BTreeMap<(BatchId, u32), u32>,
+    pub(super) child_ranges: BTreeMap<(BatchId, u32), u32>,
     pub(super) batch_keys: BTreeMap<(QueueId, Arc<str>), BatchId>,
     /// Closed batches by the end of their retention.
     pub(super) batch_due: BTreeSet<(LogTime, BatchId)>,
@@ -316,7 +316,11 @@ impl QueueStateMachine {
         for grant in job.grants() {
             self.hold(grant, job.queue, &job.sharing().requires);
         }
-        for attempt in job.run.iter().flat_map(|run| &run.attempts) {
+        for attempt in job
+            .execution
+            .iter()
+            .flat_map(|execution| &execution.attempts)
+        {
             self.leases.insert(attempt.lease, id);
         }
         self.folders.count(job.blobs(), true);
@@ -413,7 +417,11 @@ impl QueueStateMachine {
         self.folders.count(job.blobs(), false);
         let fields = IndexedFields::of(id, &job);
         self.reindex(job.queue, keyed(&job), Some(fields), None);
-        for attempt in job.run.iter().flat_map(|run| &run.attempts) {
+        for attempt in job
+            .execution
+            .iter()
+            .flat_map(|execution| &execution.attempts)
+        {
             self.leases.remove(&attempt.lease);
         }
         if let Some(key) = job.held_key() {
@@ -425,7 +433,7 @@ impl QueueStateMachine {
         }
         if let Some(place) = job.batch() {
             self.children.remove(&place);
-            self.runs.remove(&place);
+            self.child_ranges.remove(&place);
             self.child_changed(ctx, place.0, Some(fields), None);
         }
         if let Some(batch) = job.joins() {

@@ -104,7 +104,7 @@ fn a_rejected_seal_does_not_visit_the_children() {
     for places in places.chunks(1_000) {
         rig.enqueue(places.iter().map(|index| child(batch, *index)).collect());
     }
-    assert_eq!(rig.machine.runs.len(), 1);
+    assert_eq!(rig.machine.child_ranges.len(), 1);
     let begun = std::time::Instant::now();
     for _ in 0..4_096 {
         let refused = seal(&mut rig, batch, 50_001).unwrap_err();

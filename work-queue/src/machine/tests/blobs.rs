@@ -310,7 +310,7 @@ fn check(steps: &[(u8, u16)]) {
         machine
             .jobs
             .get(&job)
-            .is_some_and(|job| job.run.as_ref().unwrap().checkpoint.is_some())
+            .is_some_and(|job| job.execution.as_ref().unwrap().checkpoint.is_some())
     };
     let unused = Vec::from_iter(
         world
