@@ -47,7 +47,7 @@ impl QueueStateMachine {
                 .cloned()
             {
                 Some((_, Alarm::Bucket(place))) => self.refill(ctx, &place),
-                Some((_, Alarm::Worker(name))) => self.review_worker(ctx, &name),
+                Some((_, Alarm::Worker(name))) => self.handle_worker_alarm(ctx, &name),
                 Some((_, Alarm::Stragglers(queue))) => self.mark_stragglers(ctx, queue),
                 Some((_, Alarm::Run(run))) => self.expire_run(run),
                 None => break,

@@ -1,7 +1,7 @@
 //! Batches: child jobs, and one job that joins them.
 //!
 //! A batch is *open* while it accepts children. It is then *sealed* with their number. Once it is sealed and all children are
-//! final, its join job is enqueued exactly once: `Batch::fired` is set in the same step and never cleared. The batch is *closed*
+//! final, its join job is enqueued exactly once: `Batch::join_id` is set in the same step and never cleared. The batch is *closed*
 //! when its children are no longer needed, for example because the join job is completed or the batch was cancelled. Only then
 //! does the retention of its children start. A *sweep* visits the children for this purpose, a limited number in each log entry.
 
@@ -63,7 +63,7 @@ impl QueueStateMachine {
             counts: Counts::default(),
             skipped: 0,
             join,
-            fired: None,
+            join_id: None,
             created: ctx.time,
             finished: None,
             closed: false,
@@ -174,7 +174,7 @@ impl QueueStateMachine {
         );
         self.check_gaps(id, expected)?;
         self.batch_mut(id).expected = Some(expected);
-        self.review(ctx, id);
+        self.update_batch(ctx, id);
         Ok(Reply::Done)
     }
 
@@ -189,8 +189,8 @@ impl QueueStateMachine {
             end - 1
         );
         // All indexes are unique and below `expected`, so there is no gap if there are `expected` children.
-        let there = self.batch(id)?.children();
-        if there == u64::from(expected) || planted::is_active(Bug::SealIgnoresGaps) {
+        let present = self.batch(id)?.children();
+        if present == u64::from(expected) || planted::is_active(Bug::SealIgnoresGaps) {
             return Ok(());
         }
         let mut missing = Vec::new();
@@ -206,12 +206,12 @@ impl QueueStateMachine {
             }
             next = end;
         }
-        if u64::from(expected) - there > missing.len() as u64 {
+        if u64::from(expected) - present > missing.len() as u64 {
             missing.push("…".to_owned());
         }
         bail!(
             InvalidArgument,
-            "batch {id} has {there} of {expected} jobs; enqueue the missing ones first, at {}",
+            "batch {id} has {present} of {expected} jobs; enqueue the missing ones first, at {}",
             missing.join(", ")
         );
     }
@@ -229,9 +229,9 @@ impl QueueStateMachine {
         if planted::is_active(Bug::BatchCancellationLost) && batch.expected.is_some() {
             return Ok(Reply::Done);
         }
-        let fired = batch.fired;
+        let join_id = batch.join_id;
         self.close(ctx, id, BatchState::Cancelled);
-        if let Some(join) = fired
+        if let Some(join) = join_id
             && self.jobs.contains_key(&join)
         {
             self.cancel(ctx, join);
@@ -317,14 +317,14 @@ impl QueueStateMachine {
         if batch.closed {
             self.remove_if_done(id);
         } else {
-            self.review(ctx, id);
+            self.update_batch(ctx, id);
         }
     }
 
     /// Updates the state of a batch that is not closed. Enqueues the join job once all children are final.
-    fn review(&mut self, ctx: &mut Ctx<'_>, id: BatchId) {
+    fn update_batch(&mut self, ctx: &mut Ctx<'_>, id: BatchId) {
         let batch = self.batch_mut(id);
-        if batch.closed || batch.fired.is_some() {
+        if batch.closed || batch.join_id.is_some() {
             return;
         }
         let dead = batch.counts.dead - batch.skipped;
@@ -335,9 +335,9 @@ impl QueueStateMachine {
         let Some(expected) = batch.expected else {
             return;
         };
-        let hurried =
-            planted::is_active(Bug::SealIgnoresGaps) && batch.finals() == batch.children();
-        if batch.finals() == u64::from(expected) || hurried {
+        let ignores_gaps =
+            planted::is_active(Bug::SealIgnoresGaps) && batch.final_children() == batch.children();
+        if batch.final_children() == u64::from(expected) || ignores_gaps {
             self.enqueue_join(ctx, id);
         } else if dead > 0 && batch.on_dead == OnDead::Hold {
             self.batch_mut(id).state = BatchState::Held;
@@ -349,14 +349,14 @@ impl QueueStateMachine {
     /// Enqueues the join job, or completes a batch that has none.
     fn enqueue_join(&mut self, ctx: &mut Ctx<'_>, id: BatchId) {
         let batch = self.batch_mut(id);
-        assert!(batch.fired.is_none(), "a join is fired once: {id}");
+        assert!(batch.join_id.is_none(), "a join job is enqueued once: {id}");
         let Some(join) = batch.join.take() else {
             self.close(ctx, id, BatchState::Completed);
             return;
         };
         let (queue, job) = *join;
         let join = JobId(ctx.next_id(self.index(queue).slot));
-        self.batch_mut(id).fired = Some(join);
+        self.batch_mut(id).join_id = Some(join);
         self.release_join(queue, &job);
         let row = enqueue::new_row(queue, (job, None), ctx, Some(id), None);
         let ready = row.state == State::Ready;
@@ -411,13 +411,13 @@ impl QueueStateMachine {
         batch.closed = true;
         batch.finished.get_or_insert(now);
         batch.sweep = Some(0);
-        let (queue, join, fired) = (batch.queue, batch.join.take(), batch.fired);
+        let (queue, join, join_id) = (batch.queue, batch.join.take(), batch.join_id);
         if let Some(join) = join {
             self.release_join(join.0, &join.1);
         }
         if planted::is_active(Bug::JoinFiredTwice)
             && state == BatchState::Completed
-            && let Some(first) = fired
+            && let Some(first) = join_id
         {
             let mut again = self.job(first).clone();
             again.state = State::Ready;

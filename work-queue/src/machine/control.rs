@@ -170,7 +170,7 @@ impl QueueStateMachine {
                 continue;
             }
             let Some(job) = self.index(id).any() else {
-                if let Some(due) = self.index(id).deadline {
+                if let Some(due) = self.index(id).timer {
                     self.timers.remove(&(due, id));
                 }
                 for priority in 0..=NewJob::PRIORITY_MAX {

@@ -35,7 +35,7 @@ impl QueueStateMachine {
         let mut commons = commons.into_iter();
         for (place, job) in jobs.into_iter().enumerate() {
             let common = job.sharing.as_ref().and_then(|_| commons.next());
-            if let Some(id) = self.known(Some(queue), &job, ctx.time) {
+            if let Some(id) = self.duplicate_of(Some(queue), &job, ctx.time) {
                 enqueued.push((id, true));
                 continue;
             }
@@ -66,7 +66,7 @@ impl QueueStateMachine {
     }
 
     /// Adds a job that the queue itself creates, and returns its ID.
-    pub(super) fn enqueue_own(
+    pub(super) fn enqueue_internal(
         &mut self,
         ctx: &mut Ctx<'_>,
         queue: QueueId,
@@ -95,7 +95,7 @@ impl QueueStateMachine {
     }
 
     /// Returns the job with the same place in a batch or the same dedupe key.
-    fn known(&self, queue: Option<QueueId>, job: &NewJob, now: LogTime) -> Option<JobId> {
+    fn duplicate_of(&self, queue: Option<QueueId>, job: &NewJob, now: LogTime) -> Option<JobId> {
         match (&job.batch, &job.dedupe_key) {
             (Some(place), _) => self.children.get(place).copied(),
             (None, Some(key)) => {
@@ -124,7 +124,7 @@ impl QueueStateMachine {
             let common = job.sharing.as_ref().and_then(|_| commons.next());
             let is_unique = job.batch.is_some() || job.dedupe_key.is_some();
             let is_repeated = is_unique && !seen.insert((job.batch, &job.dedupe_key));
-            if is_repeated || self.known(queue, job, now).is_some() {
+            if is_repeated || self.duplicate_of(queue, job, now).is_some() {
                 continue;
             }
             if let Some((batch, index)) = job.batch {

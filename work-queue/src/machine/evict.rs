@@ -12,19 +12,22 @@ const BYTES: u64 = 4 << 20;
 
 /// Minimum time for which a final job is safe from `Evict`, so that a worker whose response was lost can repeat its settlement.
 /// Unlike the limits of requests, this value is part of the replicated behavior.
-const KEPT_MS: u64 = 10_000;
+const AGE_MIN_MS: u64 = 10_000;
 
 impl QueueStateMachine {
     /// Returns the command that evicts jobs from the queue whose evictable jobs take the most bytes.
     pub(super) fn next_eviction(&self, time: LogTime) -> Option<Command> {
-        let kept = |id| {
+        let size = |id| {
             let index = self.index(id);
             (index.evictable_bytes, index.evictable_jobs())
         };
         let queues = self.names.iter();
-        let queues =
-            queues.filter(|(_, id)| self.index(**id).oldest_evictable(time, KEPT_MS).is_some());
-        let queues = queues.map(|(name, id)| (kept(*id), name));
+        let queues = queues.filter(|(_, id)| {
+            self.index(**id)
+                .oldest_evictable(time, AGE_MIN_MS)
+                .is_some()
+        });
+        let queues = queues.map(|(name, id)| (size(*id), name));
         let ((bytes, jobs), queue) = queues.max()?;
         // Converts `BYTES` to a number of jobs by their average size.
         let max = (BYTES * jobs / bytes.max(1)).clamp(1, JOBS_MAX);
@@ -38,7 +41,7 @@ impl QueueStateMachine {
         let mut evicted = 0;
         while evicted < max
             && let Some(id) = self.names.get(queue)
-            && let Some(oldest) = self.index(*id).oldest_evictable(ctx.time, KEPT_MS)
+            && let Some(oldest) = self.index(*id).oldest_evictable(ctx.time, AGE_MIN_MS)
         {
             self.remove(ctx, oldest);
             evicted += 1;

@@ -292,7 +292,7 @@ impl QueueStateMachine {
             stage: Some(Box::new(link)),
             ..JobLinks::default()
         };
-        self.enqueue_own(ctx, queue, job, links)
+        self.enqueue_internal(ctx, queue, job, links)
     }
 
     /// Hands over the items of a running job, except those at the indexes that one of its attempts has emitted.

@@ -197,7 +197,7 @@ pub(super) struct QueueIndex {
     /// Number of batches that are not closed, and of stages of runs that are not final, that name this queue.
     pub(super) open_batches: u64,
     /// The time of this queue's entry in `QueueStateMachine::timers`.
-    pub(super) deadline: Option<LogTime>,
+    pub(super) timer: Option<LogTime>,
 }
 
 impl QueueIndex {

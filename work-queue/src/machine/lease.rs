@@ -34,7 +34,7 @@ impl QueueStateMachine {
         };
         self.use_session(ctx, session);
         let worker = self.worker_of(session).clone();
-        self.see_worker(&worker, ctx.time, Some(queue), &request.provides);
+        self.touch_worker(&worker, ctx.time, Some(queue), &request.provides);
         Ok((queue, session))
     }
 
@@ -47,8 +47,8 @@ impl QueueStateMachine {
     ) -> Vec<Lease> {
         let row = self.queue(queue);
         let lease_ms = request.lease_ms.unwrap_or(row.settings.lease_ms);
-        if row.asked != Some(ctx.time) {
-            self.queue_mut(queue).asked = Some(ctx.time);
+        if row.last_request != Some(ctx.time) {
+            self.queue_mut(queue).last_request = Some(ctx.time);
         }
         let hash_slot = self.index(queue).slot;
         let held = self.holds.get(&session).map_or(0, BTreeSet::len);
@@ -147,7 +147,7 @@ impl QueueStateMachine {
             self.leases.remove(&lease);
         }
         self.leases.insert(grant.lease, id);
-        self.hold(&grant, queue, &sharing.requires);
+        self.link_lease(&grant, queue, &sharing.requires);
         self.take_rate_token(now, queue, None);
         if let Some(key) = keys.and_then(|keys| keys.concurrency) {
             self.take_rate_token(now, queue, Some(key));

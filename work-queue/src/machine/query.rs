@@ -337,7 +337,7 @@ impl QueueStateMachine {
     fn join_queue(&self, batch: &Batch) -> Option<&Name> {
         let queue = match batch.join.as_deref() {
             Some((queue, _)) => *queue,
-            None => self.existing_job(batch.fired?).ok()?.queue,
+            None => self.existing_job(batch.join_id?).ok()?.queue,
         };
         Some(&self.queue(queue).name)
     }
@@ -352,7 +352,7 @@ impl QueueStateMachine {
             expected: batch.expected,
             counts: batch.counts,
             skipped: batch.skipped,
-            join: batch.fired,
+            join: batch.join_id,
             join_queue: self.join_queue(batch).cloned(),
             created: batch.created,
             finished: batch.finished,
@@ -363,7 +363,7 @@ impl QueueStateMachine {
 
 /// Estimates the time until all children are final, at the rate so far. Returns `None` before the first child is final.
 fn eta_ms(batch: &Batch, now: LogTime) -> Option<u64> {
-    let done = batch.finals();
+    let done = batch.final_children();
     let total = batch.expected.map_or(batch.children(), u64::from);
     if batch.finished.is_some() || done == 0 || done >= total {
         return None;

@@ -92,7 +92,7 @@ impl QueueStateMachine {
             origin: Some(origin),
             ..JobLinks::default()
         };
-        self.enqueue_own(ctx, queue, copy, links)
+        self.enqueue_internal(ctx, queue, copy, links)
     }
 
     /// Executes a redrive for a limited number of jobs after `after`. It limits the rate by giving each job a delay, so that no

@@ -52,7 +52,7 @@ pub(super) struct Queue {
     /// The purge or deletion that is in progress.
     pub(super) sweep: Option<QueueSweep>,
     /// When a worker last requested work.
-    pub(super) asked: Option<LogTime>,
+    pub(super) last_request: Option<LogTime>,
     /// The time in microseconds at which the next job of the last rate-limited redrive becomes ready.
     pub(super) paced_us: u64,
     /// When the queue was last paused.
@@ -222,7 +222,7 @@ pub(super) struct Batch {
     /// The join job and its queue, until it is enqueued.
     pub(super) join: Option<Box<(QueueId, NewJob)>>,
     /// The enqueued join job. Set only once.
-    pub(super) fired: Option<JobId>,
+    pub(super) join_id: Option<JobId>,
     pub(super) created: LogTime,
     pub(super) finished: Option<LogTime>,
     /// Whether the batch has ended permanently. Its children are then no longer needed, and their retention starts.
@@ -561,7 +561,7 @@ impl Batch {
 
     /// Returns the number of children that the join job no longer waits for. A dead child counts only if it was skipped or
     /// `on_dead` is `Join`.
-    pub(super) fn finals(&self) -> u64 {
+    pub(super) fn final_children(&self) -> u64 {
         let dead = match self.on_dead {
             OnDead::Join => self.counts.dead,
             OnDead::Hold | OnDead::Cancel => self.skipped,

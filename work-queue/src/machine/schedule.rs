@@ -324,7 +324,7 @@ impl QueueStateMachine {
                 schedule: Some(name.clone()),
                 ..JobLinks::default()
             };
-            self.enqueue_own(ctx, queue, job, links)
+            self.enqueue_internal(ctx, queue, job, links)
         });
         (row.after, row.previous) = (at, job.or(row.previous));
         if row.last.len() >= LAST_TICKS {

@@ -53,7 +53,7 @@ impl QueueStateMachine {
     ) -> Result<Reply, Error> {
         let session = self.open_session(ctx, worker, queue.map(Slot::of).unwrap_or_default())?;
         let queue = queue.and_then(|queue| self.names.get(queue)).copied();
-        self.see_worker(worker, ctx.time, queue, provides);
+        self.touch_worker(worker, ctx.time, queue, provides);
         Ok(Reply::Session(session))
     }
 
@@ -123,7 +123,7 @@ impl QueueStateMachine {
     }
 
     /// Adds a lease of a job with these requirements to its session and its worker.
-    pub(super) fn hold(&mut self, grant: &LiveLease, queue: QueueId, requires: &Resources) {
+    pub(super) fn link_lease(&mut self, grant: &LiveLease, queue: QueueId, requires: &Resources) {
         let session = grant.session;
         let row = self
             .sessions
@@ -143,7 +143,7 @@ impl QueueStateMachine {
     }
 
     /// Removes a lease that has ended from its session and its worker.
-    pub(super) fn unhold(&mut self, grant: &LiveLease, queue: QueueId, requires: &Resources) {
+    pub(super) fn unlink_lease(&mut self, grant: &LiveLease, queue: QueueId, requires: &Resources) {
         let session = grant.session;
         let row = self
             .sessions
@@ -175,7 +175,7 @@ impl QueueStateMachine {
         if let Some(row) = self.sessions.remove(&session) {
             self.idle.remove(&(row.used, session));
             self.memory -= row.worker.len() as u64;
-            self.leave_worker(&row.worker, ctx.time);
+            self.record_session_end(&row.worker, ctx.time);
             ctx.events.push(Event::Session(session));
         }
     }

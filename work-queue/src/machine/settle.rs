@@ -148,7 +148,7 @@ impl QueueStateMachine {
             self.record_duration(queue, duration_ms);
         }
         self.tally.attempt_ended(queue, outcome, duration_ms);
-        self.unhold(&grant, queue, &sharing.requires);
+        self.unlink_lease(&grant, queue, &sharing.requires);
         ctx.events.push(Event::Lease(lease));
         if may_unblock {
             let freed = (!sharing.requires.is_empty()).then_some(worker);

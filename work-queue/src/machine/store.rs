@@ -207,7 +207,7 @@ impl QueueStateMachine {
             paused: false,
             epoch: false,
             sweep: None,
-            asked: None,
+            last_request: None,
             paced_us: 0,
             paused_at: LogTime(0),
             draining: false,
@@ -314,7 +314,7 @@ impl QueueStateMachine {
             Some(IndexedFields::of(id, &job)),
         );
         for grant in job.grants() {
-            self.hold(grant, job.queue, &job.sharing().requires);
+            self.link_lease(grant, job.queue, &job.sharing().requires);
         }
         for attempt in job
             .execution
@@ -476,7 +476,7 @@ impl QueueStateMachine {
     /// Updates the timer of a queue.
     pub(super) fn update_timer(&mut self, queue: QueueId) {
         let due = self.next_due(queue).map(|(due, _)| due);
-        let old = std::mem::replace(&mut self.index_mut(queue).deadline, due);
+        let old = std::mem::replace(&mut self.index_mut(queue).timer, due);
         if old != due {
             if let Some(old) = old {
                 self.timers.remove(&(old, queue));

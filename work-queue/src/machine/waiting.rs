@@ -46,24 +46,24 @@ fn paused(queue: &Queue) -> Option<Waiting> {
 /// Returns the reason why no worker has leased a job that became ready at `ready`. The workers of the queue hold `leased` jobs.
 fn no_worker(queue: &Queue, leased: u64, ready: LogTime, now: LogTime) -> Waiting {
     let name = &queue.name;
-    let detail = match queue.asked {
+    let detail = match queue.last_request {
         None => format!("no worker has ever requested work from queue {name}; start one"),
         Some(_) if leased > 0 => format!(
             "the workers of queue {name} are busy with {}",
             count(leased, "job")
         ),
-        Some(asked) if now.saturating_ms_since(asked.max(ready)) < LEASE_DELAY_MS => {
+        Some(last_request) if now.saturating_ms_since(last_request.max(ready)) < LEASE_DELAY_MS => {
             format!("the next worker of queue {name} has not requested work yet")
         }
-        Some(asked) => format!(
+        Some(last_request) => format!(
             "no worker has requested work from queue {name} for {}; start one",
-            between(asked, now)
+            between(last_request, now)
         ),
     };
     Waiting {
         rule: Rule::NoWorker,
         detail,
-        since: ready.max(queue.asked.unwrap_or(ready)),
+        since: ready.max(queue.last_request.unwrap_or(ready)),
         jobs: 0,
     }
 }

@@ -159,7 +159,7 @@ impl QueueStateMachine {
     }
 
     /// Records that a worker with these resources has opened a session or requests the jobs of a queue.
-    pub(super) fn see_worker(
+    pub(super) fn touch_worker(
         &mut self,
         name: &Arc<str>,
         now: LogTime,
@@ -185,14 +185,14 @@ impl QueueStateMachine {
     }
 
     /// Records that a session of a worker has ended.
-    pub(super) fn leave_worker(&mut self, name: &Arc<str>, now: LogTime) {
+    pub(super) fn record_session_end(&mut self, name: &Arc<str>, now: LogTime) {
         self.change_worker(name, now, |row| {
             (row.sessions, row.seen) = (row.sessions.saturating_sub(1), now);
         });
     }
 
     /// Handles the alarm of a worker: ends its quarantines and suspicions, or removes it.
-    pub(super) fn review_worker(&mut self, ctx: &mut Ctx<'_>, name: &Arc<str>) {
+    pub(super) fn handle_worker_alarm(&mut self, ctx: &mut Ctx<'_>, name: &Arc<str>) {
         let Some(mut row) = self.unlink_worker(name) else {
             return;
         };
