@@ -2,22 +2,20 @@
 //! the holder, and the lease ends when the holder settles it or at its expiry.
 
 use super::planted::{self, Bug};
+use super::rows::Job;
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{JobId, Reply, State};
 use quorate_core::error::Error;
 
 impl QueueStateMachine {
     pub(super) fn cancel_job(&mut self, ctx: &mut Ctx<'_>, id: JobId) -> Result<Reply, Error> {
-        match self.existing_job(id)?.state {
-            State::Completed => bail!(
-                AlreadySettled,
-                "job {id} is completed; there is nothing to cancel"
-            ),
-            _ => {
-                self.cancel(ctx, id);
-                Ok(Reply::Done)
-            }
-        }
+        ensure!(
+            self.existing_job(id)?.state != State::Completed,
+            AlreadySettled,
+            "job {id} is completed; there is nothing to cancel"
+        );
+        self.cancel(ctx, id);
+        Ok(Reply::Done)
     }
 
     /// Cancels an existing job, unless it is completed or cancelled.
@@ -37,7 +35,7 @@ impl QueueStateMachine {
     }
 
     /// Returns a job by an ID that a user gave. Fails if the job does not exist or its queue was deleted.
-    pub(super) fn existing_job(&self, id: JobId) -> Result<&super::rows::Job, Error> {
+    pub(super) fn existing_job(&self, id: JobId) -> Result<&Job, Error> {
         self.jobs
             .get(&id)
             .filter(|job| !self.is_deleted(job.queue))

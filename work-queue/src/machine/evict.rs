@@ -31,7 +31,7 @@ impl QueueStateMachine {
         let ((bytes, jobs), queue) = queues.max()?;
         // Converts `BYTES` to a number of jobs by their average size.
         let max = (BYTES * jobs / bytes.max(1)).clamp(1, JOBS_MAX);
-        (jobs > 0).then(|| Command::Evict {
+        Some(Command::Evict {
             queue: queue.clone(),
             max,
         })

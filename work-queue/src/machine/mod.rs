@@ -266,12 +266,11 @@ impl StateMachine for QueueStateMachine {
             return Some(WaitKey { object, class });
         };
         let requester = self.requester(queue, request);
-        let class = || requester.wait_class(self.queue(queue).settings.speculation.is_some());
-        let finds = self.next_job(queue, &requester).is_some();
-        (!finds).then(|| WaitKey {
-            object,
-            class: class(),
-        })
+        if self.next_job(queue, &requester).is_some() {
+            return None;
+        }
+        let class = requester.wait_class(self.queue(queue).settings.speculation.is_some());
+        Some(WaitKey { object, class })
     }
 
     fn signaled_object(event: &Event) -> Option<Name> {

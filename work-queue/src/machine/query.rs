@@ -30,6 +30,14 @@ pub(super) fn page_len(limit: u32) -> usize {
     usize::try_from(limit).unwrap_or(usize::MAX)
 }
 
+/// Returns the range of the keys after `key`, or of all keys.
+fn keys_after<K>(key: Option<K>) -> (Bound<K>, Bound<K>) {
+    (
+        key.map_or(Bound::Unbounded, Bound::Excluded),
+        Bound::Unbounded,
+    )
+}
+
 /// Returns the first items of a list, and the last of them if more follow.
 fn page<I: Copy, V>(
     items: impl Iterator<Item = I>,
@@ -58,12 +66,8 @@ impl QueueStateMachine {
                 Answer::Queue(Box::new(self.queue_view(id, now)))
             }
             Query::Queues { after, limit } => {
-                let from = (
-                    after.map_or(Bound::Unbounded, Bound::Excluded),
-                    Bound::Unbounded,
-                );
                 let view = |(_, id): (&Name, &QueueId)| self.queue_view(*id, now);
-                let (queues, next) = page(self.names.range(from), limit, view);
+                let (queues, next) = page(self.names.range(keys_after(after)), limit, view);
                 Answer::Queues(queues, next.map(|(name, _)| name.clone()))
             }
             Query::Job { job } | Query::WaitJob { job, .. } => {
@@ -85,12 +89,8 @@ impl QueueStateMachine {
                 Answer::Batch(Box::new(self.batch_view(batch, self.batch(batch)?, now)))
             }
             Query::Batches { after, limit } => {
-                let from = (
-                    after.map_or(Bound::Unbounded, Bound::Excluded),
-                    Bound::Unbounded,
-                );
                 let view = |(id, batch): (&BatchId, &Batch)| self.batch_view(*id, batch, now);
-                let (batches, next) = page(self.batches.range(from), limit, view);
+                let (batches, next) = page(self.batches.range(keys_after(after)), limit, view);
                 Answer::Batches(batches, next.map(|(id, _)| *id))
             }
             Query::BatchResults { batch, from, limit } => self.results_page(batch, from, limit)?,
@@ -203,12 +203,8 @@ impl QueueStateMachine {
     }
 
     fn schedules_page(&self, after: Option<Name>, limit: u32, now: LogTime) -> Answer {
-        let from = (
-            after.map_or(Bound::Unbounded, Bound::Excluded),
-            Bound::Unbounded,
-        );
         let (mut page, mut bytes) = (Vec::<ScheduleView>::new(), 0);
-        for (name, row) in self.schedules.range(from) {
+        for (name, row) in self.schedules.range(keys_after(after)) {
             if page.len() == page_len(limit) || bytes >= limits::ANSWER_BYTES_MAX as u64 {
                 let last = page.last().map(|view| view.name.clone());
                 return Answer::Schedules(page, last);
@@ -220,10 +216,7 @@ impl QueueStateMachine {
     }
 
     fn workers_page(&self, after: Option<Arc<str>>, limit: u32, queue: Option<&Name>) -> Answer {
-        let from = (
-            after.map_or(Bound::Unbounded, Bound::Excluded),
-            Bound::Unbounded,
-        );
+        let from = keys_after(after);
         let names: Box<dyn Iterator<Item = &Arc<str>> + '_> =
             match queue.map(|it| self.names.get(it)) {
                 None => Box::new(self.workers.range(from).map(|(name, _)| name)),
