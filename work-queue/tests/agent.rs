@@ -750,11 +750,17 @@ async fn application() -> String {
                     }
                     assert_ne!(read, 0, "{text}");
                 };
+                let body = match payload.as_str() {
+                    "502" => "x".repeat(100_000),
+                    _ => r#"{"a":1}"#.to_owned(),
+                };
                 let answer = format!(
                     "HTTP/1.1 {payload} X\r\nretry-after: 2\r\ncontent-type: application/json\r\n\
-                     content-length: 7\r\nconnection: close\r\n\r\n{{\"a\":1}}"
+                     content-length: {}\r\nconnection: close\r\n\r\n{body}",
+                    body.len()
                 );
-                stream.write_all(answer.as_bytes()).await.unwrap();
+                // The agent reads only the beginning of a long error.
+                let _ = stream.write_all(answer.as_bytes()).await;
             });
         }
     });
@@ -804,4 +810,13 @@ async fn an_endpoint_runs_jobs_and_its_status_determines_the_outcome() {
             .error
             .contains("is the application running")
     );
+}
+
+/// Proves that a failed attempt contains the beginning of an error page that is larger than a result may be.
+#[tokio::test]
+async fn a_long_error_response_is_truncated_and_not_dropped() {
+    let url = application().await;
+    let bench = Bench::with(10_000, JobExecutor::Http(url), tempfile::tempdir().unwrap());
+    let failed = failure(bench.one(job("502")).await);
+    assert_eq!(&*failed.log_tail, "x".repeat(4096));
 }

@@ -127,18 +127,16 @@ impl Endpoint {
             }
         })?;
         let (head, body) = response.into_parts();
+        if !head.status.is_success() {
+            let body = error_body(body).await;
+            return Err(rejected(head.status, &head.headers, &body));
+        }
         let emits = lease.stage.as_ref().filter(|stage| stage.kind.emits());
-        if let Some(stage) =
-            emits.filter(|_| head.status.is_success() && has_type(&head.headers, LINES))
-        {
+        if let Some(stage) = emits.filter(|_| has_type(&head.headers, LINES)) {
             return emit(body, Outbox::new(context, stage.emitted)).await;
         }
         let body = Limited::new(body, limits::RESULT_BYTES_MAX).collect().await;
         let body = body.map(http_body_util::Collected::to_bytes);
-        if !head.status.is_success() {
-            let body = body.unwrap_or_default();
-            return Err(refused(head.status, &head.headers, &body));
-        }
         let body = body.map_err(|error| match error.downcast_ref::<LengthLimitError>() {
             Some(_) => Failure::dead(format!(
                 "the response has more than {} bytes; store it as a blob and return the reference",
@@ -237,22 +235,36 @@ fn complete(headers: &HeaderMap, body: Bytes) -> Completion {
     }
 }
 
-fn refused(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> Failure {
-    let again = matches!(
+/// Reads the beginning of the body of an error response.
+async fn error_body(mut body: Incoming) -> Vec<u8> {
+    let mut bytes: Vec<u8> = Vec::new();
+    while bytes.len() < ERROR_BODY_MAX {
+        let Some(Ok(frame)) = body.frame().await else {
+            break;
+        };
+        bytes.extend(frame.into_data().unwrap_or_default());
+    }
+    bytes.truncate(ERROR_BODY_MAX);
+    bytes
+}
+
+/// Returns the outcome of a response whose status is not 2xx.
+fn rejected(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> Failure {
+    let is_busy = matches!(
         status,
         StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE
     );
     let delay_ms = headers
         .get(RETRY_AFTER)
-        .filter(|_| again)
+        .filter(|_| is_busy)
         .and_then(|value| value.to_str().ok()?.parse::<u64>().ok())
         .map(|seconds| seconds.saturating_mul(1000).min(limits::DELAY_MS_MAX));
-    let body = String::from_utf8_lossy(&body[..body.len().min(ERROR_BODY_MAX)]);
+    let body = String::from_utf8_lossy(body);
     Failure {
-        retry: again || !status.is_client_error(),
+        retry: is_busy || !status.is_client_error(),
         delay_ms,
         log_tail: body.into(),
-        uncounted: again,
+        uncounted: is_busy,
         ..Failure::new(format!("the application returned {status}"))
     }
 }
