@@ -60,10 +60,7 @@ impl QueueStateMachine {
 
 /// Returns the error for operations on a lease that ended with this outcome.
 pub(super) fn ended(job: &Job, lease: LeaseId, outcome: AttemptOutcome) -> Error {
-    let last = job
-        .execution
-        .as_ref()
-        .and_then(|execution| execution.attempts.last());
+    let last = job.stored_attempts().last();
     let is_last = last.is_some_and(|attempt| attempt.lease == lease);
     let reason = match outcome {
         AttemptOutcome::Completed | AttemptOutcome::Failed | AttemptOutcome::Released => {

@@ -68,7 +68,7 @@ impl Job {
 
     /// Returns the reason why the job is dead, or an empty text.
     pub(super) fn dead_reason(&self) -> String {
-        let failure = || self.execution.as_ref()?.decisive()?.failure.as_ref();
+        let failure = || self.decisive_attempt()?.failure.as_ref();
         let describe = |death: Death| death.describe(failure().map_or("", |it| &it.error));
         self.death().map(describe).unwrap_or_default()
     }

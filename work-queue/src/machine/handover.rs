@@ -370,10 +370,7 @@ impl QueueStateMachine {
     /// Hands over the item of a job that has just been completed. Quotas do not apply, because the work is done already.
     pub(super) fn hand_over(&mut self, ctx: &mut Ctx<'_>, id: JobId, link: &StageLink) {
         let job = self.job(id);
-        let done = job
-            .execution
-            .as_ref()
-            .and_then(|execution| execution.outcome.as_deref());
+        let done = job.completion();
         let is_lost = planted::is_active(Bug::ItemLostAfterRetry) && job.attempts() > 1;
         let Some(done) = done.filter(|_| link.emitted == 0 && !is_lost) else {
             return;

@@ -197,10 +197,7 @@ impl QueueStateMachine {
         edit: impl FnOnce(&mut LiveLease),
     ) {
         self.change(ctx, self.leases[&lease], |job| {
-            let execution = job
-                .execution
-                .as_mut()
-                .expect("a leased job has an execution state");
+            let execution = job.execution_mut();
             let mut grants = execution
                 .grant
                 .iter_mut()
@@ -267,11 +264,7 @@ impl QueueStateMachine {
         let last = job.grant(lease).map_or(0, |grant| grant.checkpoint);
         if number == 0 || number >= last || planted::is_active(Bug::CheckpointGoesBack) {
             self.change(ctx, id, |job| {
-                let execution = job
-                    .execution
-                    .as_mut()
-                    .expect("a leased job has an execution state");
-                execution.checkpoint = Some(data);
+                job.execution_mut().checkpoint = Some(data);
             });
             self.change_grant(ctx, lease, |grant| grant.checkpoint = last.max(number));
         }

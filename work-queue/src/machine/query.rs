@@ -312,8 +312,7 @@ fn finished(job: &Job, execution: &ExecutionState) -> Option<LogTime> {
 }
 
 fn child_view(index: u32, id: JobId, job: &Job) -> ChildView {
-    let execution = job.execution.as_deref();
-    let outcome = execution.and_then(|execution| execution.outcome.as_deref());
+    let outcome = job.completion();
     ChildView {
         index,
         job: id,

@@ -97,10 +97,7 @@ impl QueueStateMachine {
     /// worker that fails every job immediately would otherwise use up all attempts before another worker can complete the job,
     /// and would never get a strike.
     pub(super) fn must_leave_to_others(&self, job: &Job, requester: &Requester<'_>) -> bool {
-        let last = job
-            .execution
-            .as_ref()
-            .and_then(|execution| execution.attempts.last());
+        let last = job.stored_attempts().last();
         requester.is_suspect
             && self.index(job.queue).live_leases > requester.running.into()
             && last.is_some_and(|last| {

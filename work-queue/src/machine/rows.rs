@@ -316,11 +316,7 @@ impl Job {
 
     /// Returns the last error that a worker has reported, in this queue or before the job moved.
     pub(super) fn last_error(&self) -> Option<&Arc<str>> {
-        let mut attempts = self
-            .execution
-            .iter()
-            .flat_map(|execution| &execution.attempts)
-            .rev();
+        let mut attempts = self.stored_attempts().iter().rev();
         let own = attempts.find_map(|attempt| Some(&attempt.failure.as_ref()?.error));
         own.or_else(|| Some(&self.links()?.origin.as_ref()?.error))
     }
@@ -356,10 +352,7 @@ impl Job {
 
     /// Returns the end of the last attempt of a delayed job, or the time of its enqueue.
     pub(super) fn delayed_since(&self) -> LogTime {
-        let ended = self
-            .execution
-            .as_ref()
-            .and_then(|execution| execution.decisive()?.ended);
+        let ended = self.decisive_attempt().and_then(|attempt| attempt.ended);
         ended.map_or(self.enqueued, |(at, _)| at)
     }
 
@@ -409,15 +402,34 @@ impl Job {
             .any(|grant| grant.revoking == Some(RevokeCause::Cancelled))
     }
 
+    /// Returns the execution state of a job that has a live lease.
+    pub(super) fn execution_mut(&mut self) -> &mut ExecutionState {
+        let execution = self.execution.as_deref_mut();
+        execution.expect("a leased job has an execution state")
+    }
+
+    /// Returns the result and the outputs of a completed job.
+    pub(super) fn completion(&self) -> Option<&Completion> {
+        self.execution.as_ref()?.outcome.as_deref()
+    }
+
+    /// Returns the most recent attempts, oldest first.
+    pub(super) fn stored_attempts(&self) -> &[AttemptRow] {
+        match &self.execution {
+            Some(execution) => execution.attempts.as_slice(),
+            None => &[],
+        }
+    }
+
+    /// See [`ExecutionState::decisive`].
+    pub(super) fn decisive_attempt(&self) -> Option<&AttemptRow> {
+        self.execution.as_ref()?.decisive()
+    }
+
     /// Returns the attempt of a lease, unless it is too old to be stored.
     pub(super) fn attempt(&self, lease: LeaseId) -> Option<&AttemptRow> {
-        self.execution.as_ref().and_then(|execution| {
-            execution
-                .attempts
-                .iter()
-                .rev()
-                .find(|attempt| attempt.lease == lease)
-        })
+        let mut attempts = self.stored_attempts().iter();
+        attempts.rfind(|attempt| attempt.lease == lease)
     }
 
     /// Whether the job is ready, delayed or blocked.

@@ -231,13 +231,7 @@ fn is_recorded(
     outcome: AttemptOutcome,
 ) -> bool {
     match (settlement, outcome) {
-        (Settlement::Complete(done), AttemptOutcome::Completed) => {
-            let recorded = job
-                .execution
-                .as_ref()
-                .and_then(|execution| execution.outcome.as_deref());
-            recorded == Some(done)
-        }
+        (Settlement::Complete(done), AttemptOutcome::Completed) => job.completion() == Some(done),
         (Settlement::Fail(failure), AttemptOutcome::Failed | AttemptOutcome::Released) => {
             attempt.failure.as_deref() == Some(failure)
         }

@@ -316,11 +316,7 @@ impl QueueStateMachine {
         for grant in job.grants() {
             self.link_lease(grant, job.queue, &job.sharing().requires);
         }
-        for attempt in job
-            .execution
-            .iter()
-            .flat_map(|execution| &execution.attempts)
-        {
+        for attempt in job.stored_attempts() {
             self.leases.insert(attempt.lease, id);
         }
         self.folders.count(job.blobs(), true);
@@ -417,11 +413,7 @@ impl QueueStateMachine {
         self.folders.count(job.blobs(), false);
         let fields = IndexedFields::of(id, &job);
         self.reindex(job.queue, keyed(&job), Some(fields), None);
-        for attempt in job
-            .execution
-            .iter()
-            .flat_map(|execution| &execution.attempts)
-        {
+        for attempt in job.stored_attempts() {
             self.leases.remove(&attempt.lease);
         }
         if let Some(key) = job.held_key() {

@@ -70,10 +70,7 @@ fn no_worker(queue: &Queue, leased: u64, ready: LogTime, now: LogTime) -> Waitin
 
 fn delayed(job: &Job, until: LogTime, now: LogTime) -> Waiting {
     let left = between(now, until);
-    let last = job
-        .execution
-        .as_ref()
-        .and_then(|execution| execution.decisive());
+    let last = job.decisive_attempt();
     let detail = match last.map(|attempt| (attempt.number, attempt.ended)) {
         None => format!("scheduled to be ready in {left}"),
         Some((number, Some((_, AttemptOutcome::Released)))) => {
