@@ -41,15 +41,15 @@ impl<B: FromRequest<Api, Rejection = Error>> FromRequest<Api> for Received<B> {
 }
 
 /// A response: its status, and its body as JSON.
-pub(super) struct Shown<T>(pub(super) StatusCode, pub(super) T);
+pub(super) struct JsonResponse<T>(pub(super) StatusCode, pub(super) T);
 
-impl<T> From<T> for Shown<T> {
+impl<T> From<T> for JsonResponse<T> {
     fn from(body: T) -> Self {
         Self(StatusCode::OK, body)
     }
 }
 
-impl<T: Serialize> IntoResponse for Shown<T> {
+impl<T: Serialize> IntoResponse for JsonResponse<T> {
     fn into_response(self) -> Response {
         match self.0 {
             StatusCode::NO_CONTENT => StatusCode::NO_CONTENT.into_response(),
@@ -73,7 +73,7 @@ impl Call {
         &self,
         command: Command,
         content: fn(Reply) -> Result<V, Error>,
-    ) -> Result<Shown<T>, Error> {
+    ) -> Result<JsonResponse<T>, Error> {
         Ok(T::from(content(self.execute(command).await?)?).into())
     }
 
@@ -82,7 +82,7 @@ impl Call {
         &self,
         query: Query,
         content: fn(Answer) -> Result<V, Error>,
-    ) -> Result<Shown<T>, Error> {
+    ) -> Result<JsonResponse<T>, Error> {
         let mut answer = self.api.query(&self.caller, query).await?;
         if let Some(store) = &self.api.blobs {
             store.show_outputs(&mut answer);
@@ -96,7 +96,7 @@ impl Call {
         command: Command,
         query: Query,
         content: fn(Answer) -> Result<V, Error>,
-    ) -> Result<Shown<T>, Error> {
+    ) -> Result<JsonResponse<T>, Error> {
         self.execute(command).await?.done()?;
         let shown = self.show(query, content).await;
         shown.map_err(Error::after_execution)

@@ -43,11 +43,11 @@ impl<'de> Deserialize<'de> for Base64 {
 }
 
 /// Bytes as a pair of fields, at most one of which is set: the JSON text itself, or base64.
-pub(super) type Shown = (Option<Box<RawValue>>, Option<Base64>);
+pub(super) type JsonOrBase64 = (Option<Box<RawValue>>, Option<Base64>);
 
 /// Returns bytes as a pair of fields. `json` states whether the bytes are supposed to be JSON text. They are returned in base64
 /// if they are not valid JSON, or if they have white space around the value, which would be lost in a JSON document.
-pub(super) fn shown(bytes: Option<Bytes>, json: bool) -> Shown {
+pub(super) fn shown(bytes: Option<Bytes>, json: bool) -> JsonOrBase64 {
     let Some(bytes) = bytes else {
         return (None, None);
     };
@@ -326,7 +326,7 @@ shows! {
     }
 
     /// The payload of a job.
-    Payload of Shown: |shown| {
+    Payload of JsonOrBase64: |shown| {
         /// The payload, if it is JSON.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[schema(value_type = Option<Value>)] payload: Option<Box<RawValue>> = shown.0,
@@ -335,7 +335,7 @@ shows! {
     }
 
     /// The result of a job.
-    JobResult of Shown: |shown| {
+    JobResult of JsonOrBase64: |shown| {
         /// The result, if it is JSON.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[schema(value_type = Option<Value>)] result: Option<Box<RawValue>> = shown.0,
@@ -344,7 +344,7 @@ shows! {
     }
 
     /// The last checkpoint of an earlier attempt.
-    LastCheckpoint of Shown: |shown| {
+    LastCheckpoint of JsonOrBase64: |shown| {
         /// The checkpoint, if it is JSON; null when there is none.
         #[schema(value_type = Option<Value>)] checkpoint: Option<Box<RawValue>> = shown.0,
         /// The checkpoint, if it is not JSON.

@@ -1,7 +1,7 @@
 //! The requests of workers that take more than one operation.
 
 use super::bodies::{Complete, Fail, LeaseIn, ProgressIn, Release, SettleMany};
-use super::call::{Call, Shown};
+use super::call::{Call, JsonResponse};
 use super::json::{Kept, Lease};
 use crate::machine::{
     self, Command, LeaseId, LeaseRequest, Progress, Renewal, SessionId, Settle, limits,
@@ -72,13 +72,20 @@ fn settlements(
     Ok(settlements)
 }
 
-pub(super) fn kept(cancel_requested: bool, deadline_ms: Option<u64>) -> Result<Shown<Kept>, Error> {
+pub(super) fn kept(
+    cancel_requested: bool,
+    deadline_ms: Option<u64>,
+) -> Result<JsonResponse<Kept>, Error> {
     Ok(Kept::from((cancel_requested, deadline_ms)).into())
 }
 
 impl Call {
     /// Settles earlier leases, then requests work and waits for it.
-    pub(super) async fn lease(&self, queue: Name, body: LeaseIn) -> Result<Shown<Leased>, Error> {
+    pub(super) async fn lease(
+        &self,
+        queue: Name,
+        body: LeaseIn,
+    ) -> Result<JsonResponse<Leased>, Error> {
         let request = LeaseRequest {
             queue,
             worker: body.worker.into(),
@@ -133,7 +140,10 @@ impl Call {
     }
 
     /// Settles several leases.
-    pub(super) async fn settle_many(&self, body: SettleMany) -> Result<Shown<SettledMany>, Error> {
+    pub(super) async fn settle_many(
+        &self,
+        body: SettleMany,
+    ) -> Result<JsonResponse<SettledMany>, Error> {
         let settlements = settlements(body.complete, body.fail, body.release)?;
         ensure!(
             !settlements.is_empty(),
@@ -148,7 +158,7 @@ impl Call {
     pub(super) async fn settle_one(
         &self,
         settle: Result<Settle, Error>,
-    ) -> Result<Shown<Kept>, Error> {
+    ) -> Result<JsonResponse<Kept>, Error> {
         let mut settle = vec![settle?];
         if let Some(store) = &self.api.blobs {
             store.accept_outputs(&mut settle);
@@ -163,7 +173,7 @@ impl Call {
         &self,
         lease: LeaseId,
         body: ProgressIn,
-    ) -> Result<Shown<Kept>, Error> {
+    ) -> Result<JsonResponse<Kept>, Error> {
         let progress = Progress::new(body.done, body.total, &body.unit, &body.message);
         let renewal = Renewal {
             session: body.session.unwrap_or(SessionId::NONE),

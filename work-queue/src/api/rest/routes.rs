@@ -1,7 +1,7 @@
 //! The table of routes. The handlers, the router and the OpenAPI document are generated from it.
 
 use super::bodies::*;
-use super::call::{Received, Shown};
+use super::call::{JsonResponse, Received};
 use super::json::{
     Batch, BatchResult, BlobStatus, CancelledJobs, Count, Emitted, Enqueued, Job, Kept, Page,
     Pipeline, Queue, Redriven, Renewed, Run, RunItem, Scaling, Schedule, Worker,
@@ -52,7 +52,7 @@ macro_rules! routes {
                      received: Received<body!($method $($extract $type)?)>| async move {
                         let $call = received.0;
                         $(let $extract($body) = received.1;)?
-                        let result: Result<Shown<$response>, Error> = $result;
+                        let result: Result<JsonResponse<$response>, Error> = $result;
                         result
                     },
                 )
@@ -88,7 +88,7 @@ routes! {
         /// Deletes a queue. Fails unless all of its jobs are final.
         delete "/v1/queues/{queue}" delete_queue (queue: Name) -> 204 (): |call| {
             call.execute(Command::DeleteQueue { queue }).await?.done()?;
-            Ok(Shown(StatusCode::NO_CONTENT, ()))
+            Ok(JsonResponse(StatusCode::NO_CONTENT, ()))
         };
         /// Stops granting leases until the queue is resumed.
         post "/v1/queues/{queue}/pause" pause_queue (queue: Name) -> 200 Queue: |call|
@@ -125,8 +125,8 @@ routes! {
         /// Enqueues all jobs or none.
         post "/v1/queues/{queue}/jobs" enqueue (queue: Name) {body: Json<Enqueue>} -> 201 Enqueued: |call| {
             let command = Command::Enqueue { queue, jobs: body.into_jobs()? };
-            let Shown(_, enqueued) = call.reply(command, Reply::enqueued).await?;
-            Ok(Shown(StatusCode::CREATED, enqueued))
+            let JsonResponse(_, enqueued) = call.reply(command, Reply::enqueued).await?;
+            Ok(JsonResponse(StatusCode::CREATED, enqueued))
         };
         /// Lists the jobs of a queue in the order of their IDs.
         get "/v1/queues/{queue}/jobs" list_jobs (queue: Name) [query: JobsQuery] -> 200 Page<Job>: |call|
@@ -208,8 +208,8 @@ routes! {
         post "/v1/batches" create_batch {body: Json<NewBatch>} -> 201 200 Batch: |call| {
             let (batch, existing) = call.execute(body.into_command()?).await?.batch()?;
             let shown = call.show(Query::Batch { batch }, Answer::batch).await;
-            let Shown(_, batch) = shown.map_err(|error| within(batch, error).after_execution())?;
-            Ok(Shown(if existing { StatusCode::OK } else { StatusCode::CREATED }, batch))
+            let JsonResponse(_, batch) = shown.map_err(|error| within(batch, error).after_execution())?;
+            Ok(JsonResponse(if existing { StatusCode::OK } else { StatusCode::CREATED }, batch))
         };
         /// Lists batches in the order of their IDs.
         get "/v1/batches" list_batches [page: PageQuery] -> 200 Page<Batch>: |call|
@@ -246,14 +246,14 @@ routes! {
         /// Deletes a pipeline. Fails unless all of its runs are final. Its queues remain.
         delete "/v1/pipelines/{pipeline}" delete_pipeline (pipeline: Name) -> 204 (): |call| {
             call.execute(Command::DeletePipeline { pipeline }).await?.done()?;
-            Ok(Shown(StatusCode::NO_CONTENT, ()))
+            Ok(JsonResponse(StatusCode::NO_CONTENT, ()))
         };
         /// Starts a run. Returns 201, or 200 with the existing run that has the same key.
         post "/v1/pipelines/{pipeline}/runs" start_run (pipeline: Name) {body: Json<StartRun>} -> 201 200 Run: |call| {
             let (run, existing) = call.execute(body.into_command(pipeline.clone())?).await?.run()?;
             let shown = call.show(Query::run(pipeline, run), Answer::run).await;
-            let Shown(_, run) = shown.map_err(|error| within(run, error).after_execution())?;
-            Ok(Shown(if existing { StatusCode::OK } else { StatusCode::CREATED }, run))
+            let JsonResponse(_, run) = shown.map_err(|error| within(run, error).after_execution())?;
+            Ok(JsonResponse(if existing { StatusCode::OK } else { StatusCode::CREATED }, run))
         };
         /// Lists the runs of a pipeline, oldest first.
         get "/v1/pipelines/{pipeline}/runs" list_runs (pipeline: Name) [page: PageQuery] -> 200 Page<Run>: |call|
@@ -292,7 +292,7 @@ routes! {
             call.change(Command::ConfigureBlobs { settings }, Query::BlobStore { names: Vec::new() }, Answer::blob_store).await;
         /// Deletes the files to which nothing has referred for the keep time, and measures the usage.
         post "/v1/blob-store/gc" collect_blobs {body: Json<Collect>} -> 200 BlobUsage: |call|
-            super::blobs::collect(&call.api, &call.caller, body.dry_run).await.map(Shown::from);
+            super::blobs::collect(&call.api, &call.caller, body.dry_run).await.map(JsonResponse::from);
     }
     "schedules" {
         /// Lists schedules by name.
@@ -307,7 +307,7 @@ routes! {
         /// Deletes a schedule. Its jobs are not affected.
         delete "/v1/schedules/{schedule}" delete_schedule (schedule: Name) -> 204 (): |call| {
             call.execute(Command::DeleteSchedule { name: schedule }).await?.done()?;
-            Ok(Shown(StatusCode::NO_CONTENT, ()))
+            Ok(JsonResponse(StatusCode::NO_CONTENT, ()))
         };
     }
 }
