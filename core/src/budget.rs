@@ -1,10 +1,11 @@
-//! Counts the memory that a service holds for a client, such as a subscription or an answer that waits to be sent.
+//! Charges a client for the memory that a server holds for it, such as a request, a subscription or an unsent response.
 //!
 //! An *answer* is the response to a query or a renewal. Its size is unknown until it arrives from the leader. [`FetchLimit`]
-//! therefore limits how many answers are in flight, and [`Budget::fetch`] counts the memory of each one as soon as it arrives.
+//! therefore limits how many answers are in flight, and [`Budget::fetch`] charges the memory of each one as soon as it arrives.
 
 use crate::background;
 use crate::error::{Code, Error};
+use bytes::Bytes;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -15,41 +16,39 @@ use tokio_util::task::AbortOnDropHandle;
 /// The delay after which a client should retry a request for which there was no memory.
 const RETRY_AFTER_MS: u64 = 100;
 
+/// The memory for a request or a response in addition to its data: its task, its stream, and its place in queues.
+pub const MESSAGE_BYTES: usize = 4 << 10;
+
 /// Tracks the memory that one client uses. In a server, each connection is an account, and is closed if it uses too much.
 pub trait Account: std::fmt::Debug + Send + Sync {
     /// Records that an allocation of the client has changed from `old` to `new` bytes.
     fn replace(&self, old: usize, new: usize);
-    /// Whether the server must reject requests that need more memory.
-    fn is_nearly_full(&self) -> bool;
+    /// Whether the memory of all clients, minus `except` bytes, exceeds `quarters` / 4 of their limit.
+    fn exceeds(&self, except: usize, quarters: usize) -> bool;
 }
 
 /// The account of the client that has sent a request. The default counts nothing, because a library has no clients.
 #[derive(Clone, Debug, Default)]
 pub struct Budget(pub Option<Arc<dyn Account>>);
 
-/// A guard that keeps memory charged to a client until it is dropped.
-#[derive(Debug, Default)]
-pub struct Counted(Budget, usize);
-
 impl Budget {
-    /// Counts memory that is already in use.
-    pub fn count(&self, bytes: usize) -> Counted {
-        self.0.iter().for_each(|account| account.replace(0, bytes));
-        Counted(self.clone(), bytes)
+    /// Charges memory that is already in use.
+    pub fn charge(&self, bytes: usize) -> Charge {
+        Charge::new(self.clone(), bytes)
     }
 
-    /// Counts the memory for a new subscription.
+    /// Charges the memory for a new subscription.
     ///
     /// # Errors
     /// `over_quota` if the memory is nearly full.
-    pub fn reserve(&self, bytes: usize) -> Result<Counted, Error> {
-        match &self.0 {
-            Some(account) if account.is_nearly_full() => Err(no_memory()),
-            _ => Ok(self.count(bytes)),
-        }
+    pub fn reserve(&self, bytes: usize) -> Result<Charge, Error> {
+        let mut charge = self.charge(0);
+        charge.check_room()?;
+        charge.set(bytes);
+        Ok(charge)
     }
 
-    /// Awaits an answer for a stream, and counts its size, which the function `bytes` computes. This happens in a separate task,
+    /// Awaits an answer for a stream, and charges its size, which the function `bytes` computes. This happens in a separate task,
     /// because nothing polls a stream whose client does not read.
     ///
     /// # Errors
@@ -58,15 +57,15 @@ impl Budget {
         &self,
         answer: impl Future<Output = Result<T, Error>> + Send + 'static,
         bytes: fn(&T) -> usize,
-    ) -> Result<(T, Counted), Error> {
+    ) -> Result<(T, Charge), Error> {
         if self.0.is_none() {
-            return Ok((answer.await?, Counted::default()));
+            return Ok((answer.await?, Charge::default()));
         }
         let budget = self.clone();
         let mut fetch = Box::pin(async move {
             let answer = answer.await?;
-            let counted = budget.count(bytes(&answer));
-            Ok((answer, counted))
+            let charge = budget.charge(bytes(&answer));
+            Ok((answer, charge))
         });
         // The first poll sends the request. Tasks start in any order, which would reorder the requests of one stream.
         if let Poll::Ready(fetched) = futures::poll!(&mut fetch) {
@@ -77,17 +76,82 @@ impl Budget {
     }
 }
 
-impl Drop for Counted {
-    fn drop(&mut self) {
-        let Self(Budget(account), bytes) = self;
-        account.iter().for_each(|it| it.replace(*bytes, 0));
+/// A guard that keeps memory charged to a client until it is dropped. A clone charges the same amount again.
+#[derive(Debug, Default)]
+pub struct Charge {
+    budget: Budget,
+    bytes: usize,
+}
+
+impl Charge {
+    pub(crate) fn new(budget: Budget, bytes: usize) -> Self {
+        let mut charge = Self { budget, bytes: 0 };
+        charge.set(bytes);
+        charge
+    }
+
+    /// Returns the charged amount.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Changes the charged amount.
+    pub fn set(&mut self, bytes: usize) {
+        let old = std::mem::replace(&mut self.bytes, bytes);
+        if let Some(account) = &self.budget.0
+            && old != bytes
+        {
+            account.replace(old, bytes);
+        }
+    }
+
+    /// Whether the memory of all clients, without this charge, exceeds `quarters` / 4 of their limit.
+    pub fn others_exceed_quarters(&self, quarters: usize) -> bool {
+        let account = self.budget.0.as_ref();
+        account.is_some_and(|account| account.exceeds(self.bytes, quarters))
+    }
+
+    /// Checks that this charge may grow.
+    ///
+    /// # Errors
+    /// `over_quota` if the memory is nearly full.
+    pub fn check_room(&self) -> Result<(), Error> {
+        if self.others_exceed_quarters(3) {
+            let detail = "the memory of this server for requests is nearly full; the request was not executed; slow down";
+            return Err(Error::new(Code::OverQuota, detail).retry_after_ms(RETRY_AFTER_MS));
+        }
+        Ok(())
+    }
+
+    /// Wraps `data`, so that its memory stays charged until the last clone of the result is dropped.
+    pub fn hold(mut self, data: Bytes) -> Bytes {
+        struct ChargedBytes {
+            data: Bytes,
+            _charge: Charge,
+        }
+        impl AsRef<[u8]> for ChargedBytes {
+            fn as_ref(&self) -> &[u8] {
+                &self.data
+            }
+        }
+        self.set(data.len() + MESSAGE_BYTES);
+        Bytes::from_owner(ChargedBytes {
+            data,
+            _charge: self,
+        })
     }
 }
 
-/// Returns the error for a request that a server has no memory for.
-pub(crate) fn no_memory() -> Error {
-    let detail = "the memory of this server for requests is nearly full; the request was not executed; slow down";
-    Error::new(Code::OverQuota, detail).retry_after_ms(RETRY_AFTER_MS)
+impl Clone for Charge {
+    fn clone(&self) -> Self {
+        self.budget.charge(self.bytes)
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
 }
 
 /// Limits the number of answers that a server fetches at the same time. The limit is needed because the leader creates the

@@ -12,7 +12,7 @@
     allow(dead_code, reason = "each kind of listener uses a part")
 )]
 
-use crate::budget::Account;
+use crate::budget::{Account, Budget, Charge};
 use crate::types::Principal;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -48,9 +48,6 @@ const UNAUTHORIZED_SHARE: usize = 8;
 
 /// A listener may use the memory of its process divided by this number, if the process also holds other data.
 pub(crate) const MEMORY_SHARE: u64 = 16;
-
-/// The memory for a request or a response in addition to its data: its task, its stream, and its place in queues.
-pub(crate) const MESSAGE_BYTES: usize = 4 << 10;
 
 /// The pause after a failed accept, for example without free file descriptors, where an immediate retry would fail too.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -173,11 +170,6 @@ impl Connections {
         metrics::counter!("quorate_http_connections_accepted_total", "listener" => self.name)
             .increment(1);
         Some(ConnectionSlot(connection))
-    }
-
-    /// Whether the memory in use, minus `except` bytes, exceeds `quarters` / 4 of the limit.
-    fn exceeds(&self, except: usize, quarters: usize) -> bool {
-        self.bytes.load(Ordering::Relaxed) > except + self.bytes_max / 4 * quarters
     }
 
     /// Among the selected connections, closes the one that occupies the most memory if all together occupy more than `max`.
@@ -316,6 +308,12 @@ impl Connection {
         self.bytes.load(Ordering::Relaxed)
     }
 
+    /// Charges memory to this connection until the result is dropped.
+    pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
+        let account: Arc<dyn Account> = Arc::<Self>::clone(self);
+        Charge::new(Budget(Some(account)), bytes)
+    }
+
     /// Returns the time by which the connection must be authorized.
     pub(crate) fn authorization_deadline(&self) -> Instant {
         self.accepted + AUTHORIZATION_MAX
@@ -405,9 +403,16 @@ impl Account for Connection {
         }
     }
 
-    fn is_nearly_full(&self) -> bool {
-        self.listener.exceeds(0, 3)
+    fn exceeds(&self, except: usize, quarters: usize) -> bool {
+        let listener = &self.listener;
+        listener.bytes.load(Ordering::Relaxed) > except + listener.bytes_max / 4 * quarters
     }
+}
+
+/// Returns the budget of the request that has these extensions.
+pub(crate) fn budget_of(extensions: &http::Extensions) -> Budget {
+    let connection = extensions.get::<Arc<Connection>>();
+    Budget(connection.map(|connection| Arc::clone(connection) as _))
 }
 
 /// A request in progress.
@@ -418,66 +423,6 @@ impl Drop for RequestInProgress {
     fn drop(&mut self) {
         *self.0.last_request() = Instant::now();
         self.0.requests.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
-/// Counts the memory for a request or a response, until it is dropped.
-#[derive(Debug)]
-pub(crate) struct Memory {
-    connection: Arc<Connection>,
-    bytes: usize,
-}
-
-impl Memory {
-    pub(crate) fn new(connection: &Arc<Connection>) -> Self {
-        Self {
-            connection: Arc::clone(connection),
-            bytes: 0,
-        }
-    }
-
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// Whether the memory that the listener holds, apart from this value, exceeds `quarters` / 4 of its limit.
-    pub(crate) fn others_exceed_quarters(&self, quarters: usize) -> bool {
-        self.connection.listener.exceeds(self.bytes, quarters)
-    }
-
-    /// Changes the number of bytes.
-    pub(crate) fn set(&mut self, bytes: usize) {
-        let old = std::mem::replace(&mut self.bytes, bytes);
-        self.connection.replace(old, bytes);
-    }
-
-    /// Wraps `data`, so that its memory is counted until the last clone of the result is dropped.
-    pub(crate) fn hold(mut self, data: bytes::Bytes) -> bytes::Bytes {
-        struct Counted(
-            bytes::Bytes,
-            #[allow(dead_code, reason = "it counts until it is dropped")] Memory,
-        );
-        impl AsRef<[u8]> for Counted {
-            fn as_ref(&self) -> &[u8] {
-                &self.0
-            }
-        }
-        self.set(data.len() + MESSAGE_BYTES);
-        bytes::Bytes::from_owner(Counted(data, self))
-    }
-}
-
-impl Clone for Memory {
-    fn clone(&self) -> Self {
-        let mut copy = Self::new(&self.connection);
-        copy.set(self.bytes);
-        copy
-    }
-}
-
-impl Drop for Memory {
-    fn drop(&mut self) {
-        self.set(0);
     }
 }
 
@@ -613,7 +558,7 @@ mod tests {
         let [small, large] = [1, 2].map(|_| listener.admit(from("10.0.0.1")).unwrap());
         small.0.authorize();
         large.0.authorize();
-        let (mut a, mut b) = (Memory::new(&small.0), Memory::new(&large.0));
+        let (mut a, mut b) = (small.0.charge(0), large.0.charge(0));
         a.set(BYTES_MAX / 3);
         b.set(BYTES_MAX / 2);
         assert!(is_open(&small) && is_open(&large));
@@ -633,8 +578,7 @@ mod tests {
             if is_authorized {
                 slot.0.authorize();
             }
-            let mut memory = Memory::new(&slot.0);
-            memory.set(bytes);
+            let memory = slot.0.charge(bytes);
             is_open(&slot).then_some((slot, memory))
         };
         let (client, _memory) = hold(40_000, true).unwrap();
@@ -644,6 +588,6 @@ mod tests {
             others.retain(|(slot, _)| is_open(slot));
         }
         assert_eq!(others.len(), 10);
-        assert!(is_open(&client) && !client.0.is_nearly_full());
+        assert!(is_open(&client) && !client.0.exceeds(0, 3));
     }
 }

@@ -16,7 +16,7 @@ use crate::service::{
 use async_trait::async_trait;
 use futures::StreamExt as _;
 use quorate_core::background;
-use quorate_core::budget::{Budget, Counted, FetchLimit};
+use quorate_core::budget::{Budget, Charge, FetchLimit};
 use quorate_core::error::{Code, Error};
 use quorate_core::machine::Origin;
 use quorate_core::node::Node;
@@ -302,7 +302,7 @@ struct Observer {
     /// Whether the present state must follow the missed changes.
     needs_state: bool,
     /// The missed events of the current page that were not returned yet, and the memory that is charged for the page.
-    missed: (std::vec::IntoIter<Observed>, Counted),
+    missed: (std::vec::IntoIter<Observed>, Charge),
     /// Whether another page follows.
     is_behind: bool,
     changes: Option<broadcast::Receiver<Arc<Change>>>,
@@ -357,7 +357,7 @@ impl Observer {
                 .chain(page.state.iter().map(ElectionView::bytes))
                 .sum()
         };
-        let (page, counted) = self.budget.fetch(page, bytes).await?;
+        let (page, charge) = self.budget.fetch(page, bytes).await?;
         self.revision = match &page.state {
             Some(state) => Some(state.revision),
             None => self.revision.max(Some(page.through)),
@@ -366,7 +366,7 @@ impl Observer {
         self.is_behind = page.more;
         let changes = page.changes.into_iter().map(Observed::Change);
         let events = Vec::from_iter(changes.chain(page.state.map(Observed::State)));
-        self.missed = (events.into_iter(), counted);
+        self.missed = (events.into_iter(), charge);
         Ok(())
     }
 }

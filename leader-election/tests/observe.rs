@@ -145,7 +145,7 @@ impl Account for Bytes {
         self.0.fetch_add(new.wrapping_sub(old), Ordering::Relaxed);
     }
 
-    fn is_nearly_full(&self) -> bool {
+    fn exceeds(&self, _except: usize, _quarters: usize) -> bool {
         false
     }
 }

@@ -2,9 +2,8 @@
 
 use super::extract::{Json, OptionalJson, Raw};
 use super::problem;
-use crate::budget::Budget;
 use crate::clock;
-use crate::connections::Connection;
+use crate::connections::{Connection, budget_of};
 use crate::error::{Code, Error};
 use crate::grpc_timeout;
 use crate::key::{self, IDEMPOTENCY_KEY, idempotency_key};
@@ -110,7 +109,7 @@ pub fn caller(extensions: &Extensions) -> RequestContext {
         client_closed: connection.map_or_else(CancellationToken::new, |connection| {
             connection.client_closed.clone()
         }),
-        budget: Budget(connection.map(|connection| Arc::clone(connection) as _)),
+        budget: budget_of(extensions),
         ..RequestContext::default()
     }
 }

@@ -6,7 +6,8 @@
 
 use super::budget;
 use super::protobuf_limit::ItemCounter;
-use crate::connections::{Buffer, Connection, MESSAGE_BYTES, Memory, RequestInProgress};
+use crate::budget::{Charge, MESSAGE_BYTES};
+use crate::connections::{Buffer, Connection, RequestInProgress};
 use crate::error::Error;
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
@@ -25,12 +26,10 @@ const PREFIX_BYTES: usize = 5;
 const HEADER_BYTES: usize = 256;
 
 /// Counts the memory of a request's head, which is everything but the body, until the result is dropped.
-pub(super) fn count_head<T>(connection: &Arc<Connection>, request: &Request<T>) -> Memory {
+pub(super) fn count_head<T>(connection: &Arc<Connection>, request: &Request<T>) -> Charge {
     let headers = request.headers().values();
     let headers = headers.map(|value| HEADER_BYTES + value.len());
-    let mut memory = Memory::new(connection);
-    memory.set(MESSAGE_BYTES + request.uri().path().len() + headers.sum::<usize>());
-    memory
+    connection.charge(MESSAGE_BYTES + request.uri().path().len() + headers.sum::<usize>())
 }
 
 /// Counts the message that a gRPC client is sending, and rejects one that needs too much memory. The decoder buffers the bytes of
@@ -44,7 +43,7 @@ pub(super) fn count_messages(
         Body::new(Messages {
             body,
             uri,
-            memory: Memory::new(connection),
+            memory: connection.charge(0),
             buffer: Buffer::new(connection),
             sizes: MessageSizes::default(),
         })
@@ -55,7 +54,7 @@ pub(super) fn count_messages(
 struct Messages {
     body: Body,
     uri: Uri,
-    memory: Memory,
+    memory: Charge,
     buffer: Buffer,
     sizes: MessageSizes,
 }
@@ -174,7 +173,7 @@ impl ResponseBody {
                 Poll::Ready(_) => {}
             }
         }
-        let hold = |data| Memory::new(&self.connection).hold(data);
+        let hold = |data| self.connection.charge(0).hold(data);
         frame.map_ok(|frame| frame.map_data(hold))
     }
 }
@@ -272,7 +271,7 @@ mod tests {
                 }
                 std::future::pending().await
             };
-            let start = || Box::pin(budget::until_response(Memory::new(&slot.0), handler()));
+            let start = || Box::pin(budget::until_response(slot.0.charge(0), handler()));
             let mut waiting: Vec<_> = (0..8).map(|_| start()).collect();
             for request in &mut waiting {
                 assert!(request.now_or_never().is_none());

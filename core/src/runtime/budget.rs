@@ -3,8 +3,8 @@
 //! A listener closes a connection when its memory is full. Clients that merely send too fast are slowed down before that happens.
 //! Above half of the limit, a stream executes one large message at a time. Above three quarters, large requests are rejected.
 
-use crate::budget::no_memory;
-use crate::connections::{Connection, MESSAGE_BYTES, Memory};
+use crate::budget::{Budget, Charge, MESSAGE_BYTES};
+use crate::connections::budget_of;
 use crate::error::Error;
 use http::Extensions;
 use std::cell::RefCell;
@@ -18,12 +18,12 @@ tokio::task_local! {
     /// The memory of the request that this task handles, and the number of these bytes that belong to its head (path and
     /// headers). This is not stored as an extension of the request, which would need an allocation and would be dropped before
     /// the handler ends.
-    static REQUEST: (RefCell<Memory>, usize);
+    static REQUEST: (RefCell<Charge>, usize);
 }
 
 /// Counts the head of a request, and the body that [`keep`] adds, until `response` is complete.
 pub(super) fn until_response<F: Future>(
-    head: Memory,
+    head: Charge,
     response: F,
 ) -> impl Future<Output = F::Output> {
     let bytes = head.bytes();
@@ -41,7 +41,7 @@ pub fn keep(bytes: usize) -> Result<(), Error> {
     }
     let kept = REQUEST.try_with(|(memory, head)| {
         let mut memory = memory.borrow_mut();
-        check_room(&memory)?;
+        memory.check_room()?;
         let bytes = memory.bytes().max(head + bytes);
         memory.set(bytes);
         Ok(())
@@ -56,24 +56,17 @@ pub(super) fn is_before_response() -> bool {
     REQUEST.try_with(|_| ()).is_ok()
 }
 
-fn check_room(memory: &Memory) -> Result<(), Error> {
-    if memory.others_exceed_quarters(3) {
-        return Err(no_memory());
-    }
-    Ok(())
-}
-
 /// The memory for the messages of one gRPC stream.
 #[derive(Debug)]
 pub struct StreamBudget {
-    connection: Option<Arc<Connection>>,
+    budget: Budget,
     room: Arc<Semaphore>,
 }
 
 /// A guard that counts the memory of one message of a stream until it is dropped. A clone counts the same amount again.
 #[derive(Debug, Default)]
 pub struct CountedMessage {
-    memory: Option<Memory>,
+    memory: Charge,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -90,7 +83,7 @@ impl StreamBudget {
     /// Returns the budget for the stream whose request has these extensions.
     pub fn new(extensions: &Extensions) -> Self {
         Self {
-            connection: extensions.get().cloned(),
+            budget: budget_of(extensions),
             room: Arc::new(Semaphore::new(STREAM_BYTES_MAX as usize)),
         }
     }
@@ -100,12 +93,13 @@ impl StreamBudget {
     /// # Errors
     /// `over_quota` if there is no memory for it.
     pub async fn admit(&self, bytes: usize) -> Result<CountedMessage, Error> {
-        let Some(mut memory) = self.connection.as_ref().map(Memory::new) else {
+        if self.budget.0.is_none() {
             return Ok(CountedMessage::default());
-        };
+        }
+        let mut memory = self.budget.charge(0);
         let is_large = bytes > MESSAGE_BYTES;
         if is_large {
-            check_room(&memory)?;
+            memory.check_room()?;
         }
         memory.set(bytes);
         let mut permit = None;
@@ -117,7 +111,7 @@ impl StreamBudget {
             permit = Arc::clone(&self.room).acquire_many_owned(share).await.ok();
         }
         Ok(CountedMessage {
-            memory: Some(memory),
+            memory,
             _permit: permit,
         })
     }

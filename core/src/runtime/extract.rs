@@ -5,7 +5,7 @@
 //! web page submits is therefore rejected because of its content type.
 
 use super::{budget, json_decoder};
-use crate::connections::{Connection, Memory};
+use crate::connections::budget_of;
 use crate::error::{Code, Error};
 use axum::body::Body;
 use axum::extract::{FromRequest, FromRequestParts, Request};
@@ -15,7 +15,6 @@ use http::request::Parts;
 use http::{HeaderMap, Uri};
 use http_body_util::BodyExt as _;
 use serde::de::DeserializeOwned;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The limit on the size of a body, unless a route has a [`BodyLimit`].
@@ -217,7 +216,7 @@ async fn read(parts: &Parts, mut body: Body) -> Result<Bytes, Error> {
         }
         return Err(too_large(limit));
     }
-    let mut memory = parts.extensions.get::<Arc<Connection>>().map(Memory::new);
+    let mut memory = budget_of(&parts.extensions).charge(0);
     let collected = tokio::time::timeout(BODY_TIME_MAX, async {
         let mut whole = BytesMut::with_capacity(announced.unwrap_or(0).min(limit));
         while let Some(frame) = body.frame().await {
@@ -229,18 +228,13 @@ async fn read(parts: &Parts, mut body: Body) -> Result<Bytes, Error> {
                     return Ok(None);
                 }
                 whole.extend_from_slice(&data);
-                if let Some(memory) = &mut memory {
-                    memory.set(whole.len());
-                }
+                memory.set(whole.len());
             }
         }
         Ok(Some(whole.freeze()))
     });
     match collected.await {
-        Ok(Ok(Some(whole))) => Ok(match memory {
-            Some(memory) => memory.hold(whole),
-            None => whole,
-        }),
+        Ok(Ok(Some(whole))) => Ok(memory.hold(whole)),
         Ok(Ok(None)) => {
             discard(body).await;
             Err(too_large(limit))

@@ -11,7 +11,7 @@ use futures::stream::{BoxStream, SelectAll};
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use pb::watch_request::What as Asked;
 use pb::watch_response::What as Event;
-use quorate_core::budget::Counted;
+use quorate_core::budget::Charge;
 use quorate_core::error::{Code, Error};
 use quorate_proto::election as pb;
 use std::collections::HashMap;
@@ -36,7 +36,7 @@ struct Watches<R> {
     watches: SelectAll<Watch>,
     /// The open watches, by the caller's number. Each has its serial number, a sender that ends the watch when it is dropped,
     /// and its reserved memory.
-    open: HashMap<u64, (u64, oneshot::Sender<()>, Counted)>,
+    open: HashMap<u64, (u64, oneshot::Sender<()>, Charge)>,
     last_serial: u64,
 }
 

@@ -13,7 +13,7 @@ use futures::StreamExt as _;
 use pb::watch_request::What as Request;
 use pb::watch_response::What as Response;
 use quorate_core::background;
-use quorate_core::budget::{Budget, Counted};
+use quorate_core::budget::{Budget, Charge};
 use quorate_core::client::Duplex;
 use quorate_core::error::{Code, Error};
 use quorate_proto::election as pb;
@@ -56,7 +56,7 @@ struct Watches {
 
 /// An event of one watch. In a sidecar, its memory is charged to the client that observes. `Ok(None)` means that the watch has
 /// begun.
-type WatchEvent = Result<Option<Box<(Observed, Counted)>>, Error>;
+type WatchEvent = Result<Option<Box<(Observed, Charge)>>, Error>;
 
 /// An observation of one election at one server.
 struct Watch {
@@ -196,8 +196,8 @@ async fn receive(
             continue;
         };
         let count = |observed: Observed| {
-            let counted = budget.count(observed.bytes());
-            Box::new((observed, counted))
+            let charge = budget.charge(observed.bytes());
+            Box::new((observed, charge))
         };
         if to.try_send(event.map(|event| event.map(count))).is_err() {
             // The observer has fallen behind. Removing the sender closes its channel, which ends the watch.

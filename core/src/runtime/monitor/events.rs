@@ -78,7 +78,7 @@ fn changes(
             }
         }
         let bytes = STREAM_BYTES + HINT_BYTES * (sent.len() + events.len());
-        drop(std::mem::replace(&mut counted, caller.budget.count(bytes)));
+        drop(std::mem::replace(&mut counted, caller.budget.charge(bytes)));
         stream::iter(events)
     }))
 }
