@@ -2,9 +2,9 @@
 //!
 //! A client that does not read its responses, or does not finish its requests, would otherwise occupy any amount of memory
 //! with many requests on one connection. JSON bodies are counted where they are read, in [`super::extract`], and
-//! decoded requests in [`super::budget`].
+//! decoded requests in [`super::backpressure`].
 
-use super::budget;
+use super::backpressure;
 use super::protobuf_limit::ItemCounter;
 use crate::budget::{Charge, MESSAGE_BYTES};
 use crate::connections::{Buffer, Connection, RequestInProgress};
@@ -65,7 +65,7 @@ impl HttpBody for Messages {
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> NextFrame {
         let this = self.get_mut();
-        let mut buffer = (!budget::is_before_response()).then_some(&mut this.buffer);
+        let mut buffer = (!backpressure::is_before_response()).then_some(&mut this.buffer);
         buffer.iter_mut().for_each(|buffer| buffer.grow(0));
         let frame = ready!(Pin::new(&mut this.body).poll_frame(cx)?);
         if let Some(data) = frame.as_ref().and_then(Frame::data_ref) {
@@ -73,7 +73,7 @@ impl HttpBody for Messages {
             let counted = counted.and_then(|(complete, incomplete)| {
                 this.memory.set(incomplete);
                 buffer.iter_mut().for_each(|buffer| buffer.grow(complete));
-                budget::keep(complete)
+                backpressure::charge_request(complete)
             });
             // tonic returns a status that it finds among the causes of an error.
             counted.map_err(|error| axum::Error::new(tonic::Status::from(error)))?;
@@ -271,7 +271,7 @@ mod tests {
                 }
                 std::future::pending().await
             };
-            let start = || Box::pin(budget::until_response(slot.0.charge(0), handler()));
+            let start = || Box::pin(backpressure::until_response(slot.0.charge(0), handler()));
             let mut waiting: Vec<_> = (0..8).map(|_| start()).collect();
             for request in &mut waiting {
                 assert!(request.now_or_never().is_none());

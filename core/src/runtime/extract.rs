@@ -4,7 +4,7 @@
 //! with the path of the invalid field, limit the size and the duration of the body, and accept only JSON. A form that a foreign
 //! web page submits is therefore rejected because of its content type.
 
-use super::{budget, json_decoder};
+use super::{backpressure, json_decoder};
 use crate::connections::budget_of;
 use crate::error::{Code, Error};
 use axum::body::Body;
@@ -86,7 +86,7 @@ impl<T: DeserializeOwned + Default, S: Send + Sync> FromRequest<S> for OptionalJ
 fn parse<T: DeserializeOwned>(body: Bytes) -> Result<T, Error> {
     let (value, bytes) = (json(&body)?, body.len());
     drop(body);
-    budget::keep(bytes)?;
+    backpressure::charge_request(bytes)?;
     Ok(value)
 }
 

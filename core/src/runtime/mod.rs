@@ -32,8 +32,8 @@
 //! ```
 
 pub mod api;
+pub mod backpressure;
 mod body;
-pub mod budget;
 pub mod cluster;
 mod container;
 pub mod dashboard;

@@ -4,8 +4,8 @@
 //! connections are in `crate::connections`. A graceful shutdown closes the listener, finishes every request in flight and
 //! then closes its connection. `Server::cut` closes the remaining connections.
 
+use super::backpressure;
 use super::body::{ResponseBody, count_head, count_messages};
-use super::budget;
 use super::guard::Guard;
 use super::ingress::{Certified, Ingress};
 use super::problem;
@@ -248,7 +248,7 @@ async fn serve_connection(
                     } else {
                         request
                     };
-                    let response = budget::until_response(head, ingress.respond(request));
+                    let response = backpressure::until_response(head, ingress.respond(request));
                     if http2 {
                         // hyper keeps polling HTTP/2 requests after their connection has ended. They must stop at once.
                         // Otherwise, all of them would still create their responses after the connection was closed for exceeding

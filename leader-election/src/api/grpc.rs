@@ -9,7 +9,7 @@ use futures::{Stream, StreamExt as _};
 use quorate_core::clock;
 use quorate_core::error::{Code, Error};
 use quorate_core::runtime::api::{grpc_caller, grpc_mutation, grpc_routes};
-use quorate_core::runtime::budget::StreamBudget;
+use quorate_core::runtime::backpressure::StreamBudget;
 use quorate_core::runtime::cluster;
 use quorate_proto::election as pb;
 use quorate_proto::election::elections_server::{self, ElectionsServer};

@@ -23,7 +23,7 @@ use authorized::Authorized;
 use items::{ITEM_BYTES, Items as _};
 use quorate_core::budget::FetchLimit;
 use quorate_core::error::Error;
-use quorate_core::runtime::budget;
+use quorate_core::runtime::backpressure;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
@@ -81,7 +81,7 @@ impl Api {
 
     /// Executes the command of a request. The memory of its decoded lists is charged to the request until the response is sent.
     async fn execute(&self, caller: &RequestContext, command: Command) -> Result<Reply, Error> {
-        budget::keep(command.items() * ITEM_BYTES)?;
+        backpressure::charge_request(command.items() * ITEM_BYTES)?;
         self.service.execute(caller, command).await
     }
 

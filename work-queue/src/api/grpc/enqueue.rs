@@ -12,7 +12,7 @@ use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use quorate_core::error::Error;
 use quorate_core::key;
-use quorate_core::runtime::budget::CountedMessage;
+use quorate_core::runtime::backpressure::MessagePermit;
 use quorate_proto::queue as pb;
 use std::future::ready;
 use std::sync::{Arc, OnceLock};
@@ -27,7 +27,7 @@ pub(super) fn stream(
     api: Api,
     caller: RequestContext,
     context: Option<Arc<str>>,
-    requests: BoxStream<'static, Result<(pb::EnqueueStreamRequest, CountedMessage), Error>>,
+    requests: BoxStream<'static, Result<(pb::EnqueueStreamRequest, MessagePermit), Error>>,
 ) -> Answers<pb::EnqueueStreamResponse> {
     let end = Arc::new(OnceLock::new());
     let ended = Arc::clone(&end);

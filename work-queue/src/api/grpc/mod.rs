@@ -13,7 +13,7 @@ use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use quorate_core::error::{Code, Error};
 use quorate_core::runtime::api::grpc_routes;
-use quorate_core::runtime::budget::{CountedMessage, StreamBudget};
+use quorate_core::runtime::backpressure::{MessagePermit, StreamBudget};
 use quorate_core::runtime::cluster;
 use quorate_proto::queue::queues_server::QueuesServer;
 use quorate_proto::scaler::external_scaler_server::{self, ExternalScalerServer};
@@ -43,12 +43,12 @@ pub(super) fn router(api: &Api) -> Result<axum::Router, Error> {
     Ok(routes.route_service(&format!("/{SCALER}/{{*rest}}"), scaler))
 }
 
-/// Returns the messages of a client's stream. Each message counts toward the memory budget until its `CountedMessage` is dropped.
+/// Returns the messages of a client's stream. Each message counts toward the memory budget until its `MessagePermit` is dropped.
 /// The stream ends with an error when the container stops or has no memory left.
 fn requests<T: prost::Message + Items + 'static>(
     api: &Api,
     request: Request<Streaming<T>>,
-) -> BoxStream<'static, Result<(T, CountedMessage), Error>> {
+) -> BoxStream<'static, Result<(T, MessagePermit), Error>> {
     let budget = StreamBudget::new(request.extensions());
     let start = (request.into_inner(), api.drain.clone(), budget);
     let requests = stream::try_unfold(start, move |(mut messages, drain, budget)| async move {

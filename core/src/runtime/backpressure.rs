@@ -1,4 +1,4 @@
-//! Counts the memory of decoded requests until they have a response, which can take seconds if there is no leader.
+//! Charges the memory of decoded requests until they have a response, which can take seconds if there is no leader.
 //!
 //! A listener closes a connection when its memory is full. Clients that merely send too fast are slowed down before that happens.
 //! Above half of the limit, a stream executes one large message at a time. Above three quarters, large requests are rejected.
@@ -21,7 +21,7 @@ tokio::task_local! {
     static REQUEST: (RefCell<Charge>, usize);
 }
 
-/// Counts the head of a request, and the body that [`keep`] adds, until `response` is complete.
+/// Charges the head of a request, and the body that [`charge_request`] adds, until `response` is complete.
 pub(super) fn until_response<F: Future>(
     head: Charge,
     response: F,
@@ -30,16 +30,16 @@ pub(super) fn until_response<F: Future>(
     REQUEST.scope((RefCell::new(head), bytes), response)
 }
 
-/// Counts a body or message of this size until the response to the current request exists. If a request has several messages,
-/// only the largest one counts. Small ones are covered by the count for the head.
+/// Charges a body or message of this size until the response to the current request exists. If a request has several messages,
+/// only the largest one counts. The charge for the head covers small ones.
 ///
 /// # Errors
-/// There is no memory for the request.
-pub fn keep(bytes: usize) -> Result<(), Error> {
+/// `over_quota` if there is no memory for the request.
+pub fn charge_request(bytes: usize) -> Result<(), Error> {
     if bytes <= MESSAGE_BYTES {
         return Ok(());
     }
-    let kept = REQUEST.try_with(|(memory, head)| {
+    let charged = REQUEST.try_with(|(memory, head)| {
         let mut memory = memory.borrow_mut();
         memory.check_room()?;
         let bytes = memory.bytes().max(head + bytes);
@@ -48,7 +48,7 @@ pub fn keep(bytes: usize) -> Result<(), Error> {
     });
     // The messages of a stream arrive after its response has begun, when `REQUEST` is no longer set. A `StreamBudget` counts them
     // instead.
-    kept.unwrap_or(Ok(()))
+    charged.unwrap_or(Ok(()))
 }
 
 /// Whether the caller runs before the response to its request exists. The messages of a stream arrive after that.
@@ -63,14 +63,14 @@ pub struct StreamBudget {
     room: Arc<Semaphore>,
 }
 
-/// A guard that counts the memory of one message of a stream until it is dropped. A clone counts the same amount again.
+/// A permit to execute one message of a stream. It charges its memory until it is dropped, and a clone charges it again.
 #[derive(Debug, Default)]
-pub struct CountedMessage {
+pub struct MessagePermit {
     memory: Charge,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-impl Clone for CountedMessage {
+impl Clone for MessagePermit {
     fn clone(&self) -> Self {
         Self {
             memory: self.memory.clone(),
@@ -88,13 +88,13 @@ impl StreamBudget {
         }
     }
 
-    /// Counts a message of this size in bytes, and waits until the stream may execute it.
+    /// Charges a message of this size in bytes, and waits until the stream may execute it.
     ///
     /// # Errors
     /// `over_quota` if there is no memory for it.
-    pub async fn admit(&self, bytes: usize) -> Result<CountedMessage, Error> {
+    pub async fn admit(&self, bytes: usize) -> Result<MessagePermit, Error> {
         if self.budget.0.is_none() {
-            return Ok(CountedMessage::default());
+            return Ok(MessagePermit::default());
         }
         let mut memory = self.budget.charge(0);
         let is_large = bytes > MESSAGE_BYTES;
@@ -110,7 +110,7 @@ impl StreamBudget {
             };
             permit = Arc::clone(&self.room).acquire_many_owned(share).await.ok();
         }
-        Ok(CountedMessage {
+        Ok(MessagePermit {
             memory,
             _permit: permit,
         })
