@@ -4,7 +4,7 @@
 use super::dashboard::{Dashboard, Site};
 use super::exit::{Exit, Failure};
 use super::guard::Guard;
-use super::info::{self, Common, Condition, Phase};
+use super::info::{self, Common, ContainerState, Phase};
 use super::ingress::Ingress;
 use super::listen::{self, BindPolicy};
 use super::metrics::{Metrics, raise_fd_limit};
@@ -150,26 +150,26 @@ where
     };
 
     // The API listener responds with 503 until the service is ready, so that clients never see a refused connection.
-    let (condition, conditions) = watch::channel(Condition::default());
+    let (state_sender, state) = watch::channel(ContainerState::default());
     let common = Common {
         pattern: spec.pattern,
         role: spec.role,
         version: spec.version,
-        condition: conditions.clone(),
+        state: state.clone(),
     };
     let (health_reporter, health_routes) = health::grpc().await;
     let always = info::router(common.clone()).merge(telemetry::filter::router());
     let guard = Guard::api(api, &settings)?;
     let ingress = Arc::new(Ingress::new(
         guard.clone(),
-        problem::complete(always.merge(health_routes)),
+        problem::with_fallbacks(always.merge(health_routes)),
         ALWAYS_SERVED,
-        conditions.clone(),
+        state.clone(),
     ));
     // Both listeners close when this function returns, also after a failed start.
     let end = CancellationToken::new();
     let _end_on_return = end.clone().drop_guard();
-    let (drain, cut) = (end.child_token(), end.child_token());
+    let (drain, abort) = (end.child_token(), end.child_token());
     let connections = TaskTracker::new();
     // Scatter/gather gets half of the memory, because it holds nothing but requests and responses, which can be large.
     let share = match spec.pattern {
@@ -182,7 +182,7 @@ where
         memory_bytes: memory::available(settings.memory_bytes) / share,
         tls: tls.clone(),
         drain: drain.clone(),
-        cut: cut.clone(),
+        abort: abort.clone(),
         tasks: connections.clone(),
         name: "api",
     };
@@ -227,9 +227,9 @@ where
         }
         samplers.push(monitor::certificates(&settings));
         for sampler in samplers {
-            let (mut conditions, sampling) = (conditions.clone(), sampler.run(&monitor));
+            let (mut state, sampling) = (state.clone(), sampler.run(&monitor));
             tokio::spawn(drain.clone().run_until_cancelled_owned(async move {
-                let _ = conditions.wait_for(Condition::ready).await;
+                let _ = state.wait_for(ContainerState::ready).await;
                 sampling.await;
             }));
         }
@@ -238,9 +238,9 @@ where
             .merge(monitor::router(monitor.clone(), drain.clone()));
         ingress.open_dashboard(Site::new(dashboard, (guard, common, monitor), &context));
     }
-    condition.send_modify(|condition| condition.phase = Phase::Running);
+    state_sender.send_modify(|state| state.phase = Phase::Running);
     metrics::gauge!("quorate_start_seconds").set(begin.elapsed().as_secs_f64());
-    let reporting = health::report(health_reporter, service.grpc_services, conditions);
+    let reporting = health::report(health_reporter, service.grpc_services, state);
     tokio::spawn(end.clone().run_until_cancelled_owned(reporting));
 
     let ready = metrics::gauge!("quorate_ready", "pattern" => spec.pattern.as_str());
@@ -253,10 +253,10 @@ where
         if status.ready
             && let Some(routes) = routes.take()
         {
-            ingress.open_service(problem::complete(routes));
+            ingress.open_service(problem::with_fallbacks(routes));
             tracing::info!(%api, after = ?begin.elapsed(), "ready");
         }
-        condition.send_modify(|condition| condition.status = status);
+        state_sender.send_modify(|state| state.status = status);
         tokio::select! {
             () = shutdown.wait() => break Ok(()),
             changed = service.status.changed() => if changed.is_err() {
@@ -272,7 +272,7 @@ where
 
     let grace = settings.shutdown_grace_ms.duration();
     let deadline = Instant::now() + grace;
-    condition.send_modify(|condition| condition.phase = Phase::Draining);
+    state_sender.send_modify(|state| state.phase = Phase::Draining);
     ready.set(0.0);
     drain.cancel();
     connections.close();
@@ -286,7 +286,7 @@ where
             connections,
             "shutdown grace period is almost over; closing active connections"
         );
-        cut.cancel();
+        abort.cancel();
     }
     let deadline = deadline.max(Instant::now() + STOP_MIN);
     if timeout_at(deadline, service.stop).await.is_err() {

@@ -3,7 +3,7 @@
 //! *Live* means that the process responds, *started* means that the service was started, and *ready* means that the container
 //! accepts requests. Readiness never depends on the application next to a sidecar.
 
-use super::info::{Common, Condition, Phase};
+use super::info::{Common, ContainerState, Phase};
 use super::metrics::Metrics;
 use crate::metrics::Format;
 use axum::Router;
@@ -44,16 +44,16 @@ fn probe(is_good: bool, status: &str, reason: &str) -> Response {
 }
 
 async fn readyz(State(common): State<Common>) -> Response {
-    let condition = common.condition.borrow();
-    let ready = condition.ready();
+    let state = common.state.borrow();
+    let ready = state.ready();
     let status = if ready { "ready" } else { "not_ready" };
-    probe(ready, status, condition.reason())
+    probe(ready, status, state.reason())
 }
 
 async fn startupz(State(common): State<Common>) -> Response {
-    let condition = common.condition.borrow();
-    match condition.phase {
-        Phase::Starting => probe(false, "starting", condition.reason()),
+    let state = common.state.borrow();
+    match state.phase {
+        Phase::Starting => probe(false, "starting", state.reason()),
         Phase::Running | Phase::Draining => probe(true, "started", ""),
     }
 }
@@ -72,17 +72,13 @@ async fn render(State(metrics): State<Arc<Metrics>>, headers: HeaderMap) -> Resp
 /// Returns the status page, which shows `/v1/info` and `/readyz` in human-readable form.
 async fn page(State(common): State<Common>) -> Response {
     let info = common.info();
-    let condition = common.condition.borrow();
+    let state = common.state.borrow();
     let known = |value: Option<String>| value.unwrap_or_else(|| "–".to_owned());
-    let ready = if condition.ready() {
-        "ready"
-    } else {
-        "not ready"
-    };
+    let ready = if state.ready() { "ready" } else { "not ready" };
     let leader = info.leader.map(|leader| format!("node {}", leader.node_id));
     let rows = [
         ("health", ready.to_owned()),
-        ("reason", condition.reason().to_owned()),
+        ("reason", state.reason().to_owned()),
         ("role", info.role),
         ("version", info.version),
         ("cluster", known(info.cluster_id)),
@@ -146,9 +142,9 @@ pub(super) async fn grpc() -> (HealthReporter, Router) {
 pub(super) async fn report(
     reporter: HealthReporter,
     services: Vec<String>,
-    mut condition: watch::Receiver<Condition>,
+    mut state: watch::Receiver<ContainerState>,
 ) {
-    let mut ready = condition.borrow().ready();
+    let mut ready = state.borrow().ready();
     loop {
         let status = if ready {
             ServingStatus::Serving
@@ -158,7 +154,7 @@ pub(super) async fn report(
         for service in std::iter::once("").chain(services.iter().map(String::as_str)) {
             reporter.set_service_status(service, status).await;
         }
-        let changed = condition.wait_for(|condition| condition.ready() != ready);
+        let changed = state.wait_for(|state| state.ready() != ready);
         if changed.await.is_err() {
             return;
         }

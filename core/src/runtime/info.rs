@@ -26,13 +26,13 @@ pub(super) enum Phase {
 
 /// The current state of a container.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Condition {
+pub(super) struct ContainerState {
     pub(super) phase: Phase,
     /// The state that the service reports.
     pub(super) status: ClusterInfo,
 }
 
-impl Condition {
+impl ContainerState {
     /// Whether the container accepts new requests.
     pub(super) fn ready(&self) -> bool {
         self.phase == Phase::Running && self.status.ready
@@ -106,12 +106,12 @@ pub(super) struct Common {
     /// `serve`, `sidecar`, `work` or `dev`.
     pub(super) role: &'static str,
     pub(super) version: &'static str,
-    pub(super) condition: watch::Receiver<Condition>,
+    pub(super) state: watch::Receiver<ContainerState>,
 }
 
 impl Common {
     pub(super) fn info(&self) -> Info {
-        let status = &self.condition.borrow().status;
+        let status = &self.state.borrow().status;
         Info {
             version: self.version.to_owned(),
             pattern: self.pattern.to_string(),
@@ -161,11 +161,11 @@ async fn wait(
     }
     let limit = Duration::from_millis(wait.timeout_ms);
     let settled = common
-        .condition
-        .wait_for(|condition| condition.ready() || condition.phase == Phase::Draining);
+        .state
+        .wait_for(|state| state.ready() || state.phase == Phase::Draining);
     let ended = tokio::time::timeout(limit, settled);
     match caller.client_closed.run_until_cancelled(ended).await {
-        Some(Ok(Ok(condition))) if condition.ready() => {
+        Some(Ok(Ok(state))) if state.ready() => {
             return Ok(axum::Json(Ready { ready: true }));
         }
         Some(Ok(_)) => {
@@ -177,7 +177,7 @@ async fn wait(
         }
         Some(Err(_)) | None => {}
     }
-    let reason = common.condition.borrow().reason().to_owned();
+    let reason = common.state.borrow().reason().to_owned();
     Err(Error::new(
         Code::DeadlineExceeded,
         format!("not ready after {} ms: {reason}", wait.timeout_ms),

@@ -3,7 +3,7 @@
 
 use super::dashboard::{Site, is_page};
 use super::guard::Guard;
-use super::info::Condition;
+use super::info::ContainerState;
 use super::{api, problem};
 use crate::connections::{Connection, Connections};
 use crate::error::{Code, Error};
@@ -43,7 +43,7 @@ pub(super) struct Ingress {
     service: OnceLock<Router>,
     /// Serves everything below `/ui`, also while the service is not ready.
     dashboard: OnceLock<Arc<Site>>,
-    condition: watch::Receiver<Condition>,
+    state: watch::Receiver<ContainerState>,
 }
 
 impl Ingress {
@@ -53,7 +53,7 @@ impl Ingress {
         guard: Guard,
         always: Router,
         always_paths: &'static [&'static str],
-        condition: watch::Receiver<Condition>,
+        state: watch::Receiver<ContainerState>,
     ) -> Self {
         Self {
             guard,
@@ -61,14 +61,14 @@ impl Ingress {
             always_paths,
             service: OnceLock::new(),
             dashboard: OnceLock::new(),
-            condition,
+            state,
         }
     }
 
     /// Creates an entry point for a service that is ready.
     pub(super) fn open(guard: Guard, service: Router) -> Self {
-        let (_, condition) = watch::channel(Condition::default());
-        let ingress = Self::new(guard, Router::new(), &[], condition);
+        let (_, state) = watch::channel(ContainerState::default());
+        let ingress = Self::new(guard, Router::new(), &[], state);
         ingress.open_service(service);
         ingress
     }
@@ -152,13 +152,13 @@ impl Ingress {
         } else {
             match self.service.get() {
                 Some(service) => service.clone(),
-                None => return problem::refuse(grpc, self.not_ready()),
+                None => return problem::reject(grpc, self.not_ready()),
             }
         };
         let response = AssertUnwindSafe(router.call(request)).catch_unwind().await;
         match response {
             Ok(Ok(mut response)) => {
-                if let Some(hint) = leader_hint(&self.condition.borrow().status) {
+                if let Some(hint) = leader_hint(&self.state.borrow().status) {
                     response.headers_mut().insert(LEADER, hint);
                 }
                 response
@@ -169,8 +169,8 @@ impl Ingress {
     }
 
     fn not_ready(&self) -> Error {
-        let condition = self.condition.borrow();
-        Error::new(Code::NoQuorum, format!("not ready: {}", condition.reason()))
+        let state = self.state.borrow();
+        Error::new(Code::NoQuorum, format!("not ready: {}", state.reason()))
             .retry_after_ms(RETRY_AFTER_MS)
     }
 }
@@ -178,7 +178,7 @@ impl Ingress {
 /// Returns the response after a panic, whose location the panic hook has logged.
 fn bug(is_grpc: bool) -> Response {
     let detail = "this is a bug in Quorate; the log of this container has the location; the outcome of the request is unknown";
-    problem::refuse(is_grpc, Error::new(Code::Internal, detail))
+    problem::reject(is_grpc, Error::new(Code::Internal, detail))
 }
 
 /// Returns the value of [`LEADER`] if this container is a replica that knows the leader.

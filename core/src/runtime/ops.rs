@@ -3,7 +3,7 @@
 use super::container::ContainerSpec;
 use super::exit::Failure;
 use super::guard::Guard;
-use super::info::{Common, Condition, Phase};
+use super::info::{Common, ContainerState, Phase};
 use super::serve::Server;
 use super::settings::Settings;
 use super::{Metrics, health, listen, problem};
@@ -32,7 +32,7 @@ pub(super) fn serve(
 ) -> Result<(), Failure> {
     let guard = Guard::ops(address, settings);
     let routes = routes.merge(health::router(common, metrics));
-    let routes = problem::complete(routes).fallback(not_the_api);
+    let routes = problem::with_fallbacks(routes).fallback(not_the_api);
     Server::plain("ops", guard, routes, CONNECTIONS_MAX, end)
         .run_on_thread(listener)
         .map_err(|error| Failure::unavailable(format!("ops_listen: {error}")))
@@ -47,7 +47,7 @@ async fn not_the_api(headers: HeaderMap) -> Response {
         Code::NotFound
     };
     let detail = "this port serves only health checks and metrics; the API has another port (QUORATE_LISTEN)";
-    problem::refuse(is_grpc, Error::new(code, detail))
+    problem::reject(is_grpc, Error::new(code, detail))
 }
 
 /// Serves the health checks and the metrics of a worker, which has no API, for as long as its process runs. Does nothing
@@ -78,15 +78,15 @@ pub fn serve_without_api(
     drain: CancellationToken,
 ) -> Result<(), Failure> {
     let metrics = Metrics::install(&spec, settings);
-    let (condition, conditions) = watch::channel(Condition {
+    let (state_sender, state) = watch::channel(ContainerState {
         phase: Phase::Running,
-        ..Condition::default()
+        ..ContainerState::default()
     });
     let common = Common {
         pattern: spec.pattern,
         role: spec.role,
         version: spec.version,
-        condition: conditions,
+        state,
     };
     let listener = listen::open("ops_listen", spec.ops, &settings.ops_listen)?;
     tracing::info!(ops = %listener.0, "listening");
@@ -98,10 +98,10 @@ pub fn serve_without_api(
             let status_now = status.borrow_and_update().clone();
             let is_ready = status_now.ready && !drain.is_cancelled();
             ready.set(if is_ready { 1.0 } else { 0.0 });
-            condition.send_modify(|condition| {
-                condition.status = status_now;
+            state_sender.send_modify(|state| {
+                state.status = status_now;
                 if drain.is_cancelled() {
-                    condition.phase = Phase::Draining;
+                    state.phase = Phase::Draining;
                 }
             });
             tokio::select! {

@@ -55,7 +55,7 @@ pub fn is_grpc(headers: &HeaderMap) -> bool {
 }
 
 /// Returns the response for a rejected request.
-pub(super) fn refuse(is_grpc: bool, error: Error) -> Response {
+pub(super) fn reject(is_grpc: bool, error: Error) -> Response {
     if is_grpc {
         tonic::Status::from(error).into_http()
     } else {
@@ -70,7 +70,7 @@ pub async fn no_such_route(method: Method, uri: Uri, headers: HeaderMap) -> Resp
         let detail = format!(
             "this server has no method {path}; check its address, because each pattern has its own port"
         );
-        return refuse(true, Error::new(Code::Unimplemented, detail));
+        return reject(true, Error::new(Code::Unimplemented, detail));
     }
     Error::not_found(format!(
         "there is no {method} {path}; GET /openapi.json of the API lists all requests"
@@ -79,7 +79,7 @@ pub async fn no_such_route(method: Method, uri: Uri, headers: HeaderMap) -> Resp
 }
 
 /// Adds the fallbacks for unknown routes and methods, the request metrics and the names of spans to a router.
-pub fn complete(router: axum::Router) -> axum::Router {
+pub fn with_fallbacks(router: axum::Router) -> axum::Router {
     let name_span = tower::util::MapRequestLayer::new(super::telemetry::request::name_span);
     let router = match crate::trace::is_enabled() {
         true => router.layer(name_span),
@@ -143,7 +143,7 @@ mod tests {
             CONTENT_TYPE,
             HeaderValue::from_static("application/grpc+proto"),
         );
-        let response = refuse(is_grpc(&headers), Error::new(Code::Unauthenticated, "x"));
+        let response = reject(is_grpc(&headers), Error::new(Code::Unauthenticated, "x"));
         assert_eq!(response.status(), StatusCode::OK);
         assert_eq!(response.headers()["grpc-status"], "16");
     }

@@ -2,7 +2,7 @@
 //!
 //! hyper is used directly, because the limits matter: number and size of headers, streams and idle time. The limits on
 //! connections are in `crate::connections`. A graceful shutdown closes the listener, finishes every request in flight and
-//! then closes its connection. `Server::cut` closes the remaining connections.
+//! then closes its connection. `Server::abort` closes the remaining connections.
 
 use super::backpressure;
 use super::body::{ResponseBody, count_head, count_messages};
@@ -67,7 +67,7 @@ pub(super) struct Server {
     /// When cancelled, the server accepts no connections and finishes the requests in flight.
     pub(super) drain: CancellationToken,
     /// When cancelled, the server closes all connections.
-    pub(super) cut: CancellationToken,
+    pub(super) abort: CancellationToken,
     /// Contains one task for each connection.
     pub(super) tasks: TaskTracker,
     /// The name of the listener in metrics.
@@ -102,7 +102,7 @@ impl Server {
             memory_bytes: memory::available(None) / MEMORY_SHARE,
             tls: None,
             drain: stop.clone(),
-            cut: stop.clone(),
+            abort: stop.clone(),
             tasks: TaskTracker::new(),
             name,
         }
@@ -154,10 +154,10 @@ impl Server {
                 self.drain.clone(),
                 self.name == "api",
             );
-            let (cut, connection) = (self.cut.clone(), Arc::clone(&slot.0));
+            let (abort, connection) = (self.abort.clone(), Arc::clone(&slot.0));
             let stop = async move {
                 tokio::select! {
-                    () = cut.cancelled() => {}
+                    () = abort.cancelled() => {}
                     () = client_gone(&socket, &connection) => {}
                 }
             };
@@ -262,7 +262,7 @@ async fn serve_connection(
                         response.await
                     }
                 }
-                Err(error) => problem::refuse(grpc, error),
+                Err(error) => problem::reject(grpc, error),
             };
             let is_grpc = problem::is_grpc(response.headers());
             Ok::<_, Infallible>(response.map(|body| ResponseBody::new(connection, body, is_grpc)))

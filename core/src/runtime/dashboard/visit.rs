@@ -132,7 +132,7 @@ impl Visit {
         json: &[String],
         main: &impl Template,
     ) -> Response {
-        let condition = self.site.common.condition.borrow().clone();
+        let condition = self.site.common.state.borrow().clone();
         let notice = {
             let notices = self.site.notices.lock();
             let mut notices = notices.unwrap_or_else(PoisonError::into_inner);
