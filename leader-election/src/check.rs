@@ -24,7 +24,7 @@ pub fn command(command: &mut Command) -> Result<(), Error> {
         Command::Campaign(campaign) => self::campaign(campaign),
         Command::Transfer { drain_ms, .. } => delay("drain_ms", *drain_ms),
         Command::Revoke { reason, .. } => {
-            cut(reason);
+            truncate(reason);
             Ok(())
         }
         Command::ForceRelease {
@@ -32,7 +32,7 @@ pub fn command(command: &mut Command) -> Result<(), Error> {
             i_accept_two_leaders,
             ..
         } => {
-            cut(reason);
+            truncate(reason);
             if !*i_accept_two_leaders {
                 return Err(Error::invalid(
                     "i_accept_two_leaders: set it to true if the old leader may still act as leader while a new one is elected; otherwise transfer leadership, or wait until the lease ends",
@@ -174,7 +174,7 @@ pub fn renewal(renewal: &Renewal) -> Result<(), Error> {
 }
 
 /// Shortens a reason to the limit, at a character boundary.
-fn cut(text: &mut Arc<str>) {
+fn truncate(text: &mut Arc<str>) {
     if text.len() > limits::TEXT_BYTES_MAX {
         let mut end = limits::TEXT_BYTES_MAX;
         while !text.is_char_boundary(end) {

@@ -117,8 +117,8 @@ values! {
             to: to.into(),
             until_ms: until.0,
         }),
-        Self::Revoking { order, to } => pb::leadership::Phase::Revoking(pb::Revoking {
-            order: order.into_pb(),
+        Self::Revoking { operator, to } => pb::leadership::Phase::Revoking(pb::Revoking {
+            order: operator.into_pb(),
             to: to.into_pb(),
         }),
     }), |proto| Ok(match proto.ok_or_else(missing)? {
@@ -128,7 +128,7 @@ values! {
             until: LogTime(draining.until_ms),
         },
         pb::leadership::Phase::Revoking(revoking) => Self::Revoking {
-            order: Wire::from_pb(revoking.order)?,
+            operator: Wire::from_pb(revoking.order)?,
             to: read("to", revoking.to)?,
         },
     });
@@ -236,7 +236,7 @@ structs! {
         session, revision, items, next as next_page_token
     }
     Change = Change {
-        revision, previous, time as time_ms, election, what, candidate, cause, order, ended as ended_token,
+        revision, previous, time as time_ms, election, what, candidate, cause, operator as order, ended as ended_token,
         locked_until as locked_until_ms, leader
     }
     Renewal = KeepAliveRequest { sessions, elections }

@@ -313,7 +313,10 @@ impl From<&machine::Change> for Change {
             what: change.what.as_str(),
             candidate: change.candidate.as_ref().map(ToString::to_string),
             cause: change.cause.map(Cause::as_str),
-            reason: change.order.as_ref().map(|order| order.reason.to_string()),
+            reason: change
+                .operator
+                .as_ref()
+                .map(|operator| operator.reason.to_string()),
             ended_token: change.ended.map(|token| token.0),
             locked_until: change.locked_until.map(instant),
             lead: change.leader.as_deref().into(),

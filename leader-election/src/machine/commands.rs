@@ -60,9 +60,9 @@ impl ElectionStateMachine {
                 reason,
             } => {
                 self.existing_election(&election)?.check(&election, token)?;
-                let order = order(ctx, reason);
+                let operator = operator_action(ctx, reason);
                 Ok(self.change(ctx, &election, |row, step| {
-                    row.revoke(step, order);
+                    row.revoke(step, operator);
                     false
                 }))
             }
@@ -73,9 +73,9 @@ impl ElectionStateMachine {
                 ..
             } => {
                 self.existing_election(&election)?.check(&election, token)?;
-                let order = order(ctx, reason);
+                let operator = operator_action(ctx, reason);
                 Ok(self.change(ctx, &election, |row, step| {
-                    row.end(step, Cause::Forced, Some(order))
+                    row.end(step, Cause::Forced, Some(operator))
                 }))
             }
             Command::Configure { election, settings } => {
@@ -346,7 +346,7 @@ impl ElectionStateMachine {
     }
 }
 
-fn order(ctx: &Ctx<'_>, reason: Arc<str>) -> OperatorAction {
+fn operator_action(ctx: &Ctx<'_>, reason: Arc<str>) -> OperatorAction {
     OperatorAction {
         by: Arc::clone(&ctx.principal.0),
         reason,

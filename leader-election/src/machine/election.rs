@@ -153,12 +153,12 @@ impl Election {
         leads
     }
 
-    /// Ends the leadership, if there is one. With [`Cause::Forced`], `order` says which operator has forced the end, and why.
+    /// Ends the leadership, if there is one. With [`Cause::Forced`], `operator` has the principal and the reason.
     pub(super) fn end(
         &mut self,
         step: &mut Step<'_, '_>,
         cause: Cause,
-        order: Option<OperatorAction>,
+        operator: Option<OperatorAction>,
     ) -> bool {
         let holder = self.holder();
         let Some(leader) = self.leader.take() else {
@@ -167,7 +167,7 @@ impl Election {
         let (is_revoked_by_operator, successor) = match &leader.phase {
             Phase::Leading => (false, None),
             Phase::Draining { to, .. } => (false, Some(to.clone())),
-            Phase::Revoking { order, to } => (order.is_some(), to.clone()),
+            Phase::Revoking { operator, to } => (operator.is_some(), to.clone()),
         };
         step.count(|it| {
             it.losses[cause as usize] += 1;
@@ -187,7 +187,7 @@ impl Election {
         let locked_until = self.locked_until;
         let revision = step.record(self, ChangeKind::Ended, Some(&leader.candidate), |change| {
             change.cause = Some(cause);
-            change.order = order;
+            change.operator = operator;
             change.ended = Some(leader.token);
             change.locked_until = locked_until;
         });
@@ -243,8 +243,8 @@ impl Election {
             _ if leader.candidate == *to => {}
             Phase::Leading => self.hand_over(step, to.clone(), until),
             Phase::Draining { until: old, .. } => self.hand_over(step, to.clone(), until.min(*old)),
-            Phase::Revoking { order, .. } => {
-                let phase = revoking(order.clone(), Some(to.clone()));
+            Phase::Revoking { operator, .. } => {
+                let phase = revoking(operator.clone(), Some(to.clone()));
                 self.set_phase(step, phase);
             }
         }
@@ -252,13 +252,13 @@ impl Election {
 
     /// Stops the renewal of the leadership's lease. The leadership ends when its holder confirms that it has stopped, or when the
     /// Raft leader's expiry timer fires.
-    pub(super) fn revoke(&mut self, step: &mut Step<'_, '_>, order: OperatorAction) {
+    pub(super) fn revoke(&mut self, step: &mut Step<'_, '_>, operator: OperatorAction) {
         let to = match self.leader.as_ref().map(|leader| &leader.phase) {
             Some(Phase::Leading) => None,
             Some(Phase::Draining { to, .. }) => Some(to.clone()),
             Some(Phase::Revoking { .. }) | None => return,
         };
-        self.set_phase(step, revoking(Some(order), to));
+        self.set_phase(step, revoking(Some(operator), to));
     }
 
     /// Replaces the settings. They may shorten the current lock delay, but not extend it.
@@ -383,6 +383,6 @@ impl Election {
     }
 }
 
-fn revoking(order: Option<OperatorAction>, to: Option<Name>) -> Phase {
-    Phase::Revoking { order, to }
+fn revoking(operator: Option<OperatorAction>, to: Option<Name>) -> Phase {
+    Phase::Revoking { operator, to }
 }

@@ -308,7 +308,7 @@ impl Step<'_, '_> {
             what,
             candidate: about.cloned(),
             cause: None,
-            order: None,
+            operator: None,
             ended: None,
             locked_until: None,
             leader: row.leader.clone(),

@@ -35,7 +35,7 @@ fn change(revision: u64) -> Observed {
         what: ChangeKind::Elected,
         candidate: None,
         cause: None,
-        order: None,
+        operator: None,
         ended: None,
         locked_until: None,
         leader: None,

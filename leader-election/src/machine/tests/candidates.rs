@@ -206,9 +206,10 @@ fn a_release_by_force_is_immediate_and_records_the_operator_and_the_reason() {
     );
     assert!(next > token.0);
     let is_reported = rig.changes().into_iter().any(|change| {
-        let order = change.order.as_ref();
+        let operator = change.operator.as_ref();
         change.cause == Some(Cause::Forced)
-            && order.is_some_and(|order| &*order.by == "ann" && &*order.reason == "hung")
+            && operator
+                .is_some_and(|operator| &*operator.by == "ann" && &*operator.reason == "hung")
     });
     assert!(is_reported);
     assert!(

@@ -105,7 +105,7 @@ pub enum Command {
         token: Option<FencingToken>,
     },
     /// Confirms that the holder has drained, or that it has stopped after a revocation. Its leadership ends, and the
-    /// successor is elected. The candidate stays, and is not passed over unless an operator ordered the revocation. A
+    /// successor is elected. The candidate stays, and is not passed over unless an operator requested the revocation. A
     /// token that is not current is a no-op.
     Drained {
         /// The election.

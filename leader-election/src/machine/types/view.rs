@@ -32,7 +32,8 @@ pub struct Change {
     /// The reason for which a candidate left or a leadership ended.
     pub cause: Option<Cause>,
     /// The operator who ended a leadership by force, and the reason.
-    pub order: Option<OperatorAction>,
+    #[serde(rename = "order")]
+    pub operator: Option<OperatorAction>,
     /// The token of the leadership that ended.
     pub ended: Option<FencingToken>,
     /// The end of the lock delay. After this change, no leader is elected before this log time.
@@ -75,7 +76,8 @@ pub enum Phase {
     /// The lease can no longer be renewed. The holder stops, and confirms if it can.
     Revoking {
         /// The operator who revoked it. `None` if the leader did not drain in time for a transfer.
-        order: Option<OperatorAction>,
+        #[serde(rename = "order")]
+        operator: Option<OperatorAction>,
         /// The successor, in a transfer.
         to: Option<Name>,
     },
@@ -227,7 +229,7 @@ impl Change {
     /// Returns its approximate memory in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let metadata = self.leader.as_ref().map_or(0, |it| it.metadata.len());
-        2 * ITEM_BYTES + metadata + self.order.as_ref().map_or(0, |it| it.reason.len())
+        2 * ITEM_BYTES + metadata + self.operator.as_ref().map_or(0, |it| it.reason.len())
     }
 }
 

@@ -469,7 +469,7 @@ fn phase(naive: &naive::Phase) -> Phase {
             until: LogTime(*until),
         },
         naive::Phase::Revoking { asked, to } => Phase::Revoking {
-            order: asked.then(|| OperatorAction {
+            operator: asked.then(|| OperatorAction {
                 by: text("ann"),
                 reason: text("r"),
             }),
