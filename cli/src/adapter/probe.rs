@@ -1,8 +1,8 @@
 //! Reads a source when a request needs it, so that no response contains an old value.
 
 use super::convert::config::Source;
-use super::convert::exposition::Skipped;
 use super::convert::page::{self, Check, Metric};
+use super::convert::series::Skipped;
 use super::fetch::{fetch, timeout_error};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};

@@ -7,6 +7,7 @@
 
 pub mod catalog;
 mod distribution;
+pub mod exposition;
 mod scrape;
 
 pub use distribution::Distribution;

@@ -2,8 +2,8 @@
 
 use super::Distribution;
 use super::catalog::{self, Kind, Metric, Values};
+use super::exposition::{format_labels, write_bucket, write_header, write_sample, write_totals};
 use std::collections::BTreeMap;
-use std::fmt::{self, Write as _};
 
 /// A text format of metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,7 +120,8 @@ impl Scrape {
     ) {
         let family = self.family(name, kind, help);
         if family.kind == kind {
-            family.series.insert(text(labels.iter().copied()), sample);
+            let labels = format_labels(labels.iter().copied());
+            family.series.insert(labels, sample);
         }
     }
 
@@ -136,7 +137,7 @@ impl Scrape {
     fn series(&mut self, metric: &Metric, values: &[&str]) -> &mut Sample {
         debug_assert_eq!(metric.labels.len(), values.len(), "{}", metric.name);
         let names = metric.labels.iter().map(|label| label.name);
-        let labels = text(names.zip(values.iter().copied()));
+        let labels = format_labels(names.zip(values.iter().copied()));
         let family = self.family(metric.name, metric.kind, metric.help);
         let zero = || match metric.kind {
             Kind::Histogram(bounds) => Sample::Histogram(Box::new(Distribution::new(bounds))),
@@ -149,8 +150,7 @@ impl Scrape {
     pub fn render(&self, format: Format) -> String {
         let mut out = String::new();
         for (name, family) in &self.families {
-            // Writing to a string never fails.
-            let _ = family.write(name, format, &mut out);
+            family.write(name, format, &mut out);
         }
         if format == Format::OpenMetrics {
             out.push_str("# EOF\n");
@@ -160,7 +160,7 @@ impl Scrape {
 }
 
 impl Family {
-    fn write(&self, name: &str, format: Format, out: &mut String) -> fmt::Result {
+    fn write(&self, name: &str, format: Format, out: &mut String) {
         // In OpenMetrics, `_total` belongs to the samples of a counter, and not to its name.
         let (family, suffix) = match (format, self.kind) {
             (Format::OpenMetrics, Kind::Counter) => {
@@ -168,53 +168,30 @@ impl Family {
             }
             _ => (name, ""),
         };
-        let help = escape(&self.help, format == Format::OpenMetrics);
-        writeln!(out, "# HELP {family} {help}")?;
-        writeln!(out, "# TYPE {family} {}", self.kind.as_str())?;
+        write_header(out, format, family, self.kind.as_str(), &self.help);
         if let (Format::OpenMetrics, Some(unit)) = (format, catalog::unit(name)) {
-            writeln!(out, "# UNIT {family} {unit}")?;
+            out.push_str(&format!("# UNIT {family} {unit}\n"));
         }
+        let sample_name = format!("{family}{suffix}");
         for (labels, sample) in &self.series {
-            let (braced, comma) = match labels.is_empty() {
-                true => (String::new(), ""),
-                false => (format!("{{{labels}}}"), ","),
-            };
-            let histogram = match sample {
-                Sample::Number(number) => {
-                    let number = number.to_string().replace("inf", "Inf");
-                    writeln!(out, "{family}{suffix}{braced} {number}")?;
-                    continue;
+            match sample {
+                Sample::Number(number) => write_sample(out, &sample_name, labels, number),
+                Sample::Histogram(histogram) => {
+                    let bounds = histogram.bounds.iter().map(|bound| format!("{bound:?}"));
+                    let mut total = 0_u64;
+                    for (bound, count) in bounds.chain(["+Inf".to_owned()]).zip(histogram.counts) {
+                        total += count;
+                        write_bucket(out, name, labels, &bound, total);
+                    }
+                    write_totals(out, name, labels, histogram.sum, total);
                 }
-                Sample::Histogram(histogram) => histogram,
-            };
-            let bounds = histogram.bounds.iter().map(|bound| format!("{bound:?}"));
-            let mut total = 0;
-            for (le, count) in bounds.chain(["+Inf".to_owned()]).zip(histogram.counts) {
-                total += count;
-                writeln!(out, "{name}_bucket{{{labels}{comma}le=\"{le}\"}} {total}")?;
             }
-            writeln!(out, "{name}_sum{braced} {}", histogram.sum)?;
-            writeln!(out, "{name}_count{braced} {total}")?;
         }
-        Ok(())
     }
 }
 
 fn listed(name: &str) -> &'static Metric {
     catalog::find(name).expect("a test finds each name of the source code in the catalog")
-}
-
-fn text<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> String {
-    let pairs = labels.map(|(name, value)| format!("{name}=\"{}\"", escape(value, true)));
-    Vec::from_iter(pairs).join(",")
-}
-
-fn escape(text: &str, has_quotes: bool) -> String {
-    let text = text.replace('\\', "\\\\").replace('\n', "\\n");
-    match has_quotes {
-        true => text.replace('"', "\\\""),
-        false => text,
-    }
 }
 
 #[cfg(test)]

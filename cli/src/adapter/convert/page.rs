@@ -1,7 +1,10 @@
 //! Finds metrics and health in a page of the application, by regular expression or by JSON pointer (RFC 6901).
 
 use super::config::MetricTable;
-use super::exposition::{self, SERIES_BYTES_MAX, SERIES_MAX, Skipped, snake_case};
+use super::series::{self, SERIES_BYTES_MAX, SERIES_MAX, Skipped, canonical_labels, snake_case};
+use quorate_core::metrics::Format;
+use quorate_core::metrics::exposition::{write_header, write_sample};
+use quorate_core::text::on_one_line;
 use regex_lite::{Regex, RegexBuilder};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -79,10 +82,10 @@ impl Metric {
         if name != snake_case(name) {
             return Err(format!("write the name as {}", snake_case(name)));
         }
-        if !exposition::is_free_name(name) {
+        if !series::is_free_name(name) {
             return Err("this name is reserved; begin it with the name of the application".into());
         }
-        if exposition::has_histogram_suffix(name) {
+        if series::has_histogram_suffix(name) {
             return Err("this ending is for histograms; use _total for a counter".into());
         }
         let scale = table.scale.unwrap_or(1.0);
@@ -140,7 +143,7 @@ impl Selector {
                 let names = Vec::from_iter(regex.capture_names().flatten());
                 for found in regex.captures_iter(page) {
                     let label = |name| Some((name, found.name(name)?.as_str()));
-                    let labels = exposition::format_labels(names.iter().copied().filter_map(label));
+                    let labels = canonical_labels(names.iter().copied().filter_map(label));
                     let value = found.get(*group).and_then(|it| number(it.as_str()));
                     if !visit(labels, value) || names.is_empty() {
                         break;
@@ -168,20 +171,21 @@ pub(crate) fn convert(
     for metric in metrics {
         let (name, is_counter) = (&metric.name, metric.name.ends_with("_total"));
         let is_valid = |value: &f64| value.is_finite() && !(is_counter && *value < 0.0);
-        let (mut found, mut series) = (0, BTreeSet::new());
+        let (mut found, mut written) = (0, BTreeSet::new());
         metric.selector.select(page, &json, &mut |labels, value| {
             found += 1;
             if found > series_max || name.len() + labels.len() > SERIES_BYTES_MAX {
                 skipped.limit += 1;
             } else if let Some(value) = value.map(|value| value * metric.scale).filter(is_valid)
-                && !series.contains(&labels)
+                && !written.contains(&labels)
             {
-                if series.is_empty() {
+                if written.is_empty() {
                     let kind = if is_counter { "counter" } else { "gauge" };
-                    exposition::write_header(&mut text, name, kind, &metric.help);
+                    let help = on_one_line(&metric.help);
+                    write_header(&mut text, Format::Prometheus, name, kind, &help);
                 }
-                exposition::write_sample(&mut text, name, &labels, value);
-                series.insert(labels);
+                write_sample(&mut text, name, &labels, value);
+                written.insert(labels);
             } else {
                 skipped.invalid += 1;
             }
@@ -207,7 +211,7 @@ fn walk<'a>(
                 other => other.as_f64(),
             };
             let labels = labels.iter().map(|(name, value)| (*name, value.as_str()));
-            visit(exposition::format_labels(labels), value)
+            visit(canonical_labels(labels), value)
         }
         Some((Step::Key(key), rest)) => {
             let element = || json.get(key.parse::<usize>().ok()?);
@@ -260,7 +264,7 @@ fn segments(pointer: &str) -> Result<Vec<String>, String> {
 fn check_labels<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), String> {
     let mut seen = BTreeSet::new();
     for name in names {
-        if name != snake_case(name) || !exposition::is_free_label(name) || !seen.insert(name) {
+        if name != snake_case(name) || !series::is_free_label(name) || !seen.insert(name) {
             return Err(format!(
                 "the label {name:?} is reserved, repeated, or not in snake_case; rename it"
             ));

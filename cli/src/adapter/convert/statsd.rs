@@ -1,6 +1,8 @@
 //! Aggregates statsd lines, `NAME:VALUE|TYPE|@RATE|#TAG:VALUE,…`, to Prometheus metrics.
 
-use super::exposition::{self, SERIES_BYTES_MAX, SERIES_MAX, Skipped, snake_case, write_sample};
+use super::series::{self, SERIES_BYTES_MAX, SERIES_MAX, Skipped, canonical_labels, snake_case};
+use quorate_core::metrics::Format;
+use quorate_core::metrics::exposition::{write_bucket, write_header, write_sample, write_totals};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -58,12 +60,12 @@ impl Kind {
                 let base = without("_ms").or(without("_seconds"));
                 format!("{}_seconds", base.unwrap_or(name))
             }
-            _ if exposition::has_histogram_suffix(name) || name.ends_with("_total") => {
+            _ if series::has_histogram_suffix(name) || name.ends_with("_total") => {
                 format!("{name}_value")
             }
             _ => name.to_owned(),
         };
-        match exposition::is_free_name(&name) {
+        match series::is_free_name(&name) {
             true => name,
             false => format!("app_{name}"),
         }
@@ -113,7 +115,7 @@ impl Line {
                 tags.extend(list.split(',').filter_map(|tag| tag.split_once(':')));
             }
         }
-        let label = |name: String| match exposition::is_free_label(&name) {
+        let label = |name: String| match series::is_free_label(&name) {
             true => name,
             false => format!("tag_{name}"),
         };
@@ -128,7 +130,7 @@ impl Line {
         Some(Self {
             name: kind.name(&Some(snake_case(name)).filter(|name| !name.is_empty())?),
             kind,
-            labels: exposition::format_labels(labels.map(|(name, tag)| (name.as_str(), tag.1))),
+            labels: canonical_labels(labels.map(|(name, tag)| (name.as_str(), tag.1))),
             values: values.split(':').map(value).collect::<Option<_>>()?,
             weight: 1.0 / rate,
         })
@@ -159,16 +161,12 @@ impl Series {
             return write_sample(text, name, labels, self.value);
         }
         if kind == Kind::Timer {
-            let name = format!("{name}_bucket");
-            let comma = if labels.is_empty() { "" } else { "," };
-            let buckets = BUCKETS.iter().map(f64::to_string).zip(self.buckets);
-            for (bound, count) in buckets.chain([("+Inf".to_owned(), self.count)]) {
-                let labels = format!("{labels}{comma}le=\"{bound}\"");
-                write_sample(text, &name, &labels, count);
+            for (bound, count) in BUCKETS.iter().zip(self.buckets) {
+                write_bucket(text, name, labels, &bound.to_string(), count);
             }
+            write_bucket(text, name, labels, "+Inf", self.count);
         }
-        write_sample(text, &format!("{name}_sum"), labels, self.value);
-        write_sample(text, &format!("{name}_count"), labels, self.count);
+        write_totals(text, name, labels, self.value, self.count);
     }
 }
 
@@ -258,7 +256,7 @@ impl Registry {
             for (index, (labels, series)) in current.enumerate() {
                 if index == 0 {
                     let help = "A metric that the application sends with statsd.";
-                    exposition::write_header(text, name, type_name, help);
+                    write_header(text, Format::Prometheus, name, type_name, help);
                 }
                 series.write(text, name, *kind, labels);
             }

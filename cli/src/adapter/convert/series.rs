@@ -1,10 +1,10 @@
-//! The text format of Prometheus, version 0.0.4, and its rules for names.
+//! The names, labels and limits of the series of an application.
 //!
-//! The recorder of the process is no alternative, because it cannot remove a series whose value is stale.
+//! These series bypass the recorder of the process, which cannot remove a series whose value is stale.
 
+use quorate_core::metrics::exposition::format_labels;
 use quorate_core::text::on_one_line;
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 
 /// The limit on the series of one source, which limits the memory of the adapter and of Prometheus.
 pub(super) const SERIES_MAX: usize = 10_000;
@@ -22,33 +22,13 @@ pub(crate) struct Skipped {
     pub(crate) limit: u64,
 }
 
-/// Appends the lines that precede the samples of a metric.
-pub(crate) fn write_header(text: &mut String, name: &str, kind: &str, help: &str) {
-    let help = on_one_line(help).replace('\\', r"\\");
-    // Writing to a string never fails.
-    let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}");
-}
-
-/// Appends a sample. `labels` comes from [`format_labels`].
-pub(crate) fn write_sample(text: &mut String, name: &str, labels: &str, value: f64) {
-    let _ = match labels {
-        "" => writeln!(text, "{name} {value}"),
-        _ => writeln!(text, "{name}{{{labels}}} {value}"),
-    };
-}
-
 /// Returns the text between the braces, which is equal for all ways to write the same series.
-pub(crate) fn format_labels<'a>(labels: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
-    let mut text = String::new();
-    for (name, value) in BTreeMap::from_iter(labels) {
-        let value = on_one_line(value).replace('\\', r"\\").replace('"', "\\\"");
-        // An empty label is the same as none.
-        if !value.is_empty() {
-            let comma = if text.is_empty() { "" } else { "," };
-            let _ = write!(text, "{comma}{name}=\"{value}\"");
-        }
-    }
-    text
+pub(super) fn canonical_labels<'a>(labels: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
+    let sorted = BTreeMap::from_iter(labels).into_iter();
+    let labels = Vec::from_iter(sorted.map(|(name, value)| (name, on_one_line(value))));
+    // An empty label is the same as none.
+    let labels = labels.iter().filter(|(_, value)| !value.is_empty());
+    format_labels(labels.map(|(name, value)| (*name, value.as_str())))
 }
 
 /// Returns the letters and digits of a name in lower case, with one underscore between its words.
