@@ -336,6 +336,11 @@ impl From<crate::types::NameError> for Error {
     }
 }
 
+/// Returns the text of the innermost cause of an error. For a failed connection, only that text describes the problem.
+pub fn root_cause(error: &dyn std::error::Error) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -7,9 +7,9 @@ use http_body_util::{BodyExt as _, Empty};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use quorate_core::clock;
+use quorate_core::error::root_cause;
 use quorate_core::supervisor::{Exit, Helper, Isolation, Supervised};
 use rustix::fs::OFlags;
-use std::error::Error;
 use std::ffi::OsString;
 use std::io;
 use std::path::Path;
@@ -48,10 +48,6 @@ pub(super) async fn fetch(source: &Source, needs_page: bool) -> Result<String, S
 
 pub(super) fn timeout_error(source: &Source) -> String {
     format!("no result within {} ms", source.timeout.as_millis())
-}
-
-fn root_cause(error: &dyn Error) -> String {
-    error.source().map_or_else(|| error.to_string(), root_cause)
 }
 
 async fn read(from: impl AsyncRead + Unpin, needs_page: bool) -> io::Result<String> {

@@ -7,6 +7,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use quorate_core::error::root_cause;
 use quorate_work_queue::limits::PAYLOAD_BYTES_MAX;
 use serde::de::{DeserializeOwned, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -156,10 +157,8 @@ impl Application {
     }
 
     async fn body(&self, url: &str, bytes_max: usize) -> Result<Bytes, String> {
-        let failed = |mut cause: &dyn Error| {
-            while let Some(source) = cause.source() {
-                cause = source;
-            }
+        let failed = |error: &dyn Error| {
+            let cause = root_cause(error);
             format!("the request failed: {cause}; check that the application is running")
         };
         let uri = url.parse::<Uri>().map_err(|error| error.to_string())?;

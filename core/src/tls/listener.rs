@@ -1,7 +1,8 @@
 //! TLS of the API listener.
 
+use super::TlsError;
 use super::files::CertFiles;
-use super::{TlsError, cause};
+use crate::error::root_cause;
 use crate::files::Reloaded;
 use crate::types::Principal;
 use rustls::ServerConfig;
@@ -48,7 +49,7 @@ impl ListenerTls {
         let stream = TlsAcceptor::from(config)
             .accept(stream)
             .await
-            .map_err(|error| TlsError::new(cause(&error)))?;
+            .map_err(|error| TlsError::new(root_cause(&error)))?;
         let (_, connection) = stream.get_ref();
         let http2 = connection.alpn_protocol() == Some(b"h2".as_slice());
         let certificate = connection.peer_certificates().and_then(<[_]>::first);

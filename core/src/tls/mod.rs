@@ -50,13 +50,3 @@ impl From<rustls::Error> for TlsError {
 fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
-
-/// Returns the innermost cause of a failed connection, which describes the problem.
-#[cfg(any(feature = "replica", feature = "server"))]
-pub(crate) fn cause(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut innermost = error;
-    while let Some(source) = innermost.source() {
-        innermost = source;
-    }
-    innermost.to_string()
-}

@@ -3,7 +3,8 @@
 
 use super::files::CertFiles;
 use super::name::{PeerName, SCHEME};
-use super::{TlsError, cause, provider};
+use super::{TlsError, provider};
+use crate::error::root_cause;
 use crate::files::Reloaded;
 use crate::standalone::{PEER_TLS_CA, PEER_TLS_CERT, PEERS};
 use crate::types::NodeId;
@@ -99,7 +100,7 @@ async fn within_limit<T>(
         Ok(Ok(stream)) => Ok(stream),
         Ok(Err(error)) => Err(TlsError(format!(
             "the TLS handshake failed: {}",
-            cause(&error)
+            root_cause(&error)
         ))),
         Err(_) => Err(TlsError(format!(
             "no TLS handshake within {HANDSHAKE_MAX:?}"
