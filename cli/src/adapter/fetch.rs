@@ -38,7 +38,7 @@ pub(super) async fn fetch(source: &Source, needs_page: bool) -> Result<String, S
         }
     };
     let page = match source.location {
-        // A blocked file system keeps its thread. With a timeout, each request would block another one.
+        // A read from a hung file system cannot be cancelled. With a timeout, each request would block one more thread.
         Location::File { .. } => Ok(page.await),
         _ => tokio::time::timeout(source.timeout, page).await,
     };
@@ -79,7 +79,7 @@ async fn get(url: &str, needs_page: bool) -> io::Result<String> {
 }
 
 async fn open(path: &Path, max_age: Duration) -> io::Result<tokio::fs::File> {
-    // The flag prevents that a named pipe in place of the file blocks the call.
+    // Without the flag, the call would block if the path is a named pipe.
     let file = (tokio::fs::OpenOptions::new().read(true))
         .custom_flags(OFlags::NONBLOCK.bits().cast_signed())
         .open(path)

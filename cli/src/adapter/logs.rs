@@ -19,7 +19,7 @@ use tokio_util::io::ReaderStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// The size of the unwritten text from which the streams wait for the reader.
+/// The limit on the unwritten text. Above it, the streams wait for the reader.
 const WAITING_BYTES_MAX: usize = 64 << 10;
 /// The interval at which a waiting stream checks whether the reader has caught up.
 const CHECK_INTERVAL: Duration = Duration::from_millis(2);
@@ -33,7 +33,7 @@ const FINISHED_STREAMS_MAX: usize = 32;
 pub(crate) struct Logs {
     streams: TaskTracker,
     streams_max: usize,
-    /// Cancelled when the pipes are no longer read to their end.
+    /// Cancelled when the streams must stop waiting for the end of their pipes.
     closing: CancellationToken,
 }
 

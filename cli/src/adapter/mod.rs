@@ -109,7 +109,7 @@ impl Adapters {
     }
 }
 
-/// Removes the settings of Quorate from the environment of a command, because they lead to credentials.
+/// Removes the settings of Quorate from the environment of a command, because they can name files with credentials.
 pub(crate) fn remove_settings(command: &mut tokio::process::Command) {
     for (name, _) in std::env::vars_os() {
         if name.as_encoded_bytes().starts_with(b"QUORATE_") {
@@ -120,14 +120,14 @@ pub(crate) fn remove_settings(command: &mut tokio::process::Command) {
 
 async fn receive_statsd(
     config: &config::Statsd,
-    taken: BTreeSet<String>,
+    reserved_names: BTreeSet<String>,
 ) -> Outcome<Arc<Mutex<Registry>>> {
     let address = config.listen;
     let socket = UdpSocket::bind(address).await.map_err(|error| {
         let message = format!("statsd: cannot listen on {address}: {error}; use another port");
         Failure::new(Exit::Unavailable, message)
     })?;
-    let registry = Arc::new(Mutex::new(Registry::new(taken, config.max_age())));
+    let registry = Arc::new(Mutex::new(Registry::new(reserved_names, config.max_age())));
     let shared = Arc::clone(&registry);
     tokio::spawn(async move {
         let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
@@ -158,7 +158,7 @@ async fn health(State(adapters): State<Arc<Adapters>>) -> impl IntoResponse {
     }
 }
 
-/// Returns the metrics of the application, and those that describe the same readings of its sources.
+/// Returns the metrics of the application, and the status of each source at the time of that reading.
 async fn metrics(State(adapters): State<Arc<Adapters>>) -> impl IntoResponse {
     let probes = Vec::from_iter(adapters.health.iter().chain(&adapters.pages));
     let readings = join_all(probes.iter().map(|probe| probe.read())).await;

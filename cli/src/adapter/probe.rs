@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 /// application.
 const SHARE_FOR: Duration = Duration::from_millis(500);
 
-/// The use of a page.
+/// The purpose for which a page is read.
 #[derive(Debug)]
 pub(super) enum Purpose {
     Health(Option<Check>),

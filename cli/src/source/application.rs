@@ -125,7 +125,7 @@ impl Application {
     pub(super) async fn data(&self, name: &[u8]) -> Result<Box<RawValue>, String> {
         let name = std::str::from_utf8(name)
             .map_err(|_| "the name is not valid Unicode; rename the item")?;
-        // Servers resolve dots in a path, also if they are escaped.
+        // Servers resolve dots in a path, even if they are escaped.
         if matches!(name, "" | "." | "..") || name.len() > NAME_BYTES_MAX {
             return Err(format!(
                 "the name is invalid; use 1 to {NAME_BYTES_MAX} bytes, and neither . nor .."

@@ -59,8 +59,8 @@ impl Poller {
 
     /// Enqueues the new items in the order of the list, and then retries those that have failed.
     async fn poll(&self, items: &mut Items, next_poll: Instant) -> Result<(), String> {
-        self.check_queue().await.map_err(counted("queue"))?;
-        let names = self.application.list().await.map_err(counted("list"))?;
+        self.check_queue().await.map_err(count_error("queue"))?;
+        let names = self.application.list().await.map_err(count_error("list"))?;
         let listed: HashSet<_> = names.iter().collect();
         items.retain(|name, _| listed.contains(name));
         let failed = items.iter().filter_map(|(name, state)| match state {
@@ -74,7 +74,7 @@ impl Poller {
                 self.enqueue(items, name).await?;
             }
         }
-        // Items that time out take turns, so that they delay new items by one timeout at most.
+        // The oldest failure is retried first. Retries stop at the next poll, so they delay new items by at most one timeout.
         for (_, name) in failed {
             self.enqueue(items, &name).await?;
             if Instant::now() >= next_poll {
@@ -95,7 +95,7 @@ impl Poller {
         problem.map_or(Ok(()), Err)
     }
 
-    /// Fetches and enqueues an item, and records the outcome. Fails only if the queue accepts no other item either.
+    /// Fetches and enqueues an item, and records the outcome. Fails only if the error would affect all other items too.
     async fn enqueue(&self, items: &mut Items, name: &[u8]) -> Result<(), String> {
         let text = String::from_utf8_lossy(name);
         let item = format!("{text:.LOGGED_NAME_CHARS_MAX$}");
@@ -106,14 +106,14 @@ impl Poller {
                 let job = job.label("item", &text).dedupe_key(&format!("item:{text}"));
                 match job.dedupe(Dedupe::WindowMs(window_ms)).enqueue().await {
                     Err(error) if !matches!(error.code, Code::TooLarge | Code::InvalidArgument) => {
-                        return Err(error.to_string()).map_err(counted("queue"));
+                        return Err(error.to_string()).map_err(count_error("queue"));
                     }
                     enqueued => enqueued.map_err(|error| error.to_string()),
                 }
             }
             Err(error) => Err(error),
         };
-        let state = match enqueued.map_err(counted("item")) {
+        let state = match enqueued.map_err(count_error("item")) {
             Ok(job) => {
                 if !job.duplicate {
                     tracing::info!(target: "quorate::jobs", item, job = %job.id, "enqueued an item");
@@ -133,7 +133,7 @@ impl Poller {
 }
 
 /// Returns a function that counts an error of this kind, and passes it on.
-fn counted(kind: &'static str) -> impl Fn(String) -> String {
+fn count_error(kind: &'static str) -> impl Fn(String) -> String {
     move |error| {
         metrics::counter!("quorate_source_errors_total", "kind" => kind).increment(1);
         error

@@ -22,11 +22,12 @@ static UNLISTED: Denials = Denials::new();
 
 /// Limits the rate of lines about denials.
 #[derive(Debug)]
-pub(super) struct Denials(Mutex<Second>);
+pub(super) struct Denials(Mutex<Window>);
 
+/// The current second.
 #[derive(Debug)]
-struct Second {
-    begin: Option<Instant>,
+struct Window {
+    start: Option<Instant>,
     logged: u32,
     /// The denials since the last line.
     omitted: u64,
@@ -34,8 +35,8 @@ struct Second {
 
 impl Denials {
     pub(super) const fn new() -> Self {
-        Self(Mutex::new(Second {
-            begin: None,
+        Self(Mutex::new(Window {
+            start: None,
             logged: 0,
             omitted: 0,
         }))
@@ -43,17 +44,17 @@ impl Denials {
 
     /// Counts a denial. If it may be logged, returns how many were omitted before it.
     fn count(&self, now: Instant) -> Option<u64> {
-        let mut second = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let has_ended = |begin| now >= begin + Duration::from_secs(1);
-        if second.begin.is_none_or(has_ended) {
-            (second.begin, second.logged) = (Some(now), 0);
+        let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let has_ended = |start| now >= start + Duration::from_secs(1);
+        if window.start.is_none_or(has_ended) {
+            (window.start, window.logged) = (Some(now), 0);
         }
-        if second.logged == DENIALS_PER_SECOND_MAX {
-            second.omitted += 1;
+        if window.logged == DENIALS_PER_SECOND_MAX {
+            window.omitted += 1;
             return None;
         }
-        second.logged += 1;
-        Some(std::mem::take(&mut second.omitted))
+        window.logged += 1;
+        Some(std::mem::take(&mut window.omitted))
     }
 }
 
@@ -78,8 +79,8 @@ fn shortened(object: &dyn Display) -> String {
 }
 
 impl RequestContext {
-    /// Whether the audit log contains the operations that need this role. Others than those of operators are frequent, and are
-    /// logged only on request.
+    /// Whether the audit log contains the operations that need this role. Operations below the role `operator` are frequent,
+    /// and are logged only at the level `debug` unless the caller is interactive.
     pub fn is_audited(&self, role: Role) -> bool {
         self.is_always_audited(role) || tracing::enabled!(target: "audit", Level::DEBUG)
     }

@@ -31,7 +31,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// All roles. None includes a later one.
+    /// All roles, ordered so that no role includes a later one.
     pub const ALL: [Self; 6] = [
         Self::Reader,
         Self::Producer,
@@ -75,7 +75,7 @@ impl NamePattern {
         &self.0
     }
 
-    /// Whether the pattern matches the name, all names, or at least one.
+    /// Whether the pattern matches the names in this scope.
     pub fn covers(&self, scope: Scope<'_>) -> bool {
         match (scope, self.0.strip_suffix('*')) {
             (Scope::Name(name), Some(prefix)) => name.starts_with(prefix),
@@ -161,7 +161,7 @@ impl RequestContext {
         }
     }
 
-    /// Checks that the caller has a role other than reader, for an operation that all of those need.
+    /// Checks that the caller has a role other than reader, for an operation that every writing client needs.
     ///
     /// # Errors
     /// `forbidden`.
@@ -177,14 +177,14 @@ impl RequestContext {
         Err(self.deny(operation, Scope::Any, Error::new(Code::Forbidden, detail)))
     }
 
-    /// Returns the error for a caller that lacks a role, and writes it to the audit log. The caller receives `object`, which
-    /// must therefore contain no name that its request did not contain.
+    /// Returns the error for a caller that lacks a role, and writes it to the audit log. The error contains `object`, which
+    /// must therefore reveal only names from the request.
     pub fn forbid(&self, operation: &str, role: Role, object: impl fmt::Display) -> Error {
         self.forbid_object(operation, role, &object, &object)
     }
 
-    /// Like [`forbid`](Self::forbid), for an object that needs the role for other names than its own. The caller receives
-    /// `names`, and the audit log `object`.
+    /// Like [`forbid`](Self::forbid), if the role is needed for names other than that of the object. The error contains
+    /// `names`, and the audit log contains `object`.
     pub fn forbid_object(
         &self,
         operation: &str,
@@ -216,8 +216,9 @@ impl RequestContext {
     }
 }
 
-/// Returns up to `len` items of a list that `show` accepts, and the `after` value of the next page. `fetch` returns the page
-/// after a key, and its own next key. The returned key is that of a returned item, because the caller must not see the others.
+/// Returns up to `len` items of a list that `show` accepts, and the `after` value of the next page. `fetch` returns the
+/// unfiltered page after a key, and the key of its next page. The returned key always belongs to a visible item, so that it reveals
+/// no hidden name.
 ///
 /// # Errors
 /// The error of `fetch`.

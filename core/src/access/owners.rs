@@ -1,4 +1,4 @@
-//! Remembers to which name or client an ID belongs, which saves a query for most requests that name one.
+//! Caches the name or client that owns an ID, which saves a query for most requests that contain an ID.
 //!
 //! An entry is never stale, because IDs are not reused and never change their owner.
 
@@ -9,8 +9,8 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The number of the most recently used IDs that are always stored. At most twice as many are stored, in about 10 MB.
-const KEPT: usize = 50_000;
+/// The limit on the IDs in each of the two generations of the cache. Together, they need about 10 MB.
+const GENERATION_IDS_MAX: usize = 50_000;
 
 /// The owners of the most recently used IDs.
 #[derive(Debug)]
@@ -53,7 +53,7 @@ impl<K: Copy + Eq + Hash> Owners<K> {
 
 impl<K: Eq + Hash> Generations<K> {
     fn insert(&mut self, id: K, owner: Arc<str>) {
-        if self.new.len() == KEPT {
+        if self.new.len() == GENERATION_IDS_MAX {
             self.old = std::mem::take(&mut self.new);
         }
         self.new.insert(id, owner);
@@ -61,7 +61,7 @@ impl<K: Eq + Hash> Generations<K> {
 }
 
 /// The principals of the client streams that were opened through a sidecar. A stream contains stored responses, and the
-/// cluster cannot keep the clients of a sidecar apart, because it sees only the principal of the sidecar.
+/// cluster cannot distinguish the clients of a sidecar, because it sees only the principal of the sidecar.
 #[derive(Debug, Default)]
 pub struct StreamOwners(Owners<u64>);
 
@@ -104,9 +104,12 @@ mod tests {
     #[test]
     fn an_id_in_use_stays_and_the_others_are_forgotten() {
         let (owners, owner) = (Owners::default(), Arc::<str>::from("a"));
-        for id in 0..3 * KEPT {
+        for id in 0..3 * GENERATION_IDS_MAX {
             owners.insert(id, Arc::clone(&owner));
-            assert!(id % (KEPT / 2) != 0 || owners.get(0).is_some(), "{id}");
+            assert!(
+                id % (GENERATION_IDS_MAX / 2) != 0 || owners.get(0).is_some(),
+                "{id}"
+            );
         }
         assert_eq!(owners.get(1), None);
     }

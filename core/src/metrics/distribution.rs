@@ -1,6 +1,6 @@
 //! A histogram with fixed buckets. Unlike quantiles, buckets can be added up over processes.
 
-/// The limit on the buckets of a histogram, without the one for larger values.
+/// The limit on the buckets of a histogram, not counting the bucket `+Inf`.
 pub(super) const BUCKETS_MAX: usize = 16;
 
 /// The observations of a histogram. It needs no memory on the heap.

@@ -1,6 +1,6 @@
 //! Metrics: their [catalog], and the values of one [`Scrape`].
 //!
-//! A value reaches a scrape in one of two ways. Code that is also part of applications records events with the macros of the
+//! A value reaches a scrape in one of two ways. Code that applications also link records events with the macros of the
 //! crate `metrics`, so that any recorder receives them. Servers keep plain numbers in their state instead, which costs nearly
 //! nothing for each job, and read them when a scrape arrives.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]

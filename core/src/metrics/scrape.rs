@@ -17,7 +17,7 @@ pub enum Format {
 impl Format {
     /// Returns the format that an `Accept` header prefers (RFC 9110, section 12.5.1). The default is that of Prometheus.
     pub fn negotiate(accept: &str) -> Self {
-        let (mut open, mut plain) = (0.0_f32, 0.0_f32);
+        let (mut open_metrics, mut plain) = (0.0_f32, 0.0_f32);
         for range in accept.to_ascii_lowercase().split(',') {
             let parameter = |name| {
                 let mut parts = range.split(';');
@@ -26,12 +26,14 @@ impl Format {
             let quality = parameter("q=").map_or(1.0, |text| text.parse().unwrap_or(0.0));
             let is_known = parameter("version=").is_none_or(|version| version == "1.0.0");
             match range.split(';').next().unwrap_or_default().trim() {
-                "application/openmetrics-text" if is_known => open = open.max(quality),
+                "application/openmetrics-text" if is_known => {
+                    open_metrics = open_metrics.max(quality);
+                }
                 "text/plain" | "text/*" | "*/*" => plain = plain.max(quality),
                 _ => {}
             }
         }
-        match open > 0.0 && open >= plain {
+        match open_metrics > 0.0 && open_metrics >= plain {
             true => Self::OpenMetrics,
             false => Self::Prometheus,
         }
@@ -110,8 +112,8 @@ impl Scrape {
         }
     }
 
-    /// Sets a series of a metric that need not be in the catalog, such as one of an application. It is left out if its name
-    /// already has another kind.
+    /// Sets a series of a metric that need not be in the catalog, such as one of an application. The series is dropped if a
+    /// metric of another kind has this name.
     pub fn insert(
         &mut self,
         (name, kind, help): (&str, Kind, &str),

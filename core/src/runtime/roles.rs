@@ -7,7 +7,7 @@
 //! producer = ["video-*"]
 //! ```
 //!
-//! The file contains no secret. Errors do not quote it all the same, because a line may contain a token by mistake.
+//! The file should contain no secret. Errors still do not quote it, because a line may contain a token by mistake.
 
 use super::exit::Failure;
 use crate::access::{NamePattern, Permissions, Role};
@@ -27,7 +27,10 @@ use toml::de::{DeTable, DeValue};
 /// The limit on the size of the file, which is enough for thousands of clients.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// The beginning of a token's hash. Without it, a token that was pasted into the file would look like a hash.
+/// The limit on the mistakes that one error lists.
+const REPORTED_MISTAKES_MAX: usize = 10;
+
+/// The prefix of a token's hash. Without it, a token that was pasted into the file would look like a hash.
 const HASH_PREFIX: &str = "sha256:";
 
 /// A client in the file.
@@ -35,7 +38,7 @@ const HASH_PREFIX: &str = "sha256:";
 pub struct Client {
     /// Its name in the log. It stays the same when its credentials are rotated.
     pub principal: Principal,
-    /// The roles that the file gives to it.
+    /// The roles that the file grants to the client.
     pub permissions: Arc<Permissions>,
 }
 
@@ -43,7 +46,7 @@ pub struct Client {
 #[derive(Debug)]
 pub(super) struct Credential {
     pub(super) client: Client,
-    /// A hash of the credential, the client and its roles. A connection that has used it is closed when it leaves the file.
+    /// A hash of the credential, the client and its roles. When it changes, the connections that have used it are closed.
     pub(super) version: Principal,
 }
 
@@ -51,7 +54,7 @@ pub(super) struct Credential {
 #[derive(Debug, Default)]
 pub struct Roles {
     clients: Vec<Client>,
-    /// By the hash of a token, or by the principal of a certificate.
+    /// The key is the hash of a token, or the principal of a certificate.
     credentials: HashMap<String, Credential>,
     versions: HashSet<Principal>,
     patterns: Vec<(usize, NamePattern)>,
@@ -75,7 +78,7 @@ impl RolesFile {
         let roles = Reloaded::open(paths.collect(), move || {
             let roles = Roles::read(&path)?;
             if let Some(token_file) = &token_file {
-                roles.check_apart_from(token_file)?;
+                roles.check_no_shared_token(token_file)?;
             }
             let mut listed = listed.lock().unwrap_or_else(PoisonError::into_inner);
             listed.extend(roles.credentials.keys().cloned());
@@ -89,7 +92,7 @@ impl RolesFile {
         self.roles.get()
     }
 
-    /// Whether this token has had roles since the start.
+    /// Whether the token with this hash has had roles at any time since the process started.
     pub(super) fn has_listed(&self, hash: &str) -> bool {
         let listed = self.ever_listed.lock();
         listed
@@ -110,8 +113,8 @@ impl Roles {
         Self::load(path).map_err(|error| Failure::config(format!("roles_file: {error}")))
     }
 
-    /// Checks that no client has a token of the token file. It would get all rights when the client is removed.
-    fn check_apart_from(&self, token_file: &Path) -> Result<(), Failure> {
+    /// Checks that no client's token is also in the token file. Removing the client would give that token all rights.
+    fn check_no_shared_token(&self, token_file: &Path) -> Result<(), Failure> {
         // The reader of the token file reports its mistakes, which must not prevent a change of the roles.
         let hashes = token_file_hashes(token_file).unwrap_or_default();
         match hashes.iter().find_map(|hash| self.client_of(hash)) {
@@ -139,8 +142,8 @@ impl Roles {
         Some(&self.credential(hash)?.client)
     }
 
-    /// Returns the credential with the hash of a token, or with the principal of a certificate. The time taken can reveal only
-    /// a part of a hash, from which no token follows.
+    /// Returns the credential with the hash of a token, or with the principal of a certificate. The lookup need not take
+    /// constant time, because a part of a hash does not reveal the token.
     pub(super) fn credential(&self, key: &str) -> Option<&Credential> {
         self.credentials.get(key)
     }
@@ -161,7 +164,8 @@ impl Roles {
             let line_of = line_numbers(&text);
             let describe =
                 |(place, mistake): Mistake| format!("{shown}:{}: {mistake}", line_of(&place));
-            Vec::from_iter(mistakes.into_iter().take(10).map(describe)).join("\n")
+            let reported = mistakes.into_iter().take(REPORTED_MISTAKES_MAX);
+            Vec::from_iter(reported.map(describe)).join("\n")
         })
     }
 
@@ -217,12 +221,14 @@ impl Roles {
             };
             for (place, item) in items {
                 let added = match role {
-                    Some(role) => pattern(item).map(|pattern| {
+                    Some(role) => parse_pattern(item).map(|pattern| {
                         self.patterns.push((line_of(&place), pattern.clone()));
                         grants.push((role, pattern));
                     }),
-                    None if key == "tokens" => token(item).map(|it| keys.push((place.clone(), it))),
-                    None => certificate(item).map(|it| keys.push((place.clone(), it))),
+                    None if key == "tokens" => {
+                        parse_token_hash(item).map(|it| keys.push((place.clone(), it)))
+                    }
+                    None => parse_certificate_name(item).map(|it| keys.push((place.clone(), it))),
                 };
                 mistakes.extend(added.err().map(|mistake| (place, mistake.to_owned())));
             }
@@ -262,13 +268,13 @@ fn strings<'a>(list: &'a Spanned<DeValue<'_>>) -> Option<Vec<(Range<usize>, &'a 
         .collect()
 }
 
-fn pattern(text: &str) -> Result<NamePattern, &'static str> {
+fn parse_pattern(text: &str) -> Result<NamePattern, &'static str> {
     NamePattern::new(text).ok_or(
         "this pattern matches no name; write a name of a-z, 0-9, '.', '_' and '-', its beginning followed by *, or only *",
     )
 }
 
-fn token(text: &str) -> Result<String, &'static str> {
+fn parse_token_hash(text: &str) -> Result<String, &'static str> {
     let is_hash = |hex: &str| hex.len() == 64 && hex.bytes().all(|byte| byte.is_ascii_hexdigit());
     match text.strip_prefix(HASH_PREFIX).is_some_and(is_hash) {
         true => Ok(text.to_ascii_lowercase()),
@@ -278,7 +284,7 @@ fn token(text: &str) -> Result<String, &'static str> {
     }
 }
 
-fn certificate(name: &str) -> Result<String, &'static str> {
+fn parse_certificate_name(name: &str) -> Result<String, &'static str> {
     // The listener truncates longer names, and has one name for all certificates without a name.
     match name.is_empty() || name == "unnamed" || name.chars().count() >= NAME_CHARS_MAX {
         true => Err(

@@ -12,7 +12,7 @@ use std::time::Duration;
 const TIMEOUT_MS: u64 = 2_000;
 /// The highest time limit. Scrapers and probes do not wait longer.
 const TIMEOUT_MS_MAX: u64 = 60_000;
-/// The default age from which a file or a statsd gauge is stale. Prometheus uses the same time for its samples.
+/// The default age at which a file or a statsd gauge is stale. Prometheus uses the same time for its samples.
 const MAX_AGE_MS: u64 = 300_000;
 
 /// A valid adapters file.

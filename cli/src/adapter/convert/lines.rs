@@ -12,7 +12,7 @@ use std::time::SystemTime;
 
 /// The limit on the length of a line of the application. The rest of a longer line is dropped.
 const LINE_BYTES_MAX: usize = 64 << 10;
-/// The number of words at the start of a line in which its level is searched.
+/// The number of words at the start of a line that are searched for its level.
 const LEVEL_WORDS_MAX: usize = 16;
 
 /// Converts one stream.

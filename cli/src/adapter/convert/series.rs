@@ -36,8 +36,8 @@ pub(super) fn snake_case(name: &str) -> String {
     let (mut text, mut previous) = (String::new(), ' ');
     for c in name.chars() {
         if c.is_ascii_alphanumeric() {
-            let is_hump = previous.is_ascii_lowercase() && c.is_ascii_uppercase();
-            if !text.is_empty() && (is_hump || !previous.is_ascii_alphanumeric()) {
+            let is_camel_case_word = previous.is_ascii_lowercase() && c.is_ascii_uppercase();
+            if !text.is_empty() && (is_camel_case_word || !previous.is_ascii_alphanumeric()) {
                 text.push('_');
             }
             text.push(c.to_ascii_lowercase());
@@ -47,8 +47,8 @@ pub(super) fn snake_case(name: &str) -> String {
     text
 }
 
-/// Whether an application may use a name in snake case for a metric. Others are invalid, or Quorate or Prometheus use them for the
-/// same target.
+/// Whether an application may use a name in snake case for a metric. The others are invalid, or are reserved for the
+/// metrics of Quorate and Prometheus.
 pub(super) fn is_free_name(name: &str) -> bool {
     let first = name.split('_').next().unwrap_or_default();
     begins_with_letter(name) && name != "up" && !matches!(first, "quorate" | "process" | "scrape")
@@ -59,7 +59,7 @@ pub(super) fn is_free_label(name: &str) -> bool {
     begins_with_letter(name) && !matches!(name, "le" | "quantile")
 }
 
-/// Whether a name has the ending of a series of a histogram.
+/// Whether a name has a suffix that is reserved for histograms.
 pub(super) fn has_histogram_suffix(name: &str) -> bool {
     let last = name.rsplit_once('_');
     matches!(last, Some((_, "bucket" | "count" | "sum")))

@@ -20,7 +20,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     /// The names of the metrics of other sources.
-    taken: BTreeSet<String>,
+    reserved_names: BTreeSet<String>,
     max_age: Duration,
     /// The type and the series of each metric, by name and by labels.
     metrics: BTreeMap<String, (Kind, BTreeMap<String, Series>)>,
@@ -171,10 +171,10 @@ impl Series {
 }
 
 impl Registry {
-    /// Creates a registry that rejects the names in `taken`. A series is stale after `max_age` without an update.
-    pub(crate) fn new(taken: BTreeSet<String>, max_age: Duration) -> Self {
+    /// Creates a registry that rejects the reserved names. A series is stale after `max_age` without an update.
+    pub(crate) fn new(reserved_names: BTreeSet<String>, max_age: Duration) -> Self {
         Self {
-            taken,
+            reserved_names,
             max_age,
             ..Self::default()
         }
@@ -193,7 +193,9 @@ impl Registry {
 
     fn add(&mut self, line: &Line, now: Instant) {
         let metric = self.metrics.get(&line.name);
-        if metric.is_some_and(|(kind, _)| *kind != line.kind) || self.taken.contains(&line.name) {
+        if metric.is_some_and(|(kind, _)| *kind != line.kind)
+            || self.reserved_names.contains(&line.name)
+        {
             self.skipped.invalid += 1;
             return;
         }
@@ -242,7 +244,7 @@ impl Registry {
         self.received.is_some_and(|at| now - at <= self.max_age)
     }
 
-    /// Appends the metrics, without stale gauges. The totals of the other types remain true.
+    /// Appends the metrics, without stale gauges. The other types are totals, which do not become stale.
     pub(crate) fn write(&self, text: &mut String, now: Instant) {
         for (name, (kind, series)) in &self.metrics {
             let type_name = match kind {
