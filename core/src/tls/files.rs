@@ -185,14 +185,13 @@ impl CertFiles {
     }
 
     /// Returns the authorities and the configuration of HTTP/1.1 connections to another product. Without `ca`, these are the
-    /// public authorities.
+    /// [authorities of the host](super::system_roots).
     #[cfg(feature = "otlp")]
     pub(crate) fn public_client(&self) -> Result<(Arc<RootCertStore>, ClientConfig), TlsError> {
-        let mut roots = self.roots()?;
-        if self.ca.is_none() {
-            let public = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().cloned();
-            Arc::make_mut(&mut roots).add_parsable_certificates(public);
-        }
+        let roots = match self.ca {
+            Some(_) => self.roots()?,
+            None => Arc::new(super::system_roots()),
+        };
         let verifier = rustls::client::WebPkiServerVerifier::builder_with_provider(
             Arc::clone(&roots),
             provider(),

@@ -50,3 +50,16 @@ impl From<rustls::Error> for TlsError {
 fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
+
+/// Returns the certificate authorities of the host. If it has none, as in Quorate's images, returns a built-in list of the public
+/// ones.
+#[cfg(feature = "system-roots")]
+pub fn system_roots() -> rustls::RootCertStore {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    if roots.is_empty() {
+        let public = webpki_root_certs::TLS_SERVER_ROOT_CERTS;
+        roots.add_parsable_certificates(public.iter().cloned());
+    }
+    roots
+}

@@ -119,11 +119,7 @@ fn client(bundle: Option<String>, endpoint: &str) -> Result<reqwest::Client, Str
             return Err("AWS_CA_BUNDLE must name a readable PEM file with certificates".into());
         }
     } else {
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        if roots.is_empty() {
-            let public = webpki_root_certs::TLS_SERVER_ROOT_CERTS;
-            roots.add_parsable_certificates(public.iter().cloned());
-        }
+        roots = quorate_core::tls::system_roots();
     }
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let tls = rustls::ClientConfig::builder_with_provider(provider)
