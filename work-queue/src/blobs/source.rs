@@ -66,6 +66,20 @@ impl Source {
         Ok(chunk)
     }
 
+    /// Returns the content one chunk late, so that a reader never receives all of it unless it is as expected.
+    #[cfg(feature = "server")]
+    pub(crate) async fn verified(mut self) -> Result<Chunks, BlobError> {
+        let (first, second) = (self.next().await?, self.next().await?);
+        let rest = stream::try_unfold((self, second), async |(mut source, chunk)| match chunk {
+            Some(chunk) => source
+                .next()
+                .await
+                .map(|next| Some((chunk, (source, next)))),
+            None => Ok(None),
+        });
+        Ok(stream::iter(first.map(Ok)).chain(rest).boxed())
+    }
+
     /// Reads the rest, and returns the reference to the whole content.
     pub(crate) async fn finish(mut self, uri: &str) -> Result<Blob, BlobError> {
         while self.next().await?.is_some() {}

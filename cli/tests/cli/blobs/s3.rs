@@ -51,7 +51,21 @@ fn the_files_of_a_job_pass_through_a_bucket() {
         (status, &stored["sha256"]),
         (201, &bucket.sha256("in/film"))
     );
-    assert!(site.http("GET /v1/blobs/in/film", b"").1 == content(LARGE, 2));
+    let film = format!(
+        "/v1/blobs/in/film?sha256={}",
+        stored["sha256"].as_str().unwrap()
+    );
+    assert_eq!(site.http(&format!("PUT {film}"), b"damaged").0, 400);
+    assert!(site.http(&format!("GET {film}"), b"").1 == content(LARGE, 2));
+    let other = format!("?sha256={:064}", 0);
+    assert!(
+        site.http(&format!("GET /v1/blobs/in/film{other}"), b"")
+            .1
+            .len()
+            < LARGE
+    );
+    let (status, _) = site.http(&format!("GET /v1/blobs/{}{other}", name(log)), b"");
+    assert_eq!(status, 400);
 
     // A client that disconnects leaves no upload.
     let address = site.dev.api.strip_prefix("http://").unwrap();

@@ -21,8 +21,9 @@ use http::{StatusCode, Uri};
 use quorate_core::access::Role;
 use quorate_core::error::{Code, Error};
 use quorate_core::runtime::api::QueryCaller;
-use quorate_core::runtime::extract::Path;
+use quorate_core::runtime::extract::{self, Path};
 use quorate_core::types::Name;
+use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -130,6 +131,39 @@ pub(super) async fn collect(
 )]
 struct BlobName(());
 
+/// The content that a client expects.
+#[derive(Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Expected {
+    /// The SHA-256 of the file. Other content is neither stored nor returned completely.
+    #[param(pattern = "^[0-9a-f]{64}$")]
+    sha256: Option<String>,
+}
+
+impl Expected {
+    /// Makes a source fail at its end if it has another hash.
+    fn of(self, name: &str, source: Source) -> Result<Source, Error> {
+        let Some(sha256) = self.sha256 else {
+            return Ok(source);
+        };
+        ensure!(
+            sha256.len() == 64
+                && sha256
+                    .bytes()
+                    .all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f')),
+            InvalidArgument,
+            "sha256: use 64 hexadecimal digits in lower case"
+        );
+        let (uri, sha256) = (name.into(), sha256.into());
+        Ok(source.expecting(Blob {
+            uri,
+            sha256,
+            size: 0,
+        }))
+    }
+}
+
 /// Checks the name of a new blob. Its segments follow the rules for names of queues.
 fn check_name(name: &str) -> Result<(), Error> {
     let segments = name.split('/').count();
@@ -154,6 +188,7 @@ impl From<BlobError> for Error {
             error @ (BlobError::Special(_) | BlobError::Exists(_)) => {
                 Self::invalid(format!("name: {error}"))
             }
+            error @ BlobError::Damaged { .. } => Self::invalid(error.to_string()),
             BlobError::Elsewhere { .. } => Self::invalid(
                 "name: this is not the name of a blob; pass the uri that the upload returned",
             ),
@@ -179,13 +214,14 @@ impl From<BlobError> for Error {
 
 /// Stores a file under a name, which may contain slashes. Replaces an earlier blob with the same name, except below `quorate/`.
 #[utoipa::path(put, path = "/v1/blobs/{name}", tag = "blobs",
-    params(("name" = inline(BlobName), Path)),
+    params(("name" = inline(BlobName), Path), Expected),
     request_body(content = Option<serde_json::Value>, content_type = "application/octet-stream"),
     responses((status = 201, body = Blob)))]
 pub(super) async fn put(
     State(api): State<Api>,
     QueryCaller(caller): QueryCaller,
     Path(name): Path<String>,
+    extract::Query(expected): extract::Query<Expected>,
     request: Request,
 ) -> Result<(StatusCode, Json<Blob>), Error> {
     let store = store(&api)?;
@@ -217,6 +253,7 @@ pub(super) async fn put(
     let _permit = store.uploads.acquire().await.map_err(stopped)?;
     let body = received(request.into_body().into_data_stream());
     let source = Source::new(body.map_err(BlobError::Request).boxed(), announced);
+    let source = expected.of(&name, source)?;
     let write = async { Ok(store.blobs.write(&name, source).await?) };
     let blob = caller
         .audited("put_blob", Role::Producer, &name, write)
@@ -257,12 +294,13 @@ fn received(body: BodyDataStream) -> impl Stream<Item = Result<Bytes, Error>> {
 }
 
 /// Returns a file as it was stored. To download an output of a job, append its `uri` to `/v1/blobs/` without changes.
-#[utoipa::path(get, path = "/v1/blobs/{name}", tag = "blobs", params(("name" = inline(BlobName), Path)),
+#[utoipa::path(get, path = "/v1/blobs/{name}", tag = "blobs", params(("name" = inline(BlobName), Path), Expected),
     responses((status = 200, body = serde_json::Value, content_type = "application/octet-stream")))]
 pub(super) async fn get(
     State(api): State<Api>,
     QueryCaller(caller): QueryCaller,
     Path(name): Path<String>,
+    extract::Query(expected): extract::Query<Expected>,
     uri: Uri,
 ) -> Result<Response, Error> {
     // A `file:` URL is passed as it was received, because the store does its own percent-decoding.
@@ -273,8 +311,12 @@ pub(super) async fn get(
     let blobs = &store(&api)?.blobs;
     let name = blobs.name_of(name).unwrap_or_else(|| name.to_owned());
     api.authorized.check_download(&caller, &name).await?;
-    let read = async { Ok(blobs.read(&name).await?) };
-    let Content { size, stream } = caller
+    let read = async {
+        let Content { size, stream } = blobs.read(&name).await?;
+        let source = expected.of(&name, Source::new(stream, Some(size)))?;
+        Ok((size, source.verified().await?))
+    };
+    let (size, stream) = caller
         .audited("get_blob", Role::Reader, &name, read)
         .await?;
     let response = Response::builder()
