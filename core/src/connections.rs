@@ -13,6 +13,7 @@
 )]
 
 use crate::budget::{Account, Budget, Charge};
+use crate::lock;
 use crate::types::Principal;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -20,7 +21,7 @@ use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
@@ -123,7 +124,7 @@ impl Connections {
         // Small messages must not wait for more data. A socket that rejects an option is about to fail.
         let _ = stream.set_nodelay(true);
         // During a burst, the accepted connections must get a chance to read their requests before later ones displace them.
-        if self.lock().len() > self.max / 2 {
+        if lock(&self.open).len() > self.max / 2 {
             tokio::task::yield_now().await;
         }
         loop {
@@ -137,7 +138,7 @@ impl Connections {
 
     /// Adds a connection, and closes another one to make room if necessary. Returns `None` if all connections are in use.
     pub(crate) fn admit(self: &Arc<Self>, from: IpAddr) -> Option<ConnectionSlot> {
-        let mut open = self.lock();
+        let mut open = lock(&self.open);
         if open.len() >= self.max {
             let mut per_source = HashMap::new();
             for connection in &*open {
@@ -174,7 +175,7 @@ impl Connections {
 
     /// Among the selected connections, closes the one that occupies the most memory if all together occupy more than `max`.
     fn limit_bytes(&self, max: usize, is_selected: fn(&Connection) -> bool) {
-        let mut open = self.lock();
+        let mut open = lock(&self.open);
         let bytes = |connection: &Arc<Connection>| match is_selected(connection) {
             true => connection.bytes.load(Ordering::Relaxed),
             false => 0,
@@ -189,7 +190,7 @@ impl Connections {
     /// Closes the connections with the largest buffers until the rest fit. The one that has just grown is spared unless it uses
     /// half of the limit, so that idle streams cannot keep an active one out.
     fn limit_buffers(&self, grown: &Arc<Connection>) {
-        let mut open = self.lock();
+        let mut open = lock(&self.open);
         let bytes = |connection: &Arc<Connection>| connection.buffers.load(Ordering::Relaxed);
         let rank = |connection: &Arc<Connection>| match bytes(connection) {
             bytes if Arc::ptr_eq(connection, grown) && bytes <= self.buffers_max / 2 => 0,
@@ -205,8 +206,8 @@ impl Connections {
     /// Closes the connections that have used a token which is no longer valid. Their requests in progress get `CLOSE_MAX` to
     /// finish.
     pub(crate) fn close_revoked(&self, is_valid: impl Fn(&Principal) -> bool) {
-        for connection in &*self.lock() {
-            if !connection.principals().iter().all(&is_valid) {
+        for connection in &*lock(&self.open) {
+            if !lock(&connection.principals).iter().all(&is_valid) {
                 connection.revoked.cancel();
             }
         }
@@ -223,10 +224,6 @@ impl Connections {
     fn report(&self, open: &[Arc<Connection>]) {
         let count = u32::try_from(open.len()).unwrap_or(u32::MAX);
         metrics::gauge!("quorate_http_connections", "listener" => self.name).set(f64::from(count));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Arc<Connection>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -270,7 +267,7 @@ impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         self.0.closed.cancel();
         let listener = &self.0.listener;
-        let mut open = listener.lock();
+        let mut open = lock(&listener.open);
         open.retain(|connection| !Arc::ptr_eq(connection, &self.0));
         listener.report(&open);
         listener.ended.notify_one();
@@ -285,17 +282,11 @@ impl Connection {
 
     /// Authorizes the connection while the token of this principal is valid.
     pub(crate) fn authorize_token(&self, principal: &Principal) {
-        let mut principals = self.principals();
+        let mut principals = lock(&self.principals);
         if !principals.contains(principal) {
             principals.push(principal.clone());
         }
         self.authorize();
-    }
-
-    fn principals(&self) -> MutexGuard<'_, Vec<Principal>> {
-        self.principals
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the address of the client. With IPv6, this is its network.
@@ -330,15 +321,9 @@ impl Connection {
         if !self.authorized.load(Ordering::Relaxed) {
             return Some((false, self.accepted.elapsed()));
         }
-        let idle = self.last_request().elapsed();
+        let idle = lock(&self.last_request).elapsed();
         let in_use = self.requests.load(Ordering::Relaxed) > 0 || idle < IDLE_AFTER;
         (!in_use).then_some((true, idle))
-    }
-
-    fn last_request(&self) -> MutexGuard<'_, Instant> {
-        self.last_request
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Drives a hyper connection until it ends. When `stop` is cancelled, the requests in progress may still finish. `shut_down`
@@ -421,7 +406,7 @@ pub(crate) struct RequestInProgress(Arc<Connection>);
 
 impl Drop for RequestInProgress {
     fn drop(&mut self) {
-        *self.0.last_request() = Instant::now();
+        *lock(&self.0.last_request) = Instant::now();
         self.0.requests.fetch_sub(1, Ordering::Relaxed);
     }
 }

@@ -4,10 +4,11 @@
 //! Without this, the HTTP/2 library would report a malformed frame, and the client could not know that the server has
 //! accepted no request.
 
+use crate::lock;
 use crate::standalone::SERVERS_CERT;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -38,12 +39,11 @@ pub struct Mismatch(Arc<Mutex<Option<String>>>);
 impl Mismatch {
     /// Returns the problem, which contains the remedy.
     pub fn get(&self) -> Option<String> {
-        let problem = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        problem.clone()
+        lock(&self.0).clone()
     }
 
     pub(crate) fn set(&self, problem: Option<String>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = problem;
+        *lock(&self.0) = problem;
     }
 }
 

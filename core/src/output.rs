@@ -3,11 +3,12 @@
 //! Such a process must not block on its output, for example on a terminal after Ctrl-S, on a pipe whose reader has stopped, or on
 //! a disk that does not respond. Therefore, a separate thread writes the text that the other threads pass to it.
 
+use crate::lock;
 use rustix::io::Errno;
 use std::fmt::Display;
 use std::io::{self, IsTerminal as _, Write};
 use std::os::fd::{AsRawFd, RawFd};
-use std::sync::{Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Condvar, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 use std::{mem, process, thread};
 
@@ -46,7 +47,7 @@ impl Destination {
     /// Whether more than `bytes` wait for a reader that still reads. A writer that pauses while this is true loses no lines to
     /// a slow reader, and never waits long for one that has stopped.
     pub fn is_behind(self, bytes: usize) -> bool {
-        let state = self.queue().lock();
+        let state = lock(&self.queue().state);
         let is_recent = |progress: Instant| progress.elapsed() < STOPPED_AFTER;
         // Text that is being written counts as one byte.
         let waiting = state.waiting.len() + usize::from(state.is_writing);
@@ -133,12 +134,8 @@ struct State {
 }
 
 impl Queue {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn push(&self, text: &[u8]) {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         if state.waiting.is_empty() && !state.is_writing {
             state.progress = Some(Instant::now());
         }
@@ -158,7 +155,7 @@ impl Queue {
         loop {
             let waiting = self
                 .changed
-                .wait_while(self.lock(), |state| state.waiting.is_empty());
+                .wait_while(lock(&self.state), |state| state.waiting.is_empty());
             let mut state = waiting.unwrap_or_else(PoisonError::into_inner);
             mem::swap(&mut state.waiting, &mut text);
             state.is_writing = true;
@@ -172,7 +169,7 @@ impl Queue {
                 match write(&piece[..end.map_or(piece.len(), |end| end + 1)]) {
                     Ok(written @ 1..) => {
                         rest = &rest[written..];
-                        self.lock().progress = Some(Instant::now());
+                        lock(&self.state).progress = Some(Instant::now());
                     }
                     // The reader has closed the pipe or the terminal.
                     Err(Errno::PIPE | Errno::IO | Errno::BADF) => break,
@@ -180,7 +177,7 @@ impl Queue {
                 }
             }
             text.clear();
-            let mut state = self.lock();
+            let mut state = lock(&self.state);
             // Dropped lines are reported only when the queue is empty, because the report could otherwise be dropped too.
             let dropped = match state.waiting.is_empty() {
                 true => mem::take(&mut state.dropped),
@@ -193,7 +190,7 @@ impl Queue {
                     "log lines were dropped, because their reader had stopped"
                 );
             }
-            self.lock().is_writing = false;
+            lock(&self.state).is_writing = false;
             self.changed.notify_all();
         }
     }
@@ -202,6 +199,8 @@ impl Queue {
         let left = deadline.saturating_duration_since(Instant::now());
         let is_busy = |state: &mut State| state.is_writing || !state.waiting.is_empty();
         // After the deadline, the text is lost.
-        let _ = self.changed.wait_timeout_while(self.lock(), left, is_busy);
+        let _ = self
+            .changed
+            .wait_timeout_while(lock(&self.state), left, is_busy);
     }
 }

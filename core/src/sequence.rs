@@ -5,9 +5,10 @@
 //! request contains the smallest number that is still in use.
 
 use crate::error::{Code, Error};
+use crate::lock;
 use crate::machine::OpKey;
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The limit on the distance between the smallest number in use and the newest one. The cluster must store all responses between
@@ -106,13 +107,13 @@ impl SequenceNumbers {
             .await
             .map_err(|_| Error::new(Code::Internal, "the client was closed"))?;
         let (stream, seq) = loop {
-            if let Some(number) = self.lock().take_number() {
+            if let Some(number) = lock(&self.state).take_number() {
                 break number;
             }
             let _opening = self.opening.lock().await;
-            if self.lock().stream.is_none() {
+            if lock(&self.state).stream.is_none() {
                 let stream = open().await?;
-                let mut state = self.lock();
+                let mut state = lock(&self.state);
                 (state.stream, state.last) = (Some(stream), 0);
             }
         };
@@ -126,14 +127,10 @@ impl SequenceNumbers {
 
     /// Forgets a stream that the cluster no longer knows. The next number opens another one.
     fn expired(&self, stream: u64) {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         if state.stream == Some(stream) {
             state.stream = None;
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -149,7 +146,7 @@ impl SequenceNumber<'_> {
 
     /// Returns the smallest number of the stream that is in use.
     fn done_below(&self) -> u64 {
-        let state = self.numbers.lock();
+        let state = lock(&self.numbers.state);
         let first = state.in_use.range((self.stream, 0)..).next();
         first.map_or(self.seq, |(_, seq)| *seq).min(self.seq)
     }
@@ -157,7 +154,7 @@ impl SequenceNumber<'_> {
 
 impl Drop for SequenceNumber<'_> {
     fn drop(&mut self) {
-        let mut state = self.numbers.lock();
+        let mut state = lock(&self.numbers.state);
         state.in_use.remove(&(self.stream, self.seq));
     }
 }

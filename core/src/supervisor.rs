@@ -21,6 +21,7 @@
 mod control_group;
 
 use crate::clock;
+use crate::lock;
 use crate::types::MonoInstant;
 use control_group::ControlGroup;
 use futures::StreamExt as _;
@@ -39,8 +40,8 @@ use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{ExitCode, Stdio};
+use std::sync::Mutex;
 use std::sync::mpsc::{RecvTimeoutError, channel};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::UnixStream;
@@ -160,10 +161,6 @@ impl Helper {
 /// The running supervisors of this process, if it adopts orphans.
 static SUPERVISORS: Mutex<Option<Vec<Pid>>> = Mutex::new(None);
 
-fn supervisors() -> MutexGuard<'static, Option<Vec<Pid>>> {
-    SUPERVISORS.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Makes this process adopt and kill the remaining processes of any command that kills its supervisor. Call this only in a
 /// program that starts no processes except supervisors from then on, because all its other new children are killed too.
 ///
@@ -172,14 +169,14 @@ fn supervisors() -> MutexGuard<'static, Option<Vec<Pid>>> {
 pub fn adopt_orphans() -> io::Result<()> {
     set_child_subreaper(Some(getpid()))?;
     // Existing children belong to no command. They are listed like supervisors, so that they are not killed.
-    supervisors().get_or_insert_with(children);
+    lock(&SUPERVISORS).get_or_insert_with(children);
     Ok(())
 }
 
 /// Ends the processes that this process has adopted.
 fn end_orphans() {
     end_children(|| {
-        let supervisors = supervisors();
+        let supervisors = lock(&SUPERVISORS);
         let Some(supervisors) = &*supervisors else {
             return Vec::new();
         };
@@ -217,7 +214,7 @@ impl Supervised {
             .process_group(0)
             .stdin(OwnedFd::from(stdin));
         let (supervisor, pid) = {
-            let mut supervisors = supervisors();
+            let mut supervisors = lock(&SUPERVISORS);
             let supervisor = command.spawn()?;
             let pid = supervisor.id();
             let pid = pid.and_then(|pid| Pid::from_raw(pid.cast_signed()));
@@ -342,7 +339,7 @@ impl Supervised {
 
 impl Drop for Supervised {
     fn drop(&mut self) {
-        let adopts_orphans = match (&mut *supervisors(), self.pid) {
+        let adopts_orphans = match (&mut *lock(&SUPERVISORS), self.pid) {
             (Some(supervisors), Some(pid)) => {
                 supervisors.retain(|supervisor| *supervisor != pid);
                 true

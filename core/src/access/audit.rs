@@ -4,10 +4,11 @@
 
 use super::Role;
 use crate::error::Error;
+use crate::lock;
 use crate::service::RequestContext;
 use crate::text::on_one_line;
 use std::fmt::Display;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 use tracing::{Level, field};
 
@@ -44,7 +45,7 @@ impl Denials {
 
     /// Counts a denial. If it may be logged, returns how many were omitted before it.
     fn count(&self, now: Instant) -> Option<u64> {
-        let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut window = lock(&self.0);
         let has_ended = |start| now >= start + Duration::from_secs(1);
         if window.start.is_none_or(has_ended) {
             (window.start, window.logged) = (Some(now), 0);

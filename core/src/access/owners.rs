@@ -3,11 +3,12 @@
 //! An entry is never stale, because IDs are not reused and never change their owner.
 
 use crate::error::{Code, Error};
+use crate::lock;
 use crate::machine::OpKey;
 use crate::service::RequestContext;
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// The limit on the IDs in each of the two generations of the cache. Together, they need about 10 MB.
 const GENERATION_IDS_MAX: usize = 50_000;
@@ -32,7 +33,7 @@ impl<K> Default for Owners<K> {
 impl<K: Copy + Eq + Hash> Owners<K> {
     /// Returns the owner of an ID, if it is stored.
     pub fn get(&self, id: K) -> Option<Arc<str>> {
-        let mut all = self.lock();
+        let mut all = lock(&self.0);
         if let Some(owner) = all.new.get(&id) {
             return Some(Arc::clone(owner));
         }
@@ -43,11 +44,7 @@ impl<K: Copy + Eq + Hash> Owners<K> {
 
     /// Stores the owner of an ID.
     pub fn insert(&self, id: K, owner: Arc<str>) {
-        self.lock().insert(id, owner);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Generations<K>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0).insert(id, owner);
     }
 }
 

@@ -1,9 +1,10 @@
 //! A directory in memory, for nodes without a data directory.
 
 use super::{Disk, DiskFile};
+use crate::lock;
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// A directory in memory. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -12,11 +13,6 @@ pub struct MemDisk(Arc<Mutex<BTreeMap<String, MemFile>>>);
 /// An open file of a [`MemDisk`].
 #[derive(Clone, Debug, Default)]
 pub struct MemFile(Arc<Mutex<Vec<u8>>>);
-
-/// Locks `shared`. A panic in another thread leaves the data consistent.
-fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 fn position(offset: u64) -> io::Result<usize> {
     usize::try_from(offset).map_err(io::Error::other)

@@ -1,6 +1,7 @@
 //! A bounded queue into a thread or a task. The receiver takes all items at once, so that everything that arrived during one turn
 //! becomes one batch.
 
+use crate::lock;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 use std::time::Duration;
@@ -58,7 +59,7 @@ impl<T> Mailbox<T> {
 
     fn lock(&self) -> MutexGuard<'_, Inner<T>> {
         // A panic aborts the process in production. In tests, the data is still consistent.
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.inner)
     }
 
     /// Adds an item unless the mailbox is full.

@@ -12,6 +12,7 @@ use super::peers::{self, ClusterMembership, Peers};
 use super::status::{NodeState, NodeStatus};
 use crate::background;
 use crate::clock;
+use crate::lock;
 use crate::log::{self, Disk, Identity, Log, MemDisk, RealDisk};
 use crate::machine::StateMachine;
 use crate::memory;
@@ -21,8 +22,8 @@ use crate::standalone::{MEMORY_BYTES, PEERS};
 use crate::tls::peer::PeerTls;
 use crate::types::{ClusterId, DiskId, GroupId, NodeId};
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, broadcast, watch};
@@ -89,13 +90,7 @@ impl<M: StateMachine> Node<M> {
         if timeout(TASKS_MAX, shared.tasks.wait()).await.is_err() {
             tracing::warn!("some connections of peers or disk operations have not ended");
         }
-        let threads = {
-            let mut threads = shared
-                .threads
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
-            std::mem::take(&mut *threads)
-        };
+        let threads = std::mem::take(&mut *lock(&shared.threads));
         // The driver has closed the mailboxes of the threads.
         let joined = tokio::task::spawn_blocking(move || {
             for thread in threads {
@@ -440,10 +435,7 @@ async fn run<M: StateMachine, D: Disk>(
         return Ok(());
     }
     shared.tasks.spawn(driver.run(|| {}));
-    let mut threads = shared
-        .threads
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
+    let mut threads = lock(&shared.threads);
     let mailbox = Arc::clone(&shared.mailbox);
     threads.push(disk::spawn("quorate-log", move || {
         disk::run_log(log, &log_jobs, &mailbox);

@@ -3,6 +3,7 @@
 //! The catalog supplies the descriptions and the buckets, and says which labels name objects. The first objects get their own
 //! series, and later ones share one. Names that the catalog lacks, such as those of an application, are recorded as they are.
 
+use crate::lock;
 use crate::metrics::catalog::{self, Kind, Values};
 use crate::metrics::{ALL, Distribution, Sample, Scrape};
 use metrics::atomics::AtomicU64;
@@ -44,8 +45,7 @@ struct Observations(Mutex<Distribution>);
 
 impl HistogramFn for Observations {
     fn record(&self, value: f64) {
-        let mut distribution = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        distribution.record(value);
+        lock(&self.0).record(value);
     }
 }
 
@@ -86,7 +86,7 @@ impl Recorder {
                     Sample::Number(f64::from_bits(bits.load(Ordering::Relaxed))),
                 ),
                 Series::Histogram(values) => {
-                    let values = *values.0.lock().unwrap_or_else(PoisonError::into_inner);
+                    let values = *lock(&values.0);
                     (
                         Kind::Histogram(bounds(name)),
                         Sample::Histogram(Box::new(values)),

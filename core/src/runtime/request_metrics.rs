@@ -5,6 +5,7 @@
 //! every request.
 
 use super::problem;
+use crate::lock;
 use axum::body::Body;
 use axum::extract::MatchedPath;
 use axum::response::Response;
@@ -14,7 +15,7 @@ use http::Request;
 use metrics::{Counter, Histogram};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use tokio::time::Instant;
 use tower::{Layer, Service};
@@ -104,9 +105,7 @@ where
         async move {
             let response = answered.await?;
             let key = key(method, grpc, &response);
-            let handles = handles
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
+            let handles = lock(&handles)
                 .entry(key)
                 .or_insert_with_key(|key| register(key, route.as_ref()))
                 .clone();

@@ -12,6 +12,7 @@
 use super::exit::Failure;
 use crate::access::{NamePattern, Permissions, Role};
 use crate::files::{self, Reloaded};
+use crate::lock;
 use crate::text::hex;
 use crate::tls::listener::NAME_CHARS_MAX;
 use crate::types::{Name, Principal};
@@ -20,7 +21,7 @@ use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -80,8 +81,7 @@ impl RolesFile {
             if let Some(token_file) = &token_file {
                 roles.check_no_shared_token(token_file)?;
             }
-            let mut listed = listed.lock().unwrap_or_else(PoisonError::into_inner);
-            listed.extend(roles.credentials.keys().cloned());
+            lock(&listed).extend(roles.credentials.keys().cloned());
             Ok::<_, Failure>(roles)
         })?;
         Ok(Self { roles, ever_listed })
@@ -94,10 +94,7 @@ impl RolesFile {
 
     /// Whether the token with this hash has had roles at any time since the process started.
     pub(super) fn has_listed(&self, hash: &str) -> bool {
-        let listed = self.ever_listed.lock();
-        listed
-            .unwrap_or_else(PoisonError::into_inner)
-            .contains(hash)
+        lock(&self.ever_listed).contains(hash)
     }
 }
 

@@ -4,6 +4,7 @@
 use super::BackupHeader;
 use crate::clock;
 use crate::error::{Code, Error};
+use crate::lock;
 use crate::log::{Disk, LogError, SnapshotReader};
 use crate::machine::StateMachine;
 use crate::node::Node;
@@ -13,7 +14,7 @@ use crate::service::BackupStream;
 use crate::types::{LogIndex, LogTime};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
@@ -62,7 +63,7 @@ impl Backups {
 
     /// Releases the data directory.
     pub(in crate::node) fn close(&self) {
-        *self.open.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *lock(&self.open) = None;
     }
 }
 
@@ -181,12 +182,7 @@ impl<M: StateMachine> Node<M> {
             let Response::Snapshot(meta) = stored.await? else {
                 return Err(unexpected_response());
             };
-            let open = backups
-                .open
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .clone();
-            let open = open.ok_or_else(interrupted)?;
+            let open = lock(&backups.open).clone().ok_or_else(interrupted)?;
             let opening = self
                 .shared
                 .tasks

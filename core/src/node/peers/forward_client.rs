@@ -7,6 +7,7 @@ use super::hello::Dialer;
 use super::link::Link;
 use crate::codec;
 use crate::error::{Code, Error};
+use crate::lock;
 use crate::machine::StateMachine;
 use crate::node::requests::no_response;
 use crate::replica::Response;
@@ -16,8 +17,8 @@ use quorate_proto::peer::forward_answer::Outcome;
 use quorate_proto::peer::{ForwardAnswer, ForwardError, ForwardRequest, Purpose};
 use scopeguard::ScopeGuard;
 use std::collections::HashMap;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -177,7 +178,7 @@ impl ForwardTask {
     /// Forwards requests and responses until the connection breaks.
     async fn forward(&mut self, mut link: Link, mut first: Option<PendingForward>) {
         let in_flight = Mutex::new(HashMap::new());
-        let in_flight = || in_flight.lock().unwrap_or_else(PoisonError::into_inner);
+        let in_flight = || lock(&in_flight);
         let requests =
             stream::poll_fn(|context| self.poll_next(context, &mut first, &mut in_flight()));
         let mut has_stopped = false;

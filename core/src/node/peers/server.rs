@@ -7,6 +7,7 @@ use super::link::Link;
 use super::membership::NO_CLUSTER;
 use super::{forward_server, messages, own_clocks, snapshots};
 use crate::connections::{Connection, Connections};
+use crate::lock;
 use crate::log::Disk;
 use crate::machine::StateMachine;
 use crate::node::Node;
@@ -14,7 +15,7 @@ use crate::tls::peer::PeerTls;
 use crate::types::NodeId;
 use quorate_proto::peer::{HelloRequest, HelloResponse, Identity, Purpose};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -165,7 +166,7 @@ impl<M: StateMachine, D: Disk> Server<M, D> {
     /// Counts a rejected connection, and logs it unless another one was logged recently.
     fn report_rejection(&self, connection: &Connection, error: &dyn std::fmt::Display) {
         metrics::counter!("quorate_peer_refused_total").increment(1);
-        let mut next_log = self.next_log.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next_log = lock(&self.next_log);
         if Instant::now() >= *next_log {
             *next_log = Instant::now() + LOG_INTERVAL;
             tracing::warn!(from = %connection.source(), %error, "rejected a connection on the peer port");

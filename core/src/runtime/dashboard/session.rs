@@ -1,11 +1,12 @@
 //! The sessions of browsers. They are in the memory of one process, which stores only hashes of their cookies and tokens.
 
+use crate::lock;
 use crate::runtime::guard::{Guard, Identity};
 use crate::runtime::roles::token_hash;
 use http::HeaderMap;
 use http::header::COOKIE;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -38,13 +39,9 @@ impl Sessions {
         Self { open, lifetime }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Session>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Opens a session for the owner of a token, and returns the value of its cookie.
     pub(super) fn open(&self, identity: Identity, token: &[u8]) -> String {
-        let mut open = self.lock();
+        let mut open = lock(&self.open);
         open.retain(|_, session| session.began.elapsed() < self.lifetime);
         let own = || (open.iter()).filter(|(_, it)| it.identity.principal == identity.principal);
         if own().count() >= SESSIONS_PER_PRINCIPAL_MAX
@@ -64,7 +61,7 @@ impl Sessions {
 
     /// Returns the owner of a session, unless it has expired, or its token was removed or has other roles now.
     pub(super) fn owner(&self, cookie: &str, guard: &Guard) -> Option<Identity> {
-        let (key, mut open) = (token_hash(cookie.as_bytes()), self.lock());
+        let (key, mut open) = (token_hash(cookie.as_bytes()), lock(&self.open));
         let session = open.get(&key)?;
         if session.began.elapsed() < self.lifetime
             && guard.is_current(&session.identity, &session.token_hash)
@@ -76,7 +73,7 @@ impl Sessions {
     }
 
     pub(super) fn close(&self, cookie: &str) {
-        self.lock().remove(&token_hash(cookie.as_bytes()));
+        lock(&self.open).remove(&token_hash(cookie.as_bytes()));
     }
 }
 

@@ -5,6 +5,7 @@ use super::site::{Site, host};
 use crate::access::Role;
 use crate::clock;
 use crate::error::{Code, Error};
+use crate::lock;
 use crate::runtime::api::caller;
 use crate::runtime::extract::Raw;
 use crate::runtime::guard::Identity;
@@ -17,7 +18,7 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use http::request::Parts;
 use http::{Method, StatusCode};
 use serde::de::DeserializeOwned;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The limit on each query of a page. It is short, so that a page soon reports a cluster without a leader.
@@ -134,8 +135,7 @@ impl Visit {
     ) -> Response {
         let condition = self.site.common.state.borrow().clone();
         let notice = {
-            let notices = self.site.notices.lock();
-            let mut notices = notices.unwrap_or_else(PoisonError::into_inner);
+            let mut notices = lock(&self.site.notices);
             let own = notices.iter().position(|(user, _)| *user == self.csrf);
             (own.filter(|_| !self.is_update)).and_then(|at| notices.remove(at))
         };
@@ -172,8 +172,7 @@ impl Visit {
 
     /// Returns the redirection to a page that shows the outcome of an action.
     pub fn done(&self, outcome: String, path: &str) -> Response {
-        let notices = self.site.notices.lock();
-        let mut notices = notices.unwrap_or_else(PoisonError::into_inner);
+        let mut notices = lock(&self.site.notices);
         notices.truncate(NOTICES_MAX - 1);
         notices.retain(|(user, _)| *user != self.csrf);
         notices.push_front((self.csrf.clone(), outcome));

@@ -18,12 +18,13 @@ use super::Pattern;
 use crate::access::{Role, Scope};
 use crate::clock;
 use crate::error::Error;
+use crate::lock;
 use crate::service::RequestContext;
 use crate::text::on_one_line;
 use crate::types::LogTime;
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -86,7 +87,7 @@ impl Sampler {
                     match next.await {
                         Ok(sample) => {
                             failures = 0;
-                            let hints = examine(&sample, monitor.lock().advance());
+                            let hints = examine(&sample, lock(&monitor.state).advance());
                             monitor.replace(kinds, &hints);
                         }
                         Err(error) => {
@@ -150,10 +151,6 @@ impl Monitor {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Observations> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the time at which this process began to take samples.
     pub(super) fn started(&self) -> LogTime {
         self.started
@@ -161,7 +158,7 @@ impl Monitor {
 
     /// Returns the hints that a caller may read, oldest first.
     pub(super) fn hints(&self, caller: &RequestContext) -> Vec<Hint> {
-        let mut hints = Vec::from_iter(self.lock().hints.values().flatten().cloned());
+        let mut hints = Vec::from_iter(lock(&self.state).hints.values().flatten().cloned());
         hints.retain(|hint| may_read(caller, &hint.name));
         hints.sort_by_key(|hint| hint.since);
         hints
@@ -173,7 +170,7 @@ impl Monitor {
         caller: &RequestContext,
         is_selected: impl Fn(&SeriesKey) -> bool,
     ) -> (Vec<Arc<Series>>, LogTime) {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         let history = state.advance();
         let all = history.all();
         let all = all.filter(|it| is_selected(&it.key) && may_read(caller, &it.key.name));
@@ -182,7 +179,7 @@ impl Monitor {
 
     /// Replaces the hints of some kinds, logs and signals those that begin or end, and updates the metric.
     fn replace(&self, kinds: &[&'static str], found: &[Hint]) {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         let now = state.advance().now();
         for &kind in kinds {
             let old = state.hints.remove(kind).unwrap_or_default();

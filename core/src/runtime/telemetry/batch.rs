@@ -2,11 +2,12 @@
 //!
 //! It replaces the batch processor of the SDK, which does not reveal how many spans it drops.
 
+use crate::lock;
 use opentelemetry::Context;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{Span, SpanData, SpanProcessor};
 use std::collections::VecDeque;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
 /// The limit on the time for which the end of the process waits for the collector.
@@ -23,10 +24,6 @@ struct State {
     spans: VecDeque<SpanData>,
     is_exporting: bool,
     is_flushing: bool,
-}
-
-fn lock() -> MutexGuard<'static, State> {
-    STATE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -65,7 +62,7 @@ pub(super) fn start(
                 (true, Ok(())) => tracing::info!(collector, "exporting traces again"),
                 _ => {}
             }
-            lock().is_exporting = false;
+            lock(&STATE).is_exporting = false;
             CHANGED.notify_all();
         }
     })?;
@@ -83,7 +80,7 @@ fn next_batch(config: BatchConfig) -> Vec<SpanData> {
             }
     };
     loop {
-        let waited = CHANGED.wait_timeout_while(lock(), config.delay, must_wait);
+        let waited = CHANGED.wait_timeout_while(lock(&STATE), config.delay, must_wait);
         let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         if let count @ 1.. = state.spans.len().min(config.batch_max) {
             state.is_exporting = true;
@@ -98,7 +95,7 @@ fn count_dropped(reason: &'static str, count: u64) {
 
 /// Waits until all spans that have ended are exported, but for at most [`FLUSH_TIMEOUT`].
 pub(super) fn flush() {
-    let mut state = lock();
+    let mut state = lock(&STATE);
     state.is_flushing = true;
     CHANGED.notify_all();
     let is_busy = |state: &mut State| state.is_exporting || !state.spans.is_empty();
@@ -113,7 +110,7 @@ impl SpanProcessor for Processor {
     fn on_start(&self, _: &mut Span, _: &Context) {}
 
     fn on_end(&self, span: SpanData) {
-        let mut state = lock();
+        let mut state = lock(&STATE);
         if state.spans.len() == self.0.queue_max {
             drop(state);
             return count_dropped("queue_full", 1);

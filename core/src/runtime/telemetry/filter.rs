@@ -5,13 +5,14 @@
 
 use crate::access::{Role, Scope};
 use crate::error::Error;
+use crate::lock;
 use crate::runtime::api::QueryCaller;
 use crate::runtime::extract::Json;
 use axum::Router;
 use axum::routing::get;
 use serde::{Deserialize, Serialize};
 use std::future::ready;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::{Registry, reload};
@@ -118,7 +119,7 @@ fn restricted(text: &str, initial: &Targets, has_access_log: bool) -> Result<Tar
 fn control() -> Result<MutexGuard<'static, Control>, Error> {
     let missing = || Error::not_found("the application that runs this server controls the log");
     let control = CONTROL.get().ok_or_else(missing)?;
-    Ok(control.lock().unwrap_or_else(PoisonError::into_inner))
+    Ok(lock(control))
 }
 
 fn replace(text: &str) -> Result<(), Error> {

@@ -1,8 +1,9 @@
 //! Limits the lines that one statement in the code writes, so that a failure that repeats does not displace other lines.
 
 use super::line::{Line, LineWriter};
+use crate::lock;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use tracing::{Level, Metadata};
 
@@ -18,7 +19,7 @@ type Statements = BTreeMap<usize, (u64, Option<Line>)>;
 
 fn statements() -> MutexGuard<'static, Statements> {
     static STATEMENTS: Mutex<Statements> = Mutex::new(BTreeMap::new());
-    STATEMENTS.lock().unwrap_or_else(PoisonError::into_inner)
+    lock(&STATEMENTS)
 }
 
 /// Returns the line unless it is suppressed. Those who turn on `debug` or `trace` get all lines of these levels.
