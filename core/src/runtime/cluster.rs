@@ -263,65 +263,51 @@ impl From<pb::GetResponse> for ClusterView {
     fn from(cluster: pb::GetResponse) -> Self {
         let states = cluster.members.iter().filter_map(|it| it.state.as_ref());
         let commit = states.map(|state| state.commit).max().unwrap_or(0);
-        let members = cluster.members.into_iter().map(|member| ClusterMember {
-            node_id: member.node_id,
-            role: if member.learner {
-                MemberRole::Learner
-            } else {
-                MemberRole::Voter
-            },
-            change: member
-                .joining
-                .then_some("joining")
-                .or(member.leaving.then_some("leaving")),
-            problem: member
-                .state
-                .as_ref()
-                .filter(|it| it.ready && !it.reason.is_empty())
-                .map(|it| it.reason.clone()),
-            applied: member.state.as_ref().map(|state| state.applied),
-            matched: member.progress.map(|progress| progress.matched),
-            lag_ms: member.progress.map(|progress| progress.lag_ms),
-            last_contact_ms: member
-                .progress
-                .and_then(|progress| progress.last_contact_ms),
-            write_us: member
-                .state
-                .as_ref()
-                .map(|it| it.write_us)
-                .filter(|us| *us > 0),
-            disk: member
-                .state
-                .as_ref()
-                .filter(|it| it.total_bytes > 0)
-                .map(|it| MemberDisk {
+        let members = cluster.members.into_iter().map(|member| {
+            let state = member.state.as_ref();
+            ClusterMember {
+                node_id: member.node_id,
+                role: if member.learner {
+                    MemberRole::Learner
+                } else {
+                    MemberRole::Voter
+                },
+                change: member
+                    .joining
+                    .then_some("joining")
+                    .or(member.leaving.then_some("leaving")),
+                problem: state
+                    .filter(|it| it.ready && !it.reason.is_empty())
+                    .map(|it| it.reason.clone()),
+                applied: state.map(|it| it.applied),
+                matched: member.progress.map(|it| it.matched),
+                lag_ms: member.progress.map(|it| it.lag_ms),
+                last_contact_ms: member.progress.and_then(|it| it.last_contact_ms),
+                write_us: state.map(|it| it.write_us).filter(|us| *us > 0),
+                disk: state.filter(|it| it.total_bytes > 0).map(|it| MemberDisk {
                     free_bytes: it.free_bytes,
                     total_bytes: it.total_bytes,
                 }),
-            snapshot: member
-                .state
-                .as_ref()
-                .filter(|it| it.snapshot_index > 0)
-                .map(|it| MemberSnapshot {
-                    index: it.snapshot_index,
-                    bytes: it.snapshot_bytes,
-                    written: LogTime(it.snapshot_time_ms),
+                snapshot: state
+                    .filter(|it| it.snapshot_index > 0)
+                    .map(|it| MemberSnapshot {
+                        index: it.snapshot_index,
+                        bytes: it.snapshot_bytes,
+                        written: LogTime(it.snapshot_time_ms),
+                    }),
+                peer: member.peer,
+                disk_id: member.disk_id,
+                version: Some(member.version).filter(|version| !version.is_empty()),
+                levels: member.levels.map(|levels| MachineLevels {
+                    min: levels.min,
+                    max: levels.max,
                 }),
-            peer: member.peer,
-            disk_id: member.disk_id,
-            version: Some(member.version).filter(|version| !version.is_empty()),
-            levels: member.levels.map(|levels| MachineLevels {
-                min: levels.min,
-                max: levels.max,
-            }),
-            lag_entries: member
-                .state
-                .as_ref()
-                .map(|state| commit.saturating_sub(state.applied)),
-            state: member.state.map(|state| match state.ready {
-                true => "ready".to_owned(),
-                false => state.reason,
-            }),
+                lag_entries: state.map(|it| commit.saturating_sub(it.applied)),
+                state: member.state.map(|it| match it.ready {
+                    true => "ready".to_owned(),
+                    false => it.reason,
+                }),
+            }
         });
         Self {
             cluster_id: cluster.cluster_id,
