@@ -334,23 +334,23 @@ impl Dedupe {
             }
             OpKey::Idempotency { key, body } => {
                 self.forget_key(key);
-                self.of_principals.add(&answer);
-                self.of_principal
-                    .entry(principal.clone())
-                    .or_default()
-                    .add(&answer);
-                self.aging.insert((time, key));
-                self.keys.insert(
-                    key,
-                    StoredAnswer {
-                        body,
-                        principal: principal.clone(),
-                        at: time,
-                        answer,
-                    },
-                );
+                let kept = StoredAnswer {
+                    body,
+                    principal: principal.clone(),
+                    at: time,
+                    answer,
+                };
+                self.insert_key(key, kept);
             }
         }
+    }
+
+    fn insert_key(&mut self, key: u128, kept: StoredAnswer) {
+        self.of_principals.add(&kept.answer);
+        let usage = self.of_principal.entry(kept.principal.clone()).or_default();
+        usage.add(&kept.answer);
+        self.aging.insert((kept.at, key));
+        self.keys.insert(key, kept);
     }
 
     /// Removes a limited number of expired rows.
@@ -506,15 +506,7 @@ impl Dedupe {
                     }
                     self.answers.insert(at, answer.into_owned());
                 }
-                Row::Key(key, kept) => {
-                    self.of_principals.add(&kept.answer);
-                    self.of_principal
-                        .entry(kept.principal.clone())
-                        .or_default()
-                        .add(&kept.answer);
-                    self.aging.insert((kept.at, key));
-                    self.keys.insert(key, kept.into_owned());
-                }
+                Row::Key(key, kept) => self.insert_key(key, kept.into_owned()),
             }
         }
         Ok(())
