@@ -33,6 +33,7 @@ use crate::tcp::TcpConnector;
 use crate::tls::peer::PeerTls;
 use crate::types::NodeId;
 use forward_client::ForwardClient;
+use futures::FutureExt as _;
 use hello::Dialer;
 use quorate_proto::peer::RaftMessage;
 use snapshots::SnapshotOrder;
@@ -228,22 +229,13 @@ fn connect<M: StateMachine, D: Disk>(
     let (snapshots, queued_snapshots) = mpsc::channel(1);
     let tasks = CancellationToken::new();
     let (node, sender) = (|| Arc::clone(shared), || dialer.clone());
-    shared.spawn(
-        tasks
-            .clone()
-            .run_until_cancelled_owned(forward_task.run(sender())),
-    );
-    shared.spawn(tasks.clone().run_until_cancelled_owned(messages::send(
-        node(),
-        sender(),
-        queued_messages,
-    )));
-    shared.spawn(tasks.clone().run_until_cancelled_owned(snapshots::send(
-        node(),
-        sender(),
-        disk,
-        queued_snapshots,
-    )));
+    for task in [
+        forward_task.run(sender()).boxed(),
+        messages::send(node(), sender(), queued_messages).boxed(),
+        snapshots::send(node(), sender(), disk, queued_snapshots).boxed(),
+    ] {
+        shared.spawn(tasks.clone().run_until_cancelled_owned(task));
+    }
     Some(Arc::new(Peer {
         address: address.to_owned(),
         dialer,
