@@ -2,7 +2,6 @@
 
 use crate::error::{Code, Error, Kind};
 use crate::tls::TlsError;
-use std::fmt;
 
 /// The exit codes of every Quorate process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +41,8 @@ impl From<Exit> for std::process::ExitCode {
 }
 
 /// The reason why a container did not start or had to stop.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
 pub struct Failure {
     /// The exit code.
     pub exit: Exit,
@@ -69,14 +69,6 @@ impl Failure {
         Self::new(Exit::Unavailable, message)
     }
 }
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for Failure {}
 
 impl From<TlsError> for Failure {
     fn from(error: TlsError) -> Self {
