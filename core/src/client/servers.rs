@@ -82,12 +82,7 @@ impl<A: StubFactory + 'static> Servers<A> {
     /// Returns the server in use and its index for [`Servers::mark_failed`].
     pub fn current(&self) -> (usize, A::Stub) {
         let index = self.current.load(Ordering::Relaxed) % self.servers.len();
-        let server = self
-            .servers
-            .get(index)
-            .or(self.servers.first())
-            .expect("there is at least one server, as `new` checks");
-        (index, server.stub.clone())
+        (index, self.servers[index].stub.clone())
     }
 
     /// Returns the address of a server, for messages.

@@ -69,12 +69,10 @@ impl<T: DeserializeOwned + Default, S: Send + Sync> FromRequest<S> for OptionalJ
 
     async fn from_request(request: Request, _state: &S) -> Result<Self, Error> {
         let (parts, body) = request.into_parts();
-        let typed = parts.headers.contains_key(CONTENT_TYPE);
         let body = read(&parts, body).await?;
-        if body.is_empty() && !typed {
-            return Ok(Self(T::default()));
+        if !body.is_empty() || parts.headers.contains_key(CONTENT_TYPE) {
+            check_json(&parts.headers)?;
         }
-        check_json(&parts.headers)?;
         if body.is_empty() {
             return Ok(Self(T::default()));
         }

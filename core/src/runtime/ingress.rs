@@ -163,7 +163,6 @@ impl Ingress {
                 }
                 response
             }
-            Ok(Err(never)) => match never {},
             Err(_panic) => bug(grpc),
         }
     }
