@@ -3,7 +3,7 @@
 //! Both convert a request to a command, a query or a renewal, pass it to the service and convert the response. The service is a
 //! replica in this process (`serve`) or the client of a cluster (`sidecar`); nothing here depends on which. The container runtime
 //! has already authenticated the caller and stored its principal in the request's extensions.
-//! Handlers reach the service only through `authorized`, which checks the roles that `needs` lists.
+//! Handlers reach the service only through `authorized`, which checks the roles that `needs` returns.
 
 pub mod grpc;
 pub mod rest;
@@ -17,7 +17,7 @@ mod poll;
 
 pub(crate) use dashboard::worker_page;
 
-use crate::machine::{Command, NewJob, Reply};
+use crate::machine::{Command, Reply};
 use crate::service::{QueueService, RequestContext};
 use authorized::Authorized;
 use items::{ITEM_BYTES, Items as _};
@@ -105,20 +105,7 @@ fn trace(command: &mut Command, context: Option<&Arc<str>>) {
     if let Command::StartRun { run, .. } = command {
         run.traceparent.get_or_insert_with(|| Arc::clone(context));
     }
-    for job in new_jobs(command) {
+    for job in command.new_jobs_mut() {
         job.traceparent.get_or_insert_with(|| Arc::clone(context));
-    }
-}
-
-/// Returns the jobs that a command contains.
-fn new_jobs(command: &mut Command) -> &mut [NewJob] {
-    match command {
-        Command::Enqueue { jobs, .. } => jobs,
-        Command::CreateBatch {
-            join: Some((_, job)),
-            ..
-        } => std::slice::from_mut(job),
-        Command::PutSchedule { schedule, .. } => std::slice::from_mut(&mut schedule.job),
-        _ => &mut [],
     }
 }

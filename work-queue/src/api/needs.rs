@@ -1,12 +1,13 @@
-//! The roles that each command, query and blob needs.
+//! The roles that each command, query and blob needs. Those of a command follow from [`Command::target`] and
+//! [`Command::other_targets`].
 #![deny(
     clippy::wildcard_enum_match_arm,
-    reason = "each new command and query needs a decision"
+    reason = "each new query needs a decision"
 )]
 
 use crate::blobs::{OWN, is_url};
 use crate::machine::{
-    Blob, Command, DependencyId, NewJob, ObjectId, Query, SessionId, Settle, Subject,
+    Blob, Command, DependencyId, NewJob, ObjectId, Query, SessionId, Settle, Subject, Target,
 };
 use quorate_core::access::{Role, Scope};
 use quorate_core::types::Name;
@@ -43,120 +44,28 @@ impl fmt::Display for Object<'_> {
     }
 }
 
+fn of_target((role, target): (Role, Target<'_>)) -> Need<'_> {
+    let object = match target {
+        Target::Queue(name) | Target::Named(name) | Target::Run(name, _) => named(name),
+        Target::Id(id) => Object::Id(id),
+        // The lease of each settlement is checked separately.
+        Target::Settlements(_) | Target::AnyQueue => ANY,
+        Target::Cluster => ALL,
+    };
+    (role, object)
+}
+
 /// Returns the role that a command needs for its main object.
 pub(super) fn of_command(command: &Command) -> Need<'_> {
-    match command {
-        Command::Enqueue { queue, .. } | Command::CreateBatch { queue, .. } => {
-            (Role::Producer, named(queue))
-        }
-        Command::CancelJob { job } | Command::RetryJob { job } | Command::SkipChild { job } => {
-            (Role::Producer, Object::Id(ObjectId::Job(*job)))
-        }
-        Command::SealBatch { batch, .. } | Command::CancelBatch { batch } => {
-            (Role::Producer, Object::Id(ObjectId::Batch(*batch)))
-        }
-        Command::Settle { then, .. } => (
-            Role::Worker,
-            then.as_ref().map_or(ANY, |then| named(&then.queue)),
-        ),
-        Command::Extend { lease, .. }
-        | Command::Checkpoint { lease, .. }
-        | Command::Emit { lease, .. } => (Role::Worker, Object::Id(ObjectId::Lease(*lease))),
-        Command::OpenSession { queue, .. } => (Role::Worker, queue.as_ref().map_or(ANY, named)),
-        Command::CloseSession { session } => {
-            (Role::Worker, Object::Id(ObjectId::Session(*session)))
-        }
-        Command::Configure { queue, .. }
-        | Command::Pause { queue }
-        | Command::Resume { queue }
-        | Command::Drain { queue }
-        | Command::Purge { queue }
-        | Command::Redrive { queue, .. }
-        | Command::QuarantineWorker { queue, .. }
-        | Command::ReleaseWorker { queue, .. } => (Role::Operator, named(queue)),
-        Command::PutSchedule { name, .. } | Command::DeleteSchedule { name } => {
-            (Role::Operator, named(name))
-        }
-        Command::PutPipeline { pipeline, .. } | Command::DeletePipeline { pipeline } => {
-            (Role::Operator, named(pipeline))
-        }
-        Command::StartRun { pipeline, .. }
-        | Command::FeedRun { pipeline, .. }
-        | Command::CancelRun { pipeline, .. }
-        | Command::RetryRun { pipeline, .. } => (Role::Producer, named(pipeline)),
-        Command::DeleteQueue { queue } => (Role::Admin, named(queue)),
-        // A short keep time can make backups useless.
-        Command::ConfigureBlobs { .. } => (Role::Admin, ALL),
-        Command::CollectBlobs { .. } => (Role::Operator, ALL),
-        // Only the leader sends these.
-        Command::ExpireLeases { .. }
-        | Command::RevokeLeases { .. }
-        | Command::ForgetSessions { .. }
-        | Command::Evict { .. }
-        | Command::Tick { .. } => (Role::Admin, ALL),
-        #[cfg(feature = "next-level")]
-        Command::Mark { .. } => (Role::Admin, ALL),
-    }
+    of_target(command.target())
 }
 
 /// Returns the roles that a command needs for the other objects that it names, except in its settlements.
 pub(super) fn of_parts(command: &Command) -> Vec<Need<'_>> {
-    let receiver = |queue| (Role::Producer, named(queue));
-    match command {
-        Command::Enqueue { jobs, .. } => jobs.iter().flat_map(of_job).collect(),
-        Command::CreateBatch { join, .. } => {
-            let join = join.iter();
-            join.flat_map(|(queue, job)| of_job(job).chain([receiver(queue)]))
-                .collect()
-        }
-        // These start or cancel the join job.
-        Command::SealBatch { batch, .. } | Command::CancelBatch { batch } => {
-            vec![(Role::Producer, Object::Id(ObjectId::Join(*batch)))]
-        }
-        Command::PutSchedule { schedule, .. } => of_job(&schedule.job)
-            .chain([receiver(&schedule.queue)])
-            .collect(),
-        // The producers of a pipeline enqueue in the queues of its stages.
-        Command::PutPipeline { spec, .. } => {
-            let queues = spec.stages.iter().filter_map(|stage| stage.queue.as_ref());
-            queues.map(receiver).collect()
-        }
-        Command::StartRun { .. } | Command::FeedRun { .. } | Command::Emit { .. } => {
-            of_references(command.new_items().iter().flat_map(|item| &item.inputs)).collect()
-        }
-        Command::Configure { settings, .. } => settings.dead_letter.iter().map(receiver).collect(),
-        Command::Redrive { redrive, .. } => redrive.to.iter().map(receiver).collect(),
-        Command::Settle { then, .. } => {
-            Vec::from_iter(then.as_ref().and_then(|then| of_session(then.session?)))
-        }
-        // The state machine only compares the session of these with that of the lease.
-        Command::Extend { .. } | Command::Checkpoint { .. } => Vec::new(),
-        Command::CancelJob { .. }
-        | Command::ConfigureBlobs { .. }
-        | Command::CollectBlobs { .. }
-        | Command::RetryJob { .. }
-        | Command::SkipChild { .. }
-        | Command::OpenSession { .. }
-        | Command::CloseSession { .. }
-        | Command::Pause { .. }
-        | Command::Resume { .. }
-        | Command::Drain { .. }
-        | Command::Purge { .. }
-        | Command::QuarantineWorker { .. }
-        | Command::ReleaseWorker { .. }
-        | Command::DeleteSchedule { .. }
-        | Command::DeletePipeline { .. }
-        | Command::CancelRun { .. }
-        | Command::RetryRun { .. }
-        | Command::DeleteQueue { .. }
-        | Command::ExpireLeases { .. }
-        | Command::RevokeLeases { .. }
-        | Command::ForgetSessions { .. }
-        | Command::Evict { .. }
-        | Command::Tick { .. } => Vec::new(),
-        #[cfg(feature = "next-level")]
-        Command::Mark { .. } => Vec::new(),
-    }
+    let jobs = command.new_jobs().iter().flat_map(of_job);
+    let inputs = command.new_items().iter().flat_map(|item| &item.inputs);
+    let others = command.other_targets().into_iter().map(of_target);
+    jobs.chain(of_references(inputs)).chain(others).collect()
 }
 
 pub(super) fn of_session(session: SessionId) -> Option<Need<'static>> {

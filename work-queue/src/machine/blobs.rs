@@ -27,8 +27,7 @@
 use super::rows::Job;
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{
-    Blob, BlobSettings, BlobStoreView, BlobUsage, Command, FolderState, JobId, NewJob, Reply,
-    Settlement,
+    Blob, BlobSettings, BlobStoreView, BlobUsage, Command, FolderState, JobId, Reply, Settlement,
 };
 use percent_encoding::percent_decode_str;
 use quorate_core::error::Error;
@@ -238,17 +237,9 @@ impl Settlement {
 impl Command {
     /// Returns the references that the command adds, except for those in settlements, which are rejected one by one.
     pub(super) fn new_blobs(&self) -> impl Iterator<Item = &Blob> {
-        let jobs: &[NewJob] = match self {
-            Self::Enqueue { jobs, .. } => jobs,
-            Self::CreateBatch {
-                join: Some((_, job)),
-                ..
-            } => std::slice::from_ref(job),
-            Self::PutSchedule { schedule, .. } => std::slice::from_ref(&schedule.job),
-            _ => &[],
-        };
+        let jobs = self.new_jobs().iter().flat_map(|job| &job.inputs);
         let items = self.new_items().iter().flat_map(|item| &item.inputs);
-        jobs.iter().flat_map(|job| &job.inputs).chain(items)
+        jobs.chain(items)
     }
 }
 

@@ -74,7 +74,7 @@ impl BlobStore {
 
     /// Replaces the URLs of this store among the inputs of a command by names.
     pub(super) fn accept_inputs(&self, command: &mut Command) {
-        for job in crate::api::new_jobs(command) {
+        for job in command.new_jobs_mut() {
             self.blobs.make_relative(&mut job.inputs);
         }
         for item in command.new_items_mut() {

@@ -4,7 +4,7 @@
 //! cancelled. A *child* is a job of a batch.
 
 use super::blobs::{BlobSettings, BlobUsage};
-use super::ids::{BatchId, JobId, LeaseId, RunId, SessionId};
+use super::ids::{BatchId, JobId, LeaseId, ObjectId, RunId, SessionId};
 use super::job::{Blob, NewJob, OnDead, Settings, blobs_bytes};
 use super::pipeline::PipelineSpec;
 use super::redrive::Redrive;
@@ -12,10 +12,10 @@ use super::resources::Resources;
 use super::run::{Handover, Item, NewRun};
 use super::schedule::Schedule;
 use bytes::Bytes;
+use quorate_core::access::Role;
 use quorate_core::machine::Growth;
 use quorate_core::types::{LogTime, Name};
 use serde::{Deserialize, Serialize};
-use std::fmt::Display;
 use std::sync::Arc;
 
 /// A request for work.
@@ -321,6 +321,40 @@ impl Command {
         }
     }
 
+    /// Returns the jobs that the command enqueues, or stores for later.
+    pub fn new_jobs(&self) -> &[NewJob] {
+        if let Self::Enqueue { jobs, .. } = self {
+            jobs
+        } else if let Self::CreateBatch {
+            join: Some((_, job)),
+            ..
+        } = self
+        {
+            std::slice::from_ref(job)
+        } else if let Self::PutSchedule { schedule, .. } = self {
+            std::slice::from_ref(&schedule.job)
+        } else {
+            &[]
+        }
+    }
+
+    /// Like [`Command::new_jobs`], but for modification.
+    pub fn new_jobs_mut(&mut self) -> &mut [NewJob] {
+        if let Self::Enqueue { jobs, .. } = self {
+            jobs
+        } else if let Self::CreateBatch {
+            join: Some((_, job)),
+            ..
+        } = self
+        {
+            std::slice::from_mut(job)
+        } else if let Self::PutSchedule { schedule, .. } = self {
+            std::slice::from_mut(&mut schedule.job)
+        } else {
+            &mut []
+        }
+    }
+
     /// Returns the items that the command adds to a run.
     pub fn new_items(&self) -> &[Item] {
         if let Self::StartRun { run, .. } = self {
@@ -391,75 +425,165 @@ impl Command {
         }
     }
 
-    /// Returns the queue, ID or schedule that the command names. Those of the leader, and those for the whole cluster, have no target.
-    fn target(&self) -> Option<Target<'_>> {
-        Some(match self {
+    /// Returns the role that the command needs, and the main object for which it needs that role.
+    pub fn target(&self) -> (Role, Target<'_>) {
+        match self {
+            Self::Enqueue { queue, .. } | Self::CreateBatch { queue, .. } => {
+                (Role::Producer, Target::Queue(queue))
+            }
+            Self::CancelJob { job } | Self::RetryJob { job } | Self::SkipChild { job } => {
+                (Role::Producer, Target::Id(ObjectId::Job(*job)))
+            }
+            Self::SealBatch { batch, .. } | Self::CancelBatch { batch } => {
+                (Role::Producer, Target::Id(ObjectId::Batch(*batch)))
+            }
+            Self::StartRun { pipeline, .. } => (Role::Producer, Target::Named(pipeline)),
+            Self::FeedRun { pipeline, run, .. }
+            | Self::CancelRun { pipeline, run }
+            | Self::RetryRun { pipeline, run } => (Role::Producer, Target::Run(pipeline, *run)),
+            Self::Settle {
+                then: Some(request),
+                ..
+            } => (Role::Worker, Target::Queue(&request.queue)),
+            Self::Settle { settle, then: None } => (Role::Worker, Target::Settlements(settle)),
+            Self::Extend { lease, .. }
+            | Self::Checkpoint { lease, .. }
+            | Self::Emit { lease, .. } => (Role::Worker, Target::Id(ObjectId::Lease(*lease))),
+            Self::OpenSession { queue, .. } => (
+                Role::Worker,
+                queue.as_ref().map_or(Target::AnyQueue, Target::Queue),
+            ),
+            Self::CloseSession { session } => {
+                (Role::Worker, Target::Id(ObjectId::Session(*session)))
+            }
             Self::Configure { queue, .. }
-            | Self::DeleteQueue { queue }
             | Self::Pause { queue }
             | Self::Resume { queue }
             | Self::Drain { queue }
             | Self::Purge { queue }
             | Self::Redrive { queue, .. }
-            | Self::Enqueue { queue, .. }
             | Self::QuarantineWorker { queue, .. }
-            | Self::ReleaseWorker { queue, .. }
-            | Self::CreateBatch { queue, .. } => Target::Queue(queue),
-            Self::Settle {
-                then: Some(request),
-                ..
-            } => Target::Queue(&request.queue),
-            Self::OpenSession { queue, .. } => Target::Queue(queue.as_ref()?),
-            Self::Settle { settle, then: None } => Target::Other(&settle.first()?.lease),
-            Self::Extend { lease, .. }
-            | Self::Checkpoint { lease, .. }
-            | Self::Emit { lease, .. } => Target::Other(lease),
-            Self::CloseSession { session } => Target::Other(session),
-            Self::CancelJob { job } | Self::RetryJob { job } | Self::SkipChild { job } => {
-                Target::Other(job)
+            | Self::ReleaseWorker { queue, .. } => (Role::Operator, Target::Queue(queue)),
+            Self::PutSchedule { name, .. } | Self::DeleteSchedule { name } => {
+                (Role::Operator, Target::Named(name))
             }
-            Self::SealBatch { batch, .. } | Self::CancelBatch { batch } => Target::Other(batch),
-            Self::PutPipeline { pipeline, .. }
-            | Self::DeletePipeline { pipeline }
-            | Self::StartRun { pipeline, .. } => Target::Other(pipeline),
-            Self::FeedRun { run, .. }
-            | Self::CancelRun { run, .. }
-            | Self::RetryRun { run, .. } => Target::Other(run),
-            Self::PutSchedule { name, .. } | Self::DeleteSchedule { name } => Target::Other(name),
+            Self::PutPipeline { pipeline, .. } | Self::DeletePipeline { pipeline } => {
+                (Role::Operator, Target::Named(pipeline))
+            }
+            Self::CollectBlobs { .. } => (Role::Operator, Target::Cluster),
+            Self::DeleteQueue { queue } => (Role::Admin, Target::Queue(queue)),
+            // A short keep time can make backups useless.
+            Self::ConfigureBlobs { .. } => (Role::Admin, Target::Cluster),
+            // Only the leader sends these.
             Self::ExpireLeases { .. }
             | Self::RevokeLeases { .. }
             | Self::ForgetSessions { .. }
             | Self::Evict { .. }
+            | Self::Tick { .. } => (Role::Admin, Target::Cluster),
+            #[cfg(feature = "next-level")]
+            Self::Mark { .. } => (Role::Admin, Target::Cluster),
+        }
+    }
+
+    /// Returns the other objects that the command names, each with the role that it needs. The list does not contain the objects
+    /// in [`Command::new_jobs`], [`Command::new_items`] and settlements, whose roles are the same for all commands.
+    pub fn other_targets(&self) -> Vec<(Role, Target<'_>)> {
+        let receiver = |queue| (Role::Producer, Target::Queue(queue));
+        match self {
+            Self::CreateBatch { join, .. } => {
+                join.iter().map(|(queue, _)| receiver(queue)).collect()
+            }
+            // These start or cancel the join job.
+            Self::SealBatch { batch, .. } | Self::CancelBatch { batch } => {
+                vec![(Role::Producer, Target::Id(ObjectId::Join(*batch)))]
+            }
+            Self::PutSchedule { schedule, .. } => vec![receiver(&schedule.queue)],
+            // The producers of a pipeline enqueue in the queues of its stages.
+            Self::PutPipeline { spec, .. } => {
+                let queues = spec.stages.iter().filter_map(|stage| stage.queue.as_ref());
+                queues.map(receiver).collect()
+            }
+            Self::Configure { settings, .. } => settings.dead_letter.iter().map(receiver).collect(),
+            Self::Redrive { redrive, .. } => redrive.to.iter().map(receiver).collect(),
+            Self::Settle { then, .. } => match then.as_ref().and_then(|then| then.session) {
+                Some(session) if session != SessionId::NONE => {
+                    vec![(Role::Worker, Target::Id(ObjectId::Session(session)))]
+                }
+                Some(_) | None => Vec::new(),
+            },
+            // The state machine only compares the session of these with that of the lease.
+            Self::Extend { .. } | Self::Checkpoint { .. } | Self::Emit { .. } => Vec::new(),
+            Self::Enqueue { .. }
+            | Self::CancelJob { .. }
             | Self::ConfigureBlobs { .. }
             | Self::CollectBlobs { .. }
-            | Self::Tick { .. } => return None,
+            | Self::RetryJob { .. }
+            | Self::SkipChild { .. }
+            | Self::OpenSession { .. }
+            | Self::CloseSession { .. }
+            | Self::Pause { .. }
+            | Self::Resume { .. }
+            | Self::Drain { .. }
+            | Self::Purge { .. }
+            | Self::QuarantineWorker { .. }
+            | Self::ReleaseWorker { .. }
+            | Self::DeleteSchedule { .. }
+            | Self::DeletePipeline { .. }
+            | Self::StartRun { .. }
+            | Self::FeedRun { .. }
+            | Self::CancelRun { .. }
+            | Self::RetryRun { .. }
+            | Self::DeleteQueue { .. }
+            | Self::ExpireLeases { .. }
+            | Self::RevokeLeases { .. }
+            | Self::ForgetSessions { .. }
+            | Self::Evict { .. }
+            | Self::Tick { .. } => Vec::new(),
             #[cfg(feature = "next-level")]
-            Self::Mark { .. } => return None,
-        })
+            Self::Mark { .. } => Vec::new(),
+        }
     }
 
     /// Returns the queue that the command names. Returns `None` if it names no queue, or if only the leader sends it.
     pub fn queue(&self) -> Option<&Name> {
-        match self.target()? {
-            Target::Queue(queue) => Some(queue),
-            Target::Other(_) => None,
-        }
+        let (_, Target::Queue(queue)) = self.target() else {
+            return None;
+        };
+        Some(queue)
     }
 
     /// Returns the scope within which an idempotency key of this command is valid. This is the queue that the command names, or
     /// else the ID or name of its job, batch, lease, session, schedule, pipeline or run.
     pub fn scope(&self) -> Option<Name> {
-        match self.target()? {
-            Target::Queue(queue) => Some(queue.clone()),
-            Target::Other(id) => Name::new(&id.to_string()).ok(),
-        }
+        let id = match self.target().1 {
+            Target::Queue(name) | Target::Named(name) => return Some(name.clone()),
+            Target::Run(_, run) => run.to_string(),
+            Target::Id(ObjectId::Job(job)) => job.to_string(),
+            Target::Id(ObjectId::Batch(batch) | ObjectId::Join(batch)) => batch.to_string(),
+            Target::Id(ObjectId::Lease(lease)) => lease.to_string(),
+            Target::Id(ObjectId::Session(session)) => session.to_string(),
+            Target::Settlements(settle) => settle.first()?.lease.to_string(),
+            Target::AnyQueue | Target::Cluster => return None,
+        };
+        Name::new(&id).ok()
     }
 }
 
-/// The object on which a command operates.
-enum Target<'a> {
+/// An object on which a command operates.
+#[derive(Clone, Copy, Debug)]
+pub enum Target<'a> {
     Queue(&'a Name),
-    Other(&'a dyn Display),
+    /// A schedule or a pipeline.
+    Named(&'a Name),
+    /// A run, with the name of its pipeline.
+    Run(&'a Name, RunId),
+    Id(ObjectId),
+    /// The leases of these settlements, which can belong to several queues.
+    Settlements(&'a [Settle]),
+    /// No particular queue. The role for one queue is sufficient.
+    AnyQueue,
+    /// The whole cluster.
+    Cluster,
 }
 
 /// Reason for which the leader ends a lease.
