@@ -1,6 +1,6 @@
 //! Pipelines and their runs.
 
-use super::{Queue, jobs};
+use super::{Queue, events, jobs};
 use crate::follow::POLL_MS;
 use crate::machine::{
     Answer, Command, Item, ItemPosition, ItemView, JobId, NewRun, PipelineSpec, PipelineView,
@@ -301,8 +301,7 @@ impl Run {
     /// Returns the state of the run as soon as it is final or differs from `seen`, or after `wait`. The wait is limited to one
     /// minute. This continues through outages of the cluster.
     pub async fn next_change(&self, seen: &RunView, wait: Duration) -> Result<RunView, Error> {
-        let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
-        let query = self.query(Some(seen.revision), wait_ms.min(limits::WAIT_MS_MAX));
+        let query = self.query(Some(seen.revision), events::wait_ms(wait));
         self.queue.query_through_outages(query).await?.run()
     }
 
