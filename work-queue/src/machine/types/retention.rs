@@ -59,33 +59,21 @@ pub(super) struct RetentionByState {
 }
 
 impl From<Retention> for RetentionByState {
-    fn from(
-        Retention {
-            completed,
-            dead,
-            cancelled,
-        }: Retention,
-    ) -> Self {
+    fn from(retention: Retention) -> Self {
         Self {
-            completed,
-            dead,
-            cancelled,
+            completed: retention.completed,
+            dead: retention.dead,
+            cancelled: retention.cancelled,
         }
     }
 }
 
 impl From<RetentionByState> for Retention {
-    fn from(
-        RetentionByState {
-            completed,
-            dead,
-            cancelled,
-        }: RetentionByState,
-    ) -> Self {
+    fn from(retention: RetentionByState) -> Self {
         Self {
-            completed,
-            dead,
-            cancelled,
+            completed: retention.completed,
+            dead: retention.dead,
+            cancelled: retention.cancelled,
         }
     }
 }
