@@ -40,11 +40,7 @@ impl Calendar {
             .0
             .find_next_occurrence(&self.second(time.0)?, false)
             .ok()?;
-        tick.timestamp()
-            .as_millisecond()
-            .try_into()
-            .ok()
-            .map(LogTime)
+        Self::log_time(&tick)
     }
 
     /// Returns the last tick before this time.
@@ -53,11 +49,12 @@ impl Calendar {
             .0
             .find_previous_occurrence(&self.second(time.0.checked_sub(1)?)?, true)
             .ok()?;
-        tick.timestamp()
-            .as_millisecond()
-            .try_into()
-            .ok()
-            .map(LogTime)
+        Self::log_time(&tick)
+    }
+
+    fn log_time(tick: &jiff::ZonedDateTime) -> Option<LogTime> {
+        let ms = tick.timestamp().as_millisecond();
+        ms.try_into().ok().map(LogTime)
     }
 
     fn second(&self, ms: u64) -> Option<jiff::ZonedDateTime> {
