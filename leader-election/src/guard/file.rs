@@ -65,7 +65,7 @@ impl SharedFile {
     pub fn seal(&self, token: FencingToken) -> Result<Option<Vec<u8>>, FileError> {
         let _locked = self.lock()?;
         self.raise(token)?;
-        self.content()
+        self.read()
     }
 
     /// Replaces the whole content. It is synced to disk when this returns.
@@ -84,7 +84,7 @@ impl SharedFile {
     /// # Errors
     /// The file system failed.
     pub fn read(&self) -> Result<Option<Vec<u8>>, FileError> {
-        self.content()
+        read_if_present(&self.path)
     }
 
     /// Returns the highest token that the file has seen, or 0.
@@ -93,10 +93,8 @@ impl SharedFile {
     /// The file system failed, or the token file is damaged.
     pub fn highest(&self) -> Result<FencingToken, FileError> {
         let path = self.beside(".token");
-        let text = match fs::read(&path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(FencingToken(0)),
-            Err(error) => return Err(failed("read", &path)(error)),
+        let Some(text) = read_if_present(&path)? else {
+            return Ok(FencingToken(0));
         };
         let text = String::from_utf8_lossy(&text);
         text.trim()
@@ -142,14 +140,6 @@ impl SharedFile {
         }
     }
 
-    fn content(&self) -> Result<Option<Vec<u8>>, FileError> {
-        match fs::read(&self.path) {
-            Ok(content) => Ok(Some(content)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(failed("read", &self.path)(error)),
-        }
-    }
-
     /// Replaces or creates a file with synced content.
     fn replace(&self, path: &Path, content: &[u8]) -> Result<(), FileError> {
         let mut fresh = path.as_os_str().to_owned();
@@ -175,6 +165,14 @@ impl SharedFile {
         let mut name: OsString = self.path.clone().into();
         name.push(suffix);
         name.into()
+    }
+}
+
+fn read_if_present(path: &Path) -> Result<Option<Vec<u8>>, FileError> {
+    match fs::read(path) {
+        Ok(content) => Ok(Some(content)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(failed("read", path)(error)),
     }
 }
 

@@ -46,9 +46,7 @@ impl<T> Register<T> {
     /// # Errors
     /// The register has seen a newer token.
     pub fn seal<R>(&self, token: FencingToken, read: impl FnOnce(&T) -> R) -> Result<R, Stale> {
-        let mut inner = lock(&self.inner);
-        inner.highest = admit(inner.highest, token)?;
-        Ok(read(&inner.value))
+        self.write(token, |value| read(&*value))
     }
 
     /// Changes the value, unless the register has seen a newer token. If `write` panics, the changes that it has made so far
