@@ -114,14 +114,6 @@ pub fn after_revision(revision: Option<u64>) -> Result<(), Error> {
     in_range("after_revision", revision.unwrap_or(0), all)
 }
 
-/// Checks a page size. 0 means the default.
-///
-/// # Errors
-/// It exceeds the limit.
-pub fn page_size(page_size: u32) -> Result<(), Error> {
-    in_range("page_size", page_size.into(), 0..=limits::PAGE_MAX.into())
-}
-
 fn in_range(field: &str, value: u64, range: RangeInclusive<u64>) -> Result<(), Error> {
     if range.contains(&value) {
         return Ok(());
@@ -176,11 +168,9 @@ pub fn renewal(renewal: &Renewal) -> Result<(), Error> {
 /// Shortens a reason to the limit, at a character boundary.
 fn truncate(text: &mut Arc<str>) {
     if text.len() > limits::TEXT_BYTES_MAX {
-        let mut end = limits::TEXT_BYTES_MAX;
-        while !text.is_char_boundary(end) {
-            end -= 1;
-        }
-        *text = text.get(..end).unwrap_or_default().into();
+        let mut ends = (0..=limits::TEXT_BYTES_MAX).rev();
+        let prefix = ends.find_map(|end| text.get(..end));
+        *text = prefix.unwrap_or_default().into();
     }
 }
 

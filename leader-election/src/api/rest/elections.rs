@@ -51,12 +51,12 @@ async fn list(
     QueryCaller(caller): QueryCaller,
     Parameters(query): Parameters<ListQuery>,
 ) -> Result<Json<Elections>, Error> {
-    check::page_size(query.page_size)?;
     let query = Query::Elections {
         page_token: query.page_token,
         prefix: query.prefix.into(),
         page_size: query.page_size,
     };
+    check::query(&query)?;
     let page: crate::machine::ElectionPage = api.service.query(&caller, query).await?.try_into()?;
     Ok(Json(page.into()))
 }
