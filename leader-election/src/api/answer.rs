@@ -7,15 +7,15 @@
 //! renewal is sent, the validity is w·(1−ρ)/(1+ρ) + d(1−ρ). The wait is scaled down because the server's clock may be fast and
 //! the caller's clock slow. See `docs/leases.md`.
 
+use super::Api;
 use super::json::{Named, SelfRole};
-use super::{Api, millis};
-use crate::check;
 use crate::election::renewal_interval;
 use crate::machine::{
     Campaign, Campaigned, Candidate, Command, ElectionView, Phase, Query, Renewal, SessionId,
 };
 use crate::observe;
 use crate::service::{Executed, RequestContext};
+use crate::{check, millis};
 use futures::StreamExt as _;
 use quorate_core::clock;
 use quorate_core::error::{Code, Error, Kind};

@@ -63,7 +63,7 @@ impl From<ElectionAnswer> for pb::Answer {
     fn from(answer: ElectionAnswer) -> Self {
         Self {
             token: answer.token.map(|token| token.0),
-            valid_for_ms: super::millis(answer.valid_for.unwrap_or_default()),
+            valid_for_ms: crate::millis(answer.valid_for.unwrap_or_default()),
             election: answer.view.into_pb(),
         }
     }

@@ -162,7 +162,7 @@ impl From<ElectionAnswer> for Election {
             election: answer.election.into(),
             lead,
             role: answer.role,
-            valid_for_ms: answer.valid_for.map(super::millis),
+            valid_for_ms: answer.valid_for.map(crate::millis),
             locked_until: view.locked_until.map(instant),
             candidates: view.candidates.into_iter().map(Candidate::from).collect(),
             revision,

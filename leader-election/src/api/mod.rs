@@ -22,7 +22,6 @@ use futures::StreamExt as _;
 use quorate_core::error::Error;
 use quorate_core::types::Name;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// The approximate memory, in bytes, of an observation that has a separate HTTP stream.
@@ -109,9 +108,4 @@ impl Api {
     pub fn router(&self) -> Result<axum::Router, Error> {
         Ok(rest::router(self.clone())?.merge(grpc::router(self)?))
     }
-}
-
-/// Returns a duration in milliseconds.
-pub(crate) fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

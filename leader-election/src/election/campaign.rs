@@ -86,7 +86,7 @@ impl Campaign {
             election: key.0.clone(),
             candidate: key.1.clone(),
             session: None,
-            ttl_ms: self.handle.own.ttl_ms(),
+            ttl_ms: crate::millis(self.handle.own.ttl),
             priority: self.priority,
             metadata: Arc::clone(&self.metadata),
         })?;

@@ -251,7 +251,7 @@ impl Election {
         let command = Command::Transfer {
             election: Name::new(election)?,
             to: Name::new(to)?,
-            drain_ms: u64::try_from(drain.as_millis()).unwrap_or(u64::MAX),
+            drain_ms: crate::millis(drain),
             token: None,
         };
         self.execute(command).await

@@ -41,10 +41,6 @@ impl OwnSession {
             session: tokio::sync::Mutex::default(),
         })
     }
-
-    pub(super) fn ttl_ms(&self) -> u64 {
-        u64::try_from(self.ttl.as_millis()).unwrap_or(u64::MAX)
-    }
 }
 
 impl Drop for OwnSession {
@@ -102,7 +98,7 @@ impl SessionManager {
             return Ok(Arc::clone(session));
         }
         let command = Command::OpenSession {
-            ttl_ms: own.ttl_ms(),
+            ttl_ms: crate::millis(own.ttl),
             election: Some(election.clone()),
         };
         let executed = self

@@ -14,7 +14,7 @@ mod tests;
 
 use crate::lock;
 use crate::machine::Query;
-use crate::service::{ElectionService, Observation, Observed, RequestContext};
+use crate::service::{ElectionService, Observation, Observed, RequestContext, with_timeout};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryFutureExt as _};
 use quorate_core::background;
@@ -106,10 +106,7 @@ impl ClusterProbe {
     }
 
     async fn probe(self: Arc<Self>) {
-        let caller = RequestContext {
-            timeout: PROBE_EVERY,
-            ..RequestContext::default()
-        };
+        let caller = with_timeout(PROBE_EVERY);
         let mut last = clock::boottime();
         loop {
             sleep(PROBE_EVERY).await;

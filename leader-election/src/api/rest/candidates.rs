@@ -1,10 +1,11 @@
 //! The REST routes for sessions and candidates. Every candidate belongs to a session, and leaves its election when that session
 //! ends.
 
+use crate::api::Api;
 use crate::api::answer::expired;
 use crate::api::json::Election;
-use crate::api::{Api, millis};
 use crate::machine::{Campaign, Command, Done, OpenedSession, Renewal, SessionId};
+use crate::millis;
 use axum::Json;
 use axum::extract::State;
 use http::StatusCode;

@@ -217,7 +217,7 @@ impl AppMonitor {
                     let body = serde_json::json!({
                         "election": election.as_str(),
                         "fencing_token": token.0,
-                        "drain_ms": crate::api::millis(within),
+                        "drain_ms": crate::millis(within),
                     });
                     self.call(Method::POST, uri, body.to_string()).await
                 }
