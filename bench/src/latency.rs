@@ -70,10 +70,6 @@ impl Summary {
     }
 }
 
-#[allow(
-    clippy::cast_precision_loss,
-    reason = "microseconds of at most ten minutes are exact in an f64"
-)]
 fn ms(us: u64) -> f64 {
     us as f64 / 1_000.0
 }

@@ -247,13 +247,7 @@ fn counter(metrics: &str, name: &str) -> Option<u64> {
             _ => continue,
         };
         let value: f64 = value.split_ascii_whitespace().next()?.parse().ok()?;
-        #[allow(
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            reason = "a counter is a whole number from 0; a float cast saturates"
-        )]
-        let value = value as u64;
-        sum = Some(sum.unwrap_or(0) + value);
+        sum = Some(sum.unwrap_or(0) + value as u64);
     }
     sum
 }

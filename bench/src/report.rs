@@ -34,10 +34,6 @@ pub struct Phase {
 
 impl Phase {
     /// Creates the report of a phase in which `jobs` jobs took `seconds` from `start` on.
-    #[allow(
-        clippy::cast_precision_loss,
-        reason = "counts of jobs are far below 2^52"
-    )]
     pub fn new(jobs: u64, start: Instant, seconds: f64, latency: Summary) -> Self {
         let now = UNIX_EPOCH.elapsed().unwrap_or_default();
         Self {

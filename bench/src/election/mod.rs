@@ -223,12 +223,6 @@ fn campaign(election: u32, candidate: &str, session: SessionId) -> Result<Comman
 }
 
 /// Returns a rate, rounded down.
-#[allow(
-    clippy::cast_precision_loss,
-    clippy::cast_possible_truncation,
-    clippy::cast_sign_loss,
-    reason = "counts and times of a benchmark are far below 2^52"
-)]
 fn per_second(count: u64, time: Duration) -> u64 {
     (count as f64 / time.as_secs_f64()) as u64
 }

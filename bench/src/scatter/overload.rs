@@ -80,7 +80,6 @@ pub(super) async fn overload(shards: usize, seconds: u32) -> Result<UnderLoad> {
     let double = phase(&scatter, 2 * CAPACITY, seconds).await;
     let half = phase(&scatter, CAPACITY / 2, 15).await;
     let total = double.good_ms.len() + double.bad_ms.len();
-    #[allow(clippy::cast_precision_loss, reason = "counts far below 2^52")]
     Ok(UnderLoad {
         shards,
         peak: peak.good_ms.len() as f64 / f64::from(PEAK),

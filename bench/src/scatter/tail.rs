@@ -44,7 +44,6 @@ struct Results {
 }
 
 impl Results {
-    #[allow(clippy::cast_precision_loss, reason = "counts far below 2^52")]
     fn row(&self) -> Row {
         let extra = self.hedges as f64 / (self.calls - self.hedges).max(1) as f64;
         Row::new(|q| quantile(&self.times_ms, q), extra)

@@ -49,12 +49,6 @@ impl Row {
 }
 
 /// Returns a quantile of sorted values, or zero if there are none.
-#[allow(
-    clippy::cast_possible_truncation,
-    clippy::cast_precision_loss,
-    clippy::cast_sign_loss,
-    reason = "an index of a list that is far shorter than 2^52"
-)]
 pub(crate) fn quantile(sorted: &[f64], q: f64) -> f64 {
     let index = ((q * sorted.len() as f64).ceil() as usize).saturating_sub(1);
     let index = index.min(sorted.len().saturating_sub(1));

@@ -70,7 +70,6 @@ pub(super) struct Results {
 
 impl Results {
     /// Returns the hedges per other call, for the requests that started in these seconds.
-    #[allow(clippy::cast_precision_loss, reason = "counts far below 2^52")]
     pub(super) fn extra(&self, seconds: std::ops::Range<usize>) -> f64 {
         let end = seconds.end.min(self.seconds.len());
         let within = self.seconds.get(seconds.start..end).unwrap_or_default();
@@ -117,10 +116,6 @@ impl GatherHandler for World<'_> {
     ) -> Option<ReplicaChoice> {
         // All replicas are equally fast, so each request starts with the next one.
         let replicas = self.setting.replicas;
-        #[allow(
-            clippy::cast_possible_truncation,
-            reason = "below the number of replicas"
-        )]
         let first = ((self.request + u64::from(shard.0)) % u64::from(replicas)) as u8;
         let mut all = (0..replicas).map(|replica| Replica((replica + first) % replicas));
         let replica = all.find(|replica| !excluded.contains(*replica))?;
