@@ -17,12 +17,13 @@ const HELD_TTL: Duration = Duration::from_secs(2);
 
 /// Kills the Raft leader while applications lead and a client writes. Returns the times until the next write and the
 /// number of leaderships that were lost.
-pub(super) async fn kills(nodes: &mut Nodes, servers: &str, kills: u32) -> Result<(Summary, u64)> {
+pub(super) async fn kills(nodes: &mut Nodes, kills: u32) -> Result<(Summary, u64)> {
     let mut latency = Latency::default();
     if kills == 0 {
         return Ok((latency.summary(), 0));
     }
-    let application = Election::connect(servers)?.ttl(HELD_TTL);
+    let servers = nodes.servers();
+    let application = Election::connect(&servers)?.ttl(HELD_TTL);
     let mut guards = Vec::new();
     for number in 0..HELD {
         let campaign = application.campaign(&format!("bench-held-{number}"));
@@ -34,7 +35,7 @@ pub(super) async fn kills(nodes: &mut Nodes, servers: &str, kills: u32) -> Resul
         let leader = nodes.leader().await?;
         nodes.kill(leader)?;
         let killed = Instant::now();
-        let client = client(servers)?;
+        let client = client(&servers)?;
         let write = Command::Configure {
             election: Name::new("bench-probe")?,
             settings: Some(Settings::default()),

@@ -127,16 +127,12 @@ pub(super) struct Capacity {
 }
 
 /// Creates many sessions and elections, each with a leader, and renews them.
-pub(super) async fn carry(
-    nodes: &Nodes,
-    servers: &str,
-    options: &super::Election,
-) -> Result<Option<Capacity>> {
+pub(super) async fn carry(nodes: &Nodes, options: &super::Election) -> Result<Option<Capacity>> {
     let (sessions, elections) = (options.carried_sessions, options.carried_elections);
     if sessions == 0 || elections == 0 {
         return Ok(None);
     }
-    let client = client(servers)?;
+    let client = client(&nodes.servers())?;
     let start = Instant::now();
     let open = open_sessions(&client, sessions).await?;
     let campaigns = (0..elections).zip(open.iter().cycle());

@@ -19,13 +19,13 @@ use crate::Summary;
 use crate::nodes::Nodes;
 use crate::output::{Format, note};
 use crate::queue::node_count;
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use clap::Args;
 use futures::StreamExt as _;
 use quorate_core::error::Error;
 use quorate_core::types::Name;
 use quorate_leader_election::client::{Client, Config};
-use quorate_leader_election::machine::{Campaign, Command, Reply, SessionId};
+use quorate_leader_election::machine::{Campaign, Command, OpenedSession, SessionId};
 use quorate_leader_election::service::{ElectionService as _, RequestContext};
 use report::Report;
 use std::path::PathBuf;
@@ -129,10 +129,9 @@ impl Election {
         note("many observers of one election");
         let watched = watchers::watch(&addresses, self.watchers).await?;
         note("the Raft leader is killed");
-        let (raft_leader_killed, leaderships_lost) =
-            kills::kills(&mut nodes, &servers, self.kills).await?;
+        let (raft_leader_killed, leaderships_lost) = kills::kills(&mut nodes, self.kills).await?;
         note("many sessions and elections");
-        let carried = load::carry(&nodes, &servers, self).await?;
+        let carried = load::carry(&nodes, self).await?;
         Ok(Report {
             nodes: self.nodes,
             transfer,
@@ -161,8 +160,7 @@ pub(crate) async fn raft_leader_kills(
     data_dir: Option<&std::path::Path>,
 ) -> Result<Summary> {
     let mut nodes = Nodes::start("leader-election", 3, data_dir).await?;
-    let servers = nodes.servers();
-    let (times, _) = kills::kills(&mut nodes, &servers, kills).await?;
+    let (times, _) = kills::kills(&mut nodes, kills).await?;
     Ok(times)
 }
 
@@ -189,14 +187,8 @@ async fn open_session(client: &Client, ttl_ms: u64) -> Result<SessionId> {
         ttl_ms,
         election: None,
     };
-    match client
-        .execute(&RequestContext::default(), command)
-        .await?
-        .reply
-    {
-        Reply::Session(opened) => Ok(opened.session),
-        reply => bail!("unexpected response to the opening of a session: {reply:?}"),
-    }
+    let executed = client.execute(&RequestContext::default(), command).await?;
+    Ok(OpenedSession::try_from(executed.reply)?.session)
 }
 
 /// Executes many commands concurrently.

@@ -5,7 +5,7 @@ use crate::{Latency, Summary};
 use anyhow::{Context as _, Result, bail};
 use futures::StreamExt as _;
 use quorate_core::types::Name;
-use quorate_leader_election::machine::{Campaign, Command, Reply};
+use quorate_leader_election::machine::{Campaign, Campaigned, Command};
 use quorate_leader_election::service::{
     ElectionService as _, Observation, Observed, RequestContext,
 };
@@ -50,9 +50,7 @@ pub(super) async fn watch(servers: &[String], watchers: u32) -> Result<Option<Ob
         })
     };
     let first = campaign(String::new());
-    let Reply::Campaigned(campaigned) = candidate.execute(&patient(), first).await?.reply else {
-        bail!("unexpected response to a campaign");
-    };
+    let campaigned = Campaigned::try_from(candidate.execute(&patient(), first).await?.reply)?;
     let connections = watchers.div_ceil(OBSERVERS_PER_CONNECTION);
     let ready = Arc::new(Barrier::new(watchers as usize + 1));
     let (received, mut all_received) = mpsc::unbounded_channel();
