@@ -41,11 +41,7 @@ impl Latency {
             count: self.0.len(),
             p50_ms: at(0.5),
             p99_ms: at(0.99),
-            max_ms: if self.0.is_empty() {
-                0.0
-            } else {
-                ms(self.0.max())
-            },
+            max_ms: ms(self.0.max()),
         }
     }
 }

@@ -140,15 +140,9 @@ impl Server {
     /// Returns the resources that the server uses, with the processor time of all its runs. They are zero if `/proc`
     /// does not contain them.
     pub(crate) fn usage(&self) -> Usage {
-        let before = self.spent.as_secs_f64();
-        let Some(child) = &self.child else {
-            return Usage {
-                cpu_seconds: before,
-                rss_bytes: 0,
-            };
-        };
-        let mut usage = usage_of(child.id());
-        usage.cpu_seconds += before;
+        let running = self.child.as_ref().map(|child| usage_of(child.id()));
+        let mut usage = running.unwrap_or_default();
+        usage.cpu_seconds += self.spent.as_secs_f64();
         usage
     }
 }

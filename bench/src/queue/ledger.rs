@@ -19,7 +19,7 @@ const COMPLETED: u8 = 8;
 ///
 /// All accesses are relaxed: the messages of a job order its events (it is leased after it was enqueued, and completed
 /// after it was leased), and the totals are read after the tasks have ended.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Ledger {
     jobs: Vec<AtomicU8>,
     next: AtomicU64,
@@ -49,15 +49,8 @@ impl Ledger {
             jobs: std::iter::repeat_with(AtomicU8::default)
                 .take(jobs_max)
                 .collect(),
-            next: AtomicU64::new(0),
-            acknowledged: AtomicU64::new(0),
-            unknown: AtomicU64::new(0),
-            completed: AtomicU64::new(0),
-            redelivered: AtomicU64::new(0),
-            doubled: AtomicU64::new(0),
-            unexpected: AtomicU64::new(0),
             numbered,
-            end_to_end: Mutex::default(),
+            ..Self::default()
         }
     }
 
