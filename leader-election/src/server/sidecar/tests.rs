@@ -5,6 +5,7 @@ use super::app_monitor::{AppLiveness, AppMonitor};
 use super::auto_campaign;
 use super::service::SidecarService;
 use crate::NodeConfig;
+use crate::api::Api;
 use crate::election::{Election, SessionManager};
 use crate::machine::{Answer, Campaign, Campaigned, Command, Query, Renewal, Renewed, Reply};
 use crate::node::ElectionNode;
@@ -22,6 +23,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use tower::ServiceExt as _;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -314,4 +316,23 @@ async fn the_application_relies_on_a_lost_leadership_until_it_expires_or_the_app
     // Neither a new leadership nor the end of the session affects this time.
     session.end();
     assert!(session.relied_on_until() >= until);
+}
+
+#[tokio::test]
+async fn the_application_does_not_lead_with_the_token_of_its_successor() {
+    let sidecar = Sidecar::leading(60_000).await;
+    // Another cluster provides the state after a release by force that the sidecar has not observed yet.
+    let later = Election::in_memory().await.unwrap();
+    let later = later.candidate("two").unwrap().ttl(TIMEOUT);
+    let successor = later.campaign("e").await.unwrap();
+    let api = Api::new(later.service(), "sidecar", None, CancellationToken::new());
+    let api = api.with_sessions(Arc::clone(&sidecar.service.sessions));
+    let request = http::Request::get("/v1/elections/e?candidate=one");
+    let request = request.body(axum::body::Body::empty()).unwrap();
+    let response = api.router().unwrap().oneshot(request).await.unwrap();
+    let body = axum::body::to_bytes(response.into_body(), usize::MAX).await;
+    let answer: serde_json::Value = serde_json::from_slice(&body.unwrap()).unwrap();
+    assert_eq!(answer["fencing_token"], successor.token().0);
+    assert_eq!(answer["self"], "observer");
+    assert_eq!(answer["valid_for_ms"], 0);
 }
