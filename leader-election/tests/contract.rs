@@ -18,7 +18,7 @@ use quorate_proto::election as pb;
 use serde_json::json;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Long enough for a slow host.
 const TTL_MS: u64 = 20_000;
@@ -41,12 +41,16 @@ async fn a_leader_is_elected_renews_resigns_and_is_followed() {
     let (_containers, doors) = doors().await;
     for (name, door) in &doors {
         let e = &format!("e-{name}");
+        let asked = Instant::now();
         let one = door
             .campaign(e, "one", By::Ttl(TTL_MS), WAIT_MS)
             .await
             .unwrap();
         assert!(one.leads && one.valid_for_ms > 0, "{name}: {one:?}");
-        assert!(one.valid_for_ms < TTL_MS, "{name}: {one:?}");
+        // The validity includes the duration of the campaign, and allows for a clock drift of 1 %.
+        let longest = asked.elapsed() + Duration::from_millis(TTL_MS) * 99 / 100;
+        let valid_for = Duration::from_millis(one.valid_for_ms);
+        assert!(valid_for <= longest, "{name}: {one:?}");
         let session = door.open(TTL_MS).await.unwrap();
         let by = By::Session(&session);
         let two = door.campaign(e, "two", by, 0).await.unwrap();
