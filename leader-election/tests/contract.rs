@@ -261,7 +261,8 @@ async fn a_late_copy_of_a_numbered_command_changes_nothing() {
 /// The stream and the number of each command that a server received.
 type Numbers = Arc<Mutex<Vec<String>>>;
 
-/// Responds like a server that opens client streams, and returns an unknown outcome for every other request.
+/// Responds like a server that opens client streams. It returns an unknown outcome for the first two attempts at a command,
+/// and rejects the third one.
 async fn lose(
     numbers: Numbers,
     request: hyper::Request<hyper::body::Incoming>,
@@ -280,9 +281,12 @@ async fn lose(
         return Ok(answer.body(BoxBody::new(body)).unwrap());
     }
     let number = request.headers()["quorate-stream"].to_str().unwrap();
-    numbers.lock().unwrap().push(number.to_owned());
+    let mut numbers = numbers.lock().unwrap();
+    numbers.push(number.to_owned());
+    // These are the codes UNAVAILABLE and PERMISSION_DENIED.
+    let status = if numbers.len() < 3 { "14" } else { "7" };
     let body = BoxBody::new(Empty::new());
-    Ok(answer.header("grpc-status", "14").body(body).unwrap())
+    Ok(answer.header("grpc-status", status).body(body).unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -304,7 +308,7 @@ async fn the_client_retries_a_command_with_the_same_number() {
     });
     let client = Client::new(&Config::servers(&address)).unwrap();
     let caller = RequestContext {
-        timeout: Duration::from_millis(700),
+        timeout: Duration::from_millis(WAIT_MS),
         ..RequestContext::default()
     };
     let transfer = || Command::Transfer {
