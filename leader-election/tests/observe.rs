@@ -7,6 +7,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use quorate_core::budget::{Account, Budget};
 use quorate_core::error::Code;
 use quorate_core::node::{Config, Node};
+use quorate_core::retry::{self, RetryPolicy};
 use quorate_core::types::{Name, NodeId};
 use quorate_leader_election::machine::{
     Campaign, Change, ChangeKind, Command, Renewal, Reply, SessionId,
@@ -14,7 +15,7 @@ use quorate_leader_election::machine::{
 use quorate_leader_election::node::ElectionNode;
 use quorate_leader_election::service::{ElectionService, Observation, Observed, RequestContext};
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -32,8 +33,12 @@ fn caller() -> RequestContext {
     }
 }
 
+/// Executes a command. Retries it if a change of the Raft leader leaves its outcome unknown.
 async fn run(node: &ElectionNode, command: Command) -> Reply {
-    node.execute(&caller(), command).await.unwrap().reply
+    let caller = caller();
+    let attempt = |_| node.execute(&caller, command.clone());
+    let executed = retry::run(PATIENCE, RetryPolicy::Always, attempt).await;
+    executed.unwrap().reply
 }
 
 async fn open(node: &ElectionNode) -> SessionId {
@@ -216,8 +221,11 @@ async fn clients_cannot_execute_commands_of_the_raft_leader() {
 }
 
 fn configs(dir: &std::path::Path) -> Vec<Config> {
+    // On 127.0.0.1, another test could take a port before its node starts, or while that node is stopped.
+    let [.., high, low] = std::process::id().to_be_bytes();
+    let host = Ipv4Addr::new(127, high, low, 2);
     let held: Vec<TcpListener> = (0..3)
-        .map(|_| TcpListener::bind("127.0.0.1:0").unwrap())
+        .map(|_| TcpListener::bind((host, 0)).unwrap())
         .collect();
     let addresses: BTreeMap<NodeId, SocketAddr> = (1..)
         .map(NodeId)
