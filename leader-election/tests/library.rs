@@ -336,7 +336,7 @@ async fn a_guard_detects_the_loss_of_its_leadership() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn observers_miss_nothing() {
     let one = first().await;
     let two = other(&one, "second");

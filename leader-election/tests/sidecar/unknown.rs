@@ -15,6 +15,7 @@ use quorate_leader_election::machine::{Cause, ChangeKind};
 use quorate_leader_election::service::{
     ElectionService as _, Observation, Observed, RequestContext,
 };
+use quorate_leader_election::testing::Cluster;
 use quorate_proto::election as pb;
 use serde_json::{Value, json};
 use std::future::IntoFuture as _;
@@ -25,6 +26,10 @@ use tonic::Streaming;
 /// While the link is cut, no event follows `Unknown` within this time. Before that, a pause of the process may cause an
 /// `Unknown` that ends at once.
 const QUIET: Duration = Duration::from_millis(100);
+
+fn long_ttl() -> Duration {
+    Duration::from_millis(LONG_MS.parse().unwrap())
+}
 
 /// A server, and a sidecar that campaigns for `app-1` with leases of one second and can be disconnected.
 struct Standing {
@@ -317,7 +322,8 @@ async fn the_library_emits_unknown_when_it_or_its_sidecar_is_disconnected() {
     let one = Election::connect(&server.address.to_string())
         .unwrap()
         .candidate("one")
-        .unwrap();
+        .unwrap()
+        .ttl(long_ttl());
     let guard = one.campaign("e").await.unwrap();
     let direct = Election::connect(&link.address.to_string()).unwrap();
     let behind = Election::connect(&sidecar.address.to_string()).unwrap();
@@ -336,7 +342,8 @@ async fn the_library_emits_unknown_when_it_or_its_sidecar_is_disconnected() {
     let two = Election::connect(&server.address.to_string())
         .unwrap()
         .candidate("two")
-        .unwrap();
+        .unwrap()
+        .ttl(long_ttl());
     let (resigned, led) = tokio::join!(guard.resign(), two.campaign("e").into_future());
     resigned.unwrap();
     let led = led.unwrap();
@@ -371,21 +378,13 @@ async fn the_library_emits_unknown_when_it_or_its_sidecar_is_disconnected() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_state_of_an_own_leadership_is_valid_as_long_as_its_lease() {
     // Proves: the state is valid as long as the process's own lease: no shorter if the cluster is briefly disconnected,
     // and no longer if the lease is short.
-    let server = Container::start().await;
-    let link = Link::to(server.address).await;
-    let handle = |id: &str, ttl| {
-        Election::connect(&link.address.to_string())
-            .unwrap()
-            .candidate(id)
-            .unwrap()
-            .ttl(ttl)
-    };
-    let long = handle("long", Duration::from_millis(LONG_MS.parse().unwrap()));
-    let short = handle("short", Duration::from_millis(500));
+    let cluster = Cluster::start().await;
+    let long = cluster.process("long").ttl(long_ttl());
+    let short = cluster.process("short").ttl(Duration::from_millis(500));
     let led = long.campaign("long").await.unwrap();
     let soon_over = short.campaign("short").await.unwrap();
     let mut of_long = long.observe("long").await.unwrap();
@@ -398,7 +397,8 @@ async fn the_state_of_an_own_leadership_is_valid_as_long_as_its_lease() {
     for observation in beside.iter_mut().chain([&mut of_long, &mut of_short]) {
         assert!(matches!(known(observation).await, Observed::State(_)));
     }
-    link.cut(true);
+    cluster.disconnect("long");
+    cluster.disconnect("short");
     let [first, second] = &mut beside;
     tokio::select! {
         biased;

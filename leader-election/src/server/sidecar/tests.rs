@@ -196,7 +196,7 @@ impl Sidecar {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_failed_campaign_is_retried_with_the_same_session() {
     // Proves: the application may still rely on the session, so no failure closes it.
     let sidecar = Sidecar::leading(2_000).await;
@@ -212,7 +212,7 @@ async fn a_failed_campaign_is_retried_with_the_same_session() {
     assert_eq!(sidecar.seen(|seen| (seen.opened, seen.closed)), (1, 0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_broken_observation_is_resumed_with_the_same_session() {
     // Proves: the sidecar continues to observe under the session that leads, and opens no other one.
     let sidecar = Sidecar::leading(1_000).await;
