@@ -1,8 +1,8 @@
 //! The adapters of `quorate run`, `quorate work` and `quorate adapt`, with the examples in docs/adapters.md.
 
-use crate::chain::{PATIENCE, wait};
+use crate::chain::wait;
 use crate::health::page_with;
-use crate::support::{Dev, command, text};
+use crate::support::{Dev, TIMEOUT, command, text, until};
 use quorate_bench::free_ports;
 use quorate_core::runtime::healthcheck;
 use rustix::process::{Pid, Signal, kill_process};
@@ -13,7 +13,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
@@ -138,20 +138,12 @@ fn documented(index: usize) -> String {
     rest.split("```").next().unwrap().to_owned()
 }
 
-fn until(what: &str, condition: impl Fn() -> bool) {
-    let end = Instant::now() + PATIENCE;
-    while !condition() {
-        assert!(Instant::now() < end, "{what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
 /// Enqueues a job, and returns it when it is dead.
 fn dead_job(dev: &Dev) -> Value {
     let table = text(&dev.ends(0, &["submit", "q", "1"]).stdout);
     let id = table.split_whitespace().find(|word| word.starts_with('j'));
     let get = || dev.get(&format!("/v1/jobs/{}", id.unwrap()));
-    until("the job does not end", || get()["state"] == "dead");
+    until("the job is dead", || get()["state"] == "dead");
     get()
 }
 
@@ -173,7 +165,7 @@ fn the_example_adapts_nginx() {
     nginx.start(&["run", "--", &program, "-e", "stderr", "-c", config]);
 
     assert_eq!(nginx.health_with("\"healthy\""), 200);
-    assert_eq!(healthcheck::get(public, "/x", PATIENCE).unwrap().0, 200);
+    assert_eq!(healthcheck::get(public, "/x", TIMEOUT).unwrap().0, 200);
     let page = nginx.metrics_with("quorate_adapter_up{source=\"nginx\"} 1");
     for expected in [
         "# TYPE nginx_http_requests_total counter\nnginx_http_requests_total ",
@@ -258,12 +250,12 @@ fn a_sidecar_is_ready_while_its_application_hangs() {
     for source in ["health", "closed", "missing"] {
         assert!(page.contains(&format!("up{{source=\"{source}\"}} 0")));
     }
-    until("the command does not start", || {
+    until("the command starts", || {
         app.health_with("no result within 2000 ms") == 503 && app.path("pids").exists()
     });
     for pid in fs::read_to_string(app.path("pids")).unwrap().lines() {
         let is_gone = || !fs::exists(format!("/proc/{pid}")).unwrap();
-        until("a process of the health check remains", is_gone);
+        until("no process of the health check remains", is_gone);
     }
 }
 
@@ -302,8 +294,8 @@ fn a_stopped_reader_stops_neither_the_application_nor_its_signals() {
     let script = "trap 'exit 4' USR1; seq 50000; touch done; while :; do sleep 0.05; done";
     let mut command = app.command(&["run", "--", "sh", "-c", script]);
     app.child = Some(command.stdout(Stdio::piped()).spawn().unwrap());
-    until("the application is blocked", || app.path("done").exists());
-    until("no lines are dropped", || {
+    until("the application is done", || app.path("done").exists());
+    until("lines are dropped", || {
         let (_, page) = page_with(app.ops, "/metrics", "");
         let mut lines = page.lines();
         lines.any(|line| {

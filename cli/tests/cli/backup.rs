@@ -1,8 +1,7 @@
 //! Takes backups of real clusters, restores them elsewhere, and recovers from the loss of a majority.
 
-use crate::chain::PATIENCE;
 use crate::nodes::{Nodes, json};
-use crate::support::{Dev, run, text};
+use crate::support::{Dev, TIMEOUT, run, text};
 use quorate_core::error::Code;
 use quorate_core::types::Name;
 use quorate_leader_election::Election;
@@ -208,7 +207,7 @@ async fn a_scheduled_backup_of_elections_is_restored_with_higher_tokens_and_revi
     let election = Election::connect(&new.servers()).unwrap();
     assert!(!election.check("planner", first.token()).await.unwrap());
     assert!(election.get("planner").await.unwrap().revision > revision);
-    let guard = tokio::time::timeout(PATIENCE, election.campaign("planner")).await;
+    let guard = tokio::time::timeout(TIMEOUT, election.campaign("planner")).await;
     assert!(guard.unwrap().unwrap().token() > later.token());
 }
 

@@ -2,13 +2,11 @@
 //! output is searched for them.
 
 use crate::blobs::bucket::{Bucket, Fault, SECRET, TOKEN};
-use crate::support::{Dev, command, text};
+use crate::support::{Dev, TIMEOUT, command, text};
 use quorate_bench::{Server, clean_command, free_ports, temp_dir};
 use quorate_core::runtime::healthcheck;
 use std::path::Path;
 use std::time::{Duration, Instant};
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Returns the secrets: the tokens, and every line of every private key.
 fn canaries(dir: &Path) -> Vec<String> {
@@ -73,9 +71,9 @@ fn no_secret_is_ever_printed() {
         .env("RUST_LOG", "trace");
     let log = dir.path().join("server.log");
     let running = Server::start("serve", serve, log.clone()).unwrap();
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     let ops = ops.parse().unwrap();
-    let get = |path| healthcheck::get(ops, path, PATIENCE);
+    let get = |path| healthcheck::get(ops, path, TIMEOUT);
     while !matches!(get("/readyz"), Ok((200, _))) {
         assert!(Instant::now() < end, "not ready: {}", running.log_tail());
         std::thread::sleep(Duration::from_millis(20));
@@ -205,7 +203,7 @@ fn no_secret_of_a_bucket_is_ever_printed() {
         assert_eq!(run(&[], args), Some(code), "{args:?}");
     }
     let api = dev.api.strip_prefix("http://").unwrap().parse().unwrap();
-    seen += &healthcheck::get(api, "/v1/blobs/x", PATIENCE).unwrap().1;
+    seen += &healthcheck::get(api, "/v1/blobs/x", TIMEOUT).unwrap().1;
     seen += &std::fs::read_to_string(path("log")).unwrap();
     assert!(
         bucket.requests(TOKEN) > 0

@@ -1,13 +1,11 @@
 //! Tests `quorate run`, which runs an application with its sidecar.
 
-use crate::support::{Dev, quorate, text};
+use crate::support::{Dev, TIMEOUT, quorate, text, until};
 use quorate_bench::free_ports;
 use quorate_core::runtime::healthcheck;
 use rustix::process::{Pid, Signal, kill_process};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
-
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Returns `quorate run work-queue`, connected to a server, with a shell script as the application.
 fn run(dev: &Dev, script: &str) -> Command {
@@ -36,7 +34,7 @@ fn run(dev: &Dev, script: &str) -> Command {
 }
 
 pub(crate) fn wait(mut child: Child) -> i32 {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     loop {
         if let Some(status) = child.try_wait().unwrap() {
             return status.code().unwrap_or(-1);
@@ -84,16 +82,8 @@ fn the_sidecar_serves_until_the_application_has_ended() {
         touch "$DIR/started"
         while :; do sleep 0.05; done"#;
     let child = run(&dev, script).spawn().unwrap();
-    let end = Instant::now() + PATIENCE;
-    while !dev.path("started").exists() {
-        assert!(Instant::now() < end, "the application does not start");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    kill_process(
-        Pid::from_raw(child.id().cast_signed()).unwrap(),
-        Signal::TERM,
-    )
-    .unwrap();
+    until("the application starts", || dev.path("started").exists());
+    kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
     assert_eq!(wait(child), 3);
     assert_eq!(dev.json(&["queue", "get", "chain"])["counts"]["ready"], 1);
 }
@@ -110,16 +100,8 @@ fn an_application_that_does_not_stop_is_killed_after_the_grace() {
         .env("QUORATE_SHUTDOWN_GRACE_MS", "300")
         .spawn()
         .unwrap();
-    let end = Instant::now() + PATIENCE;
-    while !dev.path("deaf").exists() {
-        assert!(Instant::now() < end, "the application does not start");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    kill_process(
-        Pid::from_raw(child.id().cast_signed()).unwrap(),
-        Signal::TERM,
-    )
-    .unwrap();
+    until("the application starts", || dev.path("deaf").exists());
+    kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
     assert_eq!(wait(child), 128 + 9);
 }
 
@@ -160,7 +142,7 @@ fn a_leaf_runs_behind_its_gate() {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     loop {
         let gate = listen.parse().unwrap();
         let got = healthcheck::get(gate, "/v1/fanouts", Duration::from_secs(2));

@@ -1,7 +1,7 @@
 //! Tests every command with a server in memory.
 
-use crate::chain::{PATIENCE, wait};
-use crate::support::{Dev, quorate, run, text};
+use crate::chain::wait;
+use crate::support::{Dev, TIMEOUT, poll, quorate, run, text, until, wait_for};
 use quorate_bench::{Server, clean_command, free_ports};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use serde_json::json;
@@ -231,7 +231,7 @@ fn a_watch_in_a_script_reports_a_missing_worker_and_what_continues_after_ctrl_c(
     let batch = start("batch", &["submit", "q", "x", "--batch", "--watch"]);
     let job = start("jobs", &["jobs", "watch", job]);
     let queue = start("queue", &["queue", "get", "q", "--watch"]);
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     for name in ["batch", "jobs", "queue"] {
         while !log(name).contains(": no worker has") {
             assert!(Instant::now() < end, "{name}: {}", log(name));
@@ -602,22 +602,14 @@ fn a_command_ends_with_its_lease_when_its_worker_is_paused() {
         .spawn()
         .unwrap();
     dev.ends(0, &["submit", "q", "{}"]);
-    let end = Instant::now() + Duration::from_secs(60);
-    let until = |what: &str, done: &dyn Fn() -> bool| {
-        while !done() {
-            assert!(Instant::now() < end, "never: {what}");
-            std::thread::sleep(Duration::from_millis(20));
-        }
-    };
     let command = || {
         let text = std::fs::read_to_string(&pid).unwrap_or_default();
         Pid::from_raw(text.trim().parse().unwrap_or(0))
     };
-    until("the command runs", &|| command().is_some());
-    let command = command().unwrap();
+    let command = wait_for("the command runs", command);
     let paused = Pid::from_child(&worker);
     kill_process(paused, Signal::STOP).unwrap();
-    until("the command ends", &|| test_kill_process(command).is_err());
+    until("the command ends", || test_kill_process(command).is_err());
     kill_process(paused, Signal::CONT).unwrap();
     worker.kill().unwrap();
     worker.wait().unwrap();
@@ -763,7 +755,7 @@ fn a_broken_worker_is_quarantined_and_the_commands_show_why() {
         )
     };
     let _bad = start("bad", "false");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while run("jobs list q")["items"][0]["failures"] == 0 {
         assert!(Instant::now() < deadline, "the job does not fail");
     }
@@ -775,11 +767,9 @@ fn a_broken_worker_is_quarantined_and_the_commands_show_why() {
             .contains("other workers completed 1 job")
     );
     let log = || std::fs::read_to_string(dev.path("bad")).unwrap();
-    let deadline = Instant::now() + PATIENCE;
-    while !log().contains("other workers completed 1 job") {
-        assert!(Instant::now() < deadline, "{}", log());
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    poll(TIMEOUT, || {
+        log().find("other workers completed 1 job").ok_or_else(log)
+    });
     assert_eq!(run("workers release q bad")["queues"][0]["state"], "active");
     assert_eq!(
         run("workers quarantine q good")["queues"][0]["state"],

@@ -1,7 +1,6 @@
 //! Starts a real server on data directories that another program has changed.
 
-use crate::chain::PATIENCE;
-use crate::support::{Dev, quorate, run, text};
+use crate::support::{Dev, TIMEOUT, poll, quorate, run, text};
 use quorate_bench::{Server, clean_command, free_ports};
 use std::path::Path;
 use std::process::Command;
@@ -16,7 +15,7 @@ fn start(parent: &Path, name: &str) -> std::io::Result<(Server, String)> {
     command.args(["--ops-listen", &ops, "--data-dir"]);
     command.arg(parent.join(name));
     let mut server = Server::start(name, command, parent.join("log")).unwrap();
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while !run(&["healthcheck", "--ops-listen", &ops]).status.success() {
         server.check()?;
         assert!(Instant::now() < end, "{}", server.log_tail());
@@ -102,14 +101,10 @@ fn a_server_exits_with_the_directory_or_the_peers_of_another_pattern() {
         Server::start(name, command, dir.join(format!("{name}.log"))).unwrap()
     };
     let assert_exits = |mut server: Server, reason: &str| {
-        let end = Instant::now() + PATIENCE;
-        let error = loop {
-            if let Err(error) = server.check() {
-                break error.to_string();
-            }
-            assert!(Instant::now() < end, "{}", server.log_tail());
-            std::thread::sleep(Duration::from_millis(20));
-        };
+        let error = poll(TIMEOUT, || match server.check() {
+            Ok(()) => Err(server.log_tail()),
+            Err(error) => Ok(error.to_string()),
+        });
         assert!(error.contains("exit status: 78"), "{error}");
         assert!(error.contains(reason), "{error}");
     };

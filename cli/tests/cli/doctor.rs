@@ -1,7 +1,7 @@
 //! Runs `quorate doctor` on real nodes with real faults.
 
 use crate::nodes::{Nodes, json};
-use crate::support::{run, text};
+use crate::support::{TIMEOUT, run, text};
 use quorate_bench::free_ports;
 use quorate_core::runtime::healthcheck;
 use serde_json::Value;
@@ -140,8 +140,7 @@ fn a_server_reports_when_its_certificates_expire() {
         ("QUORATE_PEER_TLS_KEY", &key),
         ("QUORATE_PEER_TLS_CA", &ca),
     ]);
-    let (_, metrics) =
-        healthcheck::get(ops.parse().unwrap(), "/metrics", crate::chain::PATIENCE).unwrap();
+    let (_, metrics) = healthcheck::get(ops.parse().unwrap(), "/metrics", TIMEOUT).unwrap();
     let days_left = |file: &str| {
         let name = format!("quorate_certificate_expiry_timestamp_seconds{{file=\"{file}\"}} ");
         let end: f64 = metrics

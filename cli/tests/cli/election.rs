@@ -1,16 +1,14 @@
 //! Tests `quorate election` with a real server: its output, and that `exec` runs its command only while leading, even
 //! if a process is paused or killed.
 
-use crate::support::{Dev, quorate, text};
+use crate::support::{Dev, TIMEOUT, quorate, text, wait_for};
 use quorate_core::runtime::healthcheck;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use serde_json::Value;
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
-
-const PATIENCE: Duration = Duration::from_secs(60);
+use std::time::Duration;
 
 fn command(dev: &Dev, args: &[&str]) -> Command {
     let mut command = dev.command(&[&["election"], args].concat());
@@ -30,28 +28,17 @@ fn json(dev: &Dev, args: &[&str]) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + PATIENCE;
-    loop {
-        if let Some(found) = found() {
-            return found;
-        }
-        assert!(Instant::now() < end, "never: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
 /// Starts a server and waits until its elections are ready.
 pub(crate) fn start() -> Dev {
     let dev = Dev::start();
-    until("leader election is ready", || {
+    wait_for("leader election is ready", || {
         let address = dev
             .election
             .strip_prefix("http://")
             .unwrap()
             .parse()
             .unwrap();
-        let ready = healthcheck::get(address, "/v1/wait?timeout_ms=1000", PATIENCE);
+        let ready = healthcheck::get(address, "/v1/wait?timeout_ms=1000", TIMEOUT);
         ready.ok().filter(|(status, _)| *status == 200)
     });
     dev
@@ -82,7 +69,7 @@ impl Drop for Exec {
 
 /// Returns the process ID that a script wrote to a file.
 fn written(path: &Path) -> Pid {
-    until("a process id", || {
+    wait_for("a process id", || {
         let text = std::fs::read_to_string(path).ok()?;
         Pid::from_raw(text.trim().parse().ok()?)
     })
@@ -141,7 +128,7 @@ fn a_command_runs_while_leading_and_its_exit_code_is_passed_on() {
     let one = Exec::start(&dev, &["e", "--candidate", "one"], &script(&first));
     let leading = written(&first);
     let _two = Exec::start(&dev, &["e", "--candidate", "two"], &script(&second));
-    let shown = until("two candidates", || {
+    let shown = wait_for("two candidates", || {
         let shown = json(&dev, &["get", "e"]);
         (shown["candidates"].as_array().unwrap().len() == 2).then_some(shown)
     });
@@ -159,7 +146,7 @@ fn a_command_runs_while_leading_and_its_exit_code_is_passed_on() {
     assert_eq!(moved["leader"]["id"], "two");
     let next = written(&second);
     assert!(is_gone(leading).is_some(), "both ran");
-    until("the first stands again", || {
+    wait_for("the first stands again", || {
         let shown = json(&dev, &["get", "e"]);
         (shown["candidates"].as_array().unwrap().len() == 2).then_some(())
     });
@@ -235,14 +222,14 @@ fn is_gone_in_time(dev: &Dev, round: u32) -> bool {
     let mut two = start("two");
     let next = written(&file("two"));
     let in_time = is_gone(stopped).is_some();
-    until("the command of the paused process has ended", || {
+    wait_for("the command of the paused process has ended", || {
         is_gone(stopped)
     });
     drop(one);
     // When the parent is killed, the pipe closes, and the supervisor ends the command at once.
     let _three = start("three");
     two.0.kill().unwrap();
-    until("the command is gone with its parent", || is_gone(next));
+    wait_for("the command is gone with its parent", || is_gone(next));
     written(&file("three"));
     in_time
 }

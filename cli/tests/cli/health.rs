@@ -1,25 +1,17 @@
 //! The health checks of workers and sidecars.
 
-use crate::support::{Dev, quorate};
+use crate::support::{Dev, TIMEOUT, poll, quorate, until};
 use quorate_bench::{Server, clean_command, free_ports};
 use quorate_core::runtime::healthcheck;
 use serde_json::json;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Waits until a page contains this text. Returns the status and the page.
 pub(crate) fn page_with(address: SocketAddr, path: &str, expected: &str) -> (u16, String) {
-    let end = Instant::now() + PATIENCE;
-    loop {
-        let page = healthcheck::get(address, path, PATIENCE);
-        match page {
-            Ok((status, page)) if page.contains(expected) => return (status, page),
-            page => assert!(Instant::now() < end, "{path}: no {expected:?} in {page:?}"),
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    poll(TIMEOUT, || match healthcheck::get(address, path, TIMEOUT) {
+        Ok((status, page)) if page.contains(expected) => Ok((status, page)),
+        page => Err(format!("{path}: no {expected:?} in {page:?}")),
+    })
 }
 
 #[test]
@@ -57,11 +49,7 @@ fn a_worker_and_a_sidecar_report_a_rejected_token_once_and_continue_with_a_new_o
         let count = line.and_then(|line| line.rsplit(' ').next());
         count.unwrap().parse::<u32>().unwrap()
     };
-    let end = Instant::now() + PATIENCE;
-    while refused() < 10 {
-        assert!(Instant::now() < end);
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    until("ten rejections", || refused() >= 10);
     for name in ["worker", "sidecar"] {
         let log = std::fs::read_to_string(dir.path().join(name)).unwrap();
         assert_eq!(log.matches("unauthenticated").count(), 1, "{log}");
@@ -81,8 +69,5 @@ fn a_worker_and_a_sidecar_report_a_rejected_token_once_and_continue_with_a_new_o
     // Another worker with the same settings works without health checks.
     let _second = start("second", address(0), &["work", "q", "--", "true"]);
     let log = || std::fs::read_to_string(dir.path().join("second")).unwrap();
-    while !log().contains("waiting for jobs") {
-        assert!(Instant::now() < end, "{}", log());
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    poll(TIMEOUT, || log().find("waiting for jobs").ok_or_else(log));
 }

@@ -1,8 +1,8 @@
 //! Processes whose output cannot be written.
 
-use crate::chain::{PATIENCE, wait};
+use crate::chain::wait;
 use crate::election;
-use crate::support::{command, run};
+use crate::support::{command, run, until};
 use quorate_bench::free_ports;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{CWD, Mode, mkfifoat};
@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 use std::fs::File;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 #[test]
 fn a_terminal_after_ctrl_s_stops_neither_a_worker_nor_a_leader() {
@@ -47,11 +47,7 @@ fn a_terminal_after_ctrl_s_stops_neither_a_worker_nor_a_leader() {
         &["work", "q", "--", "touch", done.to_str().unwrap()],
         &dev.api,
     );
-    let end = Instant::now() + PATIENCE;
-    while !done.exists() {
-        assert!(Instant::now() < end, "the worker does not start the job");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    until("the worker starts the job", || done.exists());
     kill_process(Pid::from_child(&worker), Signal::TERM).unwrap();
     assert_eq!(wait(worker), 0);
     assert_eq!(dev.json(&["queue", "get", "q"])["counts"]["completed"], 1);

@@ -1,12 +1,10 @@
 //! Runs the nodes of a cluster as real processes.
 
-use crate::chain::PATIENCE;
-use crate::support::{quorate, run, text};
+use crate::support::{TIMEOUT, poll, quorate, run, text};
 use quorate_bench::{Server, clean_command, free_ports};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// The nodes of one cluster. Dropping them stops them.
@@ -101,7 +99,7 @@ impl Nodes {
         let response = quorate_core::runtime::healthcheck::get(
             self.api(id).parse().unwrap(),
             "/v1/cluster",
-            PATIENCE,
+            TIMEOUT,
         );
         let (_, body) = response.ok().filter(|(status, _)| *status == 200)?;
         Some(serde_json::from_str(&body).unwrap())
@@ -109,18 +107,8 @@ impl Nodes {
 
     /// Waits until `found` returns a value. Panics with the logs if it does not.
     pub(crate) fn wait_for<T>(&self, mut found: impl FnMut() -> Option<T>) -> T {
-        let end = Instant::now() + PATIENCE;
-        loop {
-            if let Some(value) = found() {
-                return value;
-            }
-            assert!(
-                Instant::now() < end,
-                "{}",
-                Vec::from_iter(self.running.values().map(Server::log_tail)).join("\n\n")
-            );
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let logs = || Vec::from_iter(self.running.values().map(Server::log_tail)).join("\n\n");
+        poll(TIMEOUT, || found().ok_or_else(logs))
     }
 }
 

@@ -1,15 +1,15 @@
 //! Tests pipelines of shell commands, with real workers and a real server.
 
 use crate::blobs::bucket::Bucket;
-use crate::chain::{PATIENCE, wait};
-use crate::support::{Dev, quorate, text};
+use crate::chain::wait;
+use crate::support::{Dev, quorate, text, until};
 use quorate_bench::{Server, clean_command};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Precedes the script of each stage.
 const SHORT_NAMES: &str =
@@ -24,14 +24,6 @@ fn stage(name: &str, kind: &str, from: &[&str], script: &str) -> Value {
 fn with(mut stage: Value, field: &str, value: Value) -> Value {
     stage[field] = value;
     stage
-}
-
-fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
-    while !condition() {
-        assert!(Instant::now() < end, "timed out: {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
 }
 
 /// A server, and the file of the pipeline `p`.

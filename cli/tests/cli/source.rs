@@ -1,6 +1,6 @@
 //! `quorate source` with an application that the test controls.
 
-use crate::support::{Dev, quorate};
+use crate::support::{Dev, TIMEOUT, quorate, until};
 use quorate_bench::{Server, clean_command, free_ports};
 use quorate_core::runtime::healthcheck;
 use serde_json::{Value, json};
@@ -8,9 +8,6 @@ use std::collections::HashMap;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
-
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The start of a response that never ends.
 const ENDLESS: &str = "HTTP/1.1 200 OK\r\ncontent-length: 1000\r\n\r\n{";
@@ -85,15 +82,6 @@ impl Application {
     }
 }
 
-#[track_caller]
-fn until(mut condition: impl FnMut() -> bool) {
-    let end = Instant::now() + TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < end, "the condition did not become true");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
 /// Returns the item and the payload of each job, in the order of the queue.
 fn jobs(dev: &Dev) -> Vec<(String, Value)> {
     let page = dev.get("/v1/queues/q/jobs");
@@ -107,7 +95,9 @@ fn jobs(dev: &Dev) -> Vec<(String, Value)> {
 #[track_caller]
 fn expect_items(dev: &Dev, expected: &[&str]) {
     let items = || -> Vec<_> { jobs(dev).into_iter().map(|(item, _)| item).collect() };
-    until(|| items().iter().any(|item| Some(&&**item) == expected.last()));
+    until("the last item", || {
+        items().iter().any(|item| Some(&&**item) == expected.last())
+    });
     assert_eq!(items(), expected);
 }
 
@@ -121,15 +111,17 @@ fn an_item_has_one_job_with_two_sources_and_after_a_restart_although_its_job_is_
     dev.ends(0, &["queue", "set", "q", "--retention", "10s"]);
     let mut first = application.source(&dev, "first", &[]);
     let mut second = application.source(&dev, "second", &[]);
-    until(|| log(&dev, "first").contains("404") && log(&dev, "second").contains("404"));
+    until("both sources poll", || {
+        log(&dev, "first").contains("404") && log(&dev, "second").contains("404")
+    });
     application.offer(&["b", "a", "b", "c"]);
-    until(|| {
+    until("both sources recover", || {
         ["first", "second"].map(|name| log(&dev, name).contains("works again")) == [true, true]
     });
     expect_items(&dev, &["b", "a", "c"]);
 
     let _worker = dev.worker("worker", &["q", "--", "true"]);
-    until(|| jobs(&dev).is_empty());
+    until("the queue is empty", || jobs(&dev).is_empty());
     first.kill().unwrap();
     second.kill().unwrap();
     application.offer(&["b", "a", "c", "d"]);
@@ -146,11 +138,15 @@ fn an_item_has_one_job_if_the_queue_is_killed() {
     let names: Vec<_> = names.iter().map(String::as_str).collect();
     application.offer(&names[..59]);
     let mut source = application.source(&dev, "log", &[]);
-    until(|| log(&dev, "log").contains("enqueued an item"));
+    until("an enqueue", || {
+        log(&dev, "log").contains("enqueued an item")
+    });
     dev.server.kill().unwrap();
-    until(|| log(&dev, "log").contains("cannot enqueue items"));
+    until("a failure", || {
+        log(&dev, "log").contains("cannot enqueue items")
+    });
     dev.server.restart().unwrap();
-    until(|| log(&dev, "log").contains("works again"));
+    until("the recovery", || log(&dev, "log").contains("works again"));
     expect_items(&dev, &names[..59]);
 
     source.kill().unwrap();
@@ -222,7 +218,7 @@ fn a_source_continues_after_bad_lists_and_a_full_queue() {
     let ops = SocketAddr::from(([127, 0, 0, 1], free_ports(1).unwrap()[0]));
     let args = ["--timeout", "3s", "--ops-listen", &ops.to_string()];
     let _source = application.source(&dev, "log", &args);
-    let logs = |text: &str| until(|| log(&dev, "log").contains(text));
+    let logs = |text: &str| until(text, || log(&dev, "log").contains(text));
     for (body, reason) in [
         ("{}", "missing field `items`"),
         (r#"{"items":[1]}"#, "expected a string"),
@@ -248,5 +244,5 @@ fn a_source_continues_after_bad_lists_and_a_full_queue() {
     assert_eq!(log(&dev, "log").matches("its limit is 2").count(), 1);
 
     drop(dev);
-    until(|| page("/readyz").0 == 503);
+    until("the source is not ready", || page("/readyz").0 == 503);
 }

@@ -9,8 +9,33 @@ use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// Maximum time until a server is ready. It is long, because the host may be busy.
-const READY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The limit on each wait. It is long, because the host may be busy.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Repeats `attempt` until it succeeds. After `timeout`, panics with its last error.
+#[track_caller]
+pub(crate) fn poll<T>(timeout: Duration, mut attempt: impl FnMut() -> Result<T, String>) -> T {
+    let end = Instant::now() + timeout;
+    loop {
+        match attempt() {
+            Ok(value) => return value,
+            Err(error) => assert!(Instant::now() < end, "timeout: {error}"),
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Waits until `find` returns a value.
+#[track_caller]
+pub(crate) fn wait_for<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
+    poll(TIMEOUT, || find().ok_or_else(|| what.to_owned()))
+}
+
+/// Waits until a condition holds.
+#[track_caller]
+pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
+    wait_for(what, || condition().then_some(()));
+}
 
 /// Returns the path of the binary under test.
 pub(crate) fn quorate() -> PathBuf {
@@ -82,15 +107,10 @@ impl Dev {
             election: format!("http://{election}"),
             dir,
         };
-        let deadline = Instant::now() + READY_TIMEOUT;
-        while !run(&["healthcheck", "--ops-listen", &ops]).status.success() {
-            assert!(
-                Instant::now() < deadline,
-                "not ready: {}",
-                dev.server.log_tail()
-            );
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        poll(TIMEOUT, || {
+            let is_ready = run(&["healthcheck", "--ops-listen", &ops]).status.success();
+            is_ready.then_some(()).ok_or_else(|| dev.server.log_tail())
+        });
         dev
     }
 
@@ -122,7 +142,7 @@ impl Dev {
     /// Returns the response of the REST API.
     pub(crate) fn get(&self, path: &str) -> Value {
         let address = self.api.strip_prefix("http://").unwrap().parse().unwrap();
-        let (status, body) = healthcheck::get(address, path, READY_TIMEOUT).unwrap();
+        let (status, body) = healthcheck::get(address, path, TIMEOUT).unwrap();
         assert_eq!(status, 200, "{path}: {body}");
         serde_json::from_str(&body).unwrap_or_else(|error| panic!("{path}: {error}"))
     }

@@ -4,23 +4,19 @@ pub(crate) mod bucket;
 mod cleanup;
 mod s3;
 
-use crate::support::{Dev, quorate};
+use crate::support::{Dev, TIMEOUT, poll, quorate};
 use quorate_bench::{Server, clean_command};
 use serde_json::Value;
 use std::io::{Read as _, Write as _};
-use std::time::{Duration, Instant};
 
 /// The size of a file with three parts.
 const LARGE: usize = (16 << 20) + 1_000;
 
-/// Waits until a condition holds.
+/// Waits until a condition holds, for twice as long as in other tests.
 #[track_caller]
 fn until(mut condition: impl FnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(120);
-    while !condition() {
-        assert!(Instant::now() < end, "the condition does not hold");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    let unmet = || "the condition does not hold".to_owned();
+    poll(2 * TIMEOUT, || condition().then_some(()).ok_or_else(unmet));
 }
 
 /// Returns content in which all parts differ.

@@ -133,7 +133,7 @@ async fn compare(api: &Api, rows: &[Row], names: &Value) {
             // The request to REST follows later, so this line comes from the dashboard.
             if !operation.is_empty() && !page.is_denied() {
                 let principal = format!("client:{client}");
-                wait_until(&path, || {
+                until(&path, || {
                     is_audited(api, &[&principal, operation, "allowed"])
                 });
             }
@@ -201,7 +201,7 @@ async fn forms_need_a_session_its_csrf_token_and_the_own_origin() {
             .status(),
         401
     );
-    wait_until("the denial", || is_audited(&api, &["sign_in", "denied"]));
+    until("the denial", || is_audited(&api, &["sign_in", "denied"]));
     for (next, location) in [
         ("/ui/queues", "/ui/queues"),
         ("//evil.example/ui", "/ui"),
@@ -460,7 +460,7 @@ async fn a_hint_is_an_event_a_metric_a_line_on_the_dashboard_and_a_finding() {
         (&election, "unstable_leader", "election a-1"),
         (&queue, "failing_worker", "worker bad@a-worker of a-1"),
     ] {
-        wait_until(kind, || {
+        until(kind, || {
             api.log()
                 .lines()
                 .any(|it| it.contains("anomaly found") && it.contains(subject))

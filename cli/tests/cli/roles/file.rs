@@ -20,7 +20,7 @@ fn wait_for_rejection(api: &Api, is_rejected: bool) {
         files.join(","),
         u8::from(is_rejected)
     );
-    wait_until(&line, || {
+    until(&line, || {
         healthcheck::get(api.ops, "/metrics", TIMEOUT).is_ok_and(|(_, text)| text.contains(&line))
     });
 }
@@ -71,7 +71,7 @@ async fn harmless_denials_do_not_hide_that_of_a_deletion() {
     futures::future::join_all((0..30).map(|_| api.get("a-reader", "/v1/queues/b-1"))).await;
     api.rest("a-reader", "DELETE /v1/queues/b-1", Value::Null)
         .await;
-    wait_until("the deletion", || api.log().contains("delete_queue"));
+    until("the deletion", || api.log().contains("delete_queue"));
 }
 
 #[tokio::test]
@@ -92,7 +92,7 @@ async fn a_changed_file_ends_the_streams_of_changed_clients_and_a_broken_one_cha
     let [narrowed, removed, kept] = streams.try_into().unwrap();
 
     write(&(entry("a-admin", "admin = ['a-*']") + "wroker = ['a-*']"));
-    wait_until("the mistake is logged", || {
+    until("the mistake is logged", || {
         api.log().contains("roles.toml:4: this role is not known")
     });
     wait_for_rejection(&api, true);
@@ -142,7 +142,7 @@ async fn the_audit_log_names_who_did_what_and_contains_no_secret() {
     ] {
         api.rest(client, request, Value::Null).await;
     }
-    wait_until("the last line", || api.log().contains("resume_queue"));
+    until("the last line", || api.log().contains("resume_queue"));
     let log = api.log();
     let lines = log
         .lines()
@@ -171,7 +171,7 @@ async fn the_audit_log_names_who_did_what_and_contains_no_secret() {
 
     let verbose = Api::start(&["serve", "work-queue", "--log", "info,audit=debug"]);
     queue_objects(&verbose, "a").await;
-    wait_until("the lease", || {
+    until("the lease", || {
         verbose.log().contains(r#""operation":"lease""#)
     });
     assert!(verbose.log().contains(r#""operation":"enqueue""#));

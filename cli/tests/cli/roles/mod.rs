@@ -8,7 +8,7 @@ mod file;
 mod table;
 mod teams;
 
-use crate::support::{command, quorate};
+use crate::support::{TIMEOUT, command, quorate, until};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use http_body_util::{BodyExt as _, StreamBody};
@@ -29,9 +29,6 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
-
-/// The limit on each wait. It is long, because the host may be busy.
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 static DESCRIPTORS: LazyLock<FileDescriptorSet> =
     LazyLock::new(|| prost::Message::decode(quorate_proto::DESCRIPTORS).unwrap());
@@ -54,14 +51,6 @@ fn roles_file() -> String {
         }
     }
     text
-}
-
-fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
-    let end = Instant::now() + TIMEOUT;
-    while !is_done() {
-        assert!(Instant::now() < end, "timeout: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 /// A server or sidecar with the roles file.
@@ -176,7 +165,7 @@ impl Api {
 
     /// The ops listener needs no credentials.
     fn wait_until_ready(&mut self) {
-        wait_until("ready", || {
+        until("ready", || {
             self.process.check().unwrap();
             matches!(healthcheck::get(self.ops, "/readyz", TIMEOUT), Ok((200, _)))
         });

@@ -1,6 +1,7 @@
 //! An OpenTelemetry collector that serves gRPC and HTTP on one port.
 
-use super::{Variables, until};
+use super::Variables;
+use crate::support::wait_for;
 use axum::extract::State;
 use axum::routing::post;
 use bytes::Bytes;
@@ -144,7 +145,7 @@ impl Collector {
                 (&it.trace_id, &it.span_id) == (&span.trace_id, &span.parent_span_id)
             })
         };
-        until(name, || {
+        wait_for(name, || {
             self.spans()
                 .into_iter()
                 .find(|span| span.name == name && is_child(span))

@@ -55,7 +55,7 @@ fn requests_log_nothing_at_info_and_the_lines_of_a_job_have_its_ids() {
         (&root, Value::Null),
     ] {
         mark(server);
-        let parts = until("both marks", || {
+        let parts = wait_for("both marks", || {
             let lines = server.lines();
             let parts = lines.split(|line| line["operation"] == "get_log");
             Some(Vec::from_iter(parts.map(<[Value]>::to_vec))).filter(|parts| parts.len() == 3)

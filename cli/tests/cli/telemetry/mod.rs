@@ -4,7 +4,7 @@ mod collector;
 mod lines;
 mod traces;
 
-use crate::support::quorate;
+use crate::support::{TIMEOUT, quorate, wait_for};
 use quorate_bench::{clean_command, free_ports};
 use quorate_core::runtime::healthcheck;
 use rustix::process::{Pid, Signal, kill_process};
@@ -12,29 +12,13 @@ use serde_json::Value;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
 use tempfile::TempDir;
-
-/// The limit on each wait. It is long, because the host may be busy.
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
 const PARENT: &str = "b7ad6b7169203331";
 const TRACED: &str = "traceparent: 00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01\r\ntracestate: a=1, b=2\r\n";
 
 type Variables = Vec<(&'static str, String)>;
-
-#[track_caller]
-fn until<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + TIMEOUT;
-    loop {
-        if let Some(found) = find() {
-            return found;
-        }
-        assert!(Instant::now() < end, "timeout: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
 
 /// A process of `quorate`. Dropping it kills the process.
 struct Process {
@@ -73,7 +57,7 @@ impl Process {
     /// Starts a container, and waits until it is ready.
     fn start(args: &[&str], variables: &Variables) -> Self {
         let mut process = Self::spawn(args, variables);
-        until("ready", || {
+        wait_for("ready", || {
             assert_eq!(process.child.try_wait().unwrap(), None, "{}", process.log());
             let ready = healthcheck::get(process.ops, "/readyz", TIMEOUT);
             ready.ok().filter(|(status, _)| *status == 200)
@@ -133,13 +117,13 @@ impl Process {
     #[track_caller]
     fn line(&self, field: &str, text: &str) -> Value {
         let matches = |line: &Value| line[field].as_str().is_some_and(|it| it.contains(text));
-        until(text, || self.lines().into_iter().find(matches))
+        wait_for(text, || self.lines().into_iter().find(matches))
     }
 
     /// Sends SIGTERM, and waits for the exit.
     fn stop(&mut self) {
         kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
-        let status = until("the exit", || self.child.try_wait().unwrap());
+        let status = wait_for("the exit", || self.child.try_wait().unwrap());
         assert!(status.success(), "{status}: {}", self.log());
     }
 }

@@ -109,7 +109,7 @@ fn a_job_that_is_not_sampled_stores_only_the_decision_of_its_producer() {
     let [untraced, traced] =
         [("untraced", Vec::new()), ("traced", variables)].map(|(queue, variables)| {
             let _source = server.client(&["source", "--queue", queue, "--url", &url], &variables);
-            until("the job", || {
+            wait_for("the job", || {
                 let (_, jobs) =
                     server.send(&format!("GET /v1/queues/{queue}/jobs"), "", &Value::Null);
                 let get = format!("GET /v1/jobs/{}", jobs["items"][0]["id"].as_str()?);
@@ -294,7 +294,7 @@ fn campaigns_and_handovers_have_spans() {
     let request = collector.span("quorate.election.v1.Elections/Campaign", Some(&campaign));
     assert_eq!(attribute(&request, "quorate.election"), "e");
     let _two = candidate("two");
-    until("the transfer", || {
+    wait_for("the transfer", || {
         let (status, _) = server.send("POST /v1/elections/e/transfer", "", &json!({"to": "two"}));
         (status < 300).then_some(())
     });
@@ -322,7 +322,7 @@ fn campaigns_and_handovers_have_spans() {
 fn the_sampler_decides_and_sigterm_exports_the_last_spans() {
     for protocol in PROTOCOLS {
         // A busy host can miss the limit on the time of the last export.
-        let spans = until("the last export", || {
+        let spans = wait_for("the last export", || {
             let collector = Collector::start();
             let more = [
                 ("OTEL_BSP_SCHEDULE_DELAY", "3600000"),
@@ -362,7 +362,7 @@ fn a_collector_that_hangs_or_is_down_stops_neither_requests_nor_the_exit() {
             ("OTEL_BSP_MAX_QUEUE_SIZE", "4"),
         ];
         let mut root = Process::start(ROOT, &with(Vec::new(), &variables));
-        until(reason, || {
+        wait_for(reason, || {
             root.ok("GET /v1/fanouts", "", &Value::Null);
             let metrics = healthcheck::get(root.ops, "/metrics", TIMEOUT).unwrap().1;
             let name = format!("quorate_spans_dropped_total{{reason=\"{reason}\"}} ");
