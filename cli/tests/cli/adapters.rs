@@ -2,8 +2,7 @@
 
 use crate::chain::wait;
 use crate::health::page_with;
-use crate::support::{Dev, TIMEOUT, command, text, until};
-use quorate_bench::free_ports;
+use crate::support::{Dev, TIMEOUT, command, free_address, text, until};
 use quorate_core::runtime::healthcheck;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -108,10 +107,6 @@ impl Drop for Adapted {
             self.stop();
         }
     }
-}
-
-fn free_address() -> SocketAddr {
-    ([127, 0, 0, 1], free_ports(1).unwrap()[0]).into()
 }
 
 /// Returns the path of a program from `deploy/need`. Only outside CI, it may be missing.

@@ -279,7 +279,7 @@ async fn a_cluster_is_recovered_from_its_last_node() {
 fn a_bad_backup_or_directory_is_rejected_and_changes_nothing() {
     let dev = Dev::start();
     dev.ends(0, &["submit", "q", "job"]);
-    let mut http = std::net::TcpStream::connect(dev.api.strip_prefix("http://").unwrap()).unwrap();
+    let mut http = std::net::TcpStream::connect(dev.address).unwrap();
     // The body of HTTP/1.0 is not divided into chunks.
     http.write_all(
         b"POST /v1/cluster/snapshot HTTP/1.0\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n",

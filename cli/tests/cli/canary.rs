@@ -2,8 +2,8 @@
 //! output is searched for them.
 
 use crate::blobs::bucket::{Bucket, Fault, SECRET, TOKEN};
-use crate::support::{Dev, TIMEOUT, command, text};
-use quorate_bench::{Server, clean_command, free_ports, temp_dir};
+use crate::support::{Dev, TIMEOUT, command, free_address, text};
+use quorate_bench::{Server, clean_command, temp_dir};
 use quorate_core::runtime::healthcheck;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -26,10 +26,6 @@ fn canaries(dir: &Path) -> Vec<String> {
         found.len()
     );
     found
-}
-
-fn free_address() -> String {
-    format!("127.0.0.1:{}", free_ports(1).unwrap()[0])
 }
 
 #[test]
@@ -57,9 +53,9 @@ fn no_secret_is_ever_printed() {
     let mut serve = clean_command(&crate::support::quorate());
     serve
         .args(["serve", "work-queue"])
-        .env("QUORATE_LISTEN", &api)
-        .env("QUORATE_OPS_LISTEN", &ops)
-        .env("QUORATE_PEER_LISTEN", &peer)
+        .env("QUORATE_LISTEN", api.to_string())
+        .env("QUORATE_OPS_LISTEN", ops.to_string())
+        .env("QUORATE_PEER_LISTEN", peer.to_string())
         .env("QUORATE_DATA_DIR", path("data"))
         .env("QUORATE_TOKEN_FILE", path("token"))
         .env("QUORATE_TLS_CERT", path("api.crt"))
@@ -72,7 +68,6 @@ fn no_secret_is_ever_printed() {
     let log = dir.path().join("server.log");
     let running = Server::start("serve", serve, log.clone()).unwrap();
     let end = Instant::now() + TIMEOUT;
-    let ops = ops.parse().unwrap();
     let get = |path| healthcheck::get(ops, path, TIMEOUT);
     while !matches!(get("/readyz"), Ok((200, _))) {
         assert!(Instant::now() < end, "not ready: {}", running.log_tail());
@@ -202,8 +197,9 @@ fn no_secret_of_a_bucket_is_ever_printed() {
     for (args, code) in [(&submit[..], 78), (&work, 78), (&["doctor"], 1)] {
         assert_eq!(run(&[], args), Some(code), "{args:?}");
     }
-    let api = dev.api.strip_prefix("http://").unwrap().parse().unwrap();
-    seen += &healthcheck::get(api, "/v1/blobs/x", TIMEOUT).unwrap().1;
+    seen += &healthcheck::get(dev.address, "/v1/blobs/x", TIMEOUT)
+        .unwrap()
+        .1;
     seen += &std::fs::read_to_string(path("log")).unwrap();
     assert!(
         bucket.requests(TOKEN) > 0

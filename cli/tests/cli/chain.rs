@@ -1,6 +1,6 @@
 //! Tests `quorate run`, which runs an application with its sidecar.
 
-use crate::support::{Dev, TIMEOUT, quorate, text, until};
+use crate::support::{Dev, TIMEOUT, free_address, quorate, text, until};
 use quorate_bench::free_ports;
 use quorate_core::runtime::healthcheck;
 use rustix::process::{Pid, Signal, kill_process};
@@ -9,9 +9,7 @@ use std::time::{Duration, Instant};
 
 /// Returns `quorate run work-queue`, connected to a server, with a shell script as the application.
 fn run(dev: &Dev, script: &str) -> Command {
-    let ports = free_ports(2).unwrap();
-    let listen = format!("127.0.0.1:{}", ports[0]);
-    let ops = format!("127.0.0.1:{}", ports[1]);
+    let (listen, ops) = (free_address().to_string(), free_address().to_string());
     let mut command = dev.command(&[
         "run",
         "work-queue",

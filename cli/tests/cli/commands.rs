@@ -1,8 +1,8 @@
 //! Tests every command with a server in memory.
 
 use crate::chain::wait;
-use crate::support::{Dev, TIMEOUT, poll, quorate, run, text, until, wait_for};
-use quorate_bench::{Server, clean_command, free_ports};
+use crate::support::{Dev, TIMEOUT, free_address, poll, quorate, run, text, until, wait_for};
+use quorate_bench::{Server, clean_command};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use serde_json::json;
 use std::io::Write;
@@ -428,7 +428,7 @@ fn an_operator_pauses_redrives_purges_and_deletes() {
 fn the_status_shows_the_leader_and_the_reason_for_each_problem() {
     let dev = Dev::start();
     // The first node of a new cluster waits for the others.
-    let address = || format!("127.0.0.1:{}", free_ports(1).unwrap()[0]);
+    let address = || free_address().to_string();
     let (waiting, ops, data) = (address(), address(), dev.path("data"));
     let mut command = clean_command(&quorate());
     command.args(["serve", "work-queue", "--node-id", "1"]);

@@ -1,6 +1,6 @@
 //! Starts a real server on data directories that another program has changed.
 
-use crate::support::{Dev, TIMEOUT, poll, quorate, run, text};
+use crate::support::{Dev, TIMEOUT, free_address, poll, quorate, run, text};
 use quorate_bench::{Server, clean_command, free_ports};
 use std::path::Path;
 use std::process::Command;
@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 
 /// Starts a server on the directory `name`. Returns it with its address, or its exit status with the end of its log.
 fn start(parent: &Path, name: &str) -> std::io::Result<(Server, String)> {
-    let ports = free_ports(2).unwrap();
-    let [api, ops] = [ports[0], ports[1]].map(|port| format!("127.0.0.1:{port}"));
+    let (api, ops) = (free_address().to_string(), free_address().to_string());
     let mut command = clean_command(&quorate());
     command.args(["serve", "work-queue", "--listen", &api]);
     command.args(["--ops-listen", &ops, "--data-dir"]);

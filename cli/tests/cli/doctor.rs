@@ -1,8 +1,7 @@
 //! Runs `quorate doctor` on real nodes with real faults.
 
 use crate::nodes::{Nodes, json};
-use crate::support::{TIMEOUT, run, text};
-use quorate_bench::free_ports;
+use crate::support::{TIMEOUT, free_address, run, text};
 use quorate_core::runtime::healthcheck;
 use serde_json::Value;
 
@@ -133,7 +132,7 @@ fn a_server_reports_when_its_certificates_expire() {
         .status
         .success()
     );
-    let ops = format!("127.0.0.1:{}", free_ports(1).unwrap()[0]);
+    let ops = free_address().to_string();
     nodes.start_all(&[
         ("QUORATE_OPS_LISTEN", &ops),
         ("QUORATE_PEER_TLS_CERT", &cert),

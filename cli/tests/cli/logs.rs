@@ -2,8 +2,7 @@
 
 use crate::chain::wait;
 use crate::election;
-use crate::support::{command, run, until};
-use quorate_bench::free_ports;
+use crate::support::{command, free_address, run, until};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{CWD, Mode, mkfifoat};
 use rustix::process::{Pid, Signal, kill_process};
@@ -88,11 +87,7 @@ fn a_container_outlives_the_reader_and_the_disk_of_its_log() {
         [full.try_clone().unwrap().into(), full.into()],
     ];
     for [stdout, stderr] in outputs {
-        let [api, ops] = free_ports(2).unwrap()[..] else {
-            panic!("two ports were requested");
-        };
-        let ops = format!("127.0.0.1:{ops}");
-        let api = format!("127.0.0.1:{api}");
+        let (api, ops) = (free_address().to_string(), free_address().to_string());
         let args = [
             "serve",
             "scatter-gather",

@@ -1,12 +1,12 @@
 //! `quorate source` with an application that the test controls.
 
-use crate::support::{Dev, TIMEOUT, quorate, until};
-use quorate_bench::{Server, clean_command, free_ports};
+use crate::support::{Dev, TIMEOUT, free_address, quorate, until};
+use quorate_bench::{Server, clean_command};
 use quorate_core::runtime::healthcheck;
 use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::{SocketAddr, TcpListener};
+use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
 
 /// The start of a response that never ends.
@@ -215,7 +215,7 @@ fn a_name_that_is_not_unicode_does_not_invalidate_the_list() {
 fn a_source_continues_after_bad_lists_and_a_full_queue() {
     let (dev, application) = (Dev::start(), Application::start());
     dev.ends(0, &["queue", "set", "q", "--max-jobs", "2"]);
-    let ops = SocketAddr::from(([127, 0, 0, 1], free_ports(1).unwrap()[0]));
+    let ops = free_address();
     let args = ["--timeout", "3s", "--ops-listen", &ops.to_string()];
     let _source = application.source(&dev, "log", &args);
     let logs = |text: &str| until(text, || log(&dev, "log").contains(text));

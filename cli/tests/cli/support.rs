@@ -63,9 +63,16 @@ pub(crate) fn command(args: &[&str]) -> Command {
     command
 }
 
+/// Returns a free address on this host.
+pub(crate) fn free_address() -> SocketAddr {
+    ([127, 0, 0, 1], free_ports(1).unwrap()[0]).into()
+}
+
 /// A server in memory. Dropping it stops the server.
 pub(crate) struct Dev {
     pub(crate) server: Server,
+    /// Address and URL of the API of the work queue.
+    pub(crate) address: SocketAddr,
     pub(crate) api: String,
     /// Address of the health checks and metrics.
     pub(crate) ops: SocketAddr,
@@ -87,28 +94,28 @@ impl Dev {
     /// Starts it with additional arguments and variables.
     pub(crate) fn start_in(args: &[&str], env: &[(&str, String)]) -> Self {
         let dir = temp_dir(None, "quorate-cli-test-").unwrap();
-        let ports = free_ports(3).unwrap();
-        let (api, ops) = (
-            format!("127.0.0.1:{}", ports[0]),
-            format!("127.0.0.1:{}", ports[1]),
-        );
-        let election = format!("127.0.0.1:{}", ports[2]);
+        let (address, ops) = (free_address(), free_address());
+        let (api, election) = (address.to_string(), free_address().to_string());
+        let ops_listen = ops.to_string();
         let mut command = clean_command(&quorate());
         command
-            .args(["dev", "--listen", &api, "--ops-listen", &ops])
+            .args(["dev", "--listen", &api, "--ops-listen", &ops_listen])
             .args(["--election-listen", &election])
             .envs(env.to_vec())
             .args(args);
         let server = Server::start("dev", command, dir.path().join("log")).unwrap();
         let dev = Self {
             server,
+            address,
             api: format!("http://{api}"),
-            ops: ops.parse().unwrap(),
+            ops,
             election: format!("http://{election}"),
             dir,
         };
         poll(TIMEOUT, || {
-            let is_ready = run(&["healthcheck", "--ops-listen", &ops]).status.success();
+            let is_ready = run(&["healthcheck", "--ops-listen", &ops_listen])
+                .status
+                .success();
             is_ready.then_some(()).ok_or_else(|| dev.server.log_tail())
         });
         dev
@@ -141,8 +148,7 @@ impl Dev {
 
     /// Returns the response of the REST API.
     pub(crate) fn get(&self, path: &str) -> Value {
-        let address = self.api.strip_prefix("http://").unwrap().parse().unwrap();
-        let (status, body) = healthcheck::get(address, path, TIMEOUT).unwrap();
+        let (status, body) = healthcheck::get(self.address, path, TIMEOUT).unwrap();
         assert_eq!(status, 200, "{path}: {body}");
         serde_json::from_str(&body).unwrap_or_else(|error| panic!("{path}: {error}"))
     }

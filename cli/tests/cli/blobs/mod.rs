@@ -102,7 +102,7 @@ impl Site {
 
     /// Sends a request such as `GET /path`, and returns the status and the body of the response.
     fn http(&self, request: &str, body: &[u8]) -> (u16, Vec<u8>) {
-        let address = self.dev.api.strip_prefix("http://").unwrap();
+        let address = self.dev.address;
         let mut stream = std::net::TcpStream::connect(address).unwrap();
         let head =
             format!("host: {address}\r\nconnection: close\r\ncontent-type: application/json");

@@ -68,7 +68,7 @@ fn the_files_of_a_job_pass_through_a_bucket() {
     assert_eq!(status, 400);
 
     // A client that disconnects leaves no upload.
-    let address = site.dev.api.strip_prefix("http://").unwrap();
+    let address = site.dev.address;
     let mut client = std::net::TcpStream::connect(address).unwrap();
     let head = format!(
         "PUT /v1/blobs/half HTTP/1.1\r\nhost: {address}\r\ncontent-length: {LARGE}\r\n\r\n"

@@ -8,7 +8,7 @@ mod file;
 mod table;
 mod teams;
 
-use crate::support::{TIMEOUT, command, quorate, until};
+use crate::support::{TIMEOUT, command, free_address, quorate, until};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use http_body_util::{BodyExt as _, StreamBody};
@@ -132,8 +132,7 @@ impl Api {
     fn spawn(args: &[&str]) -> Self {
         let dir = temp_dir(None, "quorate-roles-").unwrap();
         let path = |name| dir.path().join(name);
-        let ports = free_ports(2).unwrap();
-        let [address, ops] = [0, 1].map(|n| SocketAddr::from(([127, 0, 0, 1], ports[n])));
+        let (address, ops) = (free_address(), free_address());
         std::fs::write(path("roles.toml"), roles_file()).unwrap();
         std::fs::set_permissions(path("roles.toml"), std::fs::Permissions::from_mode(0o644))
             .unwrap();

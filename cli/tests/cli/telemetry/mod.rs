@@ -4,8 +4,8 @@ mod collector;
 mod lines;
 mod traces;
 
-use crate::support::{TIMEOUT, quorate, wait_for};
-use quorate_bench::{clean_command, free_ports};
+use crate::support::{TIMEOUT, free_address, quorate, wait_for};
+use quorate_bench::clean_command;
 use quorate_core::runtime::healthcheck;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -30,8 +30,8 @@ struct Process {
 
 impl Process {
     fn spawn(args: &[&str], variables: &Variables) -> Self {
-        let (dir, ports) = (tempfile::tempdir().unwrap(), free_ports(3).unwrap());
-        let [api, ops, peer] = [0, 1, 2].map(|n| SocketAddr::from(([127, 0, 0, 1], ports[n])));
+        let dir = tempfile::tempdir().unwrap();
+        let (api, ops, peer) = (free_address(), free_address(), free_address());
         let log = std::fs::File::create(dir.path().join("log")).unwrap();
         let child = clean_command(&quorate())
             .args(args)
