@@ -3,7 +3,8 @@
 use quorate_bench::{Server, clean_command, free_ports, temp_dir};
 use quorate_core::runtime::healthcheck;
 use serde_json::Value;
-use std::net::SocketAddr;
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
@@ -66,6 +67,21 @@ pub(crate) fn command(args: &[&str]) -> Command {
 /// Returns a free address on this host.
 pub(crate) fn free_address() -> SocketAddr {
     ([127, 0, 0, 1], free_ports(1).unwrap()[0]).into()
+}
+
+/// Sends a request such as `GET /path`, and returns the status and the body of the response. Each header ends with CRLF.
+pub(crate) fn send(to: SocketAddr, request: &str, headers: &str, body: &[u8]) -> (u16, Vec<u8>) {
+    let mut stream = TcpStream::connect(to).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let fixed = "host: localhost\r\nconnection: close\r\ncontent-type: application/json";
+    let len = body.len();
+    let head = format!("{request} HTTP/1.1\r\n{fixed}\r\ncontent-length: {len}\r\n{headers}\r\n");
+    stream.write_all(&[head.as_bytes(), body].concat()).unwrap();
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).unwrap();
+    let end = response.windows(4).position(|it| it == b"\r\n\r\n");
+    let status = text(&response[9..12]).parse().unwrap();
+    (status, response.split_off(end.unwrap() + 4))
 }
 
 /// A server in memory. Dropping it stops the server.

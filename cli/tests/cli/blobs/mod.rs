@@ -4,10 +4,9 @@ pub(crate) mod bucket;
 mod cleanup;
 mod s3;
 
-use crate::support::{Dev, TIMEOUT, poll, quorate};
+use crate::support::{Dev, TIMEOUT, poll, quorate, send};
 use quorate_bench::{Server, clean_command};
 use serde_json::Value;
-use std::io::{Read as _, Write as _};
 
 /// The size of a file with three parts.
 const LARGE: usize = (16 << 20) + 1_000;
@@ -102,24 +101,6 @@ impl Site {
 
     /// Sends a request such as `GET /path`, and returns the status and the body of the response.
     fn http(&self, request: &str, body: &[u8]) -> (u16, Vec<u8>) {
-        let address = self.dev.address;
-        let mut stream = std::net::TcpStream::connect(address).unwrap();
-        let head =
-            format!("host: {address}\r\nconnection: close\r\ncontent-type: application/json");
-        write!(
-            stream,
-            "{request} HTTP/1.1\r\n{head}\r\ncontent-length: {}\r\n\r\n",
-            body.len()
-        )
-        .unwrap();
-        stream.write_all(body).unwrap();
-        let mut response = Vec::new();
-        stream.read_to_end(&mut response).unwrap();
-        let end = response
-            .windows(4)
-            .position(|bytes| bytes == b"\r\n\r\n")
-            .unwrap();
-        let status = crate::support::text(&response[9..12]).parse().unwrap();
-        (status, response.split_off(end + 4))
+        send(self.dev.address, request, "", body)
     }
 }

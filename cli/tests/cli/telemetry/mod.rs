@@ -4,13 +4,13 @@ mod collector;
 mod lines;
 mod traces;
 
-use crate::support::{TIMEOUT, free_address, quorate, wait_for};
+use crate::support::{TIMEOUT, free_address, quorate, send, wait_for};
 use quorate_bench::clean_command;
 use quorate_core::runtime::healthcheck;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use std::io::{Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::io::Write as _;
+use std::net::SocketAddr;
 use std::process::{Child, Stdio};
 use tempfile::TempDir;
 
@@ -78,19 +78,8 @@ impl Process {
         } else {
             body.to_string()
         };
-        let mut socket = TcpStream::connect(self.api).unwrap();
-        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
-        let head =
-            "HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-type: application/json";
-        let text = format!(
-            "{request} {head}\r\ncontent-length: {}\r\n{headers}\r\n{body}",
-            body.len()
-        );
-        socket.write_all(text.as_bytes()).unwrap();
-        let mut response = String::new();
-        socket.read_to_string(&mut response).unwrap();
-        let body = serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1);
-        (response[9..12].parse().unwrap(), body.unwrap_or_default())
+        let (status, body) = send(self.api, request, headers, body.as_bytes());
+        (status, serde_json::from_slice(&body).unwrap_or_default())
     }
 
     #[track_caller]
