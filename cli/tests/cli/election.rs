@@ -1,7 +1,7 @@
 //! Tests `quorate election` with a real server: its output, and that `exec` runs its command only while leading, even
 //! if a process is paused or killed.
 
-use crate::support::{Dev, TIMEOUT, quorate, text, wait_for};
+use crate::support::{Dev, TIMEOUT, expect_exit, quorate, text, wait_for};
 use quorate_core::runtime::healthcheck;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use serde_json::Value;
@@ -17,10 +17,7 @@ fn command(dev: &Dev, args: &[&str]) -> Command {
 }
 
 fn ends(dev: &Dev, code: i32, args: &[&str]) -> Output {
-    let output = command(dev, args).output().unwrap();
-    let told = text(&output.stderr);
-    assert_eq!(output.status.code(), Some(code), "{args:?}: {told}");
-    output
+    expect_exit(code, command(dev, args))
 }
 
 fn json(dev: &Dev, args: &[&str]) -> Value {

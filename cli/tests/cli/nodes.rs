@@ -1,6 +1,6 @@
 //! Runs the nodes of a cluster as real processes.
 
-use crate::support::{TIMEOUT, poll, quorate, run, text};
+use crate::support::{TIMEOUT, command, expect_exit, poll, quorate};
 use quorate_bench::{Server, clean_command, free_ports};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -114,13 +114,6 @@ impl Nodes {
 
 /// Runs a command that must exit with `code`, and returns the JSON that it prints.
 pub(crate) fn json(code: i32, args: &[&str]) -> Value {
-    let output = run(&[args, &["-o", "json"]].concat());
-    assert_eq!(
-        output.status.code(),
-        Some(code),
-        "{args:?}: {}{}",
-        text(&output.stdout),
-        text(&output.stderr)
-    );
+    let output = expect_exit(code, command(&[args, &["-o", "json"]].concat()));
     serde_json::from_slice(&output.stdout).unwrap()
 }

@@ -64,6 +64,14 @@ pub(crate) fn command(args: &[&str]) -> Command {
     command
 }
 
+/// Runs a command, and panics unless its exit code is `code`.
+#[track_caller]
+pub(crate) fn expect_exit(code: i32, mut command: Command) -> Output {
+    let output = command.output().unwrap();
+    assert_eq!(output.status.code(), Some(code), "{command:?}: {output:?}");
+    output
+}
+
 /// Returns a free address on this host.
 pub(crate) fn free_address() -> SocketAddr {
     ([127, 0, 0, 1], free_ports(1).unwrap()[0]).into()
@@ -146,14 +154,7 @@ impl Dev {
 
     /// Runs a command, and panics unless its exit code is `code`.
     pub(crate) fn ends(&self, code: i32, args: &[&str]) -> Output {
-        let output = self.command(args).output().unwrap();
-        assert_eq!(
-            output.status.code(),
-            Some(code),
-            "{args:?}: {}",
-            text(&output.stderr)
-        );
-        output
+        expect_exit(code, self.command(args))
     }
 
     /// Returns the JSON document that a command prints.

@@ -1,7 +1,7 @@
 //! Team a knows all names and IDs of team b, and tries to read and change its objects.
 
 use super::*;
-use crate::support::text;
+use crate::support::{expect_exit, text};
 
 /// Returns the values of a field in all pages of a list. Page tokens must be among them.
 async fn list(api: &Api, client: &str, path: &str, field: &str) -> Vec<String> {
@@ -535,14 +535,7 @@ fn commands_work_with_the_roles_of_their_team() {
             "QUORATE_BLOBS",
             format!("file://{}", api.path("blobs").display()),
         );
-        let output = command.output().unwrap();
-        assert_eq!(
-            output.status.code(),
-            Some(code),
-            "{args:?}: {}",
-            text(&output.stderr)
-        );
-        text(&output.stderr)
+        text(&expect_exit(code, command).stderr)
     };
     let work_dir = queue.path("work");
     let work = [
