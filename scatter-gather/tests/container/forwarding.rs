@@ -2,7 +2,6 @@
 
 use crate::container::scatter::over;
 use crate::container::support::{Container, Leaf, Manner, Response, answer, json, ok, request};
-use quorate_scatter_gather::server;
 use serde_json::{Value, json as value};
 use std::sync::{Arc, Mutex};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -52,10 +51,6 @@ impl Careless {
     }
 }
 
-async fn gate(url: &str) -> Container {
-    Container::run("sidecar", &[("QUORATE_UPSTREAM", url)], server::gate).await
-}
-
 /// Proves that a client cannot hide a request in the body of another one, neither in a query, a route nor behind a
 /// gate, also if the definition sends a body with GET.
 #[tokio::test(flavor = "multi_thread")]
@@ -71,7 +66,7 @@ async fn a_body_never_becomes_a_request() {
     definition["request"] = value!({});
     definition["routes"] = value!([{"path": "/open/*"}]);
     root.define("route", &definition).await;
-    let gate = gate(&leaf.url).await;
+    let gate = Container::gate(&leaf.url).await;
     let hidden = "GET /admin HTTP/1.1\r\nx: ";
     for (address, method, path) in [
         (root.address, "POST", "/v1/fanouts/get/query"),
@@ -102,7 +97,7 @@ async fn leaves_receive_only_their_headers() {
     let mut definition = over(&[&leaf], &value!("concat"));
     definition["request"] = value!({"method": "GET"});
     root.define("get", &definition).await;
-    let gate = gate(&leaf.url()).await;
+    let gate = Container::gate(&leaf.url()).await;
     let hop = [
         ("connection", "x-hop, X-Other"),
         ("x-hop", "secret"),
@@ -173,7 +168,7 @@ async fn unusual_responses_are_not_merged() {
         assert_eq!(told, (status, complete), "{response:?}");
     }
     let leaf = Leaf::start(Manner::Bytes(switch.to_vec())).await;
-    let gate = gate(&leaf.url()).await;
+    let gate = Container::gate(&leaf.url()).await;
     assert_eq!(gate.get("/").await.status, 502);
 }
 
@@ -187,7 +182,7 @@ async fn methods_without_an_answer() {
     let mut definition = over(&[&leaf], &value!({"sum": {"pointer": "/value"}}));
     definition["routes"] = value!([{"path": "/open/*"}]);
     root.define("open", &definition).await;
-    let gate = gate(&leaf.url()).await;
+    let gate = Container::gate(&leaf.url()).await;
     for address in [root.address, gate.address] {
         let head = request(address, "HEAD", "/open/x", &[], "").await;
         assert_eq!((head.status, head.text()), (200, ""), "{head:?}");
@@ -206,7 +201,7 @@ async fn no_path_leaves_its_prefix() {
     let mut definition = over(&[&leaf], &value!("concat"));
     definition["routes"] = value!([{"path": "/open/*"}]);
     root.define("open", &definition).await;
-    let gate = gate(&(leaf.url() + "/base")).await;
+    let gate = Container::gate(&(leaf.url() + "/base")).await;
     for path in [
         "/open/../secret",
         "/open/%2e%2e/secret",
@@ -255,7 +250,7 @@ async fn loops_end_at_once() {
             .map(|shard| shard["replicas"][0]["calls"].as_u64().unwrap());
         calls.sum::<u64>()
     };
-    let gate = gate(&root.url("")).await;
+    let gate = Container::gate(&root.url("")).await;
     let through = gate.url("/v1/fanouts/own/query");
     define("own", &[url("own"), through, url("other")], &sum).await;
     define("other", &[url("own"), leaf.url()], &sum).await;

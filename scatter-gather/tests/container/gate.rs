@@ -1,11 +1,11 @@
 //! The leaf gate in front of an unmodified leaf.
 
-use crate::container::support::{Container, Leaf, Manner, PATIENCE, json, request};
+use crate::container::support::{Container, Leaf, Manner, PATIENCE, json, request, serve};
 use quorate_scatter_gather::server;
 use serde_json::json as value;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 
 /// Sends a request with a deadline and returns the status.
@@ -19,13 +19,7 @@ async fn hurry(address: std::net::SocketAddr, ms: &'static str) -> u16 {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gate_protects_a_leaf() {
     let leaf = Leaf::start(json(&value!({"value": 1}))).await;
-    let url = leaf.url();
-    let gate = Container::run(
-        "sidecar",
-        &[("QUORATE_UPSTREAM", url.as_str())],
-        server::gate,
-    )
-    .await;
+    let gate = Container::gate(&leaf.url()).await;
     let response = request(gate.address, "GET", "/search?q=1", &[], "").await;
     assert_eq!((response.status, response.text()), (200, r#"{"value":1}"#));
     assert!(
@@ -37,13 +31,7 @@ async fn a_gate_protects_a_leaf() {
     let load = gate.get("/v1/gate").await.json();
     assert_eq!(load["in_flight"], 0);
     let hung = Leaf::start(Manner::Hang).await;
-    let url = hung.url();
-    let gate = Container::run(
-        "sidecar",
-        &[("QUORATE_UPSTREAM", url.as_str())],
-        server::gate,
-    )
-    .await;
+    let gate = Container::gate(&hung.url()).await;
     let limit =
         usize::try_from(gate.get("/v1/gate").await.json()["limit"].as_u64().unwrap()).unwrap();
     let address = gate.address;
@@ -82,11 +70,8 @@ async fn the_time_in_the_queue_is_subtracted() {
         let told = &headers["quorate-deadline-ms"];
         told.to_str().unwrap_or_default().to_owned()
     };
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    let leaf = axum::Router::new().fallback(told);
-    tokio::spawn(async move { axum::serve(listener, leaf).await });
-    let gate = Container::run("sidecar", &[("QUORATE_UPSTREAM", &url)], server::gate).await;
+    let url = serve(axum::Router::new().fallback(told)).await;
+    let gate = Container::gate(&url).await;
     let address = gate.address;
     let ask = || {
         tokio::spawn(async move {
@@ -122,11 +107,8 @@ async fn a_half_closed_client_receives_the_response() {
         tokio::time::sleep(Duration::from_millis(300)).await;
         "done"
     };
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    let leaf = axum::Router::new().fallback(slow);
-    tokio::spawn(async move { axum::serve(listener, leaf).await });
-    let gate = Container::run("sidecar", &[("QUORATE_UPSTREAM", &url)], server::gate).await;
+    let url = serve(axum::Router::new().fallback(slow)).await;
+    let gate = Container::gate(&url).await;
     let mut client = TcpStream::connect(gate.address).await.unwrap();
     let post = format!("POST / HTTP/1.1\r\nhost: {}\r\n\r\n", gate.address);
     client.write_all(post.as_bytes()).await.unwrap();

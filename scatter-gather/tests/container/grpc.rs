@@ -1,7 +1,7 @@
 //! gRPC to roots, leaves, merge containers and gates.
 
 use crate::container::scatter::over;
-use crate::container::support::{Container, Leaf as Plain, PATIENCE, json, ok};
+use crate::container::support::{Container, Leaf as Plain, PATIENCE, json, ok, serve};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use quorate_core::error::{Code, Error};
 use quorate_proto::scatter as pb;
@@ -11,7 +11,6 @@ use quorate_proto::scatter::scatter_client::ScatterClient;
 use quorate_scatter_gather::application::{leaf_router, merge_router};
 use quorate_scatter_gather::merge::MergeSpec;
 use quorate_scatter_gather::pool::{Admission, AdmissionCaps, Call, Hosts, LeafUrl, Protocol};
-use quorate_scatter_gather::server;
 use quorate_scatter_gather::{Leaf, LeafAnswer, LeafError, LeafRequest, leaf_fn};
 use serde_json::{Value, json as value};
 use std::sync::Arc;
@@ -20,13 +19,6 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tonic::Request;
 use tonic::transport::{Channel, Endpoint};
-
-async fn serve(router: axum::Router) -> String {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
-    tokio::spawn(async move { axum::serve(listener, router).await });
-    format!("http://{address}")
-}
 
 async fn leaf<F, A>(answer: F) -> String
 where
@@ -523,8 +515,7 @@ async fn a_gate_passes_grpc() {
         }
     })
     .await;
-    let variables = [("QUORATE_UPSTREAM", leaf.as_str())];
-    let gate = Container::run("sidecar", &variables, server::gate).await;
+    let gate = Container::gate(&leaf).await;
     let mut client = LeafClient::new(channel(&gate.url("")).await);
     let mut request = Request::new(pb::LeafRequest {
         body: "x".into(),

@@ -2,7 +2,6 @@
 
 use crate::container::scatter::over;
 use crate::container::support::{Container, Leaf, json};
-use quorate_scatter_gather::server;
 use serde_json::{Value, json as value};
 
 fn ranged(mut definition: Value, ranges: [[&str; 2]; 2]) -> Value {
@@ -71,7 +70,7 @@ async fn a_gate_before_a_node_is_transparent() {
     node.define("low", &ranged(lower, [["a", "f"], ["f", "m"]]))
         .await;
     let upstream = node.url("");
-    let gate = Container::run("sidecar", &[("QUORATE_UPSTREAM", &upstream)], server::gate).await;
+    let gate = Container::gate(&upstream).await;
     let tree = |id: &str, url: String| {
         value!({
             "shards": [{"id": id, "replicas": [url], "range": ["a", "m"]}],

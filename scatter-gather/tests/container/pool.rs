@@ -1,6 +1,6 @@
 //! Connections and replicas over time: busy hosts, connections with many resets, and replicas that fail.
 
-use crate::container::support::{Container, Leaf, PATIENCE, answer, ok};
+use crate::container::support::{Container, Leaf, PATIENCE, answer, ok, serve};
 use axum::Router;
 use axum::extract::State;
 use futures::FutureExt as _;
@@ -16,13 +16,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
-
-async fn serve(router: Router) -> String {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
-    tokio::spawn(async move { axum::serve(listener, router).await });
-    format!("http://{address}")
-}
 
 /// Proves that a cancelled call leaves its connection open, that a connection is replaced before the server closes it
 /// for too many resets, and that other calls succeed during this.

@@ -30,6 +30,11 @@ impl Container {
         Self::run("serve", &[], server::root).await
     }
 
+    /// Starts a gate in front of the leaf at this URL.
+    pub async fn gate(url: &str) -> Self {
+        Self::run("sidecar", &[("QUORATE_UPSTREAM", url)], server::gate).await
+    }
+
     /// Starts a container and waits until it is ready.
     pub async fn run<F>(
         role: &'static str,
@@ -172,6 +177,14 @@ pub async fn request(
     }
 }
 
+/// Serves these routes, and returns their URL.
+pub async fn serve(router: axum::Router) -> String {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move { axum::serve(listener, router).await });
+    format!("http://{address}")
+}
+
 /// A leaf that sends the same bytes for each request and closes the connection. It does not support HTTP/2.
 pub struct Leaf {
     pub address: SocketAddr,
@@ -222,7 +235,7 @@ impl Leaf {
                 let Ok((stream, _)) = listener.accept().await else {
                     return;
                 };
-                tokio::spawn(serve(stream, manner.clone(), Arc::clone(&counted)));
+                tokio::spawn(respond(stream, manner.clone(), Arc::clone(&counted)));
             }
         });
         Self {
@@ -246,7 +259,7 @@ impl Leaf {
     }
 }
 
-async fn serve(mut stream: TcpStream, manner: Manner, calls: Arc<AtomicUsize>) {
+async fn respond(mut stream: TcpStream, manner: Manner, calls: Arc<AtomicUsize>) {
     let mut seen = Vec::new();
     let mut buffer = [0; 4096];
     let (head, length) = loop {

@@ -2,7 +2,6 @@
 
 use crate::container::scatter::over;
 use crate::container::support::{Container, Leaf, Manner, answer, json, ok};
-use quorate_scatter_gather::server;
 use serde_json::{Value, json as value};
 use std::sync::Arc;
 
@@ -84,8 +83,7 @@ async fn the_root_reports_failures_at_each_level() {
                 let mut gate = None;
                 if level > 0 {
                     // Nodes are called over HTTP/2, which these leaves do not support.
-                    let variables = [("QUORATE_UPSTREAM", url.as_str())];
-                    let before = Container::run("sidecar", &variables, server::gate).await;
+                    let before = Container::gate(&url).await;
                     url = before.url("");
                     gate = Some(before);
                 }
