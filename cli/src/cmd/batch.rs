@@ -126,36 +126,28 @@ impl Options {
 }
 
 impl Batch {
-    pub(crate) fn run(self, context: Context) -> Outcome {
-        context.block_on(async {
-            let client = connect::queue(&self.client)?;
-            self.command.run(&client, context).await
-        })
-    }
-}
-
-impl Command {
-    async fn run(self, client: &Queue, context: Context) -> Outcome {
+    pub(crate) async fn run(self, context: Context) -> Outcome {
+        let client = &connect::queue(&self.client)?;
         let output = context.output;
-        let batch = match self {
-            Self::List { limit } => {
+        let batch = match self.command {
+            Command::List { limit } => {
                 return output.print(&List(client.batches(limit as usize).await?));
             }
-            Self::Results { batch, limit } => {
+            Command::Results { batch, limit } => {
                 let batch = client.open_batch(batch);
                 let results = batch.children(limit as usize).await?;
                 return output.print(&List(results));
             }
-            Self::Watch(One { batch }) => {
+            Command::Watch(One { batch }) => {
                 let batch = client.open_batch(batch);
                 // `watch_batch` retries during an outage, so this request comes first to report a wrong address.
                 batch.view().await?;
                 return watch_batch(client, &batch, context).await;
             }
-            Self::Get(One { batch }) => {
+            Command::Get(One { batch }) => {
                 return output.print(&client.open_batch(batch).view().await?);
             }
-            Self::Create { queue, options } => {
+            Command::Create { queue, options } => {
                 let note_if_queue_is_new = note_if_queue_is_new(client, &queue).await;
                 let batch = options.create(client, &queue).await?;
                 if let Some(note) = note_if_queue_is_new {
@@ -166,12 +158,12 @@ impl Command {
                 }
                 batch
             }
-            Self::Seal { batch, expected } => {
+            Command::Seal { batch, expected } => {
                 let batch = client.open_batch(batch);
                 batch.seal(expected).await?;
                 batch
             }
-            Self::Cancel(One { batch }) => {
+            Command::Cancel(One { batch }) => {
                 let batch = client.open_batch(batch);
                 batch.cancel().await?;
                 batch

@@ -55,39 +55,35 @@ fn or_zero(text: &str, parse: fn(&str) -> Result<u64, String>) -> Result<u64, St
 }
 
 impl Blobs {
-    pub(crate) fn run(self, context: Context) -> Outcome {
+    pub(crate) async fn run(self, context: Context) -> Outcome {
         let settings = Settings::load(Pattern::WorkQueue, &self.client.values)?;
         let output = context.output;
-        context.block_on(async {
-            let client = connect::queue_of(&settings)?;
-            match self.command {
-                Command::Usage => output.print(&client.blob_store().await?),
-                Command::Configure {
-                    keep,
-                    interval,
-                    quota,
-                } => {
-                    let mut settings = client.blob_store().await?.settings;
-                    settings.keep_ms = keep.unwrap_or(settings.keep_ms);
-                    settings.interval_ms = interval.unwrap_or(settings.interval_ms);
-                    settings.quota_bytes = quota.unwrap_or(settings.quota_bytes);
-                    client.configure_blobs(settings).await?;
-                    output.print(&client.blob_store().await.map_err(Error::after_execution)?)
-                }
-                Command::Gc { dry_run } => {
-                    let missing = || {
-                        Failure::config(
-                            "set --blobs (QUORATE_BLOBS) to the blob store of the workers",
-                        )
-                    };
-                    let store = quorate_work_queue::Blobs::open_existing(
-                        &settings.blobs.as_ref().ok_or_else(missing)?.0,
-                    );
-                    let store = store.map_err(|error| Failure::config(error.to_string()))?;
-                    let usage = client.blobs(store).collect_blobs(dry_run).await?;
-                    output.print(&Cleanup { usage, dry_run })
-                }
+        let client = connect::queue_of(&settings)?;
+        match self.command {
+            Command::Usage => output.print(&client.blob_store().await?),
+            Command::Configure {
+                keep,
+                interval,
+                quota,
+            } => {
+                let mut settings = client.blob_store().await?.settings;
+                settings.keep_ms = keep.unwrap_or(settings.keep_ms);
+                settings.interval_ms = interval.unwrap_or(settings.interval_ms);
+                settings.quota_bytes = quota.unwrap_or(settings.quota_bytes);
+                client.configure_blobs(settings).await?;
+                output.print(&client.blob_store().await.map_err(Error::after_execution)?)
             }
-        })
+            Command::Gc { dry_run } => {
+                let missing = || {
+                    Failure::config("set --blobs (QUORATE_BLOBS) to the blob store of the workers")
+                };
+                let store = quorate_work_queue::Blobs::open_existing(
+                    &settings.blobs.as_ref().ok_or_else(missing)?.0,
+                );
+                let store = store.map_err(|error| Failure::config(error.to_string()))?;
+                let usage = client.blobs(store).collect_blobs(dry_run).await?;
+                output.print(&Cleanup { usage, dry_run })
+            }
+        }
     }
 }

@@ -10,8 +10,8 @@ use crate::view::List;
 use clap::{Args, Subcommand};
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::runtime::{Pattern, Settings};
+use quorate_work_queue::JobFilter;
 use quorate_work_queue::machine::{JobId, Position, State};
-use quorate_work_queue::{JobFilter, Queue};
 use std::sync::Arc;
 
 /// List jobs, show, cancel, retry, skip and watch them
@@ -84,34 +84,27 @@ struct Several {
 }
 
 impl Jobs {
-    pub(crate) fn run(self, context: Context) -> Outcome {
-        context.block_on(async {
-            let settings = Settings::load(Pattern::WorkQueue, &self.client.values)?;
-            let queue = connect::queue_of(&settings)?;
-            self.command.run(&queue, &settings, context).await
-        })
-    }
-}
-
-impl Command {
-    async fn run(self, client: &Queue, settings: &Settings, context: Context) -> Outcome {
+    pub(crate) async fn run(self, context: Context) -> Outcome {
+        let settings = Settings::load(Pattern::WorkQueue, &self.client.values)?;
+        let client = &connect::queue_of(&settings)?;
         let output = context.output;
-        let jobs = match &self {
-            Self::Get(args) | Self::Cancel(args) | Self::Retry(args) | Self::Skip(args) => {
-                &args.jobs
+        let jobs = match &self.command {
+            Command::Get(args)
+            | Command::Cancel(args)
+            | Command::Retry(args)
+            | Command::Skip(args) => &args.jobs,
+            Command::Outputs(outputs) => {
+                return outputs.run(client, &settings, output).await;
             }
-            Self::Outputs(outputs) => {
-                return outputs.run(client, settings, output).await;
-            }
-            Self::Watch { job } => {
+            Command::Watch { job } => {
                 // `watch_job` retries during an outage, so this request comes first to report a wrong address.
                 client.get(*job).await?;
                 return watch_job(client, *job, context).await;
             }
-            Self::Events { job, after } => {
+            Command::Events { job, after } => {
                 return print_events(client.job_events(*job, *after).await?, output).await;
             }
-            Self::List {
+            Command::List {
                 queue,
                 state,
                 label,
@@ -132,10 +125,10 @@ impl Command {
         };
         let mut failed: Option<Failure> = None;
         for &job in jobs {
-            let done = match self {
-                Self::Cancel(_) => client.cancel(job).await,
-                Self::Retry(_) => client.retry(job).await,
-                Self::Skip(_) => client.skip(job).await,
+            let done = match self.command {
+                Command::Cancel(_) => client.cancel(job).await,
+                Command::Retry(_) => client.retry(job).await,
+                Command::Skip(_) => client.skip(job).await,
                 _ => Ok(()),
             };
             if let Err(error) = done {
@@ -152,8 +145,8 @@ impl Command {
             return Err(failure);
         }
         for &job in jobs {
-            let view = client.get(job).await.map_err(|error| match self {
-                Self::Get(_) => error,
+            let view = client.get(job).await.map_err(|error| match self.command {
+                Command::Get(_) => error,
                 _ => error.after_execution(),
             })?;
             if jobs.len() == 1 {

@@ -184,42 +184,34 @@ struct Set {
 }
 
 impl Queue {
-    pub(crate) fn run(self, context: Context) -> Outcome {
-        context.block_on(async {
-            let client = connect::queue(&self.client)?;
-            self.command.run(&client, context).await
-        })
-    }
-}
-
-impl Command {
-    async fn run(self, client: &Client, context: Context) -> Outcome {
+    pub(crate) async fn run(self, context: Context) -> Outcome {
+        let client = &connect::queue(&self.client)?;
         let output = context.output;
-        let queue = match self {
-            Self::List => {
+        let queue = match self.command {
+            Command::List => {
                 let queues = client.queues().await?;
                 if queues.is_empty() {
                     output.note("There are no queues. The first job of a queue creates it.");
                 }
                 return output.print(&List(queues));
             }
-            Self::Get { one, watch: true } => {
+            Command::Get { one, watch: true } => {
                 return watch_queue(client, &one.queue, false, context).await;
             }
-            Self::Get { one, .. } => return output.print(&client.inspect(&one.queue).await?),
-            Self::Set(set) => {
+            Command::Get { one, .. } => return output.print(&client.inspect(&one.queue).await?),
+            Command::Set(set) => {
                 set.apply(client).await?;
                 set.queue
             }
-            Self::Pause(One { queue }) => {
+            Command::Pause(One { queue }) => {
                 client.pause(&queue).await?;
                 queue
             }
-            Self::Resume(One { queue }) => {
+            Command::Resume(One { queue }) => {
                 client.resume(&queue).await?;
                 queue
             }
-            Self::Purge(Confirmed { queue, yes }) => {
+            Command::Purge(Confirmed { queue, yes }) => {
                 let counts = client.inspect(&queue).await?.counts;
                 let waiting = text::count(counts.waiting(), "waiting job");
                 let question = format!("Cancel {waiting} of {queue}?");
@@ -228,14 +220,14 @@ impl Command {
                 output.note(format!("cancelled {}", text::count(count, "job")));
                 queue
             }
-            Self::Drain { one, watch } => {
+            Command::Drain { one, watch } => {
                 client.drain(&one.queue).await?;
                 if watch {
                     return watch_queue(client, &one.queue, true, context).await;
                 }
                 one.queue
             }
-            Self::Redrive(options) => {
+            Command::Redrive(options) => {
                 let is_default = options.state == State::Dead;
                 let redriven = options.apply(client).await?;
                 if redriven.count == 0 && is_default {
@@ -243,10 +235,10 @@ impl Command {
                 }
                 return output.print(&redriven);
             }
-            Self::Events { one, after } => {
+            Command::Events { one, after } => {
                 return print_events(client.events(&one.queue, after).await?, output).await;
             }
-            Self::Delete(Confirmed { queue, yes }) => {
+            Command::Delete(Confirmed { queue, yes }) => {
                 let question = format!("Delete the queue {queue} and its finished jobs?");
                 confirm(context, yes, &question)?;
                 client.delete(&queue).await?;

@@ -59,28 +59,26 @@ struct Request {
 }
 
 impl Scatter {
-    pub(crate) fn run(self, context: Context) -> Outcome {
-        context.block_on(async {
-            match self.command {
-                Command::Query(request) => {
-                    let reply = request.send(&self.client, false).await?;
-                    write_out(&reply.body)?;
-                    if header(&reply, "quorate-complete") == "true" {
-                        return Ok(());
-                    }
-                    let shards = header(&reply, "quorate-shards");
-                    let text = format!("the response is partial: {shards}");
-                    Err(Failure::new(Exit::Refused, text))
+    pub(crate) async fn run(self, context: Context) -> Outcome {
+        match self.command {
+            Command::Query(request) => {
+                let reply = request.send(&self.client, false).await?;
+                write_out(&reply.body)?;
+                if header(&reply, "quorate-complete") == "true" {
+                    return Ok(());
                 }
-                Command::Explain(request) => {
-                    let reply = request.send(&self.client, true).await?;
-                    let report = serde_json::from_slice(&reply.body).map_err(|error| {
-                        Failure::new(Exit::Temporary, format!("the report is not JSON: {error}"))
-                    })?;
-                    context.output.print(&Explained(report))
-                }
+                let shards = header(&reply, "quorate-shards");
+                let text = format!("the response is partial: {shards}");
+                Err(Failure::new(Exit::Refused, text))
             }
-        })
+            Command::Explain(request) => {
+                let reply = request.send(&self.client, true).await?;
+                let report = serde_json::from_slice(&reply.body).map_err(|error| {
+                    Failure::new(Exit::Temporary, format!("the report is not JSON: {error}"))
+                })?;
+                context.output.print(&Explained(report))
+            }
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use quorate_core::error::Error;
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::types::Name;
-use quorate_work_queue::{Missed, NewJob, Overlap, Queue, Schedule};
+use quorate_work_queue::{Missed, NewJob, Overlap, Schedule};
 use std::sync::Arc;
 
 /// Enqueue jobs at the ticks of a cron expression
@@ -89,38 +89,30 @@ struct Set {
 }
 
 impl Schedules {
-    pub(crate) fn run(self, context: Context) -> Outcome {
-        context.block_on(async {
-            let client = connect::queue(&self.client)?;
-            self.command.run(&client, context).await
-        })
-    }
-}
-
-impl Command {
-    async fn run(self, client: &Queue, context: Context) -> Outcome {
+    pub(crate) async fn run(self, context: Context) -> Outcome {
+        let client = &connect::queue(&self.client)?;
         let output = context.output;
-        let pauses = matches!(self, Self::Pause(_));
-        let (name, schedule) = match self {
-            Self::List => {
+        let pauses = matches!(self.command, Command::Pause(_));
+        let (name, schedule) = match self.command {
+            Command::List => {
                 let schedules = client.schedules().await?;
                 if schedules.is_empty() {
                     output.note("There are no schedules. `quorate schedule set` creates one.");
                 }
                 return output.print(&List(schedules));
             }
-            Self::Get(One { name }) => return output.print(&client.schedule(&name).await?),
-            Self::Delete(One { name }) => {
+            Command::Get(One { name }) => return output.print(&client.schedule(&name).await?),
+            Command::Delete(One { name }) => {
                 client.delete_schedule(&name).await?;
                 output.note(format!("{name} is deleted"));
                 return Ok(());
             }
-            Self::Pause(One { name }) | Self::Resume(One { name }) => {
+            Command::Pause(One { name }) | Command::Resume(One { name }) => {
                 let mut schedule = client.schedule(&name).await?.schedule;
                 schedule.paused = pauses;
                 (name, schedule)
             }
-            Self::Set(set) => {
+            Command::Set(set) => {
                 let mut job = NewJob::default();
                 (job.payload, job.payload_is_json) = payload_of(&set.payload);
                 job.priority = set.priority;

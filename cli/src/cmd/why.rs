@@ -34,28 +34,26 @@ pub(crate) struct Diagnosis {
 }
 
 impl Diagnosis {
-    pub(crate) fn run(self, context: Context) -> Outcome {
-        context.block_on(async {
-            let client = connect::queue(&self.client)?;
-            let mut printed = None;
-            loop {
-                let reasons = reasons(&client, self.subject.as_deref()).await?;
-                if reasons.is_empty() && printed.is_none() {
-                    context
-                        .output
-                        .note("There are no queues. The first job of a queue creates it.");
-                }
-                if !self.watch {
-                    return context.output.print(&List(reasons));
-                }
-                let rules = Some(reasons.iter().map(Reason::identity).collect::<Vec<_>>());
-                if printed != rules {
-                    context.output.print_next(&List(reasons))?;
-                    printed = rules;
-                }
-                tokio::time::sleep(INTERVAL).await;
+    pub(crate) async fn run(self, context: Context) -> Outcome {
+        let client = connect::queue(&self.client)?;
+        let mut printed = None;
+        loop {
+            let reasons = reasons(&client, self.subject.as_deref()).await?;
+            if reasons.is_empty() && printed.is_none() {
+                context
+                    .output
+                    .note("There are no queues. The first job of a queue creates it.");
             }
-        })
+            if !self.watch {
+                return context.output.print(&List(reasons));
+            }
+            let rules = Some(reasons.iter().map(Reason::identity).collect::<Vec<_>>());
+            if printed != rules {
+                context.output.print_next(&List(reasons))?;
+                printed = rules;
+            }
+            tokio::time::sleep(INTERVAL).await;
+        }
     }
 }
 

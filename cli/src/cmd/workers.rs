@@ -7,7 +7,6 @@ use crate::view::List;
 use clap::{Args, Subcommand};
 use quorate_core::error::Error;
 use quorate_core::runtime::settings::ClientFlags;
-use quorate_work_queue::Queue;
 
 /// List workers, show, quarantine and release them
 #[derive(Debug, Args)]
@@ -54,32 +53,25 @@ struct One {
 }
 
 impl Workers {
-    pub(crate) fn run(self, context: Context) -> Outcome {
-        context.block_on(async {
-            let client = connect::queue(&self.client)?;
-            self.command.run(&client, context).await
-        })
-    }
-}
-
-impl Command {
-    async fn run(self, client: &Queue, Context { output, .. }: Context) -> Outcome {
-        let worker = match self {
-            Self::List => {
+    pub(crate) async fn run(self, context: Context) -> Outcome {
+        let client = &connect::queue(&self.client)?;
+        let output = context.output;
+        let worker = match self.command {
+            Command::List => {
                 let workers = client.workers(usize::MAX).await?;
                 if workers.is_empty() {
                     output.note("There are no workers. `quorate work` starts one.");
                 }
                 return output.print(&List(workers));
             }
-            Self::Get { worker } => return output.print(&client.worker(&worker).await?),
-            Self::Quarantine { one, reason } => {
+            Command::Get { worker } => return output.print(&client.worker(&worker).await?),
+            Command::Quarantine { one, reason } => {
                 client
                     .quarantine_worker(&one.queue, &one.worker, &reason.unwrap_or_default())
                     .await?;
                 one.worker
             }
-            Self::Release(One { queue, worker }) => {
+            Command::Release(One { queue, worker }) => {
                 client.release_worker(&queue, &worker).await?;
                 worker
             }
