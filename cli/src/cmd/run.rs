@@ -96,9 +96,7 @@ impl Run {
         });
         // Stdout belongs to the application.
         telemetry::init(&settings, Destination::Stderr, &service)?;
-        let code = tokio::runtime::Builder::new_multi_thread()
-            .enable_all()
-            .build()
+        let code = tokio::runtime::Runtime::new()
             .map_err(|error| cannot_start(&error))?
             .block_on(self.supervise(settings))?;
         match code {

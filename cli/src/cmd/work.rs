@@ -193,10 +193,7 @@ impl WorkerOptions {
         telemetry::init(&settings, Destination::Stderr, "quorate-worker")?;
         let cannot_start = |error| Failure::new(Exit::Temporary, format!("cannot start: {error}"));
         supervisor::adopt_orphans().map_err(cannot_start)?;
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .enable_all()
-            .build()
-            .map_err(cannot_start)?;
+        let runtime = tokio::runtime::Runtime::new().map_err(cannot_start)?;
         let ended =
             runtime.block_on(self.work(agent::Config::new(name, task), &settings, context, agent));
         // The shutdown does not wait for threads, because one may be blocked on a file system that does not respond.
