@@ -235,11 +235,6 @@ pub(crate) async fn watch_job(queue: &Queue, job: JobId, context: Context) -> Ou
             .wait_for(job, previous.map_or(Duration::ZERO, |_| REFRESH))
             .await?;
         let progress = view.progress.clone().unwrap_or_default();
-        #[allow(
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            reason = "units of a bar; a float cast saturates"
-        )]
         let units = (progress.done as u64, progress.total as u64);
         let message = match (&view.progress, view.state) {
             (Some(progress), _) => progress.to_string(),

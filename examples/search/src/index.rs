@@ -67,7 +67,6 @@ impl Searchable {
         while let Some(row) = rows.next()? {
             let body: Vec<String> = tokens(row.get_ref(2)?.as_str()?).collect();
             let times = body.iter().filter(|token| wanted.contains(token)).count();
-            #[allow(clippy::cast_precision_loss, reason = "counts of words")]
             let score = times as f64 / (body.len().max(1) as f64).sqrt();
             // JSON represents this number of digits exactly.
             let score = (score * 1e6).round() / 1e6;

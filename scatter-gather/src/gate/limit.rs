@@ -37,11 +37,6 @@ impl Default for AdaptiveLimit {
 impl AdaptiveLimit {
     /// Returns the largest number of requests in flight.
     pub fn get(&self) -> usize {
-        #[allow(
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            reason = "kept between 1 and 4,096"
-        )]
         let limit = self.limit as usize;
         limit.max(1)
     }
@@ -49,7 +44,6 @@ impl AdaptiveLimit {
     /// Records the latency of an answer, and the number of requests in flight including it.
     pub fn record_latency(&mut self, took: Duration, in_flight: usize) {
         let took = took.max(RTT_MIN);
-        #[allow(clippy::cast_precision_loss, reason = "a count of requests")]
         let in_flight = in_flight as f64;
         // The limit grows only while at least half of it is in use.
         let used = in_flight * 2.0 >= self.limit;

@@ -39,7 +39,6 @@ impl ServiceRate {
     /// Whether a request at this position of the queue, counted from one, would probably miss its deadline. The expected wait
     /// counts twice, to allow for deviations from the average.
     pub(super) fn is_late(&self, position: usize, remaining: Duration) -> bool {
-        #[allow(clippy::cast_precision_loss, reason = "the queue is short")]
         let wait = self.interval.unwrap_or(0.0) * position as f64;
         2.0 * wait + self.latency.unwrap_or(0.0) > remaining.as_secs_f64()
     }

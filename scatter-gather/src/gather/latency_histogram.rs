@@ -129,7 +129,6 @@ impl LatencyHistogram {
         if total < Self::COUNT_MIN {
             return found;
         }
-        #[allow(clippy::cast_precision_loss, reason = "counts are far below 2^52")]
         let mut at_risk = total as f64;
         let mut surviving = 1.0_f64;
         let mut longest = None;
@@ -187,10 +186,6 @@ fn bucket(took: Duration) -> usize {
     let micros = u64::try_from(took.as_micros())
         .unwrap_or(u64::MAX)
         .min((1 << VALUE_BITS) - 1);
-    #[allow(
-        clippy::cast_possible_truncation,
-        reason = "capped at 32 bits just above"
-    )]
     let micros = micros as usize;
     if micros < SUB {
         return micros;

@@ -35,11 +35,6 @@ impl Share {
 
     /// Converts a fraction to a share. The fraction is clamped to the range from 0 to 1.
     pub fn of(fraction: f64) -> Self {
-        #[allow(
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            reason = "the product is between 0 and 1,000,000"
-        )]
         Self((fraction.clamp(0.0, 1.0) * 1e6).round() as u32)
     }
 

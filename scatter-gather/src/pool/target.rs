@@ -215,11 +215,6 @@ impl Target {
         let stats = self.stats();
         let us = |latency: Duration| u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
         let [p50_us, p95_us, p99_us, late_after_us] = stats.quantiles.map(|q| q.map(us));
-        #[allow(
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            reason = "between 0 and PENALTY_MAX_US"
-        )]
         let average_us = stats.average_us(monotonic()) as u64;
         TargetView {
             url: self.url.to_string(),

@@ -381,7 +381,6 @@ impl RequestRecord {
 }
 
 /// Returns milliseconds with a precision of a microsecond.
-#[allow(clippy::cast_precision_loss, reason = "far below 2^52")]
 fn ms(time: Duration) -> f64 {
     time.as_micros() as f64 / 1e3
 }

@@ -36,7 +36,6 @@ impl Rng {
     }
 
     /// Returns a number above 0 and at most 1.
-    #[allow(clippy::cast_precision_loss, reason = "53 bits fit")]
     pub fn unit(&mut self) -> f64 {
         ((self.bits() >> 11) + 1) as f64 / (1_u64 << 53) as f64
     }

@@ -196,11 +196,6 @@ impl Drop for Entry<'_> {
 
 fn thousandths(amount: f64) -> u64 {
     // The conversion saturates, and amounts are checked to be finite and not negative.
-    #[allow(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        reason = "for a bar on a screen"
-    )]
     let thousandths = (amount * 1000.0) as u64;
     thousandths
 }

@@ -128,11 +128,6 @@ fn removal(full_ns: u64) -> LogTime {
 }
 
 /// Rounds up. IEEE 754 makes the result the same on all replicas.
-#[allow(
-    clippy::cast_possible_truncation,
-    clippy::cast_sign_loss,
-    reason = "a float cast saturates"
-)]
 pub(super) fn round_up(number: f64) -> u64 {
     number.ceil() as u64
 }
