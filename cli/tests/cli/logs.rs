@@ -9,7 +9,6 @@ use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 use std::fs::File;
 use std::process::Stdio;
-use std::time::Duration;
 
 #[test]
 fn a_terminal_after_ctrl_s_stops_neither_a_worker_nor_a_leader() {
@@ -101,10 +100,10 @@ fn a_container_outlives_the_reader_and_the_disk_of_its_log() {
             .stderr(stderr)
             .spawn()
             .unwrap();
-        while !run(&["healthcheck", "--ops-listen", &ops]).status.success() {
+        until("the container is ready", || {
             assert_eq!(container.try_wait().unwrap(), None, "the container ended");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+            run(&["healthcheck", "--ops-listen", &ops]).status.success()
+        });
         container.kill().unwrap();
         container.wait().unwrap();
     }
