@@ -196,8 +196,7 @@ impl Drop for Entry<'_> {
 
 fn thousandths(amount: f64) -> u64 {
     // The conversion saturates, and amounts are checked to be finite and not negative.
-    let thousandths = (amount * 1000.0) as u64;
-    thousandths
+    (amount * 1000.0) as u64
 }
 
 /// Returns the progress as one line that is safe for a terminal or a log, because its texts come from the command.
