@@ -173,7 +173,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Proposes the waiting operations that may now find something.
-    pub(super) fn propose_woken(&mut self) {
+    pub(super) fn propose_woken_ops(&mut self) {
         let mut wait_queues = std::mem::take(&mut self.wait_queues);
         let (machine, pending, config) = (&self.state.machine, &mut self.pending, &self.config);
         let mut refused = Vec::new();

@@ -38,7 +38,7 @@ pub(super) struct LeaderTerm<M: StateMachine> {
     last_hash: (u64, MonoInstant),
     /// When memory is low, the leader proposes a command that removes data. It proposes the next such command only after this
     /// index is applied.
-    pub(super) releases_after: LogIndex,
+    pub(super) next_eviction_after: LogIndex,
     /// Set when memory is low and some of the responses that are stored for retries have expired. Only applying an entry
     /// removes them, so the leader proposes one even if it has no operations.
     pub(super) needs_entry_to_free_responses: bool,
@@ -57,7 +57,7 @@ impl<M: StateMachine> Replica<M> {
             self.end_leader_term(now);
         }
         if let (Some(term), None) = (leads, self.elected) {
-            // When raft becomes leader, it appends the opening entry, which is still the last one.
+            // When raft-rs becomes leader, it appends the opening entry, which is still the last one.
             self.elected = Some((term, self.raw.raft.raft_log.last_index()));
         }
     }
@@ -79,7 +79,7 @@ impl<M: StateMachine> Replica<M> {
             clock: TermClock::new(self.state.time, now.mono),
             last_due_check: now.mono,
             last_hash: (self.state.index.0, now.mono),
-            releases_after: LogIndex::default(),
+            next_eviction_after: LogIndex::default(),
             needs_entry_to_free_responses: false,
             hashes: BTreeMap::new(),
             agreed: None,
@@ -92,8 +92,8 @@ impl<M: StateMachine> Replica<M> {
         self.elected = None;
         self.leader_term = None;
         self.transfer = None;
-        self.activating = 0;
-        self.abandon_change();
+        self.pending_level = 0;
+        self.abandon_membership_change();
         let error = self.no_quorum();
         let until = now.mono + ELECTION_TIMEOUT_MAX * 2;
         for waiter in self.pending.end_leader_term(until) {
@@ -108,33 +108,33 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Fails the operations that this replica has proposed in an earlier term and whose outcome it will not learn: they have waited
-    /// too long, or an installed snapshot covers their entry. `skipped` is the index of that snapshot, or 0.
-    pub(super) fn fail_unresolved(&mut self, now: ClockReading, skipped: u64) {
-        let over = self.pending.take_unresolved(now.mono, skipped);
-        if over.is_empty() {
+    /// too long, or an installed snapshot covers their entry. `snapshot_index` is 0 without a snapshot.
+    pub(super) fn fail_unresolved(&mut self, now: ClockReading, snapshot_index: u64) {
+        let unresolved = self.pending.take_unresolved(now.mono, snapshot_index);
+        if unresolved.is_empty() {
             return;
         }
         let error = Error::new(
             Code::OutcomeUnknown,
             "the leader changed before the operation was confirmed, so its outcome is unknown; retry it only with the same key",
         );
-        for waiter in over {
+        for waiter in unresolved {
             self.fail(&waiter, &error);
         }
     }
 
-    /// Performs the work of a leader before raft's ready state is processed.
+    /// Performs the work of a leader before the ready state of raft-rs is processed.
     pub(super) fn lead(&mut self, now: ClockReading) {
         self.serve_reads(now);
         self.expire_watches(now);
         if self.leader_term.is_some() {
-            self.continue_change(now);
+            self.continue_membership_change(now);
         }
         let Some(mut leader_term) = self.leader_term.take() else {
             return;
         };
         self.expire_waiting(now);
-        self.propose_woken();
+        self.propose_woken_ops();
         self.propose_due_commands(&mut leader_term, now);
         self.activate_level(now);
         self.propose(&mut leader_term, now);
@@ -175,7 +175,7 @@ impl<M: StateMachine> Replica<M> {
     /// Adds a command of the leader itself to the next entry. If a member does not support the command, drops it and returns
     /// `false`, because that member could not apply the entry.
     pub(super) fn enqueue_own(&mut self, term: u64, command: M::Command) -> bool {
-        let is_supported = M::command_level(&command) <= self.level_next();
+        let is_supported = M::command_level(&command) <= self.level_for_new_entries();
         if is_supported {
             let op = Op {
                 origin: Origin::Leader(Term(term)),
@@ -187,7 +187,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Returns the time toward which the log time moves: the median of the voters' wall clocks, if those of a majority are known.
-    fn target(&self, now: ClockReading) -> Option<LogTime> {
+    fn target_log_time(&self, now: ClockReading) -> Option<LogTime> {
         log_time::target(&self.reports, self.config.node, &self.members, now)
     }
 
@@ -197,7 +197,7 @@ impl<M: StateMachine> Replica<M> {
         leader_term.map_or(self.state.time, |leader_term| {
             leader_term
                 .clock
-                .peek(now.mono, self.target(now))
+                .peek(now.mono, self.target_log_time(now))
                 .max(self.state.time)
         })
     }
@@ -210,13 +210,13 @@ impl<M: StateMachine> Replica<M> {
         let busy = self
             .pending
             .newest_in_flight()
-            .is_some_and(|(last, count)| last > committed || count >= super::APPLY_BEHIND_MAX);
+            .is_some_and(|(last, count)| last > committed || count >= super::APPLY_LAG_MAX);
         // The level is 0 until a new cluster has activated its first one.
-        let unready = self.level_next() == 0 || raft.lead_transferee.is_some();
+        let unready = self.level_for_new_entries() == 0 || raft.lead_transferee.is_some();
         if busy || unready || !self.is_leader() || raft.term != leader_term.term {
             return;
         }
-        let target = self.target(now);
+        let target = self.target_log_time(now);
         let deadline = self.state.machine.next_deadline();
         let needs_empty_entry = self.pending.newest_in_flight().is_none()
             && (leader_term.needs_entry_to_free_responses
@@ -229,7 +229,7 @@ impl<M: StateMachine> Replica<M> {
         leader_term.needs_entry_to_free_responses = false;
         let time = leader_term.clock.stamp(now.mono, target);
         let header = Header::new(
-            self.level_next(),
+            self.level_for_new_entries(),
             time,
             self.next_state_hash(leader_term, now),
         );
@@ -318,8 +318,9 @@ impl<M: StateMachine> Replica<M> {
             .next_deadline()
             .filter(|_| idle)
             .map(|deadline| {
-                let left = deadline
-                    .saturating_ms_since(leader_term.clock.peek(now.mono, self.target(now)));
+                let left = deadline.saturating_ms_since(
+                    leader_term.clock.peek(now.mono, self.target_log_time(now)),
+                );
                 now.mono + Duration::from_millis(left.max(1))
             });
         [timer, deadline].into_iter().flatten().min()

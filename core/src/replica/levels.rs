@@ -22,8 +22,8 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Returns the machine level at which an operation that is enqueued now will be applied.
-    pub(super) fn level_next(&self) -> u16 {
-        self.state.level.max(self.activating)
+    pub(super) fn level_for_new_entries(&self) -> u16 {
+        self.state.level.max(self.pending_level)
     }
 
     /// Returns an error for an entry whose level this node does not support.
@@ -39,7 +39,7 @@ impl<M: StateMachine> Replica<M> {
 
     /// Returns an error for a request that requires an inactive level.
     pub(super) fn check_level(&self, needed: u16) -> Result<(), Error> {
-        let active = self.level_next();
+        let active = self.level_for_new_entries();
         if needed <= active.max(LEVEL_FIRST) {
             return Ok(());
         }
@@ -77,7 +77,7 @@ impl<M: StateMachine> Replica<M> {
                 format!("machine level {level} cannot be activated: {behind}"),
             ));
         }
-        self.activating = self.activating.max(*level);
+        self.pending_level = self.pending_level.max(*level);
         Ok(())
     }
 
@@ -91,8 +91,8 @@ impl<M: StateMachine> Replica<M> {
         } else {
             0
         };
-        if level > self.level_next() {
-            self.activating = level;
+        if level > self.level_for_new_entries() {
+            self.pending_level = level;
             let op = LoggedOp {
                 origin: Origin::Leader(Term(self.term())),
                 command: Command::Control(Control::Activate { level }),

@@ -96,7 +96,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Proposes the next step of a change in progress. A leader that is being removed transfers its leadership instead.
-    pub(super) fn continue_change(&mut self, now: ClockReading) {
+    pub(super) fn continue_membership_change(&mut self, now: ClockReading) {
         if !self.members.is_changing() || self.raw.raft.has_pending_conf() {
             return;
         }
@@ -181,7 +181,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Fails the request for a change whose entry this leader has not applied in its term.
-    pub(super) fn abandon_change(&mut self) {
+    pub(super) fn abandon_membership_change(&mut self) {
         if let Some(id) = self.change_request.take() {
             let detail = "the leader changed before the change was confirmed; `quorate cluster status` shows whether it has begun";
             self.respond(id, Err(Error::new(Code::OutcomeUnknown, detail)));

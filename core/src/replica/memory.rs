@@ -91,7 +91,8 @@ impl<M: StateMachine> Replica<M> {
         let is_low = self.state_bytes() >= self.state_bytes_max() / 8 * RELEASE;
         let (index, time) = (self.state.index, self.log_time(now));
         let leader_term = self.leader_term.as_mut();
-        let Some(leader_term) = leader_term.filter(|term| is_low && index >= term.releases_after)
+        let Some(leader_term) =
+            leader_term.filter(|term| is_low && index >= term.next_eviction_after)
         else {
             return;
         };
@@ -107,7 +108,7 @@ impl<M: StateMachine> Replica<M> {
             && let Some(leader_term) = &mut self.leader_term
         {
             // The leader waits until this command is applied, because only then is it known how much memory it has released.
-            leader_term.releases_after.0 = next;
+            leader_term.next_eviction_after.0 = next;
         }
     }
 }

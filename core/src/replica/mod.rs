@@ -78,4 +78,4 @@ pub(crate) use wire::{id_from_wire, id_to_wire};
 
 /// The limit on entries of the leader that are committed but not applied. Above it, the leader proposes no more,
 /// because its own disk is slower than those of the majority.
-const APPLY_BEHIND_MAX: usize = 8;
+const APPLY_LAG_MAX: usize = 8;

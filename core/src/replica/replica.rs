@@ -72,7 +72,7 @@ pub struct Replica<M: StateMachine> {
     pub(super) leader_term: Option<LeaderTerm<M>>,
     pub(super) reports: PeerReports,
     /// The machine level whose activation this leader has proposed, or zero.
-    pub(super) activating: u16,
+    pub(super) pending_level: u16,
     pub(super) campaigns: u64,
     pub(super) ticks: u64,
     /// The term of the last known leader, and the commit index in its first message. A follower reports that it can serve only
@@ -189,7 +189,7 @@ impl<M: StateMachine> Replica<M> {
             elected: None,
             leader_term: None,
             reports: PeerReports::new(),
-            activating: 0,
+            pending_level: 0,
             campaigns: 0,
             ticks: 0,
             catch_up_target: None,

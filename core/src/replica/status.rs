@@ -70,7 +70,7 @@ impl<M: StateMachine> Replica<M> {
 
     fn can_serve(&self) -> bool {
         if self.is_leader() {
-            return self.leader_term.is_some() && self.level_next() > 0;
+            return self.leader_term.is_some() && self.level_for_new_entries() > 0;
         }
         let caught_up = |(term, commit): (u64, u64)| {
             term == self.term() && commit.max(self.members.index.0) <= self.state.index.0

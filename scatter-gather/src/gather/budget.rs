@@ -83,7 +83,7 @@ impl Budget {
     }
 
     /// Records a request with many shards that were late together.
-    pub(super) fn late_together(&self, now: MonoInstant) {
+    pub(super) fn record_many_late(&self, now: MonoInstant) {
         let up = |common: u32| Some((common + COMMON_UP).min(COMMON_MAX));
         let before = self
             .common
@@ -95,7 +95,7 @@ impl Budget {
     }
 
     /// Records a request whose shards were not late together.
-    pub(super) fn not_together(&self) {
+    pub(super) fn record_few_late(&self) {
         // Usually the score is zero. A write would slow down the other threads.
         if self.common.load(Ordering::Relaxed) > 0 {
             let down = |common: u32| common.checked_sub(1);
@@ -143,11 +143,11 @@ mod tests {
         let budget = Budget::new(Share::ppm(50_000), 1_000);
         let at = |s: u64| MonoInstant(s * 1_000_000_000);
         for _ in 0..100 {
-            budget.late_together(at(1));
-            (0..10).for_each(|_| budget.not_together());
+            budget.record_many_late(at(1));
+            (0..10).for_each(|_| budget.record_few_late());
             assert!(budget.withdraw(at(1)));
         }
-        (0..4).for_each(|_| budget.late_together(at(2)));
+        (0..4).for_each(|_| budget.record_many_late(at(2)));
         assert!(!budget.withdraw(at(2)) && !budget.withdraw(at(11)));
         assert!(budget.withdraw(at(12)));
     }

@@ -205,7 +205,7 @@ fn options(pipeline: &Name, stage: &mut Stage) -> Result<(), Error> {
     let with_jobs = "a stage with jobs, which a filter or splitter with a label is not";
     #[rustfmt::skip]
     let fields = [
-        ("label", stage.label.is_some(), kind.decides() || kind == StageKind::Sharder, "a filter, splitter or sharder"),
+        ("label", stage.label.is_some(), kind.filters_or_routes() || kind == StageKind::Sharder, "a filter, splitter or sharder"),
         ("values", !stage.values.is_empty(), is_filter && !has_jobs, "a filter with a label"),
         ("drop_exit_code", stage.drop_exit_code.is_some(), is_filter && has_jobs, "a filter without a label"),
         ("routes", !stage.routes.is_empty(), kind == StageKind::Splitter, "a splitter"),

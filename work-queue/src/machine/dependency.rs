@@ -181,7 +181,7 @@ impl QueueStateMachine {
         if added.is_empty() || planted::is_active(Bug::CycleAccepted) {
             return Ok(());
         }
-        self.claim_steps(0)?;
+        self.check_steps_left()?;
         let mut left = SEARCH_MAX;
         let batches: BTreeSet<DependencyId> = added.values().flatten().copied().collect();
         let checked = batches

@@ -1,7 +1,8 @@
-//! Hands items from one stage to the next, within the command that feeds, emits or completes them.
+//! Hands items from one stage to the next, within the state machine command that adds input to a run, emits items, or
+//! completes a job.
 //!
 //! A handover is planned first and then executed, so that a request can be rejected as a whole if a queue has no room. The plan
-//! follows an item through the stages without jobs, until it becomes a job, waits for a join or reduce stage, or is a result.
+//! follows an item through the stages that need no job, until it becomes a job, waits for a join or reduce stage, or is a result.
 //!
 //! The *path* of an item is its identity and its order within a stage. Input item `i` has the path `[i]`. A job appends the index
 //! of each item that it produces, and a stage with several sources appends the position of the source. Removing the last number
@@ -12,7 +13,7 @@ use super::keys::Keys;
 use super::pipeline::{ItemKey, Purpose, StageLink};
 use super::planted::{self, Bug};
 use super::rows::{Job, JobLinks, QueueId};
-use super::run::overlap;
+use super::run::count_duplicates;
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{
     AttemptOutcome, Completion, Handover, Item, JobId, LeaseId, NewJob, PipelineSpec, Reply, RunId,
@@ -26,10 +27,10 @@ use std::sync::Arc;
 
 /// An item on its way to the next job.
 #[derive(Clone)]
-pub(super) struct Moving {
+pub(super) struct ItemInTransit {
     pub(super) path: Vec<u32>,
     pub(super) item: Item,
-    /// The shard that the next job requires.
+    /// The shard to which the item was assigned. Only a worker that serves this shard may run the next job.
     shard: Option<Arc<str>>,
 }
 
@@ -49,7 +50,7 @@ pub(super) struct Plan<'a> {
     effects: Vec<(usize, Effect)>,
 }
 
-impl Moving {
+impl ItemInTransit {
     pub(super) fn new(path: Vec<u32>, item: Item) -> Self {
         let shard = None;
         Self { path, item, shard }
@@ -58,8 +59,8 @@ impl Moving {
 
 impl StageLink {
     /// Returns the item that the job has produced at this index.
-    fn child(&self, index: u32, item: Item) -> Moving {
-        Moving::new([&self.path[..], &[index]].concat(), item)
+    fn child(&self, index: u32, item: Item) -> ItemInTransit {
+        ItemInTransit::new([&self.path[..], &[index]].concat(), item)
     }
 }
 
@@ -83,17 +84,21 @@ fn add_labels(item: &mut Item, labels: &[(Arc<str>, Arc<str>)]) {
 }
 
 /// Returns the job of a stage for an item.
-pub(super) fn new_job(stage: &Stage, moving: Moving, traceparent: Option<Arc<str>>) -> NewJob {
+pub(super) fn new_job(
+    stage: &Stage,
+    transit: ItemInTransit,
+    traceparent: Option<Arc<str>>,
+) -> NewJob {
     let mut sharing = stage.job.sharing();
-    if let Some(shard) = &moving.shard {
+    if let Some(shard) = &transit.shard {
         sharing.requires = sharing.requires.labels(Stage::SHARD, [&**shard]);
     }
     let priority = stage.job.priority.and_then(|it| u8::try_from(it).ok());
     NewJob {
-        payload: moving.item.payload,
-        payload_is_json: moving.item.payload_is_json,
-        inputs: moving.item.inputs,
-        labels: moving.item.labels,
+        payload: transit.item.payload,
+        payload_is_json: transit.item.payload_is_json,
+        inputs: transit.item.inputs,
+        labels: transit.item.labels,
         priority: priority.unwrap_or(NewJob::PRIORITY_DEFAULT),
         max_attempts: stage.job.max_attempts,
         sharing: sharing.shared(),
@@ -129,39 +134,46 @@ impl<'a> Plan<'a> {
     ) -> Self {
         let mut plan = Self::new(spec, traceparent);
         for (item, index) in items.into_iter().zip(first..=u32::MAX) {
-            plan.enter(0, Moving::new(vec![index], item));
+            plan.enter(0, ItemInTransit::new(vec![index], item));
         }
         plan
     }
 
-    fn enter(&mut self, index: usize, moving: Moving) {
+    fn enter(&mut self, index: usize, transit: ItemInTransit) {
         let stage = &self.spec.stages[index];
         self.effects.push((index, Effect::Entered));
-        let label = stage.label.as_ref().and_then(|key| moving.item.label(key));
+        let label = stage.label.as_ref().and_then(|key| transit.item.label(key));
         let is_kept =
             |label: &str| stage.values.is_empty() || stage.values.iter().any(|it| it == label);
         let effect = match stage.kind {
-            kind if kind.combines() => Effect::Stored(Purpose::Round(0), moving.path, moving.item),
+            kind if kind.combines() => {
+                Effect::Stored(Purpose::Round(0), transit.path, transit.item)
+            }
             _ if stage.has_jobs() => Effect::Job(
-                moving.path.clone(),
-                new_job(stage, moving, self.traceparent.clone()),
+                transit.path.clone(),
+                new_job(stage, transit, self.traceparent.clone()),
             ),
             StageKind::Filter if !label.is_some_and(is_kept) => Effect::Dropped,
             StageKind::Splitter => {
                 let target = Vec::from_iter(stage.route(label));
-                return self.leave(index, moving, Some(&target));
+                return self.leave(index, transit, Some(&target));
             }
-            _ => return self.leave(index, moving, None),
+            _ => return self.leave(index, transit, None),
         };
         self.effects.push((index, effect));
     }
 
     /// Passes an item to all next stages, or only to those in `targets`.
-    pub(super) fn leave(&mut self, index: usize, mut moving: Moving, targets: Option<&[&Name]>) {
+    pub(super) fn leave(
+        &mut self,
+        index: usize,
+        mut transit: ItemInTransit,
+        targets: Option<&[&Name]>,
+    ) {
         let (spec, stage) = (self.spec, &self.spec.stages[index]);
         self.effects.push((index, Effect::Left));
         if let Some(shards) = stage.shards {
-            let item = &mut moving.item;
+            let item = &mut transit.item;
             let hash = match &stage.label {
                 Some(key) => hash::of_text(item.label(key).unwrap_or_default().bytes()),
                 None => item.content_hash(),
@@ -170,14 +182,14 @@ impl<'a> Plan<'a> {
             let label = (Stage::SHARD.into(), Arc::clone(&shard));
             let others = std::mem::replace(&mut item.labels, vec![label]);
             add_labels(item, &others);
-            moving.shard = Some(shard);
+            transit.shard = Some(shard);
         }
         let targets = targets.filter(|_| !planted::is_active(Bug::RouteIgnored));
         let mut is_last = true;
         for (next, position) in spec.consumers(index) {
             is_last = false;
             if targets.is_none_or(|targets| targets.contains(&&spec.stages[next].name)) {
-                let mut copy = moving.clone();
+                let mut copy = transit.clone();
                 if spec.stages[next].from.len() > 1 {
                     copy.path.push(position);
                 }
@@ -185,36 +197,37 @@ impl<'a> Plan<'a> {
             }
         }
         if is_last {
-            let result = Effect::Stored(Purpose::Result, moving.path, moving.item);
+            let result = Effect::Stored(Purpose::Result, transit.path, transit.item);
             self.effects.push((index, result));
         }
     }
 }
 
 impl QueueStateMachine {
-    /// Takes a step from the budget of the log entry for each stage that an item enters. A small command can cause many of them.
+    /// Deducts one step from the work budget of the log entry for each stage that an item enters. Even a small command can move
+    /// many items.
     fn charge(&mut self, plan: &Plan<'_>) {
         let effects = plan.effects.iter();
         let steps = effects.filter(|(_, it)| matches!(it, Effect::Entered));
         self.steps_left = self.steps_left.saturating_sub(steps.count());
     }
 
-    /// Fails if the log entry has used up its budget, and one of these settlements would hand over an item.
+    /// Fails if the log entry has used up its budget, and one of these jobs is completed and would hand over an item.
     pub(super) fn check_handovers(&mut self, settle: &[Settle]) -> Result<(), Error> {
         let hands_over = |it: &Settle| {
             matches!(it.settlement, Settlement::Complete(_))
                 && self.live_job(it.lease).and_then(Job::stage).is_some()
         };
         if self.steps_left == 0 && settle.iter().any(hands_over) {
-            self.claim_steps(0)?;
+            self.check_steps_left()?;
         }
         Ok(())
     }
 
     /// Fails unless the queues accept all jobs of a plan. `emitter` is the queue of the running job that emits the items.
     ///
-    /// A queue may stay full, or keep draining, until that job ends. The job must therefore never wait for room in its own
-    /// queue, or for a drain.
+    /// The job's own queue may have no room until the job ends, and a queue that is being drained may be waiting for the job.
+    /// Rejecting its items for either reason could deadlock.
     pub(super) fn check_plan(
         &mut self,
         plan: &Plan<'_>,
@@ -225,8 +238,8 @@ impl QueueStateMachine {
         let mut added = BTreeMap::<&Name, Vec<(Option<Arc<Keys>>, u64)>>::new();
         for (stage, effect) in &plan.effects {
             if let (Effect::Job(_, job), Some(queue)) = (effect, &plan.spec.stages[*stage].queue) {
-                let common = job.sharing.as_ref().map(|it| self.keys_cache.get(it));
-                let keys = common.and_then(|common| common.keys.clone());
+                let cached = job.sharing.as_ref().map(|it| self.keys_cache.get(it));
+                let keys = cached.and_then(|cached| cached.keys.clone());
                 added
                     .entry(queue)
                     .or_default()
@@ -295,7 +308,7 @@ impl QueueStateMachine {
         self.enqueue_internal(ctx, queue, job, links)
     }
 
-    /// Hands over the items of a running job, except those at the indexes that one of its attempts has emitted.
+    /// Hands over the items that a running job emits. Skips an item if any attempt has already emitted one with its index.
     pub(super) fn emit(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -304,7 +317,7 @@ impl QueueStateMachine {
         items: Vec<Item>,
     ) -> Result<Reply, Error> {
         let id = self.live(lease, session)?;
-        self.claim_steps(0)?;
+        self.check_steps_left()?;
         let job = self.job(id);
         if job.state == State::Completed || self.is_cancelled(job) {
             return Err(check::ended(job, lease, AttemptOutcome::Cancelled));
@@ -320,14 +333,18 @@ impl QueueStateMachine {
         ensure!(
             kind.emits(),
             InvalidArgument,
-            "stage {name} is a {kind} stage, whose jobs cannot emit items; use a map"
+            "stage {name} is a {kind} stage, whose jobs cannot emit items; use a stage of kind `map`"
         );
         let forgets = planted::is_active(Bug::EmittedAgain) && job.attempts() > 1 && first == 0;
         let first = if forgets { link.emitted } else { first };
-        let (known, emitted) = overlap(link.emitted, first, items.len())?;
+        let (duplicates, emitted) = count_duplicates(link.emitted, first, items.len())?;
         let inherited = job.item().labels;
         let mut plan = Plan::new(&spec, self.pipelines.run(run).traceparent.clone());
-        for (mut item, index) in items.into_iter().skip(known).zip(link.emitted..emitted) {
+        for (mut item, index) in items
+            .into_iter()
+            .skip(duplicates)
+            .zip(link.emitted..emitted)
+        {
             add_labels(&mut item, &inherited);
             ensure!(
                 item.labels.len() <= limits::LABELS_MAX.max(inherited.len()),
@@ -346,7 +363,7 @@ impl QueueStateMachine {
         Ok(Reply::Count(emitted.into()))
     }
 
-    /// Returns the reason why the stage of a job cannot execute its completion. The text is stored as the error of the attempt, so
+    /// Returns the reason why this completion is invalid for the job's stage. The text is stored as the error of the attempt, so
     /// a change of it needs a new machine level.
     pub(super) fn invalid_handover(&self, job: &Job, done: &Completion) -> Option<&'static str> {
         let handover = done.handover.as_deref();
@@ -383,7 +400,7 @@ impl QueueStateMachine {
         let none = Handover::default();
         let handover = done.handover.as_deref().unwrap_or(&none);
         let mut item = job.item();
-        if !stage.kind.decides() {
+        if !stage.kind.filters_or_routes() {
             (item.payload, item.payload_is_json) = (done.result.clone(), done.result_is_json);
             item.inputs.clone_from(&done.outputs);
         }
@@ -395,11 +412,11 @@ impl QueueStateMachine {
                 plan.effects
                     .push((index, Effect::Stored(purpose, link.path.clone(), item)));
             }
-            kind if kind.decides() => {
+            kind if kind.filters_or_routes() => {
                 let targets = targets(stage, &handover.routes);
                 plan.leave(
                     index,
-                    Moving::new(link.path.clone(), item),
+                    ItemInTransit::new(link.path.clone(), item),
                     targets.as_deref(),
                 );
             }

@@ -107,7 +107,7 @@ impl QueueStateMachine {
         let (now, queue) = (ctx.time, self.queue_id(name)?);
         // The log may contain requests that were not checked.
         crate::check::redrive(name, redrive)?;
-        self.claim_steps(0)?;
+        self.check_steps_left()?;
         let to = redrive
             .to
             .as_ref()

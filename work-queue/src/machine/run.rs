@@ -25,7 +25,7 @@ fn window(pipeline: &Name, key: &str) -> WindowKey {
 
 /// Returns how many items of a request are known already, if the request begins at the index `first` and `count` items exist.
 /// Also returns the number of items after the request.
-pub(super) fn overlap(count: u32, first: u32, len: usize) -> Result<(usize, u32), Error> {
+pub(super) fn count_duplicates(count: u32, first: u32, len: usize) -> Result<(usize, u32), Error> {
     ensure!(
         first <= count,
         InvalidArgument,
@@ -74,7 +74,7 @@ impl QueueStateMachine {
             OverQuota,
             "this cluster already contains {runs} runs, which is the limit; cancel runs that will never end, or shorten the retention_ms of pipelines"
         );
-        self.claim_steps(0)?;
+        self.check_steps_left()?;
         spec.stages
             .iter()
             .try_for_each(|it| self.check_command(it))?;
@@ -86,7 +86,7 @@ impl QueueStateMachine {
                 ..StageRow::default()
             });
         }
-        let (_, fed) = overlap(0, 0, new.items.len())?;
+        let (_, fed) = count_duplicates(0, 0, new.items.len())?;
         let plan = Plan::input(&spec, new.traceparent.clone(), 0, new.items);
         self.check_plan(&plan, None)?;
         let id = RunId(ctx.next_id(Slot::of(name)));
@@ -223,9 +223,9 @@ impl QueueStateMachine {
             BatchSealed,
             "run {id} was cancelled; start another one"
         );
-        let (known, fed) = overlap(run.fed, first, items.len())?;
+        let (duplicates, fed) = count_duplicates(run.fed, first, items.len())?;
         ensure!(
-            !close || known <= items.len(),
+            !close || duplicates <= items.len(),
             InvalidArgument,
             "close: run {id} already has {fed} items, so these are not the last ones; close it with first = {fed}"
         );
@@ -240,8 +240,8 @@ impl QueueStateMachine {
         }
         let spec = Arc::clone(self.pipelines.spec(id));
         let (traceparent, next) = (run.traceparent.clone(), run.fed);
-        self.claim_steps(0)?;
-        let plan = Plan::input(&spec, traceparent, next, items.into_iter().skip(known));
+        self.check_steps_left()?;
+        let plan = Plan::input(&spec, traceparent, next, items.into_iter().skip(duplicates));
         self.check_plan(&plan, None)?;
         let run = self.run_mut(id);
         (run.fed, run.is_open) = (fed, !close);

@@ -8,7 +8,7 @@
 //! Its result takes the path of the first item in the group. The order is therefore kept, and the operation only has to be
 //! associative.
 
-use super::handover::{Moving, Plan, new_job};
+use super::handover::{ItemInTransit, Plan, new_job};
 use super::index::adjust;
 use super::pipeline::{ItemKey, Purpose, RunJob};
 use super::planted::{self, Bug};
@@ -124,7 +124,7 @@ impl QueueStateMachine {
         let spec = Arc::clone(self.pipelines.spec(id));
         let mut plan = Plan::new(&spec, self.pipelines.run(id).traceparent.clone());
         for (_, item) in self.take_items(outputs, 1) {
-            plan.leave(index, Moving::new(vec![0], item), None);
+            plan.leave(index, ItemInTransit::new(vec![0], item), None);
         }
         self.execute_plan(ctx, id, plan);
         false
@@ -187,7 +187,7 @@ impl QueueStateMachine {
         };
         let stage = &self.pipelines.spec(id).stages[index];
         let traceparent = self.pipelines.run(id).traceparent.clone();
-        let job = new_job(stage, Moving::new(Vec::new(), item), traceparent);
+        let job = new_job(stage, ItemInTransit::new(Vec::new(), item), traceparent);
         self.add_stage_job(ctx, (id, index), path, job)
     }
 }

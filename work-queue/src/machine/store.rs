@@ -163,6 +163,13 @@ impl QueueStateMachine {
     /// Takes `steps` from the budget that the operations of a log entry share. Fails only if the budget is already used
     /// up, so that even an operation that exceeds it can run eventually.
     pub(super) fn claim_steps(&mut self, steps: usize) -> Result<(), Error> {
+        self.check_steps_left()?;
+        self.steps_left = self.steps_left.saturating_sub(steps);
+        Ok(())
+    }
+
+    /// Fails if the budget of the log entry is used up.
+    pub(super) fn check_steps_left(&self) -> Result<(), Error> {
         if self.steps_left == 0 {
             let error = Error::new(
                 Code::OverQuota,
@@ -170,7 +177,6 @@ impl QueueStateMachine {
             );
             return Err(error.retry_after_ms(BUSY_RETRY_AFTER_MS));
         }
-        self.steps_left = self.steps_left.saturating_sub(steps);
         Ok(())
     }
 

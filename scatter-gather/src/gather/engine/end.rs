@@ -84,7 +84,7 @@ impl Gather {
     /// Returns whether to stop waiting for missing shards. The caller has checked that all minimums of the policy are met.
     fn may_stop(&mut self, now: MonoInstant) -> bool {
         let policy = self.plan.policy;
-        let met = *self.met.get_or_insert(now);
+        let met = *self.policy_met_at.get_or_insert(now);
         if policy.first.is_some_and(|first| self.tally.merged >= first) {
             return true;
         }

@@ -22,8 +22,8 @@ use std::collections::{BTreeMap, BinaryHeap};
 
 /// The state of one request.
 ///
-/// It needs three allocations at the start, for any number of shards, and one at the end. Nested answers need memory
-/// for the leaves that they list.
+/// It needs three allocations at the start, for any number of shards, and one at the end. The answer of an inner node
+/// needs extra memory for its list of leaves.
 #[derive(Debug)]
 pub struct Gather {
     plan: Plan,
@@ -31,6 +31,7 @@ pub struct Gather {
     cutoff: MonoInstant,
     started: MonoInstant,
     shards: Vec<ShardRecord>,
+    /// An *attempt* is one call to a shard: the first one, a hedge or a retry.
     attempts: Vec<AttemptRecord>,
     timers: BinaryHeap<Reverse<EngineTimer>>,
     /// The time of the last [`Output::SetTimer`], until the timer fires.
@@ -38,14 +39,15 @@ pub struct Gather {
     tally: Tally,
     calls: CallStats,
     in_flight: u32,
-    /// The number of primary calls whose tokens have not yet been added to the budgets for hedges and retries.
-    undeposited: u32,
+    /// The first call to each shard earns credit in the token buckets that limit hedges and retries. This counts the calls that
+    /// are not credited yet.
+    uncredited_calls: u32,
     coverage: LeafCoverage,
     nested: BTreeMap<u32, Box<Nested>>,
     /// The first shard that waits for its first call.
     first_idle: u32,
-    /// When the minimums of the policy were met.
-    met: Option<MonoInstant>,
+    /// When enough shards had answered to satisfy the policy.
+    policy_met_at: Option<MonoInstant>,
     /// The time until which the request waits for more shards after it has met the policy `coverage`. It is at most `cutoff`.
     wait_until: Option<MonoInstant>,
     finished: bool,
@@ -62,7 +64,9 @@ struct Tally {
     /// Shards with an outcome other than merged.
     lost: u32,
     lost_weight: u64,
+    /// Required shards that are not merged yet.
     required_missing: u32,
+    /// Required shards that can no longer be merged.
     required_lost: u32,
     idle: u32,
     open: u32,
@@ -100,11 +104,11 @@ impl Gather {
             tally,
             calls: CallStats::default(),
             in_flight: 0,
-            undeposited: 0,
+            uncredited_calls: 0,
             coverage: LeafCoverage::default(),
             nested: BTreeMap::new(),
             first_idle: 0,
-            met: None,
+            policy_met_at: None,
             wait_until: None,
             finished: false,
             plan,
@@ -159,10 +163,10 @@ impl Gather {
         // request whether that was the case, and pauses hedging if it keeps happening.
         if self.calls.late_together {
             if !was_late_together {
-                budgets.hedges.late_together(now);
+                budgets.hedges.record_many_late(now);
             }
         } else if self.finished && self.plan.hedge.is_some() && self.tally.shards > 1 {
-            budgets.hedges.not_together();
+            budgets.hedges.record_few_late();
         }
         self.arm(step);
     }

@@ -61,7 +61,7 @@ impl Gather {
         self.in_flight += 1;
         self.calls.sends += 1;
         match kind {
-            CallKind::Primary => self.undeposited += 1,
+            CallKind::Primary => self.uncredited_calls += 1,
             CallKind::Retry => self.calls.retries += 1,
             CallKind::Hedge => {
                 self.calls.hedges += 1;
@@ -105,10 +105,10 @@ impl Gather {
     /// Adds the tokens that the primary calls have earned to the budgets. It adds them in batches, because all threads contend
     /// for the budgets.
     pub(super) fn deposit(&mut self, budgets: Budgets<'_>) {
-        if self.undeposited > 0 {
-            budgets.hedges.deposit(self.undeposited);
-            budgets.retries.deposit(self.undeposited);
-            self.undeposited = 0;
+        if self.uncredited_calls > 0 {
+            budgets.hedges.deposit(self.uncredited_calls);
+            budgets.retries.deposit(self.uncredited_calls);
+            self.uncredited_calls = 0;
         }
     }
 

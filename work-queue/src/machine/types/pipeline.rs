@@ -223,12 +223,12 @@ impl StageKind {
     }
 
     /// Whether a job of this kind only decides where its item goes. Its result is then not an item.
-    pub fn decides(self) -> bool {
+    pub fn filters_or_routes(self) -> bool {
         matches!(self, Self::Filter | Self::Splitter)
     }
 
     /// Whether a job of this kind may emit items.
     pub fn emits(self) -> bool {
-        !self.decides() && self != Self::Reduce
+        !self.filters_or_routes() && self != Self::Reduce
     }
 }

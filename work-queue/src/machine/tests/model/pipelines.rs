@@ -85,7 +85,7 @@ fn spec(choices: &[(usize, bool, [u8; 2])]) -> PipelineSpec {
             Reduce => stage.group = Some(2 + u32::from(*is_inline)),
             _ => {}
         }
-        if stage.kind.decides() && *is_inline {
+        if stage.kind.filters_or_routes() && *is_inline {
             stage.label = Some("k".into());
         } else if !is_inline || stage.has_jobs() {
             stage.queue = Some(name("q"));
@@ -164,7 +164,7 @@ fn model(
                     Vec::new()
                 }
                 (StageKind::Filter, 1) if stage.label.is_none() => Vec::new(),
-                (kind, _) if kind.decides() || stage.queue.is_none() => {
+                (kind, _) if kind.filters_or_routes() || stage.queue.is_none() => {
                     return Vec::from_iter(cut.is_none().then_some((path, text, label)));
                 }
                 (_, 0) => vec![(format!("({text})"), None)],
