@@ -270,10 +270,15 @@ impl Dir {
         Ok(entries)
     }
 
-    /// Lists the tree below `prefix`, which is empty or ends with a slash.
-    pub(crate) fn walk(&self, prefix: &str) -> io::Result<Walk> {
+    /// Lists the tree below `prefix`, which is empty or ends with a slash. A subdirectory that this user may not read is an
+    /// error, unless `skips_unreadable` is set.
+    pub(crate) fn walk(&self, prefix: &str, skips_unreadable: bool) -> io::Result<Walk> {
         let entries = fs::Dir::read_from(&self.dir(prefix)?.handle)?;
-        Ok(Walk(vec![(prefix.to_owned(), entries, false)]))
+        let open = vec![(prefix.to_owned(), entries, false)];
+        Ok(Walk {
+            open,
+            skips_unreadable,
+        })
     }
 
     /// Removes a file, or a directory if the path ends with a slash, and then its parents as far as they are empty.
@@ -357,19 +362,31 @@ impl Dir {
 }
 
 /// The regular files and the empty directories of a tree, with their paths. The path of a directory ends with a slash. Names
-/// that are not UTF-8 and subdirectories that cannot be read are left out.
+/// that are not UTF-8 are left out.
 #[derive(Debug, Default)]
-pub(crate) struct Walk(
+pub(crate) struct Walk {
     /// The open directories: the path, the remaining entries, and whether there was none so far.
-    Vec<(String, fs::Dir, bool)>,
-);
+    open: Vec<(String, fs::Dir, bool)>,
+    skips_unreadable: bool,
+}
+
+/// Logs only the first such path, because a watcher walks the same tree again and again.
+fn warn_unreadable(path: &str) {
+    static WARNING: std::sync::Once = std::sync::Once::new();
+    WARNING.call_once(|| {
+        tracing::warn!(
+            path,
+            "this path and others that this user may not read are skipped; change their permissions"
+        )
+    });
+}
 
 impl Walk {
     fn advance(&mut self) -> io::Result<Option<(String, Stat)>> {
-        while let Some((prefix, entries, is_empty)) = self.0.last_mut() {
+        while let Some((prefix, entries, is_empty)) = self.open.last_mut() {
             let Some(entry) = entries.next().transpose()? else {
                 let empty = is_empty.then(|| (prefix.clone(), entries.stat()));
-                self.0.pop();
+                self.open.pop();
                 match empty {
                     Some((path, stat)) => return Ok(Some((path, stat?))),
                     None => continue,
@@ -383,6 +400,10 @@ impl Walk {
             };
             let stat = match fs::statat(entries.fd()?, name, AtFlags::SYMLINK_NOFOLLOW) {
                 Err(Errno::NOENT) => continue,
+                Err(Errno::ACCESS) if self.skips_unreadable => {
+                    warn_unreadable(&path);
+                    continue;
+                }
                 stat => stat?,
             };
             match FileType::from_raw_mode(stat.st_mode) {
@@ -393,11 +414,8 @@ impl Walk {
                         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
                         // The root of a volume has such directories, which only the system can read.
                         Err(Errno::ACCESS) if path == "lost+found" || path.starts_with('.') => {}
-                        Err(Errno::ACCESS) => tracing::warn!(
-                            directory = path,
-                            "this directory is skipped, because this user may not read it; change its permissions"
-                        ),
-                        dir => self.0.push((path + "/", fs::Dir::new(dir?)?, true)),
+                        Err(Errno::ACCESS) if self.skips_unreadable => warn_unreadable(&path),
+                        dir => self.open.push((path + "/", fs::Dir::new(dir?)?, true)),
                     }
                 }
                 _ => {}
@@ -497,14 +515,17 @@ mod tests {
     fn a_walk_skips_a_directory_that_it_may_not_read() {
         let root = tempfile::tempdir().unwrap();
         chmod(root.path(), Mode::from_raw_mode(0o755)).unwrap();
-        std::fs::create_dir(root.path().join("closed")).unwrap();
-        chmod(root.path().join("closed"), Mode::empty()).unwrap();
+        for (name, mode) in [("closed", 0o000), ("listed", 0o444)] {
+            std::fs::create_dir_all(root.path().join(name).join("inner")).unwrap();
+            chmod(root.path().join(name), Mode::from_raw_mode(mode)).unwrap();
+        }
         std::fs::write(root.path().join("file"), "").unwrap();
         let dir = Dir::existing(root.path()).unwrap();
         let walked = std::thread::spawn(move || {
             // This fails for other users than root, who do not need it.
             let _ = rustix::thread::set_thread_uid(rustix::process::Uid::from_raw(65_534));
-            Vec::from_iter(dir.walk("").unwrap().map(|entry| entry.unwrap().0))
+            assert!(dir.walk("", false).unwrap().any(|entry| entry.is_err()));
+            Vec::from_iter(dir.walk("", true).unwrap().map(|entry| entry.unwrap().0))
         });
         assert_eq!(walked.join().unwrap(), ["file"]);
     }

@@ -154,6 +154,21 @@ async fn an_input_that_exceeds_its_queue_waits_for_room() {
         let run = queue.start_run("p", new).await.unwrap();
         run.wait().await.unwrap();
         assert_eq!(results(&queue, &run).await, ["aa", "bb", "cc"]);
+
+        let mut invalid = items(&queue, ["a", "b"]).await;
+        invalid[1].payload = vec![0; 65 << 10].into();
+        let error = queue
+            .start_run("p", NewRun::new(invalid))
+            .await
+            .unwrap_err();
+        assert_eq!(error.code, Code::TooLarge);
+        assert_eq!(queue.runs("p", 10).await.unwrap().len(), 1);
+        let dead = NewRun::new(items(&queue, ["", "", "c"]).await);
+        let error = queue.start_run("p", dead).await.unwrap_err();
+        assert!(
+            error.code == Code::OverQuota && error.detail.contains("lacks a part"),
+            "{error}"
+        );
     })
     .await;
 }

@@ -6,7 +6,8 @@ use crate::progress::{Snapshot, watch};
 use crate::view::{details, run_line, stage_table};
 use quorate_core::text::on_one_line;
 use quorate_work_queue::{
-    AttemptOutcome, JobFilter, JobId, Queue, Run, RunId, RunState, RunView, StageView, State,
+    AttemptOutcome, JobFilter, JobId, Queue, Run, RunId, RunState, RunView, StageInfo, StageView,
+    State,
 };
 use std::cell::RefCell;
 use std::time::Duration;
@@ -15,6 +16,8 @@ use std::time::Duration;
 const REFRESH: Duration = Duration::from_millis(300);
 /// Maximum number of dead jobs to describe.
 const DEAD_MAX: usize = 3;
+/// The number of the oldest jobs of a queue among which a returned job of the run is looked for.
+const JOBS_EXAMINED_MAX: usize = 10;
 
 /// Watches a run, of which `first` is a recent state. A run that is held by a dead job waits for an operator, so the command
 /// continues to watch it. After Ctrl-C, the message contains `again`.
@@ -79,11 +82,12 @@ pub(crate) async fn watch_run(
 async fn waiting(queue: &Queue, view: &RunView) -> Vec<String> {
     let mut reasons = Vec::new();
     for stage in &view.stages {
-        let reason = match returned(queue, view.id, stage).await {
-            None => idle(queue, stage).await,
-            reason => reason,
-        };
-        reasons.extend(reason.map(|it| on_one_line(&format!("stage {}: {it}", stage.name))));
+        let found = [
+            idle(queue, stage).await,
+            returned(queue, view.id, stage).await,
+        ];
+        let lines = found.into_iter().flatten();
+        reasons.extend(lines.map(|it| on_one_line(&format!("stage {}: {it}", stage.name))));
     }
     reasons
 }
@@ -110,19 +114,23 @@ async fn returned(queue: &Queue, run: RunId, stage: &StageView) -> Option<String
         .find(|(_, jobs)| *jobs > 0 && counts.completed == 0)?;
     let mut filter = JobFilter::default();
     filter.state = Some(state);
-    let job = queue
-        .jobs(stage.queue.as_ref()?.as_str(), filter, 1)
+    let jobs = queue
+        .jobs(stage.queue.as_ref()?.as_str(), filter, JOBS_EXAMINED_MAX)
         .await
-        .ok()?
-        .pop()?;
-    let job = queue
-        .get(job.id)
-        .await
-        .ok()
-        .filter(|job| job.stage.as_ref().is_some_and(|it| it.run == run))?;
-    let last = job.attempts.iter().rfind(|it| it.outcome.is_some())?;
-    (last.outcome == Some(AttemptOutcome::Released) && !last.error.is_empty())
-        .then(|| format!("worker {} returns its jobs: {}", last.worker, last.error))
+        .ok()?;
+    let is_own = |info: &StageInfo| info.run == run && info.name == stage.name;
+    let job = jobs
+        .iter()
+        .find(|job| job.stage.as_deref().is_some_and(is_own))?;
+    let ended = job.attempts.iter().rfind(|it| it.outcome.is_some())?;
+    let is_returned = ended.outcome == Some(AttemptOutcome::Released) && !ended.error.is_empty();
+    // Another worker may be running the job now.
+    (is_returned && job.attempts.last()?.worker == ended.worker).then(|| {
+        format!(
+            "worker {} has returned a job: {}",
+            ended.worker, ended.error
+        )
+    })
 }
 
 /// Describes dead jobs, and skips those that cannot be read.

@@ -420,26 +420,23 @@ fn bad_pipelines_and_unknown_commands_are_refused() {
             .1
             .contains("matches no file")
     );
-    let old = bench.work(&[]);
-    until("the worker runs", || {
-        bench.dev.json(&["workers", "list"])["items"][0]["sessions"] == 1
-    });
-
-    // The queue does not exist yet, so the cluster does not know its workers and accepts the run. The worker runs neither the
-    // command of the cluster, nor its own in place of it.
-    bench.write(&[stage("a", "map", &[], r#"echo new >> "$DIR/ran""#)]);
     let run = bench.start_run(&["1"]);
+
+    // A worker of a later version runs neither the command of the cluster, nor its own in place of it.
+    bench.write(&[stage("a", "map", &[], r#"echo new >> "$DIR/ran""#)]);
+    bench.ends(0, &["pipeline", "apply", &bench.file]);
+    let _worker = bench.work(&[]);
     let watch = bench.start("watch.log", &["pipeline", "watch", "p"]);
     until("the reason is shown", || {
         watch
             .log_tail()
-            .contains("returns its jobs: in version 1 of the pipeline")
+            .contains("has returned a job: in version 1 of the pipeline")
     });
-    assert!(old.log_tail().contains("in version 1 of the pipeline"));
     assert_eq!(bench.read("ran"), "");
+    bench.write(&[stage("a", "map", &[], "true")]);
     let (_, error) = bench.ends(2, &["pipeline", "run", &bench.file, "2"]);
     assert!(
-        error.contains("stage a: its workers do not know its command"),
+        error.contains("restart the workers") && error.contains("do not know its command"),
         "{error}"
     );
     bench.write(&[map("a", &[])]);

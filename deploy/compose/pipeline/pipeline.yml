@@ -30,6 +30,11 @@ services:
     tmpfs: ["/tmp:mode=1777,size=16m"]
     volumes: ["objects:/data"]
 
+  # The leader deletes the files that are no longer used.
+  queue-1: { environment: *s3-env }
+  queue-2: { environment: *s3-env }
+  queue-3: { environment: *s3-env }
+
   worker:
     image: example/pipeline:0.1.0
     command: [pipeline, work, /words.toml, --slots, "2", --work-dir, /work]

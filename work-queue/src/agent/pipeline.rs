@@ -32,10 +32,10 @@ pub async fn run_stages(
     if stages.len() <= limits::RESOURCE_LABELS_MAX
         && config.provides.iter().len() < limits::RESOURCES_MAX
     {
-        let commands = Vec::from_iter(stages.iter().filter_map(|stage| stage.command_label()));
+        let commands = Vec::from_iter(stages.iter().map(|stage| stage.command_label(pipeline)));
         config.provides = config
             .provides
-            .labels(Stage::COMMANDS, commands.iter().map(|label| &**label));
+            .labels(Stage::COMMANDS, commands.iter().map(String::as_str));
     }
     let board = Arc::new(ProgressDisplay::new(config.display));
     let (mut dispatcher, mut queues) = (Dispatcher::new(pipeline), BTreeMap::new());
@@ -70,7 +70,7 @@ pub async fn run_stages(
                 let is_served = names.is_empty() || stages.iter().any(|own| own.name == stage.name);
                 if is_served {
                     let own = spec.stages.iter().find(|own| own.name == stage.name);
-                    compare(stage, own, stored.version)?;
+                    compare(pipeline, stage, own, stored.version)?;
                 }
             }
         }
@@ -95,11 +95,7 @@ pub async fn run_stages(
 
 /// Returns the stages with these names, and those that share a queue with them, because a worker receives their jobs too.
 fn select<'a>(spec: &'a PipelineSpec, names: &[Name]) -> Result<Vec<&'a Stage>, Error> {
-    let mut stages = Vec::from_iter(
-        spec.stages
-            .iter()
-            .filter(|stage| stage.command_label().is_some()),
-    );
+    let mut stages = Vec::from_iter(spec.stages.iter().filter(|stage| stage.is_runnable()));
     ensure!(
         !stages.is_empty(),
         InvalidArgument,
@@ -122,14 +118,20 @@ fn select<'a>(spec: &'a PipelineSpec, names: &[Name]) -> Result<Vec<&'a Stage>, 
 }
 
 /// Fails if a stage in the cluster asks for other work than the stage of this worker does.
-fn compare(stored: &Stage, own: Option<&Stage>, version: u64) -> Result<(), Error> {
-    let command = stored.command_label();
+fn compare(
+    pipeline: &Name,
+    stored: &Stage,
+    own: Option<&Stage>,
+    version: u64,
+) -> Result<(), Error> {
+    let is_same =
+        own.is_some_and(|own| own.command_label(pipeline) == stored.command_label(pipeline));
     let what = stored
         .http
         .clone()
         .unwrap_or_else(|| format!("{:?}", stored.command));
     ensure!(
-        command.is_none() || command == own.and_then(Stage::command_label),
+        is_same || !stored.is_runnable(),
         InvalidArgument,
         "in version {version} of the pipeline in the cluster, stage {} runs {what} for the queue {}, but the file of this worker \
          differs; start the worker with the file of that version, or store this file with `quorate pipeline apply`",
@@ -162,7 +164,7 @@ impl Checked {
                 .iter()
                 .filter(|stage| stage.name == info.name)
             {
-                compare(stage, Some(&self.stage), info.version)?;
+                compare(&info.pipeline, stage, Some(&self.stage), info.version)?;
             }
             self.version.store(info.version, Ordering::Relaxed);
         }

@@ -140,10 +140,15 @@ impl Store for Directory {
     ) -> BoxStream<'static, Result<BlobEntry, BlobError>> {
         let (root, prefix) = (self.root.clone(), prefix.to_owned());
         let operation = format!("listing {}/{prefix}", root.display());
-        let opened = blocking(move || match Dir::existing(&root)?.walk(&prefix) {
-            Err(error) if is_missing(&error) => Ok(Walk::default()),
-            walk => walk,
-        });
+        // The cleanup must not report a usage that lacks files.
+        let skips_unreadable = what == Listing::Files;
+        let opened =
+            blocking(
+                move || match Dir::existing(&root)?.walk(&prefix, skips_unreadable) {
+                    Err(error) if is_missing(&error) => Ok(Walk::default()),
+                    walk => walk,
+                },
+            );
         let next_page = |mut walk: Walk| {
             blocking(move || {
                 let page = walk.by_ref().take(LISTED_AT_ONCE);

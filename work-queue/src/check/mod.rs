@@ -13,6 +13,7 @@ mod settings;
 
 pub(crate) use field::{range, text, within};
 pub(crate) use job::new_job;
+pub(crate) use pipeline::items;
 pub(crate) use resources::resources;
 
 use crate::machine::{

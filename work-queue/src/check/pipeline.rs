@@ -305,7 +305,7 @@ pub(super) fn new_run(run: &mut NewRun) -> Result<(), Error> {
 }
 
 /// Checks the items of a request, and sorts their labels.
-pub(super) fn items(items: &mut [Item]) -> Result<(), Error> {
+pub(crate) fn items(items: &mut [Item]) -> Result<(), Error> {
     at_most("items", items.len(), limits::JOBS_PER_ENQUEUE_MAX)?;
     each("items", items.iter_mut(), |item| {
         bytes("payload", item.payload.len(), limits::PAYLOAD_BYTES_MAX)?;

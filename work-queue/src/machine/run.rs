@@ -15,7 +15,7 @@ use quorate_core::error::Error;
 use quorate_core::types::{LogTime, Name, Slot};
 use std::sync::Arc;
 
-/// The start of a run does not examine the workers of a queue that has more of them than this.
+/// The start of a run does not check the commands of the workers if the cluster knows more workers than this.
 const WORKERS_COMPARED_MAX: usize = 1_000;
 
 /// Returns the key of the dedupe window for the key of a run. No queue has the number 0, and no name contains a slash.
@@ -75,9 +75,10 @@ impl QueueStateMachine {
             "this cluster already contains {runs} runs, which is the limit; cancel runs that will never end, or shorten the retention_ms of pipelines"
         );
         self.check_steps_left()?;
-        spec.stages
-            .iter()
-            .try_for_each(|it| self.check_command(it))?;
+        if self.workers.len() <= WORKERS_COMPARED_MAX {
+            let mut stages = spec.stages.iter().filter(|stage| stage.is_runnable());
+            stages.try_for_each(|stage| self.check_command(name, stage))?;
+        }
         let mut stages = Vec::with_capacity(spec.stages.len());
         for stage in &spec.stages {
             let queue = stage.queue.as_ref().map(|queue| self.queue_or_new(queue));
@@ -120,31 +121,32 @@ impl QueueStateMachine {
         Ok(Reply::Run(id, false))
     }
 
-    /// Fails if the queue of a stage has workers, and each of them lists its commands without that of the stage. A queue without
-    /// workers is accepted, because they can start later.
-    fn check_command(&self, stage: &Stage) -> Result<(), Error> {
+    /// Fails if the queue of a stage has workers, and each of them lists commands for that queue, but not the one of the stage. A
+    /// queue without workers is accepted, because they can start later.
+    fn check_command(&self, pipeline: &Name, stage: &Stage) -> Result<(), Error> {
         let queue = stage.queue.as_ref().and_then(|name| self.names.get(name));
-        let (Some(queue), Some(command)) = (queue, stage.command_label()) else {
-            return Ok(());
-        };
-        let (names, mut has_workers) = (&self.index(*queue).workers, false);
-        if names.len() > WORKERS_COMPARED_MAX {
-            return Ok(());
-        }
-        for name in names {
-            let worker = self.workers.get(name).filter(|worker| worker.sessions > 0);
-            match worker.map(|worker| worker.provides.labels_of(Stage::COMMANDS)) {
-                Some(Some(known)) if !known.contains(&command) => has_workers = true,
-                Some(_) => return Ok(()),
-                None => {}
+        let (label, mut unable) = (stage.command_label(pipeline), None);
+        let is_for_queue = |other: &Arc<str>| other.split(':').next() == label.split(':').next();
+        for (name, worker) in self.workers.iter().filter(|(_, it)| it.sessions > 0) {
+            let known = worker
+                .provides
+                .labels_of(Stage::COMMANDS)
+                .unwrap_or_default();
+            if known.iter().any(|other| **other == *label) {
+                return Ok(());
+            } else if known.iter().any(is_for_queue) {
+                unable = Some(name);
+            } else if queue.is_some_and(|queue| worker.queues.contains_key(queue)) {
+                return Ok(());
             }
         }
-        ensure!(
-            !has_workers,
-            InvalidArgument,
-            "stage {}: its workers do not know its command; restart them with the current file of the pipeline",
-            stage.name
-        );
+        if let Some(worker) = unable {
+            bail!(
+                InvalidArgument,
+                "stage {}: its workers, such as {worker}, do not know its command; restart them with the current file of the pipeline",
+                stage.name
+            );
+        }
         Ok(())
     }
 

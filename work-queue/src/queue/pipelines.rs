@@ -4,7 +4,7 @@ use super::{Queue, events, jobs};
 use crate::follow::POLL_MS;
 use crate::machine::{
     Answer, Command, Item, ItemPosition, ItemView, JobId, NewRun, PipelineSpec, PipelineView,
-    Query, RunId, RunView, limits,
+    Query, RunId, RunState, RunView, limits,
 };
 use futures::{Stream, TryStreamExt as _, stream};
 use quorate_core::error::{Code, Error};
@@ -101,14 +101,21 @@ impl Queue {
     }
 
     /// Starts a run, or returns the one with the same key and input. A large input is sent in several requests. Once the run
-    /// exists, they wait for room in its queues, so the workers must already be running. If the call fails or is dropped meanwhile,
-    /// the run stays open, and a call with the same key and input continues it.
+    /// exists, they wait for room in its queues, so the workers must already be running. The wait ends with
+    /// [`OverQuota`](Code::OverQuota) if a dead job holds the run.
+    ///
+    /// If the call fails or is dropped after the first request, the run stays open, and the error names it. A call with the same key
+    /// and input continues it. Without a key, use [`Queue::open_run`].
     pub async fn start_run(&self, pipeline: &str, mut new: NewRun) -> Result<Run, Error> {
         let pipeline = Name::new(pipeline)?;
         new.fingerprint
             .get_or_insert_with(|| Item::fingerprint(&new.items));
         new.traceparent = new.traceparent.or_else(quorate_core::trace::traceparent);
         let (close, mut requests) = (!new.open, item_requests(0, std::mem::take(&mut new.items)));
+        // An invalid item must not leave a run with a part of its input.
+        for (_, items) in &mut requests {
+            crate::check::items(items)?;
+        }
         let start = async |items: &[Item], open| {
             let (pipeline, items) = (pipeline.clone(), items.to_vec());
             let run = Box::new(NewRun {
@@ -142,7 +149,11 @@ impl Queue {
         match run.send(requests, close, Some(Backoff::default())).await {
             // The key has outlived its run.
             Err(error) if existing && error.code == Code::NotFound => Ok(run),
-            sent => sent.map(|()| run),
+            Err(mut error) => {
+                error.detail += &format!("; run {id} lacks a part of its input");
+                Err(error)
+            }
+            Ok(()) => Ok(run),
         }
     }
 
@@ -252,6 +263,10 @@ impl Run {
                     (Err(error), Some(backoff))
                         if error.code == Code::OverQuota && error.retryable() =>
                     {
+                        // Dead jobs keep their room.
+                        if self.view_through_outages().await?.state == RunState::Held {
+                            return Err(error);
+                        }
                         requests.push_front((first, items));
                         tokio::time::sleep(
                             backoff.failed(&error, "the input of a run waits for room"),

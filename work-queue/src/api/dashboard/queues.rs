@@ -22,6 +22,8 @@ use std::sync::Arc;
 
 /// The limit on the queues of the overview, and on the workers and jobs on the page of a queue.
 const PREVIEW_ROWS: usize = 12;
+/// The number of workers, by name, from which the page of a queue chooses those that it shows.
+const WORKERS_COMPARED_MAX: u32 = 100;
 
 #[derive(Template)]
 #[template(path = "queue-table.html")]
@@ -270,7 +272,7 @@ pub(super) async fn show(
     let (jobs, _) = api.query(&visit.caller, query).await?.jobs()?;
     let query = Query::Workers {
         after: None,
-        limit: PREVIEW_ROWS as u32,
+        limit: WORKERS_COMPARED_MAX,
         queue: Some(name.clone()),
     };
     let (all_workers, next) = api.query(&visit.caller, query).await?.workers()?;
@@ -279,6 +281,8 @@ pub(super) async fn show(
         workers.filter_map(|it| Some((it, it.queues.iter().find(|it| it.queue == name)?)));
     let mut workers = Vec::from_iter(workers);
     workers.sort_by_key(|(worker, record)| (record.reason.is_empty(), worker.sessions == 0));
+    let has_more_workers = next.is_some() || workers.len() > PREVIEW_ROWS;
+    workers.truncate(PREVIEW_ROWS);
     let series = visit.series("queue", Some(name.as_str()));
     let page = Page {
         visit: &visit,
@@ -292,7 +296,7 @@ pub(super) async fn show(
             jobs,
         }),
         workers,
-        has_more_workers: next.is_some(),
+        has_more_workers,
         is_operator: visit.may(Role::Operator, name.as_str()),
     };
     let json = [

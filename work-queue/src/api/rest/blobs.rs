@@ -313,6 +313,9 @@ pub(super) async fn get(
     api.authorized.check_download(&caller, &name).await?;
     let read = async {
         let Content { size, stream } = blobs.read(&name).await?;
+        if expected.sha256.is_none() {
+            return Ok((size, stream));
+        }
         let source = expected.of(&name, Source::new(stream, Some(size)))?;
         Ok((size, source.verified().await?))
     };

@@ -113,9 +113,11 @@ fn started(kind: &str, input: &str) -> (Rig, RunId) {
 #[test]
 fn a_run_is_rejected_only_while_all_workers_of_a_stage_lack_its_command() {
     let mut rig = Rig::new();
-    let version = |program: &str| spec(json!([{"name": "a", "queue": "q", "command": [program]}]));
-    let knows = |program| {
-        let label = version(program).stages[0].command_label().unwrap();
+    let version = |queue: &str, program: &str| {
+        spec(json!([{"name": "a", "queue": queue, "command": [program]}]))
+    };
+    let knows = |queue, program| {
+        let label = version(queue, program).stages[0].command_label(&name(PIPELINE));
         Resources::new().labels(Stage::COMMANDS, [&*label])
     };
     let open = |rig: &mut Rig, worker, provides| {
@@ -130,10 +132,14 @@ fn a_run_is_rejected_only_while_all_workers_of_a_stage_lack_its_command() {
         }
     };
     let start = |rig: &mut Rig| rig.start(NewRun::new(items("x")));
-    rig.put_pipeline(version("new"));
+    rig.put_pipeline(version("q", "new"));
+    let early = open(&mut rig, "early", knows("q", "old"));
+    start(&mut rig).unwrap_err();
+    rig.run(Command::CloseSession { session: early }).unwrap();
     start(&mut rig).unwrap();
-    let old = open(&mut rig, "old", knows("old"));
-    for provides in [knows("new"), Resources::new()] {
+    let old = open(&mut rig, "old", knows("q", "old"));
+    // A process with the same name, but for another queue, can replace the list of a worker.
+    for provides in [knows("q", "new"), Resources::new(), knows("other", "old")] {
         let error = start(&mut rig).unwrap_err();
         assert!(error.detail.starts_with("stage a: its workers"), "{error}");
         let session = open(&mut rig, "other", provides);

@@ -201,12 +201,18 @@ impl Stage {
         }
     }
 
-    /// Returns a hash of the work that the stage asks of its workers, or `None` if it has neither a command nor a URL.
-    pub(crate) fn command_label(&self) -> Option<Arc<str>> {
-        (!self.command.is_empty() || self.http.is_some()).then(|| {
-            let work = codec::encode(&(&self.name, &self.command, &self.http, &self.queue));
-            format!("{:016x}", hash::fold_bytes(0, &work)).into()
-        })
+    /// Whether the stage has a command or a URL.
+    pub(crate) fn is_runnable(&self) -> bool {
+        !self.command.is_empty() || self.http.is_some()
+    }
+
+    /// Returns the label of the stage in [`Stage::COMMANDS`], `QUEUE:WORK`. Its parts are hashes of the queue, and of the work that
+    /// the stage asks of its workers.
+    pub(crate) fn command_label(&self, pipeline: &Name) -> String {
+        let queue = codec::encode(&self.queue);
+        let work = codec::encode(&(pipeline, &self.name, self.kind, &self.command, &self.http));
+        let [queue, work] = [queue, work].map(|bytes| hash::fold_bytes(0, &bytes));
+        format!("{queue:016x}:{work:016x}")
     }
 
     /// Returns the next stage for a route of a splitter.
