@@ -296,6 +296,7 @@ fn unusual_workers(workers: &[Arc<Series>]) -> Vec<Hint> {
 mod tests {
     use super::*;
     use crate::machine::{Counts, JobId, LeaseId, Settings, Waiting, WorkerQueue, WorkerState};
+    use std::collections::BTreeSet;
 
     /// A queue whose three workers each complete six jobs in ten seconds, as fast as jobs arrive. `step` counts the samples.
     fn healthy(step: u64) -> Observed {
@@ -384,6 +385,51 @@ mod tests {
     #[track_caller]
     fn never_finds(change: impl Fn(u64, &mut Observed)) {
         assert_eq!(replay(change).concat(), [""; 0]);
+    }
+
+    /// Returns the hints for samples that were taken from a real server every ten seconds.
+    fn recorded(samples: &str) -> BTreeSet<String> {
+        let (mut history, mut found) = (History::default(), BTreeSet::new());
+        for (step, line) in (1..).zip(samples.lines().skip(1)) {
+            let numbers = Vec::from_iter(line.split(',').map(|it| it.parse::<u64>().unwrap()));
+            let (mut observed, now) = (healthy(step), step * 10_000);
+            observed.queues[0].counts.ready = numbers[0];
+            for flow in observed.flows.values_mut() {
+                [flow.enqueued, flow.completed, flow.failed, flow.run_ms] =
+                    numbers[1..5].try_into().unwrap();
+            }
+            for (worker, numbers) in observed.workers.iter_mut().zip(numbers[5..].chunks(4)) {
+                let record = &mut worker.queues[0];
+                record.running = numbers[0].try_into().unwrap();
+                (record.completed, record.failed) = (numbers[1], numbers[2]);
+                worker.jobs[0].started = LogTime(now.saturating_sub(numbers[3]));
+            }
+            history.advance(LogTime(now));
+            let hints = examine(&observed, &mut history).into_iter();
+            found.extend(hints.map(|hint| format!("{} {}", hint.kind, hint.subject)));
+        }
+        found
+    }
+
+    /// Both queues have three workers, jobs of random length that arrive in bursts, and 4% of failures. In the faulty one, more jobs
+    /// arrive than the workers can run, 45% of the attempts of `a` fail, `c` is five times slower, and one job hangs.
+    #[test]
+    fn the_rules_find_each_fault_of_a_real_queue_and_none_in_a_healthy_one() {
+        assert_eq!(
+            recorded(include_str!("recorded/healthy.csv")),
+            BTreeSet::new()
+        );
+        let job = format!("slow_job job {} of q", JobId(1));
+        let faults = [
+            "failing_worker worker a of q",
+            "growing_queue queue q",
+            &job,
+            "slow_worker worker c of q",
+        ];
+        assert_eq!(
+            Vec::from_iter(recorded(include_str!("recorded/faulty.csv"))),
+            faults
+        );
     }
 
     #[test]
