@@ -4,7 +4,7 @@
 //! for the chunks and the finished film. The packets, in the order of the file, determine where it can be cut. The two
 //! differ: a packet may contain half a frame, or a frame that an edit list hides.
 
-use super::streams::{Report, Streams, add_hdr};
+use super::streams::{Report, STEREO_3D, Streams, add_hdr};
 use super::tool::{self, Errors, Failure, Tools};
 use crate::film::appearance::FieldOrder;
 use crate::film::tracks::{Selection, Track};
@@ -112,6 +112,7 @@ pub fn read_tracks(tools: &Tools, file: &Path, tracks: &Selection) -> Result<Con
     let appearance = &mut streams.video.appearance;
     let key = video.packets.iter().position(|packet| packet.key);
     add_hdr(tools, file, key.unwrap_or(0) + 1, appearance)?;
+    appearance.is_3d_or_360 |= video.is_3d;
     if video.interlaced > 0 {
         appearance.fields = video.fields();
     }
@@ -223,6 +224,8 @@ struct VideoFrames {
     last_duration: i64,
     interlaced: usize,
     top_first: usize,
+    /// Whether a frame is marked as 3D. H.264 and HEVC can state this without the container.
+    is_3d: bool,
     packets: Vec<Packet>,
     /// The earliest display time of a packet that no edit list hides.
     start: Option<i64>,
@@ -294,7 +297,7 @@ fn read_video(
 ) -> Result<(VideoFrames, Errors), Failure> {
     // ffmpeg 6 renamed pkt_duration to duration.
     let entries = "packet=pts,flags,pos:frame=best_effort_timestamp,pkt_duration,duration,interlaced_frame,\
-                   top_field_first";
+                   top_field_first:frame_side_data=side_data_type";
     let mut command = decode(tools, "V:0", entries);
     if calculated_times {
         command.args(["-fflags", "+genpts"]);
@@ -318,6 +321,7 @@ fn read_video(
             let key = flags.starts_with('K');
             video.packets.push(Packet { pts, key });
         }
+        video.is_3d |= line.contains(STEREO_3D);
         if field(line, "best_effort_timestamp").is_some() {
             // The last frames of AVI files with B-frames have no time either.
             let next = (video.frames.last()).map(|last| last + video.last_duration.max(1));

@@ -13,12 +13,19 @@ use std::process::Command;
 /// Packet sizes of MPEG transport streams: plain, with time stamps (Blu-ray), and with error correction.
 const TRANSPORT_PACKET_BYTES: [u64; 3] = [188, 192, 204];
 /// Tags that describe the file itself. ffmpeg writes them.
-const REPLACED_TAGS: [&str; 4] = [
+const REPLACED_TAGS: [&str; 6] = [
+    "duration",
     "encoder",
+    "encoding_tool",
     "major_brand",
     "minor_version",
     "compatible_brands",
 ];
+/// The starts of the names of stream tags that describe the old encoding, or that are kept in another way.
+const REPLACED_STREAM_TAGS: &str = "_statistics alpha_mode bps creation_time duration encoder handler_name language \
+                                    number_of_ rotate source_id stereo_mode timecode title variant_bitrate vendor_id";
+/// The name of the side data that marks a stream or a frame as 3D.
+pub(super) const STEREO_3D: &str = "Stereo 3D";
 /// Formats that name other files. A worker does not receive those, and would read its own files instead.
 const PLAYLISTS: [&str; 4] = ["concat", "dash", "hls", "imf"];
 /// The transfer functions of HDR: PQ and HLG.
@@ -56,6 +63,9 @@ pub struct Streams {
     pub attachments: usize,
     /// Title, artist, timecode of the first frame, and other tags of the file.
     pub tags: Vec<(String, String)>,
+    /// Language, name and other tags of the picture.
+    #[serde(default)]
+    pub video_tags: BTreeMap<String, String>,
     /// The chapters.
     pub chapters: Vec<Chapter>,
 }
@@ -64,6 +74,13 @@ impl Streams {
     /// Reads the picture and the chosen tracks from the header of a file, without decoding it.
     pub fn read(tools: &Tools, file: &Path, tracks: &Selection) -> Result<Self, Failure> {
         Report::read(tools, file)?.streams(file, tracks)
+    }
+
+    /// Returns the tags of the file, and those of the picture with the prefix `video:`.
+    pub fn all_tags(&self) -> impl Iterator<Item = (String, String)> {
+        let video = self.video_tags.iter();
+        let video = video.map(|(name, value)| (format!("video:{name}"), value.clone()));
+        self.tags.iter().cloned().chain(video)
     }
 
     /// Returns the title of the film.
@@ -129,6 +146,7 @@ struct StreamReport {
     codec_type: String,
     codec_name: String,
     channels: u32,
+    channel_layout: Option<String>,
     width: u32,
     height: u32,
     time_base: String,
@@ -152,6 +170,8 @@ struct StreamReport {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct SideData {
+    side_data_type: String,
+    r#type: serde_json::Value,
     displaymatrix: Option<String>,
     max_content: Option<u32>,
     max_average: Option<u32>,
@@ -336,6 +356,7 @@ impl Report {
             covers: all("cover"),
             attachments: self.of_type("attachment").count(),
             tags: self.tags(),
+            video_tags: video.video_tags(),
             chapters: self
                 .chapters
                 .iter()
@@ -377,10 +398,27 @@ impl StreamReport {
             index,
             codec: self.codec_name.clone(),
             channels: self.channels,
+            has_lfe: match self.channel_layout.as_deref() {
+                // ffmpeg assumes 2.1 for three channels.
+                None | Some("unknown") => self.channels == 3,
+                Some(layout) => layout.contains(".1") || layout.contains("LFE"),
+            },
             tags: (tags.filter_map(|(name, tag)| Some((name.to_owned(), tag?.1.clone()))))
                 .collect(),
             dispositions: set.map(|(name, _)| name.clone()).collect(),
         }
+    }
+
+    /// The tags of a video stream that are also true for the film.
+    fn video_tags(&self) -> Tags {
+        let mut tags = self.tags.clone();
+        tags.retain(|name, _| {
+            let mut replaced = REPLACED_STREAM_TAGS.split(' ');
+            !replaced.any(|it| name.to_lowercase().starts_with(it))
+        });
+        let known = self.track(0).tags.into_iter();
+        tags.extend(known.filter(|(_, value)| value != "und"));
+        tags
     }
 
     /// The length that an AVI file announces as a number of frames or samples. If the file is incomplete, ffprobe
@@ -407,6 +445,10 @@ impl StreamReport {
         for data in &self.side_data_list {
             data.add_to(&mut hdr);
         }
+        let has = |name: &str| {
+            let mut list = self.side_data_list.iter();
+            list.any(|it| it.side_data_type == name && it.r#type != "2D")
+        };
         Ok(Video {
             width: Some(self.width).filter(|w| *w > 0).ok_or("width")?,
             height: Some(self.height).filter(|h| *h > 0).ok_or("height")?,
@@ -432,6 +474,7 @@ impl StreamReport {
                     _ => None,
                 },
                 hdr,
+                is_3d_or_360: has(STEREO_3D) || has("Spherical Mapping"),
             },
         })
     }

@@ -34,6 +34,9 @@ pub struct Appearance {
     pub fields: Option<FieldOrder>,
     /// The metadata of an HDR film.
     pub hdr: Hdr,
+    /// Whether the pictures are marked as views for two eyes, or as the projection of a sphere.
+    #[serde(default)]
+    pub is_3d_or_360: bool,
 }
 
 /// The static metadata of HDR10.

@@ -104,6 +104,12 @@ impl Joiner<'_> {
             for ((_, kind), number) in inputs.iter().zip(2..) {
                 command.args(["-map", &format!("{number}:{kind}")]);
             }
+            let picture = Track {
+                tags: streams.video_tags.clone(),
+                dispositions: vec!["default".to_owned()],
+                ..Track::default()
+            };
+            describe(&mut command, "v", &[picture], package);
             describe(&mut command, "a", &streams.audio, package);
             describe(&mut command, "s", &streams.subtitles, package);
             for (at, (name, media_type)) in covers.iter().enumerate() {
@@ -249,7 +255,7 @@ fn write(file: &Path, text: &str) -> Result<(), Failure> {
     fs::write(file, text).map_err(cannot("write", file))
 }
 
-/// Sets the language, name and purposes of the tracks of one kind.
+/// Sets the tags and purposes of the tracks of one kind.
 fn describe(command: &mut Command, kind: &str, tracks: &[Track], package: Package) {
     for (at, track) in tracks.iter().enumerate() {
         let mut tags: Vec<_> = track.tags.iter().map(|(k, v)| (k.as_str(), v)).collect();

@@ -12,6 +12,10 @@ use super::tracks::Track;
 use crate::say::escape;
 use serde_json::json;
 
+/// The file with the chapters.
+pub const CHAPTERS: &str = "chapters.json";
+/// The file with the tags.
+pub const TAGS: &str = "tags.json";
 /// AAC with low complexity.
 const AUDIO_CODEC: &str = "mp4a.40.2";
 
@@ -122,15 +126,10 @@ impl Presentation<'_> {
             })
         });
         if plan.chapters().next().is_some() {
-            add(
-                "com.apple.hls.chapters",
-                "chapters.json",
-                chapters.collect(),
-            );
+            add("com.apple.hls.chapters", CHAPTERS, chapters.collect());
         }
-        let tags = &plan.streams.tags;
-        if !tags.is_empty() {
-            add("quorate.tags", "tags.json", tags.iter().cloned().collect());
+        if plan.streams.all_tags().next().is_some() {
+            add("quorate.tags", TAGS, plan.streams.all_tags().collect());
         }
         files.push((MASTER.to_owned(), self.master(&data)));
         files.push((MANIFEST.to_owned(), self.manifest()));

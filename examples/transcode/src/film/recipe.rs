@@ -104,6 +104,13 @@ pub fn check(streams: &Streams, settings: &Settings) -> Result<(), Failure> {
             streams.pictures
         ));
     }
+    if streams.video.appearance.is_3d_or_360 {
+        return refuse(
+            "the film is marked as 3D or 360°, and players would show it distorted without this mark, which cannot be \
+             kept; use a flat version of the film"
+                .to_owned(),
+        );
+    }
     let hdr = &streams.video.appearance.hdr;
     if hdr.needs_dolby_vision {
         return refuse(

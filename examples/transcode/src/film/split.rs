@@ -74,10 +74,15 @@ fn split_audio(
     let mut outputs = Vec::new();
     for track in &plan.streams.audio {
         let output = dir.join(format!("audio-{}.flac", track.index));
+        // The encoder would mix 2.1 and 3.1 into the nearest layouts, which have no LFE channel.
+        let layout = match track.has_lfe {
+            true => ",aformat=channel_layouts=5.1|7.1",
+            false => "",
+        };
         command
             .args(["-map", &format!("0:{}", track.index), "-af"])
             .arg(format!(
-                "atrim=start={zero_s:.6},asetpts=PTS-{zero_s:.6}/TB,aresample=async=1:first_pts=0"
+                "atrim=start={zero_s:.6},asetpts=PTS-{zero_s:.6}/TB,aresample=async=1:first_pts=0{layout}"
             ))
             .args(["-map_metadata", "-1", "-map_chapters", "-1"])
             .args(["-sample_fmt", "s16", "-f", "flac"])

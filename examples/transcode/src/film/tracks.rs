@@ -16,6 +16,8 @@ pub struct Track {
     pub codec: String,
     /// The number of channels of sound.
     pub channels: u32,
+    /// Whether one of the channels contains low-frequency effects.
+    pub has_lfe: bool,
     /// Its language and its name.
     pub tags: BTreeMap<String, String>,
     /// Its purposes, such as `default` and `forced`.

@@ -1,7 +1,7 @@
 //! A corpus of small films with unusual times, coding, pictures, streams and names. Each gives the right result or the right
 //! error.
 
-use super::{make, settings_with, show, split_with, tools};
+use super::{SHORT, make, settings_with, show, split_with, tools};
 use std::path::{Path, PathBuf};
 use transcode::ffmpeg::Failure;
 use transcode::film::verify;
@@ -45,7 +45,13 @@ fn corpus() -> Vec<Film> {
         film("odd.mkv", &[format!("{PICTURE} -vf scale=129:97,setsar=1 -c:v ffv1 -g 1")], (size, "130 98 1:1")),
         film("rotated.mp4", &[format!("{PICTURE} {X264}"), "-i IN -c copy -metadata:s:v rotate=90".to_owned()], (size, "96 128 1:1")),
         film("anamorphic.mp4", &[format!("{PICTURE} -vf setsar=64/45 {X264}")], (size, "128 96 64:45")),
+        film("3d.mkv", &[format!("{SHORT} {X264} -metadata:s:v stereo_mode=left_right")], ("", "3D or 360°")),
+        film("3d.ts", &[format!("{SHORT} {X264} -x264-params frame-packing=3")], ("", "3D or 360°")),
+        film("360.mp4", &[format!("{SHORT} {X264}")], ("", "3D or 360°")),
         // Streams
+        film("lfe.mkv", &[format!("{SHORT} -filter_complex aevalsrc=0|0|sin(400*t):c=2.1:d=0.4;aevalsrc=0|0|0|sin(400*t):c=3.1:d=0.4 {X264} -c:a flac")],
+            ("stream=channel_layout", "5.1 5.1")),
+        film("tags.mkv", &[format!("{SHORT} {X264} -metadata:s:v language=ger -metadata:s:v title=Left -metadata:s:v CAMERA=A")], ("stream_tags=language", "ger")),
         film("tracks.mkv", &[format!("{PICTURE} {SOUND} -map 0 -map 1 -map 1 {X264} -c:a flac -ac:a:1 6")], ("stream=channels", "1 6")),
         film("subtitles.mp4", &[format!("{PICTURE} -i DIR/text.srt {X264} -c:s mov_text")], (types, "video subtitle")),
         film("cover.mp4", &[format!("{PICTURE} -i DIR/cover.png -map 0 -map 1 {X264} -c:v:1 copy -disposition:v:1 attached_pic")], ("stream=width", "128 32")),
@@ -69,6 +75,15 @@ impl Film {
             let step = step.replace("IN", previous.to_str().unwrap());
             let step = step.replace("DIR/", &format!("{}/", dir.display()));
             assert!(make(&step, &source), "{}", self.name);
+        }
+        if self.name == "360.mp4" {
+            // ffmpeg cannot create the box of Spherical Video V1.
+            let id = 0xffcc8263_f855_4a93_8814_587a02521fdd_u128.to_be_bytes();
+            let xml = b"<GSpherical:StitchingSoftware><GSpherical:Spherical>true<GSpherical:Stitched>true\
+                        <GSpherical:ProjectionType>equirectangular";
+            let (film, size) = (std::fs::read(&source).unwrap(), 24 + xml.len() as u32);
+            let marked = [&film[..], &size.to_be_bytes(), b"uuid", &id, xml].concat();
+            std::fs::write(&source, marked).unwrap();
         }
         source
     }

@@ -21,6 +21,7 @@ fn contents(time_base: &str, frame_rate: &str, frames: &[i64], packets: &[Packet
             covers: Vec::new(),
             attachments: 0,
             tags: Vec::new(),
+            video_tags: [].into(),
             chapters: Vec::new(),
         },
         frames: frames.to_vec(),
