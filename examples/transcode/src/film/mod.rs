@@ -5,6 +5,7 @@ pub mod codec;
 pub mod encode;
 pub mod extras;
 pub mod join;
+pub mod labels;
 pub mod ladder;
 pub mod manifests;
 pub mod mp4;

@@ -4,6 +4,7 @@ use super::test_film;
 use crate::ffmpeg::streams::Streams;
 use crate::ffmpeg::{Failure, Tools, tool};
 use std::path::Path;
+use std::process::Command;
 
 /// Maximum time between flash and beep. Viewers begin to notice larger differences.
 pub const TOLERANCE_S: f64 = 0.040;
@@ -58,13 +59,17 @@ pub fn miniatures(tools: &Tools, file: &Path, source: &Streams) -> Result<Vec<Mi
         None => "",
     };
     let mut command = tools.ffmpeg();
+    command.arg("-i").arg(file).args(["-map", "0:V:0"]);
+    reduce(command, deinterlace)
+}
+
+/// Returns the miniatures of the stream that an ffmpeg command selects. `filters` is empty or ends with a comma.
+pub fn reduce(mut command: Command, filters: &str) -> Result<Vec<Miniature>, Failure> {
     command
-        .arg("-i")
-        .arg(file)
-        .args(["-map", "0:V:0", "-fps_mode", "passthrough", "-vf"])
+        .args(["-fps_mode", "passthrough", "-vf"])
         .arg(format!(
             // Planar, because ffmpeg halves the resolution of the colors for packed formats.
-            "{deinterlace}scale={}:{}:flags=area+full_chroma_int,format=gbrp",
+            "{filters}scale={}:{}:flags=area+full_chroma_int,format=gbrp",
             MINIATURE.0, MINIATURE.1
         ))
         .args(["-f", "rawvideo", "-"]);
@@ -75,6 +80,12 @@ pub fn miniatures(tools: &Tools, file: &Path, source: &Streams) -> Result<Vec<Mi
         all.push(miniature);
     })?;
     Ok(all)
+}
+
+/// Returns the largest difference between two values at the same place.
+pub fn difference(a: &Miniature, b: &Miniature) -> u8 {
+    let differences = a.iter().zip(b).map(|(a, b)| a.abs_diff(*b));
+    differences.fold(0, u8::max)
 }
 
 /// The frames with which a flash begins.

@@ -3,11 +3,11 @@
 //! Both files are measured again and in the same way. Nothing here comes from the plan, because a fault in the plan is
 //! also in the film.
 
+use super::labels::Labels;
 use super::segments::{MASTER, Stream};
 use super::sync::{self, Beat, Miniature};
 use super::tracks::Selection;
 use crate::ffmpeg::probe::{self, AudioSpan, Contents};
-use crate::ffmpeg::streams::Streams;
 use crate::ffmpeg::{Failure, Tools, tool};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -17,10 +17,13 @@ use std::time::Instant;
 const FRAME_TIME_TOLERANCE_S: f64 = 0.0015;
 /// Maximum difference for the end of picture and sound. Containers estimate the duration of the last frame. Encoders of
 /// sound work in blocks of 1024 samples, with one block of priming before and some of padding after it.
-const END_TOLERANCE_S: f64 = 0.1;
-/// Largest difference, of 255, between a pixel of a frame's miniature and its source's. Each stands for a 144th of the
-/// picture, over which the noise of encoding averages out.
-const MINIATURE_DIFFERENCE_MAX: u8 = 24;
+pub(super) const END_TOLERANCE_S: f64 = 0.1;
+/// Largest difference, of 255, between a pixel of a frame's miniature and its source's. Each stands for an area of the
+/// picture over which the noise of encoding averages out.
+pub(super) const MINIATURE_DIFFERENCE_MAX: u8 = 24;
+/// The least width and height of this area, in pixels of the rendition. Encoders and scalers move colors by a few pixels,
+/// which changes the mean of a smaller area even without any loss in the encoder.
+const AREA_SIDE_MIN: usize = 16;
 /// Largest mean difference, of 255, between all dark or all bright pixels and their source's. Wrong colors change the
 /// mean, and noise does not. If limited and full range are confused, it is 16 or more.
 const COLOR_DIFFERENCE_MAX: f64 = 6.0;
@@ -51,7 +54,7 @@ impl Check {
         }
     }
 
-    fn not_applicable(name: &'static str, why: &str) -> Self {
+    pub(super) fn not_applicable(name: &'static str, why: &str) -> Self {
         Self {
             passed: None,
             ..Self::new(name, true, why.to_owned())
@@ -89,9 +92,10 @@ pub fn verify(
     let expected = probe::read_tracks(tools, source, tracks)?;
     let originals = sync::miniatures(tools, source, &expected.streams)?;
     let originals = originals.get(expected.incomplete..).unwrap_or_default();
+    let labels = Labels::of_file(tools, source, &expected)?;
     let source_s = began.elapsed().as_secs_f64();
     let mut checks = vec![complete(&expected, accept_damage)];
-    match compare_all(tools, &expected, originals, film, &mut checks) {
+    match compare_all(tools, &expected, originals, &labels, film, &mut checks) {
         // A film that cannot be read has failed.
         Err(Failure::Unreadable(reason)) => checks.push(Check::new("readable", false, reason)),
         other => other?,
@@ -107,6 +111,7 @@ fn compare_all(
     tools: &Tools,
     expected: &Contents,
     originals: &[Miniature],
+    labels: &Labels,
     film: &Path,
     checks: &mut Vec<Check>,
 ) -> Result<(), Failure> {
@@ -130,11 +135,18 @@ fn compare_all(
         }
         let first = checks.len();
         let seen = compare(tools, expected, originals, &file, checks)?;
-        // A stream has its tags in a file of their own.
-        checks.extend((!is_stream).then(|| tags(&seen, &expected.streams)));
+        if !is_stream {
+            let is_mp4 = file
+                .extension()
+                .is_none_or(|it| !it.eq_ignore_ascii_case("mkv"));
+            checks.extend(Labels::of_file(tools, &file, &seen)?.compare(labels, is_mp4));
+        }
         for check in &mut checks[first..] {
             check.rendition.clone_from(&name);
         }
+    }
+    if is_stream {
+        checks.extend(Labels::of_segments(tools, film, &expected.streams)?.compare(labels, false));
     }
     Ok(())
 }
@@ -153,14 +165,14 @@ fn files(dir: &Path) -> Result<Vec<(String, PathBuf)>, Failure> {
     Ok(files.into_iter().map(named).collect())
 }
 
-/// Adds the checks of one file, and returns its streams.
+/// Adds the checks of one file, and returns its contents.
 fn compare(
     tools: &Tools,
     expected: &Contents,
     originals: &[Miniature],
     film: &Path,
     checks: &mut Vec<Check>,
-) -> Result<Streams, Failure> {
+) -> Result<Contents, Failure> {
     let seen = probe::read(tools, film)?;
     checks.push(Check::new(
         "decodes",
@@ -192,27 +204,15 @@ fn compare(
         let [seen, expected] = [&seen, expected].map(|it| it.cues.get(at));
         checks.push(subtitles(seen, expected, origin_s));
     }
+    let size = (seen.streams.video.width, seen.streams.video.height);
     let pictures = sync::miniatures(tools, film, &expected.streams)?;
-    checks.push(same_pictures(&pictures, originals));
-    checks.push(same_colors(&pictures, originals));
+    checks.push(same_pictures(&pictures, originals, size));
+    checks.push(same_colors(&pictures, originals, size));
     if sync::is_test_film(&expected.streams) && !seen.audio.is_empty() {
         let beats = sync::beats(tools, film, &pictures, &times)?;
         checks.push(flash_and_beep(length_s, &beats));
     }
-    Ok(seen.streams)
-}
-
-/// Names the tags that the container has no place for. They do not make the film wrong.
-fn tags(seen: &Streams, source: &Streams) -> Check {
-    let is_kept = |name: &str| (seen.tags.iter()).any(|(it, _)| it.eq_ignore_ascii_case(name));
-    let names = source.tags.iter().map(|(name, _)| name.as_str());
-    let lost: Vec<&str> = names.filter(|name| !is_kept(name)).collect();
-    if lost.is_empty() {
-        return Check::new("tags", true, format!("{} kept", source.tags.len()));
-    }
-    let lost = lost.join(", ");
-    let text = format!("the container has no place for {lost}; --package mkv has");
-    Check::not_applicable("tags", &text)
+    Ok(seen)
 }
 
 fn complete(source: &Contents, accept_damage: bool) -> Check {
@@ -287,18 +287,20 @@ fn subtitles(seen: Option<&Vec<f64>>, expected: Option<&Vec<f64>>, origin_s: f64
     )
 }
 
-fn same_pictures(seen: &[Miniature], source: &[Miniature]) -> Check {
-    let worst = seen
-        .iter()
-        .zip(source)
-        .map(|(a, b)| {
-            a.iter()
-                .zip(b)
-                .map(|(a, b)| a.abs_diff(*b))
-                .max()
-                .unwrap_or(u8::MAX)
-        })
-        .enumerate()
+/// Compares each frame of a rendition with this width and height with the frame of the source at the same position.
+fn same_pictures(seen: &[Miniature], source: &[Miniature], size: (u32, u32)) -> Check {
+    let difference = |at: usize| {
+        let own = sync::difference(&seen[at], &source[at]);
+        // Blurring would hide the small motion between two frames. Noise does not make a frame resemble its neighbor.
+        let mut neighbors = source.iter().skip(at.saturating_sub(1)).take(3);
+        let is_misplaced = neighbors.any(|it| sync::difference(&seen[at], it) < own / 2);
+        match is_misplaced {
+            true => own,
+            false => sync::difference(&blur(&seen[at], size), &blur(&source[at], size)),
+        }
+    };
+    let worst = (0..seen.len().min(source.len()))
+        .map(|at| (at, difference(at)))
         .max_by_key(|(_, difference)| *difference);
     let (frame, difference) = worst.unwrap_or((0, u8::MAX));
     Check::new(
@@ -308,12 +310,35 @@ fn same_pictures(seen: &[Miniature], source: &[Miniature]) -> Check {
     )
 }
 
-fn same_colors(seen: &[Miniature], source: &[Miniature]) -> Check {
-    let pixels = || seen.iter().zip(source).flat_map(|(a, b)| a.iter().zip(b));
+/// Replaces each pixel with the mean of as many pixels as cover [`AREA_SIDE_MIN`] in a picture with this size.
+fn blur(miniature: &Miniature, (width, height): (u32, u32)) -> Miniature {
+    let (columns, rows) = sync::MINIATURE;
+    let window = |at: usize, cells: usize, pixels: u32| {
+        let count = (AREA_SIDE_MIN * cells).div_ceil(pixels as usize).min(cells);
+        let first = at.min(cells - count);
+        first..first + count
+    };
+    if width as usize >= AREA_SIDE_MIN * columns && height as usize >= AREA_SIDE_MIN * rows {
+        return *miniature;
+    }
+    std::array::from_fn(|at| {
+        let plane = &miniature[at - at % (columns * rows)..];
+        let xs = window(at % columns, columns, width);
+        let ys = window(at / columns % rows, rows, height);
+        let values = ys.clone().flat_map(|y| &plane[y * columns..][xs.clone()]);
+        (values.map(|it| usize::from(*it)).sum::<usize>() / (xs.len() * ys.len())) as u8
+    })
+}
+
+fn same_colors(seen: &[Miniature], source: &[Miniature], size: (u32, u32)) -> Check {
+    let pixels = || {
+        let frames = seen.iter().zip(source);
+        frames.flat_map(|(a, b)| blur(a, size).into_iter().zip(blur(b, size)))
+    };
     let mean = |chosen: fn(u8) -> bool| {
         let (mut sum, mut count) = (0_i64, 0_i64);
-        for (seen, source) in pixels().filter(|(_, source)| chosen(**source)) {
-            sum += i64::from(*seen) - i64::from(*source);
+        for (seen, source) in pixels().filter(|(_, source)| chosen(*source)) {
+            sum += i64::from(seen) - i64::from(source);
             count += 1;
         }
         sum as f64 / count.max(1) as f64
@@ -375,10 +400,24 @@ mod tests {
     #[test]
     fn a_swapped_picture_fails() {
         let (a, b) = ([10; sync::MINIATURE_BYTES], [90; sync::MINIATURE_BYTES]);
-        assert_eq!(same_pictures(&[a, b], &[a, b]).passed, Some(true));
-        assert_eq!(same_pictures(&[b, a], &[a, b]).passed, Some(false));
-        assert_eq!(same_pictures(&[a], &[a, b]).passed, Some(false));
-        assert_eq!(same_pictures(&[], &[]).passed, Some(false));
+        for size in [(1920, 1080), (28, 16)] {
+            let passes =
+                |seen: &[_], source: &[_]| same_pictures(seen, source, size).passed.unwrap();
+            let (right, swapped, wrong) = ([a, b], [b, a], [a, [200; sync::MINIATURE_BYTES]]);
+            assert!(passes(&right, &right));
+            assert!(!passes(&swapped, &right) && !passes(&wrong, &right));
+            assert!(!passes(&right[..1], &right) && !passes(&[], &[]));
+        }
+    }
+
+    #[test]
+    fn a_moved_detail_passes_only_in_a_tiny_picture_and_if_it_is_not_that_of_the_next_frame() {
+        let dot = |place| std::array::from_fn(|at| if at == place { 80 } else { 0 });
+        let passes =
+            |seen: [usize; 2], size| same_pictures(&seen.map(dot), &[20, 22].map(dot), size).passed;
+        assert_eq!(passes([21, 22], (128, 72)), Some(true));
+        assert_eq!(passes([21, 22], (256, 144)), Some(false));
+        assert_eq!(passes([22, 22], (128, 72)), Some(false));
     }
 
     #[test]
@@ -387,10 +426,8 @@ mod tests {
             std::array::from_fn(|at| if at % 2 == 0 { 0 } else { 255 });
         let noisy = black_and_white.map(|value| value.abs_diff(5));
         let washed_out = black_and_white.map(|value| 16 + (u32::from(value) * 219 / 255) as u8);
-        assert_eq!(same_colors(&[noisy], &[black_and_white]).passed, Some(true));
-        assert_eq!(
-            same_colors(&[washed_out], &[black_and_white]).passed,
-            Some(false)
-        );
+        let passes = |seen| same_colors(&[seen], &[black_and_white], (640, 360)).passed;
+        assert_eq!(passes(noisy), Some(true));
+        assert_eq!(passes(washed_out), Some(false));
     }
 }

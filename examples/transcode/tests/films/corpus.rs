@@ -154,9 +154,7 @@ fn each_film_gives_the_right_result_with_each_codec_and_package() {
         let options = codecs.map(|(codec, at)| {
             let package = ["mkv", "hls", "mp4"][at % 3];
             let rate = ["--quality ssim=0.9", "--ladder 720p:400k"][at % 2];
-            // The fast presets of SVT-AV1 blur details of such small pictures beyond what the checks accept.
-            let crf = if *codec == "av1" { "--crf 10" } else { "" };
-            format!("--codec {codec} --package {package} {rate} {crf}")
+            format!("--codec {codec} --package {package} {rate}")
         });
         options.collect()
     });

@@ -480,6 +480,14 @@ fn chapters_are_kept() {
     let film = work.film();
     let shown = show(&film, "chapter=start_time,end_time:chapter_tags=title");
     assert_eq!(shown, "0.000000 1.500000 a=b; 1.500000 3.000000 Ende");
+    let source = dir.path().join("film.mkv");
+    assert!(make(&format!("{args} -metadata:s:v CAMERA=A"), &source));
+    let work = split_with(&work.tools, &source, settings_with("--package hls")).unwrap();
+    assert!(failed(&work.finish(false).unwrap()).is_empty());
+    for name in ["chapters.json", "tags.json"] {
+        std::fs::remove_file(work.film().join(name)).unwrap();
+    }
+    assert_eq!(failed(&work.verify(false).unwrap()), ["tags", "chapters"]);
 }
 
 #[test]

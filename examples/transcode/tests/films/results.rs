@@ -95,6 +95,13 @@ fn each_codec_raises_the_quality_of_a_difficult_chunk() {
 }
 
 #[test]
+fn tiny_renditions_pass_the_checks() {
+    if let Some((_dir, film)) = source(SHORT, "film.mp4") {
+        transcode(&film, "--ladder 48p,24p,16p");
+    }
+}
+
+#[test]
 fn chunks_start_at_scene_cuts_between_key_frames() {
     let scenes = "testsrc2=s=160x96:d=1.2[a];smptebars=s=160x96:d=1.28[b];rgbtestsrc=s=160x96:d=1[c];\
                   [a][b][c]concat=3";
@@ -141,7 +148,8 @@ fn all_tracks_keep_their_names_and_times_in_each_package() {
     assert!(read("subtitles-1.vtt").contains("00:01.200 --> 00:02.000\nGrüße"));
     assert!(read("master.m3u8").contains(r#"NAME="Kommentar",LANGUAGE="ger",DEFAULT=YES"#));
     assert_eq!(read("manifest.mpd").matches(r#"lang="ger""#).count(), 2);
-    assert!(work.film().join("cover.png").is_file());
+    fs::remove_file(work.film().join("cover.png")).unwrap();
+    assert_eq!(failed(&work.verify(false).unwrap()), ["covers"]);
 
     assert!(refusal(&source, "--audio fre").contains("1 (eng), 2 (ger)"));
 }
