@@ -76,6 +76,20 @@ impl Destination {
         Ok(place)
     }
 
+    /// Returns the place for a result that failed a check: `NAME.failed.mp4` next to a file, or `failed` in a directory.
+    pub async fn for_failure(&self, source: &Path, settings: &Settings) -> anyhow::Result<Self> {
+        let extension = format!("failed.{}", settings.package().extension());
+        let path = match self.is_directory {
+            true => self.path.join("failed"),
+            false => self.path.with_extension(extension),
+        };
+        if self.bucket.is_none() {
+            fs::create_dir_all(self.directory())?;
+        }
+        let place = Self::open(source, &path, settings).await;
+        place.context("a check failed, and the result cannot be kept")
+    }
+
     /// Returns the path or the URL.
     pub fn path(&self) -> &Path {
         &self.path

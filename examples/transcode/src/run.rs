@@ -198,7 +198,8 @@ impl Order {
         })
     }
 
-    /// Fetches the result of a completed run, compares it with the source, and moves it to its destination.
+    /// Fetches the result of a completed run, compares it with the source, and moves it to its destination. A result
+    /// that fails a check gets another name, so that it does not replace a good one.
     pub async fn collect(&self, film: &Film, blobs: &Blobs) -> anyhow::Result<Account> {
         let staging = self.destination.staging()?;
         let summary = film.fetch(blobs, staging.path()).await?;
@@ -225,10 +226,16 @@ impl Order {
                 check.rendition.clear();
             }
         }
+        let settings = &self.request.settings;
+        let destination = match verify::all_passed(&verified.checks) {
+            true => self.destination.clone(),
+            false => self.destination.for_failure(&self.source, settings).await?,
+        };
         Ok(Account {
             source: self.source.clone(),
             source_bytes: self.source.metadata()?.len(),
-            film_bytes: self.destination.publish(staging.path()).await?,
+            film: destination.entry(settings.package()),
+            film_bytes: destination.publish(staging.path()).await?,
             summary,
             jobs,
             checks: verified.checks,
@@ -267,8 +274,7 @@ impl Order {
         for note in summary.recipe.notes() {
             teller.fact(note);
         }
-        let film = self.destination.entry(summary.recipe.settings.package());
-        teller.fact(format_args!("the film: {}", film.display()));
+        teller.fact(format_args!("the film: {}", account.film.display()));
         if let Some(file) = &self.report {
             teller.fact(format_args!("the report: {}", file.display()));
         }

@@ -13,7 +13,10 @@ use quorate_work_queue::machine::State;
 use quorate_work_queue::node::QueueNode;
 use quorate_work_queue::{Blobs, Queue};
 use std::ffi::OsString;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
 use std::path::Path;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -108,6 +111,88 @@ async fn work(queue: Queue, dir: std::path::PathBuf, number: u32, stop: Cancella
     agent::run(&queue, config, stop).await.unwrap();
 }
 
+/// Starts a queue with these variables, and returns its address.
+fn serve(variables: &[(&str, &str)]) -> std::net::SocketAddr {
+    let settings = runtime::Settings::load_from(Pattern::WorkQueue, &FlagValues::new(), variables);
+    let [api, ops] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let address = api.local_addr().unwrap();
+    let spec = ContainerSpec {
+        api: Some(api),
+        ops: Some(ops),
+        ..ContainerSpec::new(Pattern::WorkQueue, "dev", "0")
+    };
+    let start = quorate_work_queue::server::dev_replica;
+    tokio::spawn(runtime::run(
+        spec,
+        settings.unwrap(),
+        Shutdown::manual(),
+        start,
+    ));
+    address
+}
+
+/// Proves that segments and a single file reach a bucket, and that a result that fails a check replaces nothing there.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_output_can_be_in_a_bucket() {
+    let Ok(tools) = Tools::find() else { return };
+    let mut s3 = Command::new(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../tests/s3/server"
+    ));
+    s3.arg(concat!(env!("CARGO_TARGET_TMPDIR"), "/moto"));
+    let mut s3 = s3
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(s3.stdout.take().unwrap()).lines();
+    let Some(Ok(port)) = lines.next() else {
+        return assert!(s3.wait().unwrap().success(), "the S3 server has failed");
+    };
+    let mut python = |expression: &str| {
+        writeln!(s3.stdin.as_ref().unwrap(), "{expression}").unwrap();
+        lines.next().unwrap().unwrap()
+    };
+    python("s3.create_bucket(Bucket='films')");
+    let dir = tempfile::tempdir().unwrap();
+    let film = dir.path().join("film.mp4");
+    let mut make = tools.ffmpeg();
+    make.args(["-f", "lavfi", "-i", "testsrc2=s=128x72:d=0.4"]);
+    assert!(make.arg(&film).status().unwrap().success());
+    let servers = format!("--servers=http://{}", serve(&[]));
+    let connection = [servers, format!("--blobs={}", blobs(dir.path()))];
+    let (queue, _) = parse(&connection).connect().unwrap();
+    let stop = CancellationToken::new();
+    tokio::spawn(work(queue, dir.path().to_owned(), 1, stop.clone()));
+    let _stop = stop.drop_guard();
+    let run = |options: &str| {
+        let args = format!("run --queue {QUEUE} --preset ultrafast --no-compare {options}");
+        let mut command = Command::new(BINARY);
+        command.args(args.split(' ')).args(&connection).arg(&film);
+        command.env("AWS_ENDPOINT_URL_S3", format!("http://127.0.0.1:{port}"));
+        command.envs([("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b")]);
+        command.status().unwrap().code()
+    };
+    assert_eq!(run("--package hls -o s3://films/a"), Some(0));
+    python("s3.put_object(Bucket='films', Key='b.mp4', Body=b'old')");
+    assert_eq!(
+        run("--ladder 72p:50k --quality psnr=60 -o s3://films/b.mp4"),
+        Some(1)
+    );
+    let keys = python("' '.join(it['Key'] for it in s3.list_objects(Bucket='films')['Contents'])");
+    let expected = "a/72p-1.m4s a/72p-init.mp4 a/72p.m3u8 a/manifest.mpd a/master.m3u8 a/quorate/probe \
+                    b.failed.mp4 b.mp4 quorate/probe";
+    assert_eq!(keys.trim_matches('"'), expected);
+    let mut start = |key| {
+        python(&format!(
+            "s3.get_object(Bucket='films', Key='{key}')['Body'].read(8)"
+        ))
+    };
+    assert!(start("a/master.m3u8").contains("#EXTM3U") && start("b.failed.mp4").contains("ftyp"));
+    assert!(start("b.mp4").contains("old"));
+    s3.wait().unwrap();
+}
+
 /// Proves that the options of `transcode run` reach a queue that requires TLS and a token. This needs no ffmpeg.
 #[tokio::test]
 async fn the_client_uses_tls_and_a_token() {
@@ -124,27 +209,12 @@ async fn the_client_uses_tls_and_a_token() {
         ("QUORATE_TLS_KEY", &*file("key", &api.key)),
         ("QUORATE_TOKEN_FILE", &*token),
     ];
-    let settings = runtime::Settings::load_from(Pattern::WorkQueue, &FlagValues::new(), &variables);
-    let [api, ops] = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
     let args = [
-        format!("--servers=https://{}", api.local_addr().unwrap()),
+        format!("--servers=https://{}", serve(&variables)),
         format!("--servers-ca={}", file("ca", &authority.issued().cert)),
         format!("--servers-token-file={token}"),
         format!("--blobs={}", blobs(dir.path())),
     ];
-    let spec = ContainerSpec {
-        api: Some(api),
-        ops: Some(ops),
-        ..ContainerSpec::new(Pattern::WorkQueue, "dev", "0")
-    };
-    let start = quorate_work_queue::server::dev_replica;
-    tokio::spawn(runtime::run(
-        spec,
-        settings.unwrap(),
-        Shutdown::manual(),
-        start,
-    ));
-
     let (queue, _) = parse(args).connect().unwrap();
     queue.enqueue(QUEUE, &()).await.unwrap();
 }
@@ -177,7 +247,7 @@ async fn a_second_start_attaches_and_repeats_nothing() {
     assert_ne!(third.jobs[0].id, first.jobs[0].id);
 }
 
-/// Proves that each rendition is checked, that a missed target fails, and that the report shows it.
+/// Proves that each rendition is checked, that a missed target fails and replaces no file, and that the report shows it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ladder_with_a_report() {
     let Some(place) = Place::new().await else {
@@ -185,6 +255,9 @@ async fn a_ladder_with_a_report() {
     };
     let options = "--ladder 180p:40k,72p:900k --package hls --quality psnr=42 --no-compare";
     let options = format!("{options} -o DIR/out --report DIR/out/report.html");
+    let dir = place.dir.path().join("out");
+    std::fs::create_dir(&dir).unwrap();
+    std::fs::write(dir.join("master.m3u8"), "old").unwrap();
     let checks = place.transcode(&options).await.checks;
     let outcomes = |name: &str| -> Vec<(&str, Option<bool>)> {
         let named = checks.iter().filter(|check| check.name == name);
@@ -193,8 +266,8 @@ async fn a_ladder_with_a_report() {
     let (yes, no) = (Some(true), Some(false));
     assert_eq!(outcomes("frames"), [("180p", yes), ("72p", yes)]);
     assert_eq!(outcomes("quality"), [("180p", no), ("72p", yes)]);
-    let dir = place.dir.path().join("out");
-    assert!(dir.join("72p-1.m4s").is_file() && !dir.join("summary.json").exists());
+    assert_eq!(std::fs::read(dir.join("master.m3u8")).unwrap(), b"old");
+    assert!(dir.join("failed/72p-1.m4s").is_file() && !dir.join("failed/summary.json").exists());
     let report = std::fs::read_to_string(dir.join("report.html")).unwrap();
     assert_eq!(report.matches("<svg").count(), 4);
     assert_eq!(report.matches("<title>180p, chunk").count(), 2 * 3);

@@ -20,6 +20,8 @@ pub struct Account {
     pub source: PathBuf,
     /// The size of the source.
     pub source_bytes: u64,
+    /// The path or the URL of the result that a player opens.
+    pub film: PathBuf,
     /// The size of all files of the result.
     pub film_bytes: u64,
     /// How it was cut and encoded.
