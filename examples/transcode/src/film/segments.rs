@@ -14,15 +14,24 @@ pub const MASTER: &str = "master.m3u8";
 pub const MANIFEST: &str = "manifest.mpd";
 
 /// Returns the options with which ffmpeg writes a track in fragments. The header waits for the first one, so that an
-/// edit list hides the delay of the encoder.
-pub fn options(is_video: bool) -> [&'static str; 6] {
-    let flags = "dash+delay_moov+frag_keyframe+skip_trailer";
+/// edit list hides the delay of the encoder. With `cmaf` alone, ffmpeg writes none, and then reads the picture too late.
+pub fn options(is_video: bool) -> [&'static str; 8] {
+    let flags = "cmaf+dash+delay_moov+frag_keyframe+skip_trailer";
     // Sound has no key frames at which ffmpeg would cut.
     let duration = match is_video {
         true => "-min_frag_duration",
         false => "-frag_duration",
     };
-    ["-movflags", flags, duration, SEGMENT_US, "-f", "mp4"]
+    [
+        "-movflags",
+        flags,
+        "-use_editlist",
+        "1",
+        duration,
+        SEGMENT_US,
+        "-f",
+        "mp4",
+    ]
 }
 
 /// Returns the name of the segment that initializes the decoder of a track.

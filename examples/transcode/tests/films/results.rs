@@ -57,6 +57,10 @@ fn a_ladder_in_segments() {
         let percent = bytes * 8 / 5 / 10 / kbps;
         assert!((80..120).contains(&percent), "{name}: {percent}%");
     }
+    for track in ["90p", "audio-1"] {
+        let init = fs::read(work.film().join(format!("{track}-init.mp4"))).unwrap();
+        assert!(init.windows(4).any(|brand| brand == b"cmfc"), "{track}");
+    }
     let widths = show(&work.film().join("manifest.mpd"), "stream=width");
     assert!(widths.starts_with("320 160"), "{widths}");
     fs::remove_file(work.film().join("90p-1.m4s")).unwrap();
