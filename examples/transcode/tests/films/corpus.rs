@@ -4,7 +4,7 @@
 use super::{SHORT, make, settings_with, show, split_with, tools};
 use std::path::{Path, PathBuf};
 use transcode::ffmpeg::Failure;
-use transcode::film::verify;
+use transcode::film::{segments, verify};
 
 const PICTURE: &str = "-f lavfi -i testsrc2=s=128x96:r=25:d=1.4";
 const SOUND: &str = "-f lavfi -i sine=r=48000:d=1.4";
@@ -49,7 +49,7 @@ fn corpus() -> Vec<Film> {
         film("3d.ts", &[format!("{SHORT} {X264} -x264-params frame-packing=3")], ("", "3D or 360°")),
         film("360.mp4", &[format!("{SHORT} {X264}")], ("", "3D or 360°")),
         // Streams
-        film("lfe.mkv", &[format!("{SHORT} -filter_complex aevalsrc=0|0|sin(400*t):c=2.1:d=0.4;aevalsrc=0|0|0|sin(400*t):c=3.1:d=0.4 {X264} -c:a flac")],
+        film("lfe.mkv", &[format!("{SHORT} -filter_complex aevalsrc=0|0|sin(400*t):c=2.1:d=0.4;aevalsrc=0|0|0|sin(400*t):c=3.1:d=0.4 {X264} -c:a ac3")],
             ("stream=channel_layout", "5.1 5.1")),
         film("tags.mkv", &[format!("{SHORT} {X264} -metadata:s:v language=ger -metadata:s:v title=Left -metadata:s:v CAMERA=A")], ("stream_tags=language", "ger")),
         film("tracks.mkv", &[format!("{PICTURE} {SOUND} -map 0 -map 1 -map 1 {X264} -c:a flac -ac:a:1 6")], ("stream=channels", "1 6")),
@@ -110,11 +110,16 @@ impl Film {
                 if is_stream && !expected.contains([':', 'p']) {
                     return None;
                 }
-                let name = work.recipe.renditions[0].name();
-                let seen = match is_stream {
-                    true => show(&work.film().join(format!("{name}.m3u8")), entries),
-                    false => show(&work.film(), entries),
-                };
+                let mut film = work.film();
+                if is_stream {
+                    // Through a playlist, ffprobe misses the shape of the pixels if only the container states it.
+                    let name = work.recipe.renditions[0].name();
+                    let parts = [segments::init(&name), segments::segment(&name, 1)];
+                    let parts = parts.map(|it| std::fs::read(film.join(it)).unwrap());
+                    film.push("start.mp4");
+                    std::fs::write(&film, parts.concat()).unwrap();
+                }
+                let seen = show(&film, entries);
                 if seen.starts_with(expected) {
                     return None;
                 }
