@@ -125,6 +125,9 @@ impl Charge {
 
     /// Wraps `data`, so that its memory stays charged until the last clone of the result is dropped.
     pub fn hold(mut self, data: Bytes) -> Bytes {
+        if self.budget.0.is_none() {
+            return data;
+        }
         struct ChargedBytes {
             data: Bytes,
             _charge: Charge,

@@ -82,6 +82,7 @@ fn body(request: &str, names: &Value) -> Value {
         (_, "check") => json!({"fencing_token": 1}),
         (_, "transfer") if path.contains("elections") => json!({"to": "other"}),
         (_, "revoke" | "force-release") => json!({"reason": "r"}),
+        (_, "blob-store") => json!({"keep_ms": 172_800_000}),
         (_, "log") => json!({"filter": "info"}),
         (_, "{fanout}") => fanout(),
         _ => json!({}),
