@@ -116,7 +116,7 @@ impl<M: StateMachine> Replica<M> {
         }
         let error = Error::new(
             Code::OutcomeUnknown,
-            "the leader changed before the operation was confirmed, so its outcome is unknown; retry it only with the same key",
+            "the leader changed before the operation was confirmed, so its outcome is unknown; retry it only with the same idempotency key",
         );
         for waiter in unresolved {
             self.fail(&waiter, &error);
@@ -326,7 +326,7 @@ impl<M: StateMachine> Replica<M> {
         [timer, deadline].into_iter().flatten().min()
     }
 
-    /// Records the commit index in the first message from the leader of a term. A follower reports itself as ready when
+    /// Remembers the commit index carried by the first message from each term's leader. A follower reports itself as ready when
     /// it has applied the entries up to this index.
     pub(super) fn note_contact(&mut self, kind: MessageType, message: &RaftMessage) {
         let is_leader = matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat);

@@ -172,7 +172,7 @@ impl Target {
     }
 
     /// Calls the replica, and records the time since `sent` and the result, also if the future is dropped. A successful
-    /// response changes the health only through [`Self::record_merged_answer`] or [`Self::record_useless_answer`].
+    /// response changes the health only through [`Self::record_merged_answer`] or [`Self::record_invalid_answer`].
     pub async fn call(&self, call: &Call, sent: MonoInstant) -> Result<Reply, CallError> {
         self.stats().in_flight += 1;
         let mut timing = Timing {
@@ -195,7 +195,7 @@ impl Target {
     }
 
     /// Records that a successful response could not be read, which is a failure.
-    pub fn record_useless_answer(&self) {
+    pub fn record_invalid_answer(&self) {
         self.stats().fail(monotonic());
     }
 

@@ -20,7 +20,7 @@ fn replicas(count: u16) -> Replicas {
 
 fn fail(target: &Target) {
     for _ in 0..5 {
-        target.record_useless_answer();
+        target.record_invalid_answer();
     }
 }
 
@@ -110,7 +110,7 @@ fn an_ejection_ends_by_itself() {
     assert_eq!(shard.targets()[0].view().health, TargetHealth::Ejected);
     shard.upkeep_at(LATE, at(6));
     assert_eq!(shard.targets()[0].view().health, TargetHealth::Healthy);
-    shard.targets()[0].record_useless_answer();
+    shard.targets()[0].record_invalid_answer();
     shard.upkeep_at(LATE, at(7));
     assert_eq!(shard.targets()[0].view().health, TargetHealth::Ejected);
 }

@@ -47,7 +47,7 @@ impl Root {
         let calls = usize::try_from(fanout.spec().limits.calls).unwrap_or(usize::MAX);
         let permit = self.admission().enter(shards.len().min(calls))?;
         if fanout.is_unresolved() {
-            // The request continues without the replicas that are not known by then.
+            // The request waits up to half its timeout for DNS, and then continues without the unresolved replicas.
             let _ = tokio::time::timeout(timeout / 2, fanout.resolved()).await;
         }
         let replicas = fanout.replicas();
@@ -217,7 +217,7 @@ impl GatherHandler for Run<'_> {
             return Ok(());
         };
         if rejected.reason.retryable() {
-            target.record_useless_answer();
+            target.record_invalid_answer();
         }
         self.record
             .failed(attempt, rejected.reason, rejected.detail);
@@ -236,9 +236,9 @@ impl CallHandler for Run<'_> {
         let read = reply.and_then(|reply| {
             let shard = self.record.shards[index.index()];
             let read = leaf::read(&self.record.fanout, shard, &reply);
-            // The target has already recorded any other status.
+            // `Target::call` has already recorded responses with an error status.
             if read.is_err() && reply.status.is_success() {
-                self.target(index, replica).record_useless_answer();
+                self.target(index, replica).record_invalid_answer();
             }
             let (completeness, answer) = read?;
             self.answer = Some((answer, reply));

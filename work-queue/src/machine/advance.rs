@@ -78,7 +78,7 @@ impl QueueStateMachine {
                 .filter(|(at, _)| *at <= ctx.time)
                 .map_or(next, |(_, id)| id);
             let (now, job) = (ctx.time, self.job(id));
-            if !job.waits() {
+            if !job.is_waiting() {
                 self.remove(ctx, id);
             } else if self.has_pending_cancel(job) {
                 self.cancel(ctx, id);

@@ -457,7 +457,7 @@ impl QueueStateMachine {
             .collect();
         for (_, job) in &part {
             let row = self.job(*job);
-            if row.state == State::Leased || row.waits() {
+            if row.state == State::Leased || row.is_waiting() {
                 self.cancel(ctx, *job);
             } else if !row.flags.has(JobFlags::RETIRED) {
                 self.change(ctx, *job, |job| job.at = now);

@@ -50,7 +50,11 @@ impl QueueStateMachine {
     }
 
     /// Returns the job of a lease. Fails if the lease is not live.
-    pub(super) fn live(&self, lease: LeaseId, session: Option<SessionId>) -> Result<JobId, Error> {
+    pub(super) fn job_of_live_lease(
+        &self,
+        lease: LeaseId,
+        session: Option<SessionId>,
+    ) -> Result<JobId, Error> {
         match self.lease_status(lease, session)? {
             LeaseStatus::Live(id) => Ok(id),
             LeaseStatus::Ended(id, outcome) => Err(ended(self.job(id), lease, outcome)),

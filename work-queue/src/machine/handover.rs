@@ -316,7 +316,7 @@ impl QueueStateMachine {
         first: u32,
         items: Vec<Item>,
     ) -> Result<Reply, Error> {
-        let id = self.live(lease, session)?;
+        let id = self.job_of_live_lease(lease, session)?;
         self.check_steps_left()?;
         let job = self.job(id);
         if job.state == State::Completed || self.is_cancelled(job) {

@@ -15,12 +15,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Each log entry has a budget of *steps*, which bounds the time to apply it. To choose a job, the queue checks each distinct
-/// set of requirements against what the worker provides. That costs one step, plus one for every `ITEMS_PER_STEP` resources and
+/// set of requirements against what the worker provides. That costs one step, plus one for every `REQUIREMENTS_PER_STEP` resources and
 /// labels in those sets.
-const ITEMS_PER_STEP: usize = 50;
+const REQUIREMENTS_PER_STEP: usize = 50;
 
 impl QueueStateMachine {
-    /// Rejects a request for work, or returns its queue and session. Opens a session if the request names none.
+    /// Validates a lease request, and returns its queue and session. Opens a session if the request names none.
     pub(super) fn admit(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -62,7 +62,7 @@ impl QueueStateMachine {
         let mut leases = Vec::new();
         let mut bytes = 0;
         while leases.len() < max && bytes < limits::ANSWER_BYTES_MAX && self.steps_left > 0 {
-            let steps = 1 + self.index(queue).lanes.size() / ITEMS_PER_STEP;
+            let steps = 1 + self.index(queue).lanes.size() / REQUIREMENTS_PER_STEP;
             self.steps_left = self.steps_left.saturating_sub(steps);
             let requester = match is_simple {
                 true => Requester::idle(&name, &request.provides),
@@ -111,7 +111,7 @@ impl QueueStateMachine {
             self.worker_of(grant.session).clone(),
         );
         let (queue, priority, keys) = (job.queue, job.priority, job.keys().cloned());
-        let (keys, is_copy) = (keys.as_deref(), !job.waits());
+        let (keys, is_copy) = (keys.as_deref(), !job.is_waiting());
         let sharing = keys.map_or(Sharing::NONE, |keys| &keys.sharing);
         let waited_ms = (!is_copy).then(|| now.saturating_ms_since(job.at));
         self.tally.leased(queue, waited_ms);
@@ -219,7 +219,7 @@ impl QueueStateMachine {
         session: Option<SessionId>,
         lease_ms: u64,
     ) -> Result<Reply, Error> {
-        let id = self.live(lease, session)?;
+        let id = self.job_of_live_lease(lease, session)?;
         let job = self.job(id);
         if self.is_cancelled(job) {
             return Ok(Reply::LeaseUpdated {
@@ -254,7 +254,7 @@ impl QueueStateMachine {
         number: u64,
         data: Bytes,
     ) -> Result<Reply, Error> {
-        let id = self.live(lease, session)?;
+        let id = self.job_of_live_lease(lease, session)?;
         let job = self.job(id);
         if job.state == State::Completed {
             // A concurrent attempt has completed the job. This lease is revoked, but has not ended yet.

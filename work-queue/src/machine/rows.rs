@@ -298,7 +298,7 @@ impl Job {
 
     /// Returns the deadline of a waiting job. After the first attempt, the deadline affects only the order of the job.
     pub(super) fn deadline(&self) -> Option<LogTime> {
-        let applies = |_: &LogTime| self.waits() && !self.flags.has(JobFlags::DEADLINE_WAIVED);
+        let applies = |_: &LogTime| self.is_waiting() && !self.flags.has(JobFlags::DEADLINE_WAIVED);
         self.rules().deadline.filter(applies)
     }
 
@@ -331,8 +331,8 @@ impl Job {
     /// Frees and returns the dedupe key if the job has reached the state in which the key ends. A retry does not restore the key.
     pub(super) fn free_key(&mut self) -> Option<Arc<str>> {
         let has_ended = match self.rules().dedupe? {
-            Dedupe::Until(DedupeUntil::Begun) => !self.waits(),
-            Dedupe::Until(_) if planted::is_active(Bug::KeyFreedEarly) => !self.waits(),
+            Dedupe::Until(DedupeUntil::Begun) => !self.is_waiting(),
+            Dedupe::Until(_) if planted::is_active(Bug::KeyFreedEarly) => !self.is_waiting(),
             Dedupe::Until(DedupeUntil::Final) => self.state.is_final(),
             Dedupe::WindowMs(_) => false,
         };
@@ -433,7 +433,7 @@ impl Job {
     }
 
     /// Whether the job is ready, delayed or blocked.
-    pub(super) fn waits(&self) -> bool {
+    pub(super) fn is_waiting(&self) -> bool {
         self.state.is_waiting()
     }
 

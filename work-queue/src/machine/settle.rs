@@ -105,7 +105,7 @@ impl QueueStateMachine {
         if revived {
             self.change(ctx, id, |job| job.state = State::Ready);
         }
-        if stale && self.job(id).waits() {
+        if stale && self.job(id).is_waiting() {
             self.change(ctx, id, |job| job.state = State::Completed);
         }
         stale || revived

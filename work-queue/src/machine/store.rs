@@ -342,7 +342,7 @@ impl QueueStateMachine {
         edit(job);
         self.folders.count(job.blobs(), true);
         let queue = job.queue;
-        if job.waits() && !before.state.is_waiting() {
+        if job.is_waiting() && !before.state.is_waiting() {
             let epoch = self.queues.get(&queue).is_some_and(|queue| queue.epoch);
             job.flags.set(JobFlags::EPOCH, epoch);
         }
@@ -451,7 +451,7 @@ impl QueueStateMachine {
 
     /// Whether a sweep in progress will cancel this waiting job.
     pub(super) fn has_pending_cancel(&self, job: &Job) -> bool {
-        if !job.waits() {
+        if !job.is_waiting() {
             return false;
         }
         let queue = self.queue(job.queue);

@@ -101,7 +101,7 @@ impl QueueStateMachine {
             since: job.at.min(now),
             jobs: 0,
         };
-        if !job.waits() {
+        if !job.is_waiting() {
             if job.run_key(id).is_some_and(|key| key.is_dead) && !self.is_run_cancelled(job) {
                 let detail = "dead, and its run waits until it is retried or skipped";
                 return vec![reason(Rule::Batch, detail.to_owned())];
