@@ -100,7 +100,7 @@ async fn idle(queue: &Queue, stage: &StageView) -> Option<String> {
     (!waiting.is_empty()).then(|| details(&waiting))
 }
 
-/// Returns the reason why a worker has returned a job of a stage that has completed none. A return does not count as an attempt,
+/// Returns the reason why a worker has returned a job of a stage. A return does not count as an attempt,
 /// so the job would neither die nor appear to wait.
 async fn returned(queue: &Queue, run: RunId, stage: &StageView) -> Option<String> {
     let counts = &stage.counts;
@@ -109,9 +109,7 @@ async fn returned(queue: &Queue, run: RunId, stage: &StageView) -> Option<String
         (State::Leased, counts.leased),
         (State::Ready, counts.ready),
     ];
-    let (state, _) = states
-        .into_iter()
-        .find(|(_, jobs)| *jobs > 0 && counts.completed == 0)?;
+    let (state, _) = states.into_iter().find(|(_, jobs)| *jobs > 0)?;
     let mut filter = JobFilter::default();
     filter.state = Some(state);
     let jobs = queue

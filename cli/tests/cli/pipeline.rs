@@ -420,12 +420,12 @@ fn bad_pipelines_and_unknown_commands_are_refused() {
             .1
             .contains("matches no file")
     );
-    let run = bench.start_run(&["1"]);
+    bench.start_run(&["1"]);
 
     // A worker of a later version runs neither the command of the cluster, nor its own in place of it.
     bench.write(&[stage("a", "map", &[], r#"echo new >> "$DIR/ran""#)]);
     bench.ends(0, &["pipeline", "apply", &bench.file]);
-    let _worker = bench.work(&[]);
+    let later = bench.work(&["--lease", "2s"]);
     let watch = bench.start("watch.log", &["pipeline", "watch", "p"]);
     until("the reason is shown", || {
         watch
@@ -439,14 +439,19 @@ fn bad_pipelines_and_unknown_commands_are_refused() {
         error.contains("restart the workers") && error.contains("do not know its command"),
         "{error}"
     );
-    bench.write(&[map("a", &[])]);
-    assert!(
-        bench
-            .ends(78, &["pipeline", "work", &bench.file])
-            .1
-            .contains("pipeline apply")
-    );
+    bench.write(&[stage("a", "map", &[], "false")]);
+    let (_, error) = bench.ends(78, &["pipeline", "work", &bench.file]);
+    assert!(error.contains("pipeline apply"), "{error}");
 
+    // The old file can still be used for its run.
+    drop(later);
+    bench.write(&[map("a", &[])]);
+    let old = bench.work(&[]);
+    bench.results();
+    assert_eq!(bench.read("ran"), "a\n");
+    drop(old);
+
+    let run = bench.start_run(&["3"]);
     bench.ends(1, &["pipeline", "delete", "p", "--yes"]);
     bench.ends(0, &["pipeline", "cancel", "p", run["id"].as_str().unwrap()]);
     bench.ends(1, &["pipeline", "watch", "p"]);

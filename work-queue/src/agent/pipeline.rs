@@ -2,7 +2,7 @@
 
 use super::display::ProgressDisplay;
 use super::{Config, JobExecutor, JobHandler, StartError, serve};
-use crate::machine::{Failure, Lease, PipelineSpec, Settlement, Stage, limits};
+use crate::machine::{Failure, Lease, PipelineSpec, PipelineView, Settlement, Stage, limits};
 use crate::pipeline::{Dispatcher, provides};
 use crate::queue::Queue;
 use crate::worker::{Context, Handler, WorkerReport};
@@ -66,11 +66,22 @@ pub async fn run_stages(
         .await
     {
         Some(Ok(stored)) => {
-            for stage in &stored.spec.stages {
-                let is_served = names.is_empty() || stages.iter().any(|own| own.name == stage.name);
-                if is_served {
+            let check = |stored: &PipelineView| {
+                let is_served = |stage: &&Stage| {
+                    names.is_empty() || stages.iter().any(|own| own.name == stage.name)
+                };
+                stored.spec.stages.iter().filter(is_served).try_for_each(|stage| {
                     let own = spec.stages.iter().find(|own| own.name == stage.name);
-                    compare(pipeline, stage, own, stored.version)?;
+                    let remedy = "start the worker with the file of that version, or store this file with `quorate pipeline apply`";
+                    compare(pipeline, stage, own, stored.version, remedy)
+                })
+            };
+            if let Err(error) = check(&stored) {
+                let in_use = shutdown
+                    .run_until_cancelled(versions_in_use(queue, pipeline))
+                    .await;
+                if !in_use.iter().flatten().any(|old| check(old).is_ok()) {
+                    return Err(error.into());
                 }
             }
         }
@@ -91,6 +102,17 @@ pub async fn run_stages(
     });
     let reports = futures::future::try_join_all(workers).await?;
     Ok(reports.into_iter().sum())
+}
+
+/// Returns the versions of a pipeline that have unfinished runs, as far as they can be read.
+async fn versions_in_use(queue: &Queue, pipeline: &Name) -> Vec<PipelineView> {
+    let runs = queue.runs(pipeline.as_str(), usize::MAX).await;
+    let runs = runs.iter().flatten().filter(|run| !run.state.is_final());
+    let mut found = Vec::new();
+    for version in BTreeSet::from_iter(runs.map(|run| run.version)) {
+        found.extend(queue.pipeline(pipeline.as_str(), Some(version)).await);
+    }
+    found
 }
 
 /// Returns the stages with these names, and those that share a queue with them, because a worker receives their jobs too.
@@ -123,6 +145,7 @@ fn compare(
     stored: &Stage,
     own: Option<&Stage>,
     version: u64,
+    remedy: &str,
 ) -> Result<(), Error> {
     let is_same =
         own.is_some_and(|own| own.command_label(pipeline) == stored.command_label(pipeline));
@@ -134,7 +157,7 @@ fn compare(
         is_same || !stored.is_runnable(),
         InvalidArgument,
         "in version {version} of the pipeline in the cluster, stage {} runs {what} for the queue {}, but the file of this worker \
-         differs; start the worker with the file of that version, or store this file with `quorate pipeline apply`",
+         differs; {remedy}",
         stored.name,
         stored.queue.as_ref().map_or("", Name::as_str)
     );
@@ -164,7 +187,14 @@ impl Checked {
                 .iter()
                 .filter(|stage| stage.name == info.name)
             {
-                compare(&info.pipeline, stage, Some(&self.stage), info.version)?;
+                let remedy = "start a worker with the file of that version, or end the run with `quorate pipeline cancel` and start a new one";
+                compare(
+                    &info.pipeline,
+                    stage,
+                    Some(&self.stage),
+                    info.version,
+                    remedy,
+                )?;
             }
             self.version.store(info.version, Ordering::Relaxed);
         }

@@ -143,7 +143,7 @@ impl QueueStateMachine {
         if let Some(worker) = unable {
             bail!(
                 InvalidArgument,
-                "stage {}: its workers, such as {worker}, do not know its command; restart them with the current file of the pipeline",
+                "stage {}: its workers, such as {worker}, do not know its command; restart them with the current file of the pipeline, and retry when they are running",
                 stage.name
             );
         }
