@@ -25,7 +25,9 @@ impl Distribution {
 
     /// Adds an observation.
     pub fn record(&mut self, value: f64) {
-        self.counts[self.bounds.partition_point(|bound| *bound < value)] += 1;
+        // Consecutive values are similar, so the processor predicts this loop, unlike the steps of a binary search.
+        let below = self.bounds.iter().take_while(|bound| **bound < value);
+        self.counts[below.count()] += 1;
         self.sum += value;
     }
 
