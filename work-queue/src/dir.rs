@@ -377,7 +377,7 @@ fn warn_unreadable(path: &str) {
         tracing::warn!(
             path,
             "this path and others that this user may not read are skipped; change their permissions"
-        )
+        );
     });
 }
 
