@@ -67,17 +67,15 @@ impl<T> Default for Page<T> {
 impl<T> Page<T> {
     /// Returns the position of an entry, or as an error the position at which it would be inserted.
     fn search(&self, number: u64) -> Result<usize, usize> {
-        let below = self.present & (bit(number) - 1);
-        // Without a processor instruction for it, counting bits is slow. Most pages have no gaps, and need no count.
-        let lowest = self.present & self.present.wrapping_neg();
-        let before = match below.wrapping_add(lowest) == bit(number) {
-            true => bit(number).trailing_zeros() - lowest.trailing_zeros(),
-            false => below.count_ones(),
-        } as usize;
+        let count_below = || (self.present & (bit(number) - 1)).count_ones() as usize;
         if self.present & bit(number) == 0 {
-            Err(before)
-        } else {
-            Ok(before)
+            return Err(count_below());
+        }
+        // Without a processor instruction for it, counting bits is slow. Most pages have no gaps, and need no count.
+        let (first, last) = (self.present.trailing_zeros(), self.present.ilog2());
+        match (last - first + 1) as usize == self.entries.len() {
+            true => Ok((number % PAGE_LEN) as usize - first as usize),
+            false => Ok(count_below()),
         }
     }
 

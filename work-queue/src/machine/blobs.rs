@@ -150,6 +150,27 @@ impl Folders {
         blobs.into_iter().for_each(|blob| self.count_one(blob, add));
     }
 
+    /// Counts all references of a job. This runs twice for each change of a job, and is faster than one chain of iterators.
+    pub(super) fn count_job(&mut self, job: &Job, add: bool) {
+        if let Some(options) = &job.options {
+            self.count(&options.new_job.inputs, add);
+        }
+        let Some(execution) = &job.execution else {
+            return;
+        };
+        if let Some(done) = &execution.outcome {
+            self.count(&done.outputs, add);
+            self.count(done.log.as_deref(), add);
+        }
+        for failure in execution
+            .attempts
+            .iter()
+            .filter_map(|it| it.failure.as_ref())
+        {
+            self.count(failure.log.as_deref(), add);
+        }
+    }
+
     fn count_one(&mut self, blob: &Blob, add: bool) {
         Folder::of_reference(&blob.uri, |folder| {
             let count = self.references.entry(folder).or_default();
@@ -198,27 +219,6 @@ impl Folders {
     /// Returns the approximate memory of the rows in bytes. The rows that contain references account for their counts.
     pub(super) fn memory(&self) -> u64 {
         (self.rows.len() * ROW_MEMORY) as u64
-    }
-}
-
-impl Job {
-    /// Returns all references of the job.
-    #[inline]
-    pub(super) fn blobs(&self) -> impl Iterator<Item = &Blob> {
-        let inputs = self
-            .options
-            .iter()
-            .flat_map(|options| &options.new_job.inputs);
-        let written = self.execution.iter().flat_map(|execution| {
-            let outcome = execution.outcome.iter();
-            let outputs = outcome.flat_map(|done| done.outputs.iter().chain(done.log.as_deref()));
-            let logs = execution
-                .attempts
-                .iter()
-                .filter_map(|attempt| attempt.failure.as_ref()?.log.as_deref());
-            outputs.chain(logs)
-        });
-        inputs.chain(written)
     }
 }
 

@@ -325,7 +325,7 @@ impl QueueStateMachine {
         for attempt in job.stored_attempts() {
             self.leases.insert(attempt.lease, id);
         }
-        self.folders.count(job.blobs(), true);
+        self.folders.count_job(&job, true);
         let place = job.batch();
         self.jobs.insert(id, job);
         place.is_none_or(|place| self.add_child(place, id).is_none())
@@ -338,9 +338,9 @@ impl QueueStateMachine {
             .get_mut(&id)
             .expect("a job is looked up before it is changed");
         let (before, in_run) = (IndexedFields::of(id, job), job.run_key(id));
-        self.folders.count(job.blobs(), false);
+        self.folders.count_job(job, false);
         edit(job);
-        self.folders.count(job.blobs(), true);
+        self.folders.count_job(job, true);
         let queue = job.queue;
         if job.is_waiting() && !before.state.is_waiting() {
             let epoch = self.queues.get(&queue).is_some_and(|queue| queue.epoch);
@@ -416,7 +416,7 @@ impl QueueStateMachine {
             job.grants().next().is_none(),
             "a leased job is not removed: {id}"
         );
-        self.folders.count(job.blobs(), false);
+        self.folders.count_job(&job, false);
         let fields = IndexedFields::of(id, &job);
         self.reindex(job.queue, keyed(&job), Some(fields), None);
         for attempt in job.stored_attempts() {
