@@ -311,7 +311,8 @@ fn methods() -> impl Iterator<Item = (String, &'static prost_types::MethodDescri
     })
 }
 
-/// Encodes a message. It and the messages in it take their fields from the same object. Optional numbers are left out.
+/// Encodes a message. It and the messages in it take their fields from the same object. Optional numbers are left out,
+/// except for the keep time of files, which a request must state.
 fn encode(name: &str, fields: &Value) -> Vec<u8> {
     const NESTED: &str =
         "begin hello job jobs redrive release schedule settings settle spec stages subject";
@@ -332,6 +333,9 @@ fn encode(name: &str, fields: &Value) -> Vec<u8> {
         match (field.r#type(), &fields[field.name()]) {
             (Type::Message, _) if NESTED.split(' ').any(|name| name == field.name()) => {
                 encoding::bytes::encode(tag, &encode(field.type_name(), fields), &mut bytes);
+            }
+            (Type::Uint64, _) if field.name() == "keep_ms" => {
+                encoding::uint64::encode(tag, &172_800_000, &mut bytes)
             }
             _ if field.proto3_optional() => {}
             (Type::String, Value::String(text)) => encoding::string::encode(tag, text, &mut bytes),
