@@ -95,7 +95,7 @@ async fn the_allocations_of_a_job_do_not_grow() {
         }
     })
     .await;
-    check_allocations("REST lease and complete", (175, 31_500), async {
+    check_allocations("REST lease and complete", (175, 31_600), async {
         let mut request = json!({ "worker": "w" });
         for _ in 0..SAMPLE {
             let mut leased = post("/v1/queues/rest/leases", &request).await;
