@@ -335,7 +335,7 @@ fn encode(name: &str, fields: &Value) -> Vec<u8> {
                 encoding::bytes::encode(tag, &encode(field.type_name(), fields), &mut bytes);
             }
             (Type::Uint64, _) if field.name() == "keep_ms" => {
-                encoding::uint64::encode(tag, &172_800_000, &mut bytes)
+                encoding::uint64::encode(tag, &172_800_000, &mut bytes);
             }
             _ if field.proto3_optional() => {}
             (Type::String, Value::String(text)) => encoding::string::encode(tag, text, &mut bytes),
