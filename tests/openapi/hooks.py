@@ -49,6 +49,9 @@ def before_call(context, case, kwargs):
     wait = case.query.get("wait_ms") if isinstance(case.query, dict) else None
     if isinstance(wait, str) and re.fullmatch("[0-9]{1,5}", wait) and int(wait) <= 60_000:
         case.query["wait_ms"] = "0"
+    # A random hash matches no file. `cli/tests/cli/blobs` tests correct and wrong ones.
+    if isinstance(case.query, dict) and re.fullmatch("[0-9a-f]{64}", str(case.query.get("sha256"))):
+        del case.query["sha256"]
     if case.method == "PUT":
         return
     if is_valid("batch", ID):
