@@ -1,9 +1,10 @@
 //! A timer that is accurate to some tens of microseconds. The timer of tokio has a resolution of a millisecond, which
 //! is too coarse for leaves that must respond after 2.3 ms, and for a load at a fixed rate.
 
+use quorate_core::{ignore_poison, lock};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Condvar, Mutex, Once, PoisonError};
+use std::sync::{Condvar, Mutex, Once};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
@@ -23,7 +24,7 @@ pub(crate) async fn sleep(time: Duration) {
     let (wake, woken) = oneshot::channel();
     let key = (Instant::now() + time, LAST.fetch_add(1, Ordering::Relaxed));
     {
-        let mut sleeping = SLEEPING.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sleeping = lock(&SLEEPING);
         sleeping.insert(key, wake);
         if sleeping
             .first_key_value()
@@ -37,7 +38,7 @@ pub(crate) async fn sleep(time: Duration) {
 }
 
 fn wake_tasks() {
-    let mut sleeping = SLEEPING.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut sleeping = lock(&SLEEPING);
     loop {
         let now = Instant::now();
         while let Some(entry) = sleeping.first_entry()
@@ -49,6 +50,6 @@ fn wake_tasks() {
         let next = sleeping.first_key_value();
         let wait = next.map_or(IDLE, |((at, _), _)| at.saturating_duration_since(now));
         let waited = CHANGED.wait_timeout(sleeping, wait);
-        sleeping = waited.unwrap_or_else(PoisonError::into_inner).0;
+        sleeping = ignore_poison(waited).0;
     }
 }

@@ -1,10 +1,11 @@
 //! Small configuration files, which are read with a size limit and reloaded on change.
 
+use crate::ignore_poison;
 use std::fmt;
 use std::io::Read as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, TryLockError};
+use std::sync::{Arc, Mutex, RwLock, TryLockError};
 use std::time::{Duration, Instant};
 
 /// The minimum time between two checks for changes.
@@ -110,7 +111,7 @@ impl<T> Reloaded<T> {
             Err(TryLockError::Poisoned(state)) => self.check(&mut state.into_inner(), now),
             Err(TryLockError::WouldBlock) => {}
         }
-        Arc::clone(&self.value.read().unwrap_or_else(PoisonError::into_inner))
+        ignore_poison(self.value.read()).clone()
     }
 
     /// Loads the value again if it is time for a check and the files have changed.
@@ -131,7 +132,7 @@ impl<T> Reloaded<T> {
         report(&self.paths, loaded.is_err());
         match loaded {
             Ok(value) => {
-                *self.value.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(value);
+                *ignore_poison(self.value.write()) = Arc::new(value);
                 if has_changed {
                     tracing::info!(files = ?self.paths, "reloaded changed files");
                 }

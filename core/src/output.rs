@@ -3,12 +3,12 @@
 //! Such a process must not block on its output, for example on a terminal after Ctrl-S, on a pipe whose reader has stopped, or on
 //! a disk that does not respond. Therefore, a separate thread writes the text that the other threads pass to it.
 
-use crate::lock;
+use crate::{ignore_poison, lock};
 use rustix::io::Errno;
 use std::fmt::Display;
 use std::io::{self, IsTerminal as _, Write};
 use std::os::fd::{AsRawFd, RawFd};
-use std::sync::{Condvar, Mutex, OnceLock, PoisonError};
+use std::sync::{Condvar, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 use std::{mem, process, thread};
 
@@ -156,7 +156,7 @@ impl Queue {
             let waiting = self
                 .changed
                 .wait_while(lock(&self.state), |state| state.waiting.is_empty());
-            let mut state = waiting.unwrap_or_else(PoisonError::into_inner);
+            let mut state = ignore_poison(waiting);
             mem::swap(&mut state.waiting, &mut text);
             state.is_writing = true;
             drop(state);

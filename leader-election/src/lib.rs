@@ -53,13 +53,6 @@ pub use service::{Observation, Observed};
 #[doc(no_inline)]
 pub use tokio_util::sync::CancellationToken;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
-/// Locks a value that a panic cannot leave inconsistent.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Returns a duration in milliseconds.
 fn millis(time: std::time::Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)

@@ -4,7 +4,6 @@
 //! beginning, and whenever that channel has closed, it queries the Raft leader for the changes that it has missed.
 
 use crate::check;
-use crate::lock;
 use crate::machine::{
     Answer, Change, Command, ElectionStateMachine, ElectionView, Event, History, Query, Renewal,
     Renewed,
@@ -18,6 +17,7 @@ use futures::StreamExt as _;
 use quorate_core::background;
 use quorate_core::budget::{Budget, Charge, FetchLimit};
 use quorate_core::error::{Code, Error};
+use quorate_core::lock;
 use quorate_core::machine::Origin;
 use quorate_core::node::Node;
 use quorate_core::sequence::SequenceNumbers;

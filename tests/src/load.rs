@@ -2,6 +2,7 @@
 
 use anyhow::Context as _;
 use quorate_core::error::{Code, Error};
+use quorate_core::lock;
 use quorate_core::machine::OpKey;
 use quorate_core::types::Name;
 use quorate_work_queue::Queue;
@@ -13,7 +14,7 @@ use quorate_work_queue::service::{QueueService, RequestContext};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
@@ -94,7 +95,7 @@ impl Book {
 type SharedBook = Arc<Mutex<Book>>;
 
 fn book(shared: &SharedBook) -> std::sync::MutexGuard<'_, Book> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
+    lock(shared)
 }
 
 const LEASE_MS: u64 = 2_000;

@@ -19,9 +19,10 @@ use async_nats::jetstream::{self, Context};
 use async_trait::async_trait;
 use clap::Args;
 use futures::TryStreamExt as _;
+use quorate_core::lock;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -235,7 +236,7 @@ impl Transport for JetStream {
                 complete(message, confirm, Arc::clone(&ledger), Arc::clone(&times))
             });
         stop.run_until_cancelled(work).await.transpose()?;
-        let mut latency = latency.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latency = lock(&latency);
         Ok(std::mem::take(&mut *latency))
     }
 }
@@ -255,7 +256,7 @@ async fn complete(
     } else {
         message.ack().await.map_err(Failed::rejected)?;
     }
-    let mut latency = latency.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut latency = lock(&latency);
     latency.record(start.elapsed());
     ledger.completed(number);
     Ok(())

@@ -6,13 +6,14 @@ use super::{QUEUE, WorkQueue, body, sharing};
 use crate::Latency;
 use async_trait::async_trait;
 use quorate_core::error::{Error, Kind};
+use quorate_core::lock;
 use quorate_work_queue::machine::{
     Completion, Lease, LeaseId, NewJob, Resources, Settlement, Sharing,
 };
 use quorate_work_queue::{Context, Handler, Producer, Queue, Worker};
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -117,7 +118,7 @@ struct Completions {
 
 impl Completer {
     fn lock(&self) -> std::sync::MutexGuard<'_, Completions> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Measures the longest time between two acknowledgements over all connections, which is how users see an outage.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use quorate_core::lock;
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 /// The times between acknowledgements. All tasks of a load share one value.
@@ -44,7 +45,7 @@ impl Gaps {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

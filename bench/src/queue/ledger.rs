@@ -5,9 +5,10 @@
 //! job and a job that is completed twice then cancel each other out.
 
 use crate::{Accounting, Latency, Summary};
+use quorate_core::lock;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Instant;
 
 const ACKNOWLEDGED: u8 = 1;
@@ -146,9 +147,7 @@ impl Ledger {
     }
 
     fn lock(&self) -> MutexGuard<'_, EndToEnd> {
-        self.end_to_end
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        lock(&self.end_to_end)
     }
 
     fn lost(&self) -> u64 {

@@ -22,11 +22,12 @@ use futures::future::join_all;
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
 use probe::{Probe, Purpose};
+use quorate_core::lock;
 use quorate_core::metrics::{Format, Scrape};
 use quorate_core::runtime::{ClusterInfo, ContainerSpec, Pattern, Settings, Shutdown, ops};
 use serde_json::json;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
@@ -134,7 +135,7 @@ async fn receive_statsd(
         loop {
             // An error affects only one datagram.
             if let Ok(size) = socket.recv(&mut buffer).await {
-                let mut registry = shared.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut registry = lock(&shared);
                 registry.receive(&buffer[..size], Instant::now());
             }
             tokio::task::yield_now().await;
@@ -169,7 +170,7 @@ async fn metrics(State(adapters): State<Arc<Adapters>>) -> impl IntoResponse {
     }
     skipped.extend((adapters.pages.iter()).map(|page| (page.name.as_str(), page.skipped())));
     if let Some(registry) = &adapters.statsd {
-        let registry = registry.lock().unwrap_or_else(PoisonError::into_inner);
+        let registry = lock(registry);
         registry.write(&mut text, Instant::now());
         up.push(("statsd", registry.is_up(Instant::now())));
         skipped.push(("statsd", registry.skipped));

@@ -4,7 +4,8 @@ use super::convert::config::Source;
 use super::convert::page::{self, Check, Metric};
 use super::convert::series::Skipped;
 use super::fetch::{fetch, timeout_error};
-use std::sync::{Arc, Mutex, PoisonError};
+use quorate_core::lock;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 /// The time for which requests share a result. The ops port has no authentication, and must not let clients overload the
@@ -82,7 +83,7 @@ impl Probe {
             Purpose::Metrics(metrics) => {
                 let mut skipped = self.skipped();
                 let text = page::convert(metrics, page, &mut skipped)?;
-                *self.skipped.lock().unwrap_or_else(PoisonError::into_inner) = skipped;
+                *lock(&self.skipped) = skipped;
                 Ok(text.into())
             }
         }
@@ -100,6 +101,6 @@ impl Probe {
     }
 
     pub(super) fn skipped(&self) -> Skipped {
-        *self.skipped.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.skipped)
     }
 }

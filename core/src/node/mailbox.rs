@@ -1,8 +1,8 @@
 //! A bounded queue into a thread or a task. The receiver takes all items at once, so that everything that arrived during one turn
 //! becomes one batch.
 
-use crate::lock;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use crate::{ignore_poison, lock};
+use std::sync::{Condvar, Mutex, MutexGuard};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -117,16 +117,8 @@ impl<T> Mailbox<T> {
         if !inner.is_due && !inner.closed {
             inner = match timeout {
                 Some(timeout) if timeout.is_zero() => inner,
-                Some(timeout) => {
-                    self.arrived
-                        .wait_timeout(inner, timeout)
-                        .unwrap_or_else(PoisonError::into_inner)
-                        .0
-                }
-                None => self
-                    .arrived
-                    .wait(inner)
-                    .unwrap_or_else(PoisonError::into_inner),
+                Some(timeout) => ignore_poison(self.arrived.wait_timeout(inner, timeout)).0,
+                None => ignore_poison(self.arrived.wait(inner)),
             };
         }
         inner.is_due = false;

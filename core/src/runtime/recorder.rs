@@ -3,15 +3,15 @@
 //! The catalog supplies the descriptions and the buckets, and says which labels name objects. The first objects get their own
 //! series, and later ones share one. Names that the catalog lacks, such as those of an application, are recorded as they are.
 
-use crate::lock;
 use crate::metrics::catalog::{self, Kind, Values};
 use crate::metrics::{ALL, Distribution, Sample, Scrape};
+use crate::{ignore_poison, lock};
 use metrics::atomics::AtomicU64;
 use metrics::{Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Label, Metadata};
 use metrics::{SharedString, Unit};
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 
 /// The limit on the series of a process, which then need a few tens of MiB. Further ones are not recorded.
 const SERIES_MAX: usize = 100_000;
@@ -70,7 +70,7 @@ impl Recorder {
     pub(super) fn collect(&self, scrape: &mut Scrape) {
         // The lock is released before the texts are built, because the threads that serve requests need it.
         let (all, descriptions, is_aggregated) = {
-            let it = self.registry.read().unwrap_or_else(PoisonError::into_inner);
+            let it = ignore_poison(self.registry.read());
             (it.series.clone(), it.descriptions.clone(), it.is_aggregated)
         };
         scrape.raise("quorate_metrics_aggregated", &[], is_aggregated.into());
@@ -101,15 +101,12 @@ impl Recorder {
     }
 
     fn series(&self, key: &Key, new: impl FnOnce() -> Series) -> Option<Arc<Series>> {
-        let registry = self.registry.read().unwrap_or_else(PoisonError::into_inner);
+        let registry = ignore_poison(self.registry.read());
         if let Some(series) = registry.series.get(key) {
             return Some(Arc::clone(series));
         }
         drop(registry);
-        let mut registry = self
-            .registry
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut registry = ignore_poison(self.registry.write());
         let key = registry.limit_objects(key, self.objects_max);
         if registry.series.len() >= SERIES_MAX {
             return registry.series.get(&key).cloned();
@@ -122,10 +119,7 @@ impl Recorder {
     }
 
     fn describe(&self, name: &KeyName, text: SharedString) {
-        let mut registry = self
-            .registry
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut registry = ignore_poison(self.registry.write());
         if registry.descriptions.len() < SERIES_MAX {
             registry.descriptions.insert(name.as_str().to_owned(), text);
         }

@@ -14,11 +14,12 @@ mod rng;
 pub use file::SimFile;
 
 use inode::Inode;
+use quorate_core::lock;
 use quorate_core::log::Disk;
 use rng::Rng;
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// The faults that a test injects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -181,7 +182,7 @@ impl SimDisk {
 
     fn state(&self) -> MutexGuard<'_, State> {
         // A panic in another thread leaves the state consistent, because no method stops halfway.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     /// Returns the disk after a power cut at this time. Everything on it is durable, and it has no faults. The original

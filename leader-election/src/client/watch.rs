@@ -6,7 +6,6 @@
 //! another one after the last revision that it received. So a slow observer neither delays the others nor misses a change.
 
 use super::{Elections, Grpc, Servers};
-use crate::lock;
 use crate::service::{Observation, Observed};
 use crate::wire::Wire as _;
 use futures::StreamExt as _;
@@ -16,6 +15,7 @@ use quorate_core::background;
 use quorate_core::budget::{Budget, Charge};
 use quorate_core::client::Duplex;
 use quorate_core::error::{Code, Error};
+use quorate_core::lock;
 use quorate_proto::election as pb;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};

@@ -6,10 +6,10 @@
 //! to the candidacy, so a late duplicate cannot end a later leadership.
 
 use super::session::{Key, Session};
-use crate::lock;
 use crate::machine::{Campaign, Campaigned, Command, Reply};
 use crate::service::RequestContext;
 use quorate_core::error::{Code, Error, Kind};
+use quorate_core::lock;
 use quorate_core::retry::Backoff;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};

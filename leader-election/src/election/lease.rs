@@ -10,9 +10,9 @@
 use super::LostReason;
 use super::session::Key;
 use super::spans;
-use crate::lock;
 use crate::machine::{Leadership, Phase};
 use quorate_core::lease::{ClientLease, LeaseParams};
+use quorate_core::lock;
 use quorate_core::trace::Span;
 use quorate_core::types::{FencingToken, LogTime, MonoInstant, Name};
 use quorate_core::{background, clock};

@@ -18,7 +18,6 @@
 
 use super::candidacy::Candidacies;
 use super::lease::{LeadershipLease, LeadershipStatus};
-use crate::lock;
 use crate::machine::{
     Campaigned, ChangeKind, ElectionView, Leadership, Phase, Query, Renewal, RenewedSession,
     SessionId, SessionView, limits,
@@ -30,6 +29,7 @@ use quorate_core::background::{self, RuntimeMonitor};
 use quorate_core::clock;
 use quorate_core::error::{Code, Error};
 use quorate_core::lease::LeaseParams;
+use quorate_core::lock;
 use quorate_core::retry::Backoff;
 use quorate_core::types::{FencingToken, MonoInstant, Name};
 use std::collections::{BTreeSet, HashMap};

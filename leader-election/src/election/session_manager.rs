@@ -5,7 +5,6 @@
 )]
 
 use super::session::{Key, Session};
-use crate::lock;
 use crate::machine::{Command, OpenedSession, SessionId};
 use crate::observe::{self, ClusterProbe};
 use crate::service::{ElectionService, Observation, RequestContext, with_timeout};
@@ -13,6 +12,7 @@ use quorate_core::background::{self, RuntimeMonitor};
 use quorate_core::clock;
 use quorate_core::error::{Code, Error};
 use quorate_core::lease::LeaseParams;
+use quorate_core::lock;
 use quorate_core::types::{FencingToken, Name};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,7 +1,7 @@
 //! A value in this process that rejects writes of an old leader.
 
 use super::{Stale, admit};
-use crate::lock;
+use quorate_core::lock;
 use quorate_core::types::FencingToken;
 use std::sync::Mutex;
 

@@ -12,7 +12,6 @@
 #[cfg(test)]
 mod tests;
 
-use crate::lock;
 use crate::machine::Query;
 use crate::service::{ElectionService, Observation, Observed, RequestContext, with_timeout};
 use futures::future::BoxFuture;
@@ -20,6 +19,7 @@ use futures::{FutureExt as _, StreamExt as _, TryFutureExt as _};
 use quorate_core::background;
 use quorate_core::clock;
 use quorate_core::error::{Error, Kind};
+use quorate_core::lock;
 use quorate_core::retry::Backoff;
 use quorate_core::types::{MonoInstant, Name};
 use std::sync::{Arc, Mutex, Weak};

@@ -14,9 +14,10 @@ use hyper::body::Incoming;
 use hyper::client::conn::TrySendError;
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper_util::rt::TokioIo;
+use quorate_core::lock;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -54,14 +55,14 @@ struct Idle(Mutex<Vec<(Sender, Instant)>>);
 
 impl Idle {
     fn take(&self) -> Option<Sender> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.0);
         all.retain(|(sender, since)| !sender.is_closed() && since.elapsed() < IDLE_MAX);
         // The peer is least likely to close the connection that was used last.
         all.pop().map(|(sender, _)| sender)
     }
 
     fn put(&self, sender: Sender) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.0);
         if all.len() < IDLE_CONNECTIONS_MAX && !sender.is_closed() {
             all.push((sender, Instant::now()));
         }
@@ -79,7 +80,7 @@ impl H1 {
     }
 
     pub(super) fn connections(&self) -> usize {
-        let idle = self.idle.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let idle = lock(&self.idle.0);
         idle.len() + CONNECTIONS_MAX - self.free.available_permits()
     }
 

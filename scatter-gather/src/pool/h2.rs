@@ -17,9 +17,10 @@ use http_body_util::Full;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use quorate_core::greeting::{Greeted, Mismatch};
+use quorate_core::lock;
 use std::io;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::AbortHandle;
 
@@ -90,10 +91,7 @@ impl OpenConnections {
             }
         });
         self.connected.fetch_add(1, Ordering::Relaxed);
-        let mut all = self
-            .connections
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.connections);
         all.push(Arc::new(Connection {
             sender,
             calls: AtomicU32::new(0),
@@ -113,8 +111,7 @@ impl H2 {
     }
 
     pub(super) fn connections(&self) -> usize {
-        let all = self.open.connections.lock();
-        let all = all.unwrap_or_else(PoisonError::into_inner);
+        let all = lock(&self.open.connections);
         all.iter().filter(|c| !c.sender.is_closed()).count()
     }
 
@@ -128,8 +125,7 @@ impl H2 {
 
     /// Returns the first connection that is not busy. If all are busy, it returns the least busy one and opens another.
     fn pick(&self) -> Option<Arc<Connection>> {
-        let all = self.open.connections.lock();
-        let mut all = all.unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.open.connections);
         all.retain(|connection| {
             let spent = connection.resets.load(Ordering::Relaxed) >= RESETS_MAX;
             if spent {
@@ -153,8 +149,7 @@ impl H2 {
     /// Opens a connection in a separate task, unless such a task is already in progress. The task continues even if no call
     /// waits for it. All waiting calls receive its error, so that a dead host costs one timeout and not one for each call.
     fn connect(&self) -> Connecting {
-        let connecting = self.connecting.lock();
-        let mut connecting = connecting.unwrap_or_else(PoisonError::into_inner);
+        let mut connecting = lock(&self.connecting);
         if let Some((task, result)) = &*connecting
             && !task.is_finished()
         {

@@ -17,10 +17,11 @@ use http::header::{CONNECTION, HOST};
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderValue, Request, Uri, Version};
 use http_body_util::Full;
+use quorate_core::lock;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 /// The version of HTTP that a leaf speaks.
 #[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
@@ -118,7 +119,7 @@ impl Hosts {
     }
 
     fn insert(&self, url: &LeafUrl, protocol: Protocol, local: Option<Arc<dyn Leaf>>) -> Arc<Host> {
-        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.all);
         let key = (url.is_secure(), url.authority(), protocol);
         if let Some(host) = all.get(&key).and_then(Weak::upgrade)
             && local.is_none()

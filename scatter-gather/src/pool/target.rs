@@ -12,9 +12,10 @@ use super::host::Host;
 use crate::clock::monotonic;
 use crate::gather::{LatencyHistogram, Reason, Share};
 use http::uri::PathAndQuery;
+use quorate_core::lock;
 use quorate_core::types::MonoInstant;
 use serde::Serialize;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 /// The time constant of the moving average.
@@ -164,7 +165,7 @@ impl Target {
     }
 
     fn stats(&self) -> MutexGuard<'_, Stats> {
-        self.stats.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.stats)
     }
 
     pub(super) fn state(&self, now: MonoInstant) -> TargetState {

@@ -2,10 +2,11 @@
 
 use crate::gather::{Outcome, ShardOutcome, Verdict};
 use quorate_core::clock;
+use quorate_core::lock;
 use serde::Serialize;
 use std::collections::VecDeque;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 /// The limits on the stored requests, and on the missing shards of each.
 const INCOMPLETE_MAX: usize = 10;
@@ -105,8 +106,7 @@ impl Activity {
     pub(super) fn view(&self) -> ActivityView {
         let [complete, partial, failed] =
             (self.verdicts.each_ref()).map(|it| it.load(Ordering::Relaxed));
-        let (now, incomplete) = (clock::wall_ms(), self.incomplete.lock());
-        let incomplete = incomplete.unwrap_or_else(PoisonError::into_inner);
+        let (now, incomplete) = (clock::wall_ms(), lock(&self.incomplete));
         let aged = |(end, request): &(u64, IncompleteRequest)| IncompleteRequest {
             age_ms: now.saturating_sub(*end),
             ..request.clone()

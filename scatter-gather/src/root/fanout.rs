@@ -15,9 +15,10 @@ use http::header::{HeaderName, HeaderValue};
 use quorate_core::error::{Code, Error};
 use quorate_core::token::BearerToken;
 use quorate_core::types::Name;
+use quorate_core::{ignore_poison, lock};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, RwLock, Weak};
 use std::time::Duration;
 use tokio::sync::OnceCell;
 
@@ -269,7 +270,7 @@ impl Fanout {
 
     /// Returns the current replicas.
     pub(super) fn replicas(&self) -> Arc<ReplicaMap> {
-        Arc::clone(&self.replicas.read().unwrap_or_else(PoisonError::into_inner))
+        ignore_poison(self.replicas.read()).clone()
     }
 
     /// Returns a new memory limit for the answers of one request.
@@ -353,10 +354,7 @@ impl Fanout {
         let mut shards = current.shards.clone();
         shards[shard] = Arc::new(Replicas::new(targets.collect()));
         let next = Arc::new(ReplicaMap::new(&self.spec, shards));
-        *self
-            .replicas
-            .write()
-            .unwrap_or_else(PoisonError::into_inner) = next;
+        *ignore_poison(self.replicas.write()) = next;
     }
 }
 
@@ -397,7 +395,7 @@ impl Source {
     }
 
     fn urls(&self) -> MutexGuard<'_, Vec<LeafUrl>> {
-        self.urls.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.urls)
     }
 
     async fn resolve(&self, resolver: &dyn Resolve) -> std::io::Result<()> {

@@ -27,10 +27,11 @@ use crate::merge::Merger;
 use crate::pool::{Admission, AdmissionCaps, Hosts, Resolve};
 use http::Method;
 use quorate_core::error::{Code, Error};
+use quorate_core::ignore_poison;
 use quorate_core::token::BearerToken;
 use quorate_core::types::Name;
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 
 /// The fan-outs of a process.
 #[derive(Debug)]
@@ -85,7 +86,7 @@ impl Root {
 
     /// Returns a fan-out.
     pub fn fanout(&self, name: &Name) -> Result<Arc<Fanout>, Error> {
-        let all = self.fanouts.read().unwrap_or_else(PoisonError::into_inner);
+        let all = ignore_poison(self.fanouts.read());
         all.get(name).cloned().ok_or_else(|| {
             Error::not_found(format!(
                 "there is no fan-out {name}; GET /v1/fanouts lists them, PUT defines one"
@@ -95,7 +96,7 @@ impl Root {
 
     /// Returns all fan-outs, ordered by name.
     pub fn fanouts(&self) -> Vec<Arc<Fanout>> {
-        let all = self.fanouts.read().unwrap_or_else(PoisonError::into_inner);
+        let all = ignore_poison(self.fanouts.read());
         all.values().cloned().collect()
     }
 
@@ -118,7 +119,7 @@ impl Root {
         merger: Option<Arc<dyn Merger>>,
     ) -> Result<Arc<Fanout>, Error> {
         self.check(&spec)?;
-        let mut all = self.fanouts.write().unwrap_or_else(PoisonError::into_inner);
+        let mut all = ignore_poison(self.fanouts.write());
         let before = all.get(name);
         if let Some(before) = before {
             if before.origin() == Origin::File && origin == Origin::Api {
@@ -145,7 +146,7 @@ impl Root {
         for (name, spec) in specs {
             self.check(spec).map_err(|error| named(name, error))?;
         }
-        let mut all = self.fanouts.write().unwrap_or_else(PoisonError::into_inner);
+        let mut all = ignore_poison(self.fanouts.write());
         let mut next = all.clone();
         // Changed fan-outs are removed first, so that others can take their routes.
         next.retain(|name, fanout| match fanout.origin() {
@@ -179,7 +180,7 @@ impl Root {
 
     /// Deletes a fan-out. Requests in flight finish.
     pub fn delete(&self, name: &Name, origin: Origin) -> Result<(), Error> {
-        let mut all = self.fanouts.write().unwrap_or_else(PoisonError::into_inner);
+        let mut all = ignore_poison(self.fanouts.write());
         match all.get(name) {
             None => Err(Error::not_found(format!("there is no fan-out {name}"))),
             Some(known) if known.origin() == Origin::File && origin == Origin::Api => {
@@ -197,7 +198,7 @@ impl Root {
         if !forward::is_forwarded(method) {
             return None;
         }
-        let all = self.fanouts.read().unwrap_or_else(PoisonError::into_inner);
+        let all = ignore_poison(self.fanouts.read());
         let routes = all.values().flat_map(|fanout| {
             let routes = fanout.spec().routes.iter();
             routes.map(move |route| (fanout, route))

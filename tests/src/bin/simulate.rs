@@ -4,11 +4,12 @@
 use clap::Parser;
 #[cfg(feature = "planted-bugs")]
 use quorate_core::replica::MembersBug;
+use quorate_core::{ignore_poison, lock};
 use quorate_tests::sim::{Options, Report, Run, corpus, run, run_election};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 /// Run seeds of the cluster simulation and report broken promises; exits with 1 if there are any
 #[derive(Parser)]
@@ -131,15 +132,12 @@ fn many(arguments: &Arguments, options: Options) -> ExitCode {
             scope.spawn(move || {
                 for seed in (from..until).filter(|seed| seed % jobs == job) {
                     let report = run(seed, options);
-                    add(
-                        &mut sum.lock().unwrap_or_else(PoisonError::into_inner),
-                        &report,
-                    );
+                    add(&mut lock(sum), &report);
                 }
             });
         }
     });
-    let sum = sum.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let sum = ignore_poison(sum.into_inner());
     println!("faults: {:?}", sum.faults);
     println!("done: {:?}", sum.done);
     println!(

@@ -4,9 +4,10 @@ use super::Images;
 use super::cluster::{Cluster, Options};
 use super::faults::{AWAY, Fault};
 use anyhow::{Context as _, ensure};
+use quorate_core::lock;
 use quorate_leader_election::Election;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -92,7 +93,7 @@ pub(super) async fn one_at_a_time(images: Images) -> anyhow::Result<String> {
 }
 
 fn seen(book: &Book) -> std::sync::MutexGuard<'_, Vec<Interval>> {
-    book.lock().unwrap_or_else(PoisonError::into_inner)
+    lock(book)
 }
 
 /// Campaigns repeatedly, and leads for a short time each time.

@@ -6,13 +6,14 @@ use super::link::Link;
 use crate::sim::Rng;
 use anyhow::{Context as _, bail};
 use quorate_core::clock;
+use quorate_core::lock;
 use quorate_core::types::MonoInstant;
 use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 /// Number of sidecars.
@@ -108,7 +109,7 @@ impl ElectionChaos {
         }
         led_after(&record, clock::boottime()).await?;
         drop(asking);
-        let record = record.lock().unwrap_or_else(PoisonError::into_inner);
+        let record = lock(&record);
         Ok(ElectionReport {
             answers: record.answers,
             leaderships: record.tokens().len(),
@@ -134,10 +135,7 @@ async fn inject_fault(
     record: &Mutex<Record>,
     rng: &mut Rng,
 ) -> anyhow::Result<()> {
-    let leader = record
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .leader();
+    let leader = lock(record).leader();
     let away = Duration::from_millis(rng.range(200, 2_500));
     let coordinator = cluster.leader().await.unwrap_or(1);
     match fault % 7 {
@@ -322,7 +320,7 @@ async fn ask(who: usize, api: SocketAddr, record: Arc<Mutex<Record>>) {
                 until: sent + Duration::from_millis(valid_for_ms),
             };
             if belief.from < belief.until {
-                let mut record = record.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut record = lock(&record);
                 record.add(belief);
             }
         }
@@ -335,7 +333,7 @@ async fn led_after(record: &Mutex<Record>, instant: MonoInstant) -> anyhow::Resu
     let end = Instant::now() + TIMEOUT;
     loop {
         let led = {
-            let record = record.lock().unwrap_or_else(PoisonError::into_inner);
+            let record = lock(record);
             // A validity is at most as long as a session, so this response came later.
             let latest = instant + Duration::from_millis(TTL_MS);
             record.beliefs.iter().any(|belief| belief.until > latest)

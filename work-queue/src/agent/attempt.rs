@@ -16,10 +16,11 @@ use crate::machine::{Blob, Failure, Handover, Lease, Settlement, StageKind};
 use crate::queue::Queue;
 use crate::worker::{Context, StopReason};
 use futures::FutureExt as _;
+use quorate_core::lock;
 use quorate_core::supervisor::Exit;
 use std::io;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -274,7 +275,7 @@ impl Attempt<'_> {
         // The emitter does not read the events while it waits for room in the next queue.
         self.setup.renames.poll();
         let tail = Arc::clone(tail);
-        let read = move || tail.lock().unwrap_or_else(PoisonError::into_inner).poll();
+        let read = move || lock(&tail).poll();
         match blocking(read).await {
             Ok(Some(progress)) => {
                 self.entry.progress(&progress);

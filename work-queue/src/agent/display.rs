@@ -5,10 +5,11 @@ use crate::machine::{Lease, Progress, Settlement};
 use crate::worker::{Context, StopReason};
 use console::Term;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
+use quorate_core::lock;
 use quorate_core::output::Destination;
 use quorate_core::text::{count, on_one_line};
 use std::io;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 /// How the agent displays its jobs.
@@ -137,7 +138,7 @@ impl Entry<'_> {
             }
             bar.set_message(format!("{}: {}", self.title, text(progress)));
         } else if self.display.lines {
-            let mut at = self.line_at.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut at = lock(&self.line_at);
             if at.elapsed() >= LINE_EVERY {
                 *at = Instant::now();
                 tracing::info!(target: JOBS, parent: &self.span, progress = %text(progress), "job runs");

@@ -5,13 +5,14 @@ use super::output::OutputCopy;
 use super::setup::Setup;
 use super::workdir::AttemptDir;
 use crate::machine::{Lease, limits};
+use quorate_core::lock;
 use quorate_core::supervisor::{Exit, Isolation, Supervised};
 use quorate_core::types::MonoInstant;
 use rustix::process::Uid;
 use std::collections::VecDeque;
 use std::io;
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::unix::pipe;
@@ -167,20 +168,20 @@ impl Log {
     }
 
     fn append(&self, bytes: &[u8]) {
-        let mut tail = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tail = lock(&self.tail);
         tail.extend(bytes);
         let excess = tail.len().saturating_sub(self.bytes_max);
         tail.drain(..excess);
     }
 
     fn bytes(&self) -> Vec<u8> {
-        let tail = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
+        let tail = lock(&self.tail);
         tail.iter().copied().collect()
     }
 
     /// Returns the text of the last bytes. It starts with a complete character.
     fn tail(&self, bytes_max: usize) -> String {
-        let mut tail = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tail = lock(&self.tail);
         let bytes = tail.make_contiguous();
         let bytes = &bytes[bytes.len().saturating_sub(bytes_max)..];
         // If the first character is cut, up to three of its continuation bytes remain.

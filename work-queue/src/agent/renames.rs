@@ -2,13 +2,14 @@
 //!
 //! All attempts of an agent share one inotify instance, because a user has only 128 of them by default.
 
+use quorate_core::lock;
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use std::collections::BTreeMap;
 use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 /// Maximum number of names that wait in one directory, which bounds their memory while the next stage is full.
 const NAMES_MAX: usize = 1_000_000;
@@ -33,7 +34,7 @@ pub(super) struct Watch<'a> {
 
 impl Renames {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     pub(super) fn watch(&self, dir: &Path) -> io::Result<Watch<'_>> {

@@ -8,11 +8,12 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use quorate_core::error::{Code, Error};
+use quorate_core::lock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::marker::PhantomData;
 use std::ops::Deref;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// An item with a decoded payload. A payload converts to an item without files and labels.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -128,7 +129,7 @@ impl StageContext {
     }
 
     pub(super) fn effects(&self) -> MutexGuard<'_, Effects> {
-        self.effects.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.effects)
     }
 
     /// Returns the items that a job of a join or reduce stage combines.
@@ -257,8 +258,7 @@ where
             });
         let mut settlement = typed.handle(lease, context).await;
         if let Settlement::Complete(completion) = &mut settlement {
-            let effects =
-                std::mem::take(&mut *effects.lock().unwrap_or_else(PoisonError::into_inner));
+            let effects = std::mem::take(&mut *lock(&effects));
             completion.outputs.splice(..0, effects.files);
             completion.handover = effects.handover.boxed();
         }

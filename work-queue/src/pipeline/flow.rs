@@ -6,12 +6,13 @@ use super::dispatch::handover_to;
 use crate::machine::{PipelineSpec, Stage, StageKind};
 use crate::worker::{IntoJobError, JobError};
 use quorate_core::error::Error;
+use quorate_core::lock;
 use quorate_core::types::Name;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// The stages that all flows of one pipeline have added.
 #[derive(Default)]
@@ -59,7 +60,7 @@ impl<I, T> Flow<I, T> {
     }
 
     fn graph(&self) -> MutexGuard<'_, Graph> {
-        self.graph.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.graph)
     }
 
     fn fail(&self, error: Error) {

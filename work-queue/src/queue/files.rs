@@ -6,8 +6,9 @@ use crate::blobs::{BlobEntry, BlobError, Blobs, Listing, OWN, Source};
 use crate::machine::{Answer, Blob, BlobStoreView, FolderState, Query};
 use futures::TryStreamExt as _;
 use quorate_core::error::Error;
+use quorate_core::lock;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -121,15 +122,7 @@ impl Queue {
 
     /// Returns the folder for new files of this cluster, `quorate/CLUSTER_ID`. Fails if the quota is reached.
     pub(crate) async fn blob_folder(&self) -> Result<Arc<str>, Error> {
-        let cache = || {
-            Some(
-                self.files
-                    .as_ref()?
-                    .folder
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner),
-            )
-        };
+        let cache = || Some(lock(&self.files.as_ref()?.folder));
         let cached = cache().and_then(|cache| cache.clone());
         if let Some((_, folder)) = cached.filter(|(at, _)| at.elapsed() < FOLDER_VALID) {
             return Ok(folder);

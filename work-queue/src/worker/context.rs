@@ -7,11 +7,12 @@ use crate::service::RequestContext;
 use bytes::Bytes;
 use quorate_core::clock;
 use quorate_core::error::{Error, Kind};
+use quorate_core::lock;
 use quorate_core::retry::Backoff;
 use quorate_core::types::{FencingToken, MonoInstant};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -90,8 +91,7 @@ impl Shared {
     }
 
     pub(crate) fn take_progress(&self) -> Option<Progress> {
-        let mut slot = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
-        slot.take()
+        lock(&self.progress).take()
     }
 }
 
@@ -190,8 +190,7 @@ impl Context {
                 *number = 0.0;
             }
         }
-        let slot = self.shared.progress.lock();
-        *slot.unwrap_or_else(PoisonError::into_inner) = Some(progress);
+        *lock(&self.shared.progress) = Some(progress);
         self.shared.dirty.store(true, Ordering::Release);
     }
 

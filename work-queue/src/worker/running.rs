@@ -6,8 +6,9 @@
 
 use crate::machine::{LeaseId, Settlement};
 use crate::service::QueueService;
+use quorate_core::ignore_poison;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::UnboundedSender;
@@ -70,10 +71,7 @@ impl Drop for ExitDelay {
         if Handle::try_current().is_ok_and(|current| current.id() == self.engine_runtime.id()) {
             return;
         }
-        let ended = self
-            .engine_ended
-            .get_mut()
-            .unwrap_or_else(PoisonError::into_inner);
+        let ended = ignore_poison(self.engine_ended.get_mut());
         // If the engine does not end within the timeout, the leases expire instead.
         let _ = ended.recv_timeout(EXIT_DELAY_MAX);
     }

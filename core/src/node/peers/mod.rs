@@ -25,6 +25,7 @@ pub(super) use server::accept;
 use super::config::Config;
 use super::handle::Shared;
 use crate::client;
+use crate::ignore_poison;
 use crate::log::Disk;
 use crate::machine::StateMachine;
 use crate::replica::{Member, Members, SnapshotMeta};
@@ -38,7 +39,7 @@ use hello::Dialer;
 use quorate_proto::peer::RaftMessage;
 use snapshots::SnapshotOrder;
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, RwLock, RwLockReadGuard};
 use std::time::Duration;
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::Instant;
@@ -154,7 +155,7 @@ impl Peers {
     }
 
     fn others(&self) -> RwLockReadGuard<'_, BTreeMap<NodeId, Arc<Peer>>> {
-        self.others.read().unwrap_or_else(PoisonError::into_inner)
+        ignore_poison(self.others.read())
     }
 
     fn peer(&self, node: NodeId) -> Option<Arc<Peer>> {
@@ -211,7 +212,7 @@ fn update_peers<M: StateMachine, D: Disk>(shared: &Arc<Shared<M>>, disk: &D) {
             ))
         });
     let others = others.collect();
-    *peers.others.write().unwrap_or_else(PoisonError::into_inner) = others;
+    *ignore_poison(peers.others.write()) = others;
 }
 
 /// Starts the tasks that send to a member.

@@ -16,7 +16,6 @@
 //! Before leadership is transferred, the application is asked to drain: by an HTTP request, to which it responds with
 //! 2xx when it no longer acts as leader, or by a signal, after which it exits.
 
-use crate::lock;
 use http::header::CONTENT_TYPE;
 use http::{Method, Request, Uri};
 use http_body_util::Full;
@@ -24,6 +23,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use quorate_core::clock;
+use quorate_core::lock;
 use quorate_core::runtime::settings::HttpUrl;
 use quorate_core::runtime::{Failure, Settings};
 use quorate_core::types::{FencingToken, MonoInstant, Name};

@@ -2,9 +2,10 @@
 
 use super::resources::Resources;
 use quorate_core::codec::DecodeCache;
+use quorate_core::lock;
 use quorate_core::types::integer;
 use serde::{Deserialize, Deserializer, Serialize};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex};
 
 /// How a job shares its queue and the workers with other jobs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,7 +54,7 @@ pub(super) fn decode<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Arc<Sh
     struct Recent(Arc<Sharing>);
     impl<'de> Deserialize<'de> for Recent {
         fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-            let mut recent = RECENT.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut recent = lock(&RECENT);
             recent.decode(from).map(Self)
         }
     }
