@@ -77,8 +77,7 @@ fn changes(
                 events.push(("raised", hint));
             }
         }
-        let bytes = STREAM_BYTES + HINT_BYTES * (sent.len() + events.len());
-        drop(std::mem::replace(&mut counted, caller.budget.charge(bytes)));
+        counted.set(STREAM_BYTES + HINT_BYTES * (sent.len() + events.len()));
         stream::iter(events)
     }))
 }
