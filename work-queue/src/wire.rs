@@ -485,7 +485,7 @@ macro_rules! requests {
         requests! { @ Query $($query)* }
     };
     (@ $enum:ident $($method:ident $request:ident $response:ident =
-        $variant:ident { $($field:ident $(= $as:ident)?),* };)*) => {$(
+        $variant:ident { $($field:ident $(= $as:ident)?),* } $([$($calls:tt)*])?;)*) => {$(
         requests! { @ $enum $request $variant $([$field $($as)? $field])* }
     )*};
     // The second word in each pair of brackets is the name of the field in the request.

@@ -17,9 +17,10 @@ pub(crate) use pipeline::items;
 pub(crate) use resources::resources;
 
 use crate::machine::{
-    Blob, Command, Handover, LeaseRequest, NewJob, Progress, Query, Redrive, Renewal, Settlement,
-    State, limits,
+    Blob, BlobSettings, Command, Handover, LeaseRequest, NewJob, Progress, Query, Redrive, Renewal,
+    Settlement, State, limits,
 };
+use crate::methods::methods;
 use field::{COUNT_MAX, at_most, blob, blobs, bytes, each, optional, truncate, truncate_start};
 use quorate_core::error::Error;
 use quorate_core::types::Name;
@@ -28,108 +29,88 @@ use std::sync::Arc;
 /// Maximum size of the jobs of one enqueue, in bytes. A larger list does not fit into a log entry.
 const ENQUEUE_BYTES_MAX: usize = 1020 << 10;
 
-/// Checks a command of a caller, and sorts the labels of its jobs.
-///
-/// # Errors
-/// Fails if the command exceeds a limit, or if only the leader may propose it.
-#[deny(
-    clippy::wildcard_enum_match_arm,
-    reason = "each new command needs a decision"
-)]
-pub fn command(command: &mut Command) -> Result<(), Error> {
-    match command {
-        Command::Configure { settings, .. } => settings::settings(settings),
-        Command::Redrive { queue, redrive, .. } => self::redrive(queue, redrive),
-        Command::PutSchedule { schedule, .. } => job::schedule(schedule),
-        Command::PutPipeline { pipeline, spec } => spec.check(pipeline),
-        Command::StartRun { run, .. } => pipeline::new_run(run),
-        Command::FeedRun { items, .. } | Command::Emit { items, .. } => pipeline::items(items),
-        Command::ConfigureBlobs { settings } => {
-            range("keep_ms", settings.keep_ms, 0..=COUNT_MAX)?;
-            range("interval_ms", settings.interval_ms, 0..=COUNT_MAX)?;
-            range("quota_bytes", settings.quota_bytes, 0..=COUNT_MAX)
-        }
-        Command::CollectBlobs {
-            cluster_id, names, ..
-        } => text("cluster_id", cluster_id).and_then(|()| blob_names(names)),
-        Command::Enqueue { jobs, .. } => {
-            ensure!(
-                !jobs.is_empty(),
-                InvalidArgument,
-                "jobs: the list is empty; pass at least one job"
-            );
-            at_most("jobs", jobs.len(), limits::JOBS_PER_ENQUEUE_MAX)?;
-            each("jobs", jobs.iter_mut(), new_job)?;
-            let len: usize = jobs.iter().map(NewJob::bytes).sum();
-            ensure!(
-                len <= ENQUEUE_BYTES_MAX,
-                TooLarge,
-                "jobs: the list has {len} bytes, but the limit is {ENQUEUE_BYTES_MAX}; split it into several requests"
-            );
-            Ok(())
-        }
-        Command::Settle { settle, then } => {
-            at_most("settle", settle.len(), limits::LEASES_PER_REQUEST_MAX)?;
-            let then = then.as_ref().map_or(Ok(()), lease_request);
-            if settle.is_empty() {
-                return then;
+macro_rules! check_command {
+    (
+        commands { $($method:ident $request:ident $response:ident = $variant:ident { $($field:ident $(= $as:ident)?),* }
+            [check: $check:expr, apply: $($apply:tt)*];)* }
+        queries $queries:tt
+    ) => {
+        /// Checks a command of a caller, and sorts the labels of its jobs.
+        ///
+        /// # Errors
+        /// Fails if the command exceeds a limit, or if only the leader may propose it.
+        #[allow(unused_variables, reason = "most fields have no limit")]
+        pub fn command(command: &mut Command) -> Result<(), Error> {
+            match command {
+                $(Command::$variant { $($field),* } => $check,)*
+                Command::Settle { settle, then } => {
+                    at_most("settle", settle.len(), limits::LEASES_PER_REQUEST_MAX)?;
+                    let then = then.as_ref().map_or(Ok(()), lease_request);
+                    if settle.is_empty() {
+                        return then;
+                    }
+                    then.map_err(|e| within("then", e))
+                }
+                Command::ExpireLeases { .. }
+                | Command::RevokeLeases { .. }
+                | Command::ForgetSessions { .. }
+                | Command::Tick { .. }
+                | Command::Evict { .. } => bail!(
+                    Forbidden,
+                    "only the leader proposes this command; settle the lease, cancel the job or close the session"
+                ),
+                #[cfg(feature = "next-level")]
+                Command::Mark { .. } => Ok(()),
             }
-            then.map_err(|e| within("then", e))
         }
-        Command::Extend { lease_ms, .. } => self::lease_ms(*lease_ms),
-        Command::Checkpoint { data, .. } => bytes("data", data.len(), limits::RESULT_BYTES_MAX),
-        Command::OpenSession {
-            worker, provides, ..
-        } => text("worker", worker).and_then(|()| resources("provides", provides)),
-        Command::QuarantineWorker { worker, reason, .. } => {
-            truncate(reason, limits::TEXT_BYTES_MAX);
-            text("worker", worker)
-        }
-        Command::ReleaseWorker { worker, .. } => text("worker", worker),
-        Command::CreateBatch { join, key, .. } => {
-            if let Some((_, job)) = join {
-                ensure!(
-                    job.batch.is_none() && job.dedupe_key.is_none(),
-                    InvalidArgument,
-                    "join.batch, join.dedupe_key: leave them out; a batch enqueues its join once"
-                );
-                ensure!(
-                    job.rules().depends_on.is_empty(),
-                    InvalidArgument,
-                    "join.depends_on: leave it out; let a job of the batch have these dependencies"
-                );
-                new_job(job).map_err(|e| within("join", e))?;
-            }
-            optional("key", key.as_ref())
-        }
-        Command::SealBatch { expected, .. } => {
-            range("expected", *expected, 0..=limits::BATCH_JOBS_MAX.into())
-        }
-        Command::ExpireLeases { .. }
-        | Command::RevokeLeases { .. }
-        | Command::ForgetSessions { .. }
-        | Command::Tick { .. }
-        | Command::Evict { .. } => bail!(
-            Forbidden,
-            "only the leader proposes this command; settle the lease, cancel the job or close the session"
-        ),
-        Command::Drain { .. }
-        | Command::DeleteSchedule { .. }
-        | Command::DeletePipeline { .. }
-        | Command::CancelRun { .. }
-        | Command::RetryRun { .. }
-        | Command::DeleteQueue { .. }
-        | Command::Pause { .. }
-        | Command::Resume { .. }
-        | Command::Purge { .. }
-        | Command::CloseSession { .. }
-        | Command::CancelJob { .. }
-        | Command::RetryJob { .. }
-        | Command::CancelBatch { .. }
-        | Command::SkipChild { .. } => Ok(()),
-        #[cfg(feature = "next-level")]
-        Command::Mark { .. } => Ok(()),
+    };
+}
+
+methods!(check_command);
+
+fn new_jobs(jobs: &mut [NewJob]) -> Result<(), Error> {
+    ensure!(
+        !jobs.is_empty(),
+        InvalidArgument,
+        "jobs: the list is empty; pass at least one job"
+    );
+    at_most("jobs", jobs.len(), limits::JOBS_PER_ENQUEUE_MAX)?;
+    each("jobs", jobs.iter_mut(), new_job)?;
+    let len: usize = jobs.iter().map(NewJob::bytes).sum();
+    ensure!(
+        len <= ENQUEUE_BYTES_MAX,
+        TooLarge,
+        "jobs: the list has {len} bytes, but the limit is {ENQUEUE_BYTES_MAX}; split it into several requests"
+    );
+    Ok(())
+}
+
+fn new_batch(join: Option<&mut (Name, NewJob)>, key: Option<&Arc<str>>) -> Result<(), Error> {
+    if let Some((_, job)) = join {
+        ensure!(
+            job.batch.is_none() && job.dedupe_key.is_none(),
+            InvalidArgument,
+            "join.batch, join.dedupe_key: leave them out; a batch enqueues its join once"
+        );
+        ensure!(
+            job.rules().depends_on.is_empty(),
+            InvalidArgument,
+            "join.depends_on: leave it out; let a job of the batch have these dependencies"
+        );
+        new_job(job).map_err(|e| within("join", e))?;
     }
+    optional("key", key)
+}
+
+fn quarantine(worker: &str, reason: &mut Arc<str>) -> Result<(), Error> {
+    truncate(reason, limits::TEXT_BYTES_MAX);
+    text("worker", worker)
+}
+
+fn blob_settings(settings: &BlobSettings) -> Result<(), Error> {
+    range("keep_ms", settings.keep_ms, 0..=COUNT_MAX)?;
+    range("interval_ms", settings.interval_ms, 0..=COUNT_MAX)?;
+    range("quota_bytes", settings.quota_bytes, 0..=COUNT_MAX)
 }
 
 /// Checks a query.

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 macro_rules! client {
     (
-        commands { $($command:ident $request:ident $response:ident = $variant:ident $of:tt;)* }
+        commands { $($command:ident $request:ident $response:ident = $variant:ident $of:tt $calls:tt;)* }
         queries { $($query:ident $question:ident $answer:ident = $kind:ident $about:tt;)* }
     ) => {
         /// Sends a command. A request for work waits for `wait_ms`.

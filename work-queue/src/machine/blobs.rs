@@ -298,6 +298,15 @@ impl QueueStateMachine {
         }
     }
 
+    pub(super) fn configure_blobs(
+        &mut self,
+        _: &Ctx<'_>,
+        settings: BlobSettings,
+    ) -> Result<Reply, Error> {
+        self.header.blobs.settings = settings;
+        Ok(Reply::Done)
+    }
+
     /// Starts the keep time of unused folders, and marks those as deleted whose keep time has ended.
     pub(super) fn collect_blobs(
         &mut self,

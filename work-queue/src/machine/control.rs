@@ -59,7 +59,7 @@ impl QueueStateMachine {
         Ok(Reply::Done)
     }
 
-    pub(super) fn drain(&mut self, name: &Name) -> Result<Reply, Error> {
+    pub(super) fn drain(&mut self, _: &Ctx<'_>, name: &Name) -> Result<Reply, Error> {
         let id = self.queue_id(name)?;
         self.queue_mut(id).draining = true;
         self.end_drain(id);

@@ -72,6 +72,7 @@ pub use types::*;
 #[cfg(feature = "server")]
 pub(crate) use waiting::NO_PROVIDER;
 
+use crate::methods::methods;
 use quorate_core::codec::CodecError;
 use quorate_core::error::Error;
 use quorate_core::machine::{ApplyContext, Growth, StateMachine, WaitKey};
@@ -147,92 +148,7 @@ impl StateMachine for QueueStateMachine {
         #[cfg(feature = "next-level")]
         self.header.next_level.count(ctx.level);
         self.folders.check(command.new_blobs())?;
-        match command {
-            Command::Configure { queue, settings } => self.configure(ctx, &queue, *settings),
-            Command::DeleteQueue { queue } => self.delete_queue(ctx, &queue),
-            Command::Pause { queue } => self.pause(ctx, &queue, true),
-            Command::Resume { queue } => self.pause(ctx, &queue, false),
-            Command::Purge { queue } => self.purge(ctx, &queue),
-            Command::Drain { queue } => self.drain(&queue),
-            Command::Redrive {
-                queue,
-                redrive,
-                after,
-            } => self.redrive(ctx, &queue, &redrive, after),
-            Command::Enqueue { queue, jobs } => self.enqueue(ctx, &queue, jobs),
-            Command::Settle { settle, then } => self.settle(ctx, settle, then.as_ref()),
-            Command::Extend {
-                lease,
-                session,
-                lease_ms,
-            } => self.extend(ctx, lease, session, lease_ms),
-            Command::Checkpoint {
-                lease,
-                session,
-                number,
-                data,
-            } => self.checkpoint(ctx, lease, session, number, data),
-            Command::OpenSession {
-                worker,
-                queue,
-                provides,
-            } => self.open_requested_session(ctx, &worker, queue.as_ref(), &provides),
-            Command::CloseSession { session } => self.close_session(ctx, session),
-            Command::CancelJob { job } => self.cancel_job(ctx, job),
-            Command::RetryJob { job } => self.retry_job(ctx, job),
-            Command::CreateBatch {
-                queue,
-                join,
-                on_dead,
-                key,
-            } => self.create_batch(ctx, &queue, join, on_dead, key),
-            Command::SealBatch { batch, expected } => self.seal_batch(ctx, batch, expected),
-            Command::CancelBatch { batch } => self.cancel_batch(ctx, batch),
-            Command::SkipChild { job } => self.skip_child(ctx, job),
-            Command::ExpireLeases { leases, cause } => Ok(self.expire_leases(ctx, &leases, cause)),
-            Command::RevokeLeases { leases, cause } => Ok(self.revoke_leases(ctx, &leases, cause)),
-            Command::ForgetSessions { sessions } => Ok(self.forget_sessions(ctx, &sessions)),
-            Command::Evict { queue, max } => Ok(self.evict_jobs(ctx, &queue, max)),
-            Command::PutSchedule { name, schedule } => self.put_schedule(ctx, name, *schedule),
-            Command::DeleteSchedule { name } => self.delete_schedule(&name),
-            Command::Tick {
-                name,
-                version,
-                due,
-                next,
-            } => Ok(self.tick(ctx, name, version, due, next)),
-            Command::QuarantineWorker {
-                queue,
-                worker,
-                reason,
-            } => self.quarantine(ctx, &queue, &worker, Some(reason)),
-            Command::ReleaseWorker { queue, worker } => self.quarantine(ctx, &queue, &worker, None),
-            Command::PutPipeline { pipeline, spec } => self.put_pipeline(ctx, &pipeline, *spec),
-            Command::DeletePipeline { pipeline } => self.delete_pipeline(&pipeline),
-            Command::StartRun { pipeline, run } => self.start_run(ctx, &pipeline, *run),
-            Command::FeedRun {
-                pipeline,
-                run,
-                first,
-                items,
-                close,
-            } => self.feed_run(ctx, (&pipeline, run), first, items, close),
-            Command::CancelRun { pipeline, run } => self.cancel_run(ctx, &pipeline, run),
-            Command::RetryRun { pipeline, run } => self.retry_run(ctx, &pipeline, run),
-            Command::Emit {
-                lease,
-                session,
-                first,
-                items,
-            } => self.emit(ctx, (lease, session), first, items),
-            Command::ConfigureBlobs { settings } => {
-                self.header.blobs.settings = settings;
-                Ok(Reply::Done)
-            }
-            Command::CollectBlobs { names, usage, .. } => self.collect_blobs(ctx, &names, usage),
-            #[cfg(feature = "next-level")]
-            Command::Mark { mark } => Ok(Reply::Count(self.header.next_level.mark(mark))),
-        }
+        self.execute(ctx, command)
     }
 
     fn next_deadline(&self) -> Option<LogTime> {
@@ -323,6 +239,34 @@ impl StateMachine for QueueStateMachine {
         digest
     }
 }
+
+macro_rules! execute {
+    (
+        commands { $($method:ident $request:ident $response:ident = $variant:ident { $($field:ident $(= $as:ident)?),* }
+            [check: $check:expr, apply: $apply:ident($($argument:expr),*)];)* }
+        queries $queries:tt
+    ) => {
+        impl QueueStateMachine {
+            /// Calls the method that applies a command.
+            #[allow(unused_variables, reason = "a method need not take all fields")]
+            fn execute(&mut self, ctx: &mut ApplyContext<'_, Event>, command: Command) -> Result<Reply, Error> {
+                match command {
+                    $(Command::$variant { $($field),* } => self.$apply(ctx, $($argument),*),)*
+                    Command::Settle { settle, then } => self.settle(ctx, settle, then.as_ref()),
+                    Command::ExpireLeases { leases, cause } => Ok(self.expire_leases(ctx, &leases, cause)),
+                    Command::RevokeLeases { leases, cause } => Ok(self.revoke_leases(ctx, &leases, cause)),
+                    Command::ForgetSessions { sessions } => Ok(self.forget_sessions(ctx, &sessions)),
+                    Command::Evict { queue, max } => Ok(self.evict_jobs(ctx, &queue, max)),
+                    Command::Tick { name, version, due, next } => Ok(self.tick(ctx, name, version, due, next)),
+                    #[cfg(feature = "next-level")]
+                    Command::Mark { mark } => Ok(Reply::Count(self.header.next_level.mark(mark))),
+                }
+            }
+        }
+    };
+}
+
+methods!(execute);
 
 /// Returns the request for work of a command that settles no lease.
 fn asks_for_work_only(command: &Command) -> Option<&LeaseRequest> {

@@ -294,7 +294,7 @@ impl QueueStateMachine {
         Ok(Reply::Done)
     }
 
-    pub(super) fn delete_pipeline(&mut self, name: &Name) -> Result<Reply, Error> {
+    pub(super) fn delete_pipeline(&mut self, _: &Ctx<'_>, name: &Name) -> Result<Reply, Error> {
         let current = self.pipelines.current(name)?.0.clone();
         let versions = self.pipelines.versions_of(name);
         let unfinished: u64 = versions.map(|(_, row)| row.unfinished).sum();

@@ -140,7 +140,7 @@ impl QueueStateMachine {
         Ok(Reply::Done)
     }
 
-    pub(super) fn delete_schedule(&mut self, name: &Name) -> Result<Reply, Error> {
+    pub(super) fn delete_schedule(&mut self, _: &Ctx<'_>, name: &Name) -> Result<Reply, Error> {
         self.schedule(name)?;
         self.unlink_schedule(name);
         Ok(Reply::Done)

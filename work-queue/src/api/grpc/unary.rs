@@ -60,7 +60,7 @@ fn lease_request(message: pb::LeaseRequest) -> Result<(LeaseRequest, u64), Error
 
 macro_rules! server {
     (
-        commands { $($command:ident $request:ident $response:ident = $c:ident $of:tt;)* }
+        commands { $($command:ident $request:ident $response:ident = $c:ident $of:tt $calls:tt;)* }
         queries { $($query:ident $question:ident $answer:ident = $q:ident $about:tt;)* }
     ) => {
         #[tonic::async_trait]
