@@ -184,6 +184,18 @@ pub fn cannot(what: &str, file: &Path) -> impl FnOnce(std::io::Error) -> Failure
     move |error| Failure::machine(format!("cannot {what} {}: {error}", file.display()))
 }
 
+/// Calls two functions at the same time, and returns their results.
+pub fn both<A: Send, B>(first: impl FnOnce() -> A + Send, second: impl FnOnce() -> B) -> (A, B) {
+    std::thread::scope(|scope| {
+        let first = scope.spawn(first);
+        let second = second();
+        match first.join() {
+            Ok(first) => (first, second),
+            Err(panic) => std::panic::resume_unwind(panic),
+        }
+    })
+}
+
 /// Runs to the end and ignores the standard output.
 pub fn run(mut command: Command) -> Result<(), Failure> {
     command.stdout(Stdio::null());

@@ -39,25 +39,42 @@ pub struct Pieces {
 pub fn split(tools: &Tools, source: &Path, plan: &mut Plan, dir: &Path) -> Result<Pieces, Failure> {
     fs::create_dir_all(dir).map_err(cannot("create", dir))?;
     let source = tool::absolute(source)?;
-    let audio = split_audio(tools, &source, plan, dir)?;
+    let original = plan.clone();
+    let (audio, chunks) = tool::both(
+        || split_audio(tools, &source, &original, dir),
+        || split_pictures(tools, &source, plan, dir),
+    );
+    Ok(Pieces {
+        audio: audio?,
+        chunks: chunks?,
+    })
+}
+
+/// Returns the files of the chunks in the first container that works.
+fn split_pictures(
+    tools: &Tools,
+    source: &Path,
+    plan: &mut Plan,
+    dir: &Path,
+) -> Result<Vec<PathBuf>, Failure> {
     let containers = if plan.untimed { &[][..] } else { &CONTAINERS };
     for (muxer, extension) in containers {
-        let attempt = split_video(tools, &source, plan, dir, muxer, extension)
-            .and_then(|chunks| Ok((same_pictures(tools, &source, plan, &chunks)?, chunks)));
+        let attempt = split_video(tools, source, plan, dir, muxer, extension)
+            .and_then(|chunks| Ok((same_pictures(tools, source, plan, &chunks)?, chunks)));
         match attempt {
-            Ok((true, chunks)) => return Ok(Pieces { chunks, audio }),
+            Ok((true, chunks)) => return Ok(chunks),
             Err(failure @ Failure::Machine(_)) => return Err(failure),
             // The container does not support the codec.
             Ok(_) | Err(Failure::Unreadable(_)) => {}
         }
     }
     let copy = dir.join("lossless.nut");
-    convert_video(tools, &source, plan, &copy)?;
+    convert_video(tools, source, plan, &copy)?;
     plan.use_intra_copy();
     let (muxer, extension) = CONTAINERS[0];
     let chunks = split_video(tools, &copy, plan, dir, muxer, extension)?;
     fs::remove_file(&copy).map_err(cannot("remove", &copy))?;
-    Ok(Pieces { chunks, audio })
+    Ok(chunks)
 }
 
 /// Decodes the audio tracks so that they start with the first frame of the film. Earlier sound is cut, and missing sound
@@ -127,26 +144,36 @@ fn same_pictures(
 ) -> Result<bool, Failure> {
     // Key frames are decoded much faster than all frames, but some decoders do not return all of them.
     for skipped in ["nokey", "default"] {
-        let first = first_of_each(tools, chunks, skipped, |command, at| {
+        let skip_lead = |command: &mut Command, at: usize| {
             if skipped != "nokey" {
                 let chunk = &plan.chunks[at];
                 command.args(["-vf", &trim(chunk.first_s(), chunk.guard_us)]);
             }
-        })?;
-        let Some(first) = first else { continue };
-        let mut command = tools.ffmpeg();
-        read(&mut command, source, skipped);
-        command.args(["-map", "0:V:0", "-fps_mode", "passthrough"]);
-        command.args(["-f", "framecrc", "-"]);
-        let mut missing: BTreeSet<String> = first.into_iter().map(|(_, sum)| sum).collect();
-        tool::lines(command, |line| {
-            missing.remove(column(line, CHECKSUM).unwrap_or_default());
-        })?;
-        if missing.is_empty() {
+        };
+        let (sums, first) = tool::both(
+            || checksums(tools, source, skipped),
+            || first_of_each(tools, chunks, skipped, skip_lead),
+        );
+        let Some(first) = first? else { continue };
+        let sums = sums?;
+        if first.iter().all(|(_, sum)| sums.contains(sum)) {
             return Ok(true);
         }
     }
     Ok(false)
+}
+
+/// Returns the checksums of the pictures of a file, without the skipped ones.
+fn checksums(tools: &Tools, file: &Path, skipped: &str) -> Result<BTreeSet<String>, Failure> {
+    let mut command = tools.ffmpeg();
+    read(&mut command, file, skipped);
+    command.args(["-map", "0:V:0", "-fps_mode", "passthrough"]);
+    command.args(["-f", "framecrc", "-"]);
+    let mut sums = BTreeSet::new();
+    tool::lines(command, |line| {
+        sums.extend(column(line, CHECKSUM).map(str::to_owned));
+    })?;
+    Ok(sums)
 }
 
 /// The column of the display time in the format `framecrc`.
