@@ -2,7 +2,8 @@
 //!
 //! A film has *frames* and *packets*. The frames, as a decoder returns them in the order of display, are the reference
 //! for the chunks and the finished film. The packets, in the order of the file, determine where it can be cut. The two
-//! differ: a packet may contain half a frame, or a frame that an edit list hides.
+//! differ: a packet may contain half a frame, or a frame that an edit list hides. Only [`read_for_plan`] takes the frames
+//! from the packets, for films in which the two agree.
 
 use super::streams::{Report, STEREO_3D, Streams, add_hdr};
 use super::tool::{self, Errors, Failure, Tools};
@@ -60,6 +61,9 @@ pub struct Contents {
     /// Whether the file does not contain the display times of the packets, as some AVI files. `packets` are then those of
     /// a copy that stores each frame as a key frame.
     pub untimed: bool,
+    /// Whether only the key frames were decoded. `frames` are then the times of the packets, and `damage` lacks the errors
+    /// of the other frames.
+    pub from_packets: bool,
     /// The span of each audio track in `streams`.
     pub audio: Vec<AudioSpan>,
     /// The start of each cue of each subtitle track, in seconds.
@@ -95,13 +99,34 @@ pub fn read(tools: &Tools, file: &Path) -> Result<Contents, Failure> {
 /// The end of the last frame is the end that the container announces, because most containers do not store the duration
 /// of a frame. If reading stops before the announced end and there is a sign of damage, the file is incomplete instead.
 pub fn read_tracks(tools: &Tools, file: &Path, tracks: &Selection) -> Result<Contents, Failure> {
+    examine(tools, file, tracks, false)
+}
+
+/// Reads a file like [`read_tracks`], but decodes only the key frames if the packets show all frames. The caller must then
+/// confirm that each packet is decoded to a frame without an error. See [`Contents::from_packets`].
+pub fn read_for_plan(tools: &Tools, file: &Path, tracks: &Selection) -> Result<Contents, Failure> {
+    examine(tools, file, tracks, true)
+}
+
+fn examine(
+    tools: &Tools,
+    file: &Path,
+    tracks: &Selection,
+    try_packets: bool,
+) -> Result<Contents, Failure> {
     let report = Report::read(tools, file)?;
     let mut streams = report.streams(file, tracks)?;
     let base = streams.video.time_base;
-    let (mut video, mut video_errors) = read_video(tools, file, true)?;
+    let reorders = report.reorders_h264().filter(|_| try_packets);
+    let listed = reorders.and_then(|reorders| list_video(tools, file, reorders));
+    let from_packets = listed.is_some();
+    let (mut video, mut video_errors) = match listed {
+        Some(video) => (video, Errors::default()),
+        None => read_video(tools, file, true, "default")?,
+    };
     let untimed = !video.is_in_order();
     if untimed {
-        (video, video_errors) = read_video(tools, file, false)?;
+        (video, video_errors) = read_video(tools, file, false, "default")?;
         let copy = video.frames.iter().map(|pts| Packet {
             pts: Some(*pts),
             key: true,
@@ -170,6 +195,7 @@ pub fn read_tracks(tools: &Tools, file: &Path, tracks: &Selection) -> Result<Con
         end,
         packets: video.packets,
         untimed,
+        from_packets,
         audio,
         skipped_s,
         damage,
@@ -229,6 +255,10 @@ struct VideoFrames {
     packets: Vec<Packet>,
     /// The earliest display time of a packet that no edit list hides.
     start: Option<i64>,
+    /// Whether an edit list hides a packet.
+    has_hidden: bool,
+    /// The display time and the duration of the packet that is displayed last.
+    last_packet: Option<(i64, i64)>,
     /// The position of the first packet in the file.
     position: u64,
 }
@@ -288,21 +318,76 @@ impl VideoFrames {
     }
 }
 
-/// Decodes the video stream. If the container does not store all display times, ffprobe calculates them with
-/// `calculated_times`, but not always correctly.
+/// Takes the frames of an H.264 stream from its packets, and decodes only its key frames. Returns `None` if the packets may
+/// differ from the frames, or if a tool fails, because the full decode then finds the reason.
+///
+/// Each key frame must be an IDR picture that is displayed before all later packets. It resets the decoder, so the chunks
+/// share no packets, and their decoders return the same frames and errors as one decoder for the whole film.
+fn list_video(tools: &Tools, file: &Path, reorders: bool) -> Option<VideoFrames> {
+    // The types of NAL units with the slices of IDR pictures and of other pictures (table 7-1 of H.264).
+    let (slices, read) = tool::both(
+        || ["5", "1"].map(|unit| packets_with(tools, file, unit).ok()),
+        || read_video(tools, file, true, "nokey"),
+    );
+    let (mut video, errors) = read.ok()?;
+    let times = |key: bool| -> Option<Vec<i64>> {
+        let packets = video.packets.iter().filter(|packet| packet.key == key);
+        packets.map(|packet| packet.pts).collect()
+    };
+    let (keys, others) = (times(true)?, times(false)?);
+    let are_keys_decoded = video.frames == keys;
+    video.frames = [&keys[..], &others[..]].concat();
+    video.frames.sort_unstable();
+    video.last_duration = video.last_packet?.1;
+    let pairs = video.packets.iter().zip(&video.frames);
+    let moved = pairs.filter(|(packet, pts)| packet.pts != Some(**pts));
+    let moved: Vec<&Packet> = moved.map(|(packet, _)| packet).collect();
+    let agrees = (errors.count, errors.incomplete_packets) == (0, 0)
+        && are_keys_decoded
+        && slices == [Some(keys), Some(others)]
+        && video.packets.first()?.key
+        && moved.iter().all(|packet| !packet.key)
+        // Some files state the times of decoding as those of the display.
+        && (!reorders || !moved.is_empty())
+        && video.is_in_order()
+        && !video.has_hidden
+        // Each field can have its own packet.
+        && video.interlaced == 0;
+    agrees.then_some(video)
+}
+
+/// Returns the display times of the video packets that contain a NAL unit of this type.
+fn packets_with(tools: &Tools, file: &Path, unit: &str) -> Result<Vec<i64>, Failure> {
+    let mut command = tools.ffmpeg();
+    command
+        .args(["-copyts", "-i"])
+        .arg(file)
+        .args(["-map", "0:V:0", "-c", "copy", "-copytb", "1"])
+        .args(["-bsf:v", &format!("filter_units=pass_types={unit}")])
+        .args(["-f", "framecrc", "-"]);
+    let mut times = Vec::new();
+    tool::lines(command, |line| {
+        times.extend(tool::column(line, tool::TIME).and_then(|it| it.parse::<i64>().ok()));
+    })?;
+    Ok(times)
+}
+
+/// Decodes the video stream without the `skipped` frames. If the container does not store all display times, ffprobe
+/// calculates them with `calculated_times`, but not always correctly.
 fn read_video(
     tools: &Tools,
     file: &Path,
     calculated_times: bool,
+    skipped: &str,
 ) -> Result<(VideoFrames, Errors), Failure> {
     // ffmpeg 6 renamed pkt_duration to duration.
-    let entries = "packet=pts,flags,pos:frame=best_effort_timestamp,pkt_duration,duration,interlaced_frame,\
-                   top_field_first:frame_side_data=side_data_type";
+    let entries = "packet=pts,duration,flags,pos:frame=best_effort_timestamp,pkt_duration,duration,\
+                   interlaced_frame,top_field_first:frame_side_data=side_data_type";
     let mut command = decode(tools, "V:0", entries);
     if calculated_times {
         command.args(["-fflags", "+genpts"]);
     }
-    command.arg(file);
+    command.args(["-skip_frame", skipped]).arg(file);
     let mut video = VideoFrames::default();
     let mut without_time = 0_u64;
     let errors = tool::lines(command, |line| {
@@ -315,6 +400,9 @@ fn read_video(
             if let (Some(pts), false) = (pts, flags.contains('D')) {
                 video.start = Some(video.start.map_or(pts, |start| start.min(pts)));
             }
+            video.has_hidden |= flags.contains('D');
+            let shown = pts.map(|pts| (pts, number("duration").unwrap_or(0)));
+            video.last_packet = video.last_packet.max(shown);
             if video.packets.is_empty() {
                 video.position = number("pos").map_or(0, i64::unsigned_abs);
             }

@@ -149,6 +149,7 @@ struct StreamReport {
     channel_layout: Option<String>,
     width: u32,
     height: u32,
+    has_b_frames: u32,
     time_base: String,
     avg_frame_rate: String,
     r_frame_rate: String,
@@ -275,6 +276,15 @@ impl Report {
                 _ => codec_type == stream.codec_type,
             }
         })
+    }
+
+    /// If the picture is H.264 in MP4 or Matroska, which store one frame in each packet, returns whether its decoder
+    /// reorders frames.
+    pub(super) fn reorders_h264(&self) -> Option<bool> {
+        let (_, video) = self.of_type("video").next()?;
+        let container = self.format.format_name.split(',').next();
+        let is_known = video.codec_name == "h264" && matches!(container, Some("mov" | "matroska"));
+        is_known.then_some(video.has_b_frames > 0)
     }
 
     /// The announced end of the picture.

@@ -216,6 +216,17 @@ pub fn lines(mut command: Command, mut line: impl FnMut(&str)) -> Result<Errors,
     })
 }
 
+/// The column of the display time in the format `framecrc`.
+pub const TIME: usize = 2;
+/// The column of the checksum.
+pub const CHECKSUM: usize = 5;
+
+/// Returns a column of a line in the format `framecrc`, unless the line is a comment.
+pub fn column(line: &str, at: usize) -> Option<&str> {
+    let columns = (!line.starts_with('#')).then(|| line.split(','));
+    Some(columns?.nth(at)?.trim())
+}
+
 /// Runs and passes standard output to `block`, `size` bytes at a time. A shorter rest is ignored.
 pub fn blocks(
     mut command: Command,

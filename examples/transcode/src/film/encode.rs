@@ -1,6 +1,7 @@
 //! Encodes one chunk in all renditions, or one audio track.
 
 use super::codec::{self, Rate};
+use super::damaged;
 use super::ladder::Rendition;
 use super::mp4::Header;
 use super::plan::Chunk;
@@ -63,10 +64,14 @@ pub fn chunk(
             let file = part(dir, &renditions[*at]);
             let header = Header::read(&file)?;
             if header.samples != chunk.frames {
-                return Err(Failure::unreadable(format!(
-                    "the chunk contains {} readable frames of {}: its data is damaged",
+                let sign = format!(
+                    "the chunk contains {} readable frames of {}",
                     header.samples, chunk.frames
-                )));
+                );
+                return Err(match recipe.from_packets {
+                    true => damaged(&sign),
+                    false => Failure::unreadable(format!("{sign}: its data is damaged")),
+                });
             }
             results[*at].bytes = header.bytes;
             results[*at].tries += 1;
@@ -125,7 +130,7 @@ impl Encoder<'_> {
             if pass == 2 {
                 more(&mut command);
             }
-            tool::run(command)?;
+            run_decoder(command, self.recipe.from_packets)?;
         }
         Ok(())
     }
@@ -163,6 +168,17 @@ impl Encoder<'_> {
         let base = self.recipe.time_base;
         filters.push(format!("setpts=round(PTS-{first_s:.6}/TB),settb={base}"));
         filters.join(",")
+    }
+}
+
+/// Runs an ffmpeg that decodes pictures of the source. If the plan was made `from_packets`, nothing has decoded them before,
+/// so an error of the decoder rejects the film.
+pub(super) fn run_decoder(command: Command, from_packets: bool) -> Result<(), Failure> {
+    let mut errors = tool::lines(command, |_| {})?.first;
+    errors.retain(|text| text.starts_with("[h264]"));
+    match from_packets && !errors.is_empty() {
+        true => Err(damaged(&errors.join("; "))),
+        false => Ok(()),
     }
 }
 

@@ -28,15 +28,16 @@ use plan::Plan;
 use settings::Settings;
 use std::path::Path;
 
-/// Reads a film and decides where to cut it. Rejects a damaged film unless the settings accept it.
+/// Reads a film and decides where to cut it. Rejects a damaged film unless the settings accept it. With
+/// [`Plan::from_packets`], the encoders reject a film whose damage only a decoder can find.
 pub fn plan_film(tools: &Tools, source: &Path, settings: &Settings) -> Result<Plan, Failure> {
-    let film = probe::read_tracks(tools, source, &settings.tracks)?;
+    // A damaged packet may have no frame. Chunks that start at scene cuts overlap, which would hide a missing frame.
+    let film = match settings.accept_damage || settings.scene_cuts {
+        true => probe::read_tracks(tools, source, &settings.tracks)?,
+        false => probe::read_for_plan(tools, source, &settings.tracks)?,
+    };
     if !film.damage.is_empty() && !settings.accept_damage {
-        return Err(Failure::unreadable(format!(
-            "the film is incomplete or damaged: {}; get a complete copy, or use --accept-damage to transcode what \
-             can be read",
-            film.damage.join("; ")
-        )));
+        return Err(damaged(&film.damage.join("; ")));
     }
     let mut scenes = Vec::new();
     if settings.scene_cuts {
@@ -45,4 +46,12 @@ pub fn plan_film(tools: &Tools, source: &Path, settings: &Settings) -> Result<Pl
     }
     plan::plan(&film, settings.chunk_seconds, &scenes)
         .map_err(|error| Failure::unreadable(error.to_string()))
+}
+
+/// Returns the error for a film with these signs of damage.
+fn damaged(signs: &str) -> Failure {
+    Failure::unreadable(format!(
+        "the film is incomplete or damaged: {signs}; get a complete copy, or use --accept-damage to transcode what \
+         can be read"
+    ))
 }

@@ -73,6 +73,9 @@ pub struct Plan {
     pub last_frame_us: i64,
     /// Whether the packets of the film have no display times, so that it is decoded before it is split.
     pub untimed: bool,
+    /// Whether the frames were counted without decoding them, so that the encoders must detect damage.
+    #[serde(default)]
+    pub from_packets: bool,
     /// The cuts.
     pub chunks: Vec<Chunk>,
 }
@@ -164,6 +167,7 @@ pub fn plan(
         constant_rate,
         last_frame_us,
         untimed: film.untimed,
+        from_packets: film.from_packets,
         chunks: chunks(&cuts, packets, &clock, length_us, frame_us),
     })
 }

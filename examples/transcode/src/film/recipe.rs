@@ -24,6 +24,9 @@ pub struct Recipe {
     pub time_base: Ratio,
     /// Set if the frame rate is constant.
     pub constant_rate: Option<Ratio>,
+    /// Whether the encoders must detect damage. See [`Plan::from_packets`].
+    #[serde(default)]
+    pub from_packets: bool,
     /// The renditions, the largest first.
     pub renditions: Vec<Rendition>,
     /// The settings of the user.
@@ -38,6 +41,7 @@ impl Recipe {
             video: plan.streams.video.clone(),
             time_base: plan.time_base,
             constant_rate: plan.constant_rate,
+            from_packets: plan.from_packets,
             renditions: ladder::renditions(&plan.streams.video, settings),
             settings: settings.clone(),
         })

@@ -49,7 +49,7 @@ pub struct Settings {
     /// Least length of a chunk in seconds; by default a 30th of the film, between 1 and 10
     #[arg(long)]
     pub chunk_seconds: Option<u32>,
-    /// Start chunks at scene cuts where possible, and not only at key frames; this decodes the source once more
+    /// Start chunks at scene cuts where possible, and not only at key frames; this decodes the source before the split
     #[arg(long)]
     pub scene_cuts: bool,
     /// Transcode a damaged or incomplete film as far as it can be read

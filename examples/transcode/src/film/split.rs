@@ -8,10 +8,10 @@
 //! therefore compared with the source. If no container works, the pictures are converted to a lossless codec first. The
 //! sound is always converted, because that is fast, and because a copy would lose its start and its gaps.
 
-use super::encode::{SHOW_ALL, trim};
+use super::encode::{SHOW_ALL, run_decoder, trim};
 use super::plan::Plan;
 use super::ratio::Ratio;
-use crate::ffmpeg::tool::{self, cannot};
+use crate::ffmpeg::tool::{self, CHECKSUM, TIME, cannot, column};
 use crate::ffmpeg::{Failure, Tools};
 use std::collections::BTreeSet;
 use std::fs;
@@ -132,7 +132,7 @@ fn convert_video(tools: &Tools, source: &Path, plan: &Plan, output: &Path) -> Re
         .args(["-enc_time_base", &plan.streams.video.time_base.to_string()])
         .args(["-c:v", "ffv1", "-g", "1", "-f", "nut"])
         .arg(output);
-    tool::run(command)
+    run_decoder(command, plan.from_packets)
 }
 
 /// Whether the first picture of each chunk is a picture of the source.
@@ -174,16 +174,6 @@ fn checksums(tools: &Tools, file: &Path, skipped: &str) -> Result<BTreeSet<Strin
         sums.extend(column(line, CHECKSUM).map(str::to_owned));
     })?;
     Ok(sums)
-}
-
-/// The column of the display time in the format `framecrc`.
-const TIME: usize = 2;
-/// The column of the checksum.
-const CHECKSUM: usize = 5;
-
-fn column(line: &str, at: usize) -> Option<&str> {
-    let columns = (!line.starts_with('#')).then(|| line.split(','));
-    Some(columns?.nth(at)?.trim())
 }
 
 /// Adds an input of which the decoder skips these frames.

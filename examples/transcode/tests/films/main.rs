@@ -11,11 +11,12 @@ use clap::{Args as _, FromArgMatches as _};
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use transcode::ffmpeg::{Failure, Tools};
+use transcode::ffmpeg::{Failure, Tools, probe};
 use transcode::film::encode::{self, Encoded};
 use transcode::film::plan::Plan;
 use transcode::film::recipe::Recipe;
 use transcode::film::settings::Settings;
+use transcode::film::tracks::Selection;
 use transcode::film::verify::{self, Check};
 use transcode::film::{extras, join, plan_film, split, test_film};
 
@@ -68,6 +69,19 @@ fn split_with(tools: &Tools, source: &Path, settings: Settings) -> Result<Work, 
         .tempdir()
         .unwrap();
     let mut plan = plan_film(tools, source, &settings)?;
+    if plan.from_packets {
+        let decoding = Settings {
+            accept_damage: true,
+            ..settings.clone()
+        };
+        let mut decoded = plan_film(tools, source, &decoding).unwrap();
+        assert!(!decoded.from_packets);
+        decoded.from_packets = true;
+        assert_eq!(
+            plan, decoded,
+            "the packets and the frames give the same plan"
+        );
+    }
     let recipe = Recipe::new(&plan, &settings)?;
     let pieces = split::split(tools, source, &mut plan, &dir.path().join("pieces"))?;
     Ok(Work {
@@ -150,7 +164,7 @@ fn transcode(args: &str, name: &str) -> Option<Work> {
         eprintln!("skipped: this ffmpeg cannot make {name}");
         return None;
     }
-    let work = split_film(&tools, &source).unwrap();
+    let work = split_with(&tools, &source, settings_with("")).unwrap();
     let checks = work.finish(false).unwrap();
     assert!(verify::all_passed(&checks), "{name}: {checks:#?}");
     Some(work)
@@ -308,6 +322,58 @@ fn a_damaged_chunk_is_unreadable() {
         let failure = work.encode(1).unwrap_err();
         assert!(matches!(failure, Failure::Unreadable(_)), "{failure:?}");
     }
+}
+
+/// Proves that the plan decodes all frames unless each packet is a frame and each key frame resets the decoder.
+#[test]
+fn only_plain_h264_is_planned_from_its_packets() {
+    let Some(tools) = tools() else { return };
+    let dir = tempfile::tempdir().unwrap();
+    for (options, name, from_packets) in [
+        ("", "plain.mp4", true),
+        ("-bf 0", "plain.mkv", true),
+        ("", "plain.ts", false),
+        ("-x264-params open-gop=1:b-adapt=0", "open.mp4", false),
+        ("-x264-params intra-refresh=1", "refreshed.mp4", false),
+        ("-flags +ilme+ildct", "interlaced.mp4", false),
+        ("-output_ts_offset -0.2", "hidden.mp4", false),
+        ("-bsf:v setts=ts=N*512", "decoding times.mp4", false),
+        (
+            "-x264-params aud=1 -bsf:v filter_units=remove_types=1",
+            "no slice.mp4",
+            false,
+        ),
+    ] {
+        let source = dir.path().join(name);
+        let args = format!("{PICTURE} -c:v libx264 -preset veryfast -g 25 {options}");
+        assert!(make(&args, &source), "{name}");
+        let film = probe::read_for_plan(&tools, &source, &Selection::default()).unwrap();
+        assert_eq!(film.from_packets, from_packets, "{name}");
+    }
+}
+
+/// Proves that a film is rejected for damage between its key frames, although the decoder returns all frames.
+#[test]
+fn the_encoder_finds_the_damage_that_the_packets_do_not_show() {
+    let Some(tools) = tools() else { return };
+    let dir = tempfile::tempdir().unwrap();
+    let source = dir.path().join("film.mp4");
+    let args = format!("{PICTURE} -c:v libx264 -preset veryfast -g 25");
+    assert!(make(&args, &source));
+    let packets = show(&source, "packet=size,pos");
+    let numbers: Vec<usize> = packets.split(' ').map(|it| it.parse().unwrap()).collect();
+    let mut bytes = std::fs::read(&source).unwrap();
+    for at in 30..45 {
+        let (size, position) = (numbers[2 * at], numbers[2 * at + 1]);
+        bytes[position..][size / 2..size].fill(0);
+    }
+    std::fs::write(&source, bytes).unwrap();
+    let work = split_with(&tools, &source, settings_with("")).unwrap();
+    assert!(work.plan.from_packets);
+    work.encode(0).unwrap();
+    let failure = work.encode(1).unwrap_err();
+    let is_explained = matches!(&failure, Failure::Unreadable(text) if text.contains("[h264]") && text.contains("--accept-damage"));
+    assert!(is_explained, "{failure:?}");
 }
 
 /// Proves that the checks can fail: with two swapped chunks, with a missing chunk, and with delayed sound.

@@ -29,6 +29,7 @@ fn contents(time_base: &str, frame_rate: &str, frames: &[i64], packets: &[Packet
         end: last + (last - first) / (frames.len() as i64 - 1).max(1),
         packets: packets.to_vec(),
         untimed: false,
+        from_packets: false,
         audio: Vec::new(),
         cues: Vec::new(),
         skipped_s: 0.0,
