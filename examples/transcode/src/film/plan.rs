@@ -156,7 +156,7 @@ pub fn plan(
         }
     }
     let length_us = last_us + last_frame_us;
-    let wanted_us = wanted_chunk_us(length_us, chunk_seconds);
+    let wanted_us = |start_us| wanted_chunk_us(length_us, start_us, chunk_seconds);
     let cuts = choose_cuts(&keys(frames, packets), scenes, &clock, wanted_us);
     Ok(Plan {
         streams: film.streams.clone(),
@@ -201,11 +201,16 @@ fn constant_rate(frames: &[i64], time_base: Ratio, rate: Ratio) -> Option<Ratio>
     constant.then_some(rate)
 }
 
-fn wanted_chunk_us(length_us: i64, chunk_seconds: Option<u32>) -> i64 {
+/// Returns the least length of the chunk that starts at `start_us`. By default, a chunk takes at most half of the rest of the
+/// film, so that the workers finish at about the same time.
+fn wanted_chunk_us(length_us: i64, start_us: i64, chunk_seconds: Option<u32>) -> i64 {
     let length_s = length_us as f64 / 1e6;
+    let rest_s = length_s - start_us as f64 / 1e6;
     let wanted = match chunk_seconds {
         Some(seconds) => f64::from(seconds),
-        None => (length_s / CHUNKS_AIM).clamp(*CHUNK_SECONDS.start(), *CHUNK_SECONDS.end()),
+        None => (length_s / CHUNKS_AIM)
+            .min(rest_s / 2.0)
+            .clamp(*CHUNK_SECONDS.start(), *CHUNK_SECONDS.end()),
     };
     // A little less, so that key frames just before the full length count.
     (wanted.max(length_s / CHUNKS_MAX) * 0.98e6) as i64
@@ -247,15 +252,20 @@ fn keys(frames: &[i64], packets: &[Packet]) -> Vec<Cut> {
     keys
 }
 
-/// Each chunk ends at the first scene cut after `wanted_us`. If there is none within twice that time, it ends at the first
-/// key frame after `wanted_us`.
-fn choose_cuts(keys: &[Cut], scenes: &[usize], clock: &Clock<'_>, wanted_us: i64) -> Vec<Cut> {
+/// Each chunk ends at the first scene cut after the time that `wanted_us` returns for its start. If there is none within twice
+/// that time, it ends at the first key frame after that time.
+fn choose_cuts(
+    keys: &[Cut],
+    scenes: &[usize],
+    clock: &Clock<'_>,
+    wanted_us: impl Fn(i64) -> i64,
+) -> Vec<Cut> {
     let scene = |frame: &usize| {
         let key = keys[keys.partition_point(|key| key.frame <= *frame) - 1];
         let next = keys.get(keys.partition_point(|key| key.frame < *frame));
         // The frames since the key frame are stored and decoded twice.
         let lead_us = clock.micros(*frame) - clock.micros(key.frame);
-        (lead_us / 2 <= wanted_us).then_some(Cut {
+        (lead_us / 2 <= wanted_us(0)).then_some(Cut {
             frame: *frame,
             packet: key.packet,
             next_key: next.map(|key| key.packet),
@@ -264,6 +274,7 @@ fn choose_cuts(keys: &[Cut], scenes: &[usize], clock: &Clock<'_>, wanted_us: i64
     let scenes = scenes.iter().filter(|frame| **frame < clock.frames.len());
     let scenes: Vec<Cut> = scenes.filter_map(scene).collect();
     let next = |previous: &Cut| {
+        let wanted_us = wanted_us(clock.micros(previous.frame));
         let length_us = |cut: &Cut| clock.micros(cut.frame) - clock.micros(previous.frame);
         let first = |cuts: &[Cut]| {
             let at = cuts.partition_point(|cut| length_us(cut) < wanted_us.max(1));

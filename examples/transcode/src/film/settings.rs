@@ -46,7 +46,7 @@ pub struct Settings {
     /// Threads of one chunk's encoder; 0 lets the encoder take all cores
     #[arg(long, default_value_t = 1)]
     pub threads: u32,
-    /// Least length of a chunk in seconds; by default a 30th of the film, between 1 and 10
+    /// Least length of a chunk in seconds; by default a 30th of the film, between 1 and 10, and less at its end
     #[arg(long)]
     pub chunk_seconds: Option<u32>,
     /// Start chunks at scene cuts where possible, and not only at key frames; this decodes the source before the split

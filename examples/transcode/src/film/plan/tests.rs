@@ -76,6 +76,18 @@ fn cuts_closed_groups_without_overlap() {
 }
 
 #[test]
+fn the_last_chunks_are_shorter_unless_their_length_is_set() {
+    let (frames, packets) = film(120, 25, false, 1);
+    let film = contents("1/25", "25/1", &frames, &packets);
+    let seconds = |wanted| -> Vec<u32> {
+        let chunks = plan(&film, wanted, &[]).unwrap().chunks;
+        chunks.iter().map(|chunk| chunk.frames / 25).collect()
+    };
+    assert_eq!(seconds(None)[27..], [4, 4, 2, 1, 1]);
+    assert_eq!(seconds(Some(4)), [4; 30]);
+}
+
+#[test]
 fn lets_a_chunk_of_an_open_group_reach_to_the_end_of_the_next_group() {
     let (frames, packets) = film(4, 25, true, 3600);
     let plan = plan(
