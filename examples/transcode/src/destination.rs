@@ -4,6 +4,7 @@ use crate::film::segments::{MANIFEST, MASTER};
 use crate::film::settings::{Package, Settings};
 use crate::job::watch::TRANSFERS_MAX;
 use anyhow::{Context as _, bail};
+use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_work_queue::Blobs;
 use std::ffi::OsStr;
@@ -14,6 +15,8 @@ use std::path::{Path, PathBuf};
 
 /// A film is rarely smaller than this fraction of its source. Less free space is rejected at the start.
 const SIZE_FRACTION: u64 = 100;
+/// The empty object that tests whether a bucket can be written to.
+const PROBE: &str = ".quorate-probe";
 
 /// A place to which the film can be written.
 #[derive(Clone, Debug)]
@@ -53,7 +56,9 @@ impl Destination {
                 );
             }
             let bucket = Blobs::open(&place.directory().to_string_lossy())?;
-            bucket.check().await?;
+            bucket.put(PROBE, Bytes::new()).await?;
+            // The result does not need the permission to delete.
+            let _best_effort = bucket.remove(PROBE).await;
             place.bucket = Some(bucket);
             return Ok(place);
         }
@@ -157,7 +162,10 @@ impl Destination {
         let named = if self.is_directory { &file } else { &self.path };
         let name = named.file_name().unwrap_or_default();
         if let Some(bucket) = &self.bucket {
-            bucket.store(&file, &name.to_string_lossy()).await?;
+            let name = name.to_string_lossy();
+            bucket
+                .store_with_type(&file, &name, media_type(&file))
+                .await?;
             return Ok(());
         }
         fs::create_dir_all(self.directory())?;
@@ -239,6 +247,21 @@ fn check_directory(source: &Path, dir: &Path) -> anyhow::Result<()> {
         );
     }
     Ok(())
+}
+
+/// Returns the media type of a file that the join wrote.
+fn media_type(file: &Path) -> &'static str {
+    match file.extension().and_then(OsStr::to_str) {
+        Some("mp4" | "m4s") => "video/mp4",
+        Some("mkv") => "video/matroska",
+        Some("m3u8") => "application/vnd.apple.mpegurl",
+        Some("mpd") => "application/dash+xml",
+        Some("vtt") => "text/vtt",
+        Some("json") => "application/json",
+        Some("jpg") => "image/jpeg",
+        Some("png") => "image/png",
+        _ => "application/octet-stream",
+    }
 }
 
 fn has_extension(path: &Path, extensions: &[&str]) -> bool {

@@ -180,9 +180,18 @@ async fn the_output_can_be_in_a_bucket() {
         Some(1)
     );
     let keys = python("' '.join(it['Key'] for it in s3.list_objects(Bucket='films')['Contents'])");
-    let expected = "a/72p-1.m4s a/72p-init.mp4 a/72p.m3u8 a/manifest.mpd a/master.m3u8 a/quorate/probe \
-                    b.failed.mp4 b.mp4 quorate/probe";
+    let expected =
+        "a/72p-1.m4s a/72p-init.mp4 a/72p.m3u8 a/manifest.mpd a/master.m3u8 b.failed.mp4 b.mp4";
     assert_eq!(keys.trim_matches('"'), expected);
+    for (key, expected) in [
+        ("a/master.m3u8", "application/vnd.apple.mpegurl"),
+        ("b.failed.mp4", "video/mp4"),
+    ] {
+        let media_type = python(&format!(
+            "s3.head_object(Bucket='films', Key='{key}')['ContentType']"
+        ));
+        assert_eq!(media_type.trim_matches('"'), expected);
+    }
     let mut start = |key| {
         python(&format!(
             "s3.get_object(Bucket='films', Key='{key}')['Body'].read(8)"

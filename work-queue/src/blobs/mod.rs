@@ -362,6 +362,36 @@ impl Blobs {
         self.write(name, Source::open(from)?).await
     }
 
+    /// Stores a file like [`Blobs::store`]. In a bucket, `media_type` becomes the `Content-Type` of the object.
+    ///
+    /// # Errors
+    /// Fails if the file or the store fails.
+    pub async fn store_with_type(
+        &self,
+        from: &Path,
+        name: &str,
+        media_type: &str,
+    ) -> Result<Blob, BlobError> {
+        let mut source = Source::open(from)?;
+        source.media_type = Some(media_type.to_owned());
+        self.write(name, source).await
+    }
+
+    /// Deletes the blob `name` if it exists, even if a job refers to it.
+    ///
+    /// # Errors
+    /// Fails if the name is outside the store, or if the store fails.
+    pub async fn remove(&self, name: &str) -> Result<(), BlobError> {
+        let entry = BlobEntry {
+            name: self.path(name)?,
+            size: 0,
+            modified: SystemTime::UNIX_EPOCH,
+            version: String::new(),
+            upload: None,
+        };
+        self.delete(&entry).await
+    }
+
     /// Stores the content of an open file as `name`.
     #[cfg(feature = "agent")]
     pub(crate) async fn store_file(

@@ -18,6 +18,12 @@ pub(crate) struct Source {
         allow(dead_code, reason = "for the size of parts")
     )]
     pub(super) size: Option<u64>,
+    /// The `Content-Type` of the object in a bucket.
+    #[cfg_attr(
+        not(feature = "s3"),
+        allow(dead_code, reason = "only a bucket stores it")
+    )]
+    pub(super) media_type: Option<String>,
     hash: Hash,
     expected: Option<Blob>,
 }
@@ -27,6 +33,7 @@ impl Source {
         Self {
             chunks: chunks.fuse(),
             size,
+            media_type: None,
             hash: Hash::default(),
             expected: None,
         }

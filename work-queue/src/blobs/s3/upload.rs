@@ -81,6 +81,13 @@ pub(super) async fn write(
 ) -> Result<bool, BlobError> {
     let failed = |fault| bucket.error(name, fault);
     let part_bytes = source.size.unwrap_or(0).div_ceil(PARTS_MAX).max(PART_BYTES) as usize;
+    let media_type = source.media_type.clone();
+    let typed = |method: Method| match &media_type {
+        Some(media_type) => bucket
+            .request(method, name)
+            .header("content-type", media_type.as_str()),
+        None => bucket.request(method, name),
+    };
     let rest = Bytes::new();
     let mut parts = Parts {
         bucket,
@@ -90,12 +97,15 @@ pub(super) async fn write(
     };
     let mut part = parts.next().await?;
     if part.bytes.len() < part_bytes {
-        let request = bucket.request(Method::PUT, name).body(part.bytes.clone());
+        let request = typed(Method::PUT).body(part.bytes.clone());
         return publish(bucket, name, request).await;
     }
     let (id, stored) = match resumable(bucket, name, &part).await? {
         Some(found) => found,
-        None => (create(bucket, name).await.map_err(failed)?, Vec::new()),
+        None => (
+            create(bucket, typed(Method::POST)).await.map_err(failed)?,
+            Vec::new(),
+        ),
     };
     let mut discard =
         Discard((!name.starts_with(OWN)).then(|| (bucket.clone(), name.to_owned(), id.clone())));
@@ -166,15 +176,13 @@ async fn publish(bucket: &Bucket, name: &str, mut request: Request) -> Result<bo
     }
 }
 
-async fn create(bucket: &Bucket, name: &str) -> Result<String, Fault> {
+async fn create(bucket: &Bucket, request: Request) -> Result<String, Fault> {
     #[derive(Deserialize)]
     struct Created {
         #[serde(rename = "UploadId")]
         id: String,
     }
-    let created: Created = bucket
-        .xml(bucket.request(Method::POST, name).query("uploads", ""))
-        .await?;
+    let created: Created = bucket.xml(request.query("uploads", "")).await?;
     Ok(created.id)
 }
 
