@@ -18,12 +18,14 @@ pub(super) async fn measure(options: &WorkQueue, rounds: u32) -> Result<Vec<Rate
     let collector = Router::new().route("/v1/traces", discard);
     tokio::spawn(axum::serve(listener, collector).into_future());
 
-    let load = |name, port: Option<u16>, ratio: &str| {
+    // An empty variable counts as not set.
+    let load = |name, port: Option<u16>, ratio: Option<&str>| {
+        let sampler = ratio.map_or("", |_| "parentbased_traceidratio");
         let endpoint = port.map(|port| format!("http://127.0.0.1:{port}"));
         let variables = vec![
             ("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint.unwrap_or_default()),
-            ("OTEL_TRACES_SAMPLER", "parentbased_traceidratio".to_owned()),
-            ("OTEL_TRACES_SAMPLER_ARG", ratio.to_owned()),
+            ("OTEL_TRACES_SAMPLER", sampler.to_owned()),
+            ("OTEL_TRACES_SAMPLER_ARG", ratio.unwrap_or("").to_owned()),
             // A short run must export, too.
             ("OTEL_BSP_SCHEDULE_DELAY", "100".to_owned()),
         ];
@@ -37,10 +39,11 @@ pub(super) async fn measure(options: &WorkQueue, rounds: u32) -> Result<Vec<Rate
         )
     };
     let loads = [
-        load("tracing off", None, "1"),
-        load("1% sampled", Some(live), "0.01"),
-        load("all sampled", Some(live), "1"),
-        load("all sampled, collector down", Some(dead), "1"),
+        load("tracing off", None, None),
+        load("default sampler", Some(live), None),
+        load("1% sampled", Some(live), Some("0.01")),
+        load("all sampled", Some(live), Some("1")),
+        load("all sampled, collector down", Some(dead), Some("1")),
     ];
     let rates = compare(&loads, rounds).await?;
     ensure!(

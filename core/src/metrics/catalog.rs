@@ -285,6 +285,7 @@ areas! {
         Counter, "quorate_log_lines_suppressed_total" [] "Log lines that were left out because the same message was repeated too often." "Find the lines with the field `suppressed`, and remove their cause.";
         Counter, "quorate_spans_exported_total" [] "Spans that the collector has acknowledged." "Sample less.";
         Counter, "quorate_spans_dropped_total" [listed("reason", &["queue_full", "export_failed"])] "Spans that were not exported." "Check the collector, or sample less.";
+        Counter, "quorate_traces_skipped_total" [] "Traces that the default sampler did not begin, because the process was above its limits." "None. To sample more, set `OTEL_TRACES_SAMPLER`.";
         Gauge, "quorate_metrics_aggregated" [] "1 if some objects have no series of their own, because there are more than `QUORATE_METRICS_OBJECTS_MAX`." "Raise that setting, or delete objects.";
         Gauge, "quorate_metrics_incomplete" [] "1 if this scrape lacks the values of the replica, because it did not respond in time." "Give the process more CPU.";
         Counter, "process_cpu_seconds_total" [] "Processor time of the process." "Raise its CPU limit.";

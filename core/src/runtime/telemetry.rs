@@ -11,6 +11,8 @@ mod line;
 mod otlp;
 mod repeats;
 pub(super) mod request;
+#[cfg(feature = "otlp")]
+mod sampler;
 
 pub(super) use line::set_node;
 

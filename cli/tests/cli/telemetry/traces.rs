@@ -344,6 +344,34 @@ fn the_sampler_decides_and_sigterm_exports_the_last_spans() {
 }
 
 #[test]
+fn only_the_default_sampler_skips_traces_and_it_follows_a_sampled_parent() {
+    for (sampler, is_limited) in [("", true), ("parentbased_always_on", false)] {
+        let collector = Collector::start();
+        let more = [
+            ("OTEL_TRACES_SAMPLER", sampler),
+            ("OTEL_BSP_MAX_QUEUE_SIZE", "100000"),
+        ];
+        let server = Process::start(QUEUE, &with(collector.variables("grpc"), &more));
+        // The spans of these requests use up the limit for ten seconds.
+        let jobs = json!({"jobs": vec![json!({"payload": 1}); 1000]});
+        for _ in 0..11 {
+            server.ok("POST /v1/queues/q/jobs", TRACED, &jobs);
+        }
+        server.ok("GET /v1/queues", "", &Value::Null);
+        let metrics = healthcheck::get(server.ops, "/metrics", TIMEOUT).unwrap().1;
+        let skipped = format!("\nquorate_traces_skipped_total {}\n", u8::from(is_limited));
+        assert!(metrics.contains(&skipped), "{metrics}");
+
+        server.ok("POST /v1/queues/last/jobs", TRACED, &json!({"payload": 1}));
+        collector.span("create last", None);
+        let spans = collector.spans();
+        let count = |name: &str| spans.iter().filter(|span| span.name == name).count();
+        assert_eq!(count("create q"), 11_000);
+        assert_eq!(count("GET /v1/queues"), usize::from(!is_limited));
+    }
+}
+
+#[test]
 fn a_collector_that_hangs_or_is_down_stops_neither_requests_nor_the_exit() {
     let hangs = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let ports = [

@@ -6,6 +6,7 @@
 //! See <https://opentelemetry.io/docs/specs/otel/configuration/sdk-environment-variables/>.
 
 use super::batch::{self, BatchConfig};
+use super::sampler::DefaultSampler;
 use crate::files;
 use crate::tls::{CertFiles, TlsError};
 use http::{HeaderName, HeaderValue, Uri};
@@ -91,6 +92,8 @@ struct Config {
     tls: CertFiles,
     timeout: Duration,
     batch: BatchConfig,
+    /// The sampler that the SDK creates, if the variables name one.
+    sampler: Option<&'static str>,
 }
 
 impl Config {
@@ -123,7 +126,7 @@ impl Config {
         ))?;
 
         variables.choice(&variables.exporter("COMPRESSION"), &["none", "gzip"])?;
-        variables.choice("OTEL_TRACES_SAMPLER", &SAMPLERS)?;
+        let sampler = variables.choice("OTEL_TRACES_SAMPLER", &SAMPLERS)?;
         let ratio = variables.get("OTEL_TRACES_SAMPLER_ARG");
         if ratio.is_some_and(|it| !it.parse().is_ok_and(|it: f64| (0.0..=1.0).contains(&it))) {
             return Err("OTEL_TRACES_SAMPLER_ARG: use a ratio from 0 to 1".to_owned());
@@ -172,6 +175,7 @@ impl Config {
                 batch_max: batch_max.min(queue_max) as usize,
                 delay: millis("OTEL_BSP_SCHEDULE_DELAY", 5_000)?,
             },
+            sampler,
         }))
     }
 
@@ -263,7 +267,10 @@ pub(super) fn start(service: &str) -> Result<(), String> {
         exported.map_err(|error| error.to_string())
     });
     let processor = processor.map_err(|error| format!("cannot start a thread: {error}"))?;
-    let provider = SdkTracerProvider::builder().with_resource(resource);
+    let mut provider = SdkTracerProvider::builder().with_resource(resource);
+    if config.sampler.is_none() {
+        provider = provider.with_sampler(DefaultSampler::default());
+    }
     opentelemetry::global::set_tracer_provider(provider.with_span_processor(processor).build());
     crate::trace::enable_spans();
     let protocol = if config.is_grpc {
@@ -271,7 +278,13 @@ pub(super) fn start(service: &str) -> Result<(), String> {
     } else {
         "http/protobuf"
     };
-    tracing::info!(collector = config.collector, protocol, "exporting traces");
+    let sampler = config.sampler.unwrap_or("default");
+    tracing::info!(
+        collector = config.collector,
+        protocol,
+        sampler,
+        "exporting traces"
+    );
     Ok(())
 }
 
