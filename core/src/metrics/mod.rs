@@ -10,7 +10,7 @@ mod distribution;
 pub mod exposition;
 mod scrape;
 
-pub use distribution::Distribution;
+pub use distribution::{AtomicDistribution, Distribution};
 pub use scrape::{Format, Sample, Scrape};
 
 /// The value of a label that stands for all queues, elections or leaves together. No name can equal it.

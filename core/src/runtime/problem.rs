@@ -80,15 +80,8 @@ pub async fn no_such_route(method: Method, uri: Uri, headers: HeaderMap) -> Resp
 
 /// Adds the fallbacks for unknown routes and methods, the request metrics and the names of spans to a router.
 pub fn with_fallbacks(router: axum::Router) -> axum::Router {
-    let name_span = tower::util::MapRequestLayer::new(super::telemetry::request::name_span);
-    let router = match crate::trace::is_enabled() {
-        true => router.layer(name_span),
-        false => router,
-    };
-    router
-        .fallback(no_such_route)
-        .method_not_allowed_fallback(wrong_method)
-        .layer(super::request_metrics::MetricsLayer)
+    let router = router.fallback(no_such_route);
+    super::request_metrics::measure(router.method_not_allowed_fallback(wrong_method))
 }
 
 /// The fallback for a route that exists, but not with this method. It responds with 405, which is more precise than the 400 of

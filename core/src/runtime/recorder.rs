@@ -4,14 +4,14 @@
 //! series, and later ones share one. Names that the catalog lacks, such as those of an application, are recorded as they are.
 
 use crate::metrics::catalog::{self, Kind, Values};
-use crate::metrics::{ALL, Distribution, Sample, Scrape};
-use crate::{ignore_poison, lock};
+use crate::ignore_poison;
+use crate::metrics::{ALL, AtomicDistribution, Sample, Scrape};
 use metrics::atomics::AtomicU64;
-use metrics::{Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Label, Metadata};
+use metrics::{Counter, Gauge, Histogram, Key, KeyName, Label, Metadata};
 use metrics::{SharedString, Unit};
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::{Arc, RwLock};
 
 /// The limit on the series of a process, which then need a few tens of MiB. Further ones are not recorded.
 const SERIES_MAX: usize = 100_000;
@@ -37,16 +37,7 @@ enum Series {
     Counter(Arc<AtomicU64>),
     /// The bits of a float.
     Gauge(Arc<AtomicU64>),
-    Histogram(Arc<Observations>),
-}
-
-#[derive(Debug)]
-struct Observations(Mutex<Distribution>);
-
-impl HistogramFn for Observations {
-    fn record(&self, value: f64) {
-        lock(&self.0).record(value);
-    }
+    Histogram(Arc<AtomicDistribution>),
 }
 
 /// Returns the buckets of a histogram.
@@ -85,13 +76,10 @@ impl Recorder {
                     Kind::Gauge,
                     Sample::Number(f64::from_bits(bits.load(Ordering::Relaxed))),
                 ),
-                Series::Histogram(values) => {
-                    let values = *lock(&values.0);
-                    (
-                        Kind::Histogram(bounds(name)),
-                        Sample::Histogram(Box::new(values)),
-                    )
-                }
+                Series::Histogram(values) => (
+                    Kind::Histogram(bounds(name)),
+                    Sample::Histogram(Box::new(values.load())),
+                ),
             };
             let help = catalog::find(name).map(|metric| metric.help);
             let help = help.or(descriptions.get(name).map(|text| &**text));
@@ -181,7 +169,7 @@ impl metrics::Recorder for Recorder {
     }
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
-        let empty = || Observations(Mutex::new(Distribution::new(bounds(key.name()))));
+        let empty = || AtomicDistribution::new(bounds(key.name()));
         match self
             .series(key, || Series::Histogram(Arc::new(empty())))
             .as_deref()

@@ -1,164 +1,184 @@
 //! Counts and times requests by route, for Prometheus.
 //!
-//! The labels are routes, never paths, because paths contain names that users choose and their number is unlimited. axum creates
-//! one service for each route and method. The handles of the metrics are cached in that service instead of being looked up for
-//! every request.
+//! The labels are routes, never paths, because paths contain names that users choose and their number is unlimited. axum reveals
+//! the route only to a layer, of which it creates one instance for each route and method. That instance keeps the handles of its
+//! series, so a request finds them without a lock, a hash or an allocation.
 
 use super::problem;
-use crate::lock;
-use axum::body::Body;
-use axum::extract::MatchedPath;
+use super::telemetry::request::name_span;
+use axum::Router;
+use axum::extract::{MatchedPath, Request};
 use axum::response::Response;
-use futures::FutureExt as _;
-use futures::future::BoxFuture;
-use http::Request;
+use axum::routing::Route;
+use futures::TryFutureExt as _;
+use http::uri::PathAndQuery;
 use metrics::{Counter, Histogram};
-use std::collections::BTreeMap;
-use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
-use tokio::time::Instant;
-use tower::{Layer, Service};
+use std::sync::OnceLock;
+use std::time::Instant;
+use tower::layer::layer_fn;
+use tower::{Service as _, service_fn};
 
 /// The methods that have a separate label. All other methods share one.
 const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
 
 /// The gRPC status of a method that does not exist.
-const UNIMPLEMENTED: &str = "12";
+const UNIMPLEMENTED: u16 = 12;
 
-/// The layer that adds metrics to each route.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct MetricsLayer;
-
-impl<S> Layer<S> for MetricsLayer {
-    type Service = MetricsService<S>;
-
-    fn layer(&self, inner: S) -> MetricsService<S> {
-        MetricsService {
-            inner,
-            handles: Arc::default(),
-        }
-    }
+/// Adds the metrics to each route. The same layer names the spans, because each layer of axum costs three allocations for a
+/// request.
+pub(super) fn measure(router: Router) -> Router {
+    let layer = layer_fn(|mut route: Route| {
+        // axum clones the service for each request, so an `Arc` would cost atomic operations. Routers are built only at the start.
+        let all: &'static RouteSeries = Box::leak(Box::<RouteSeries>::default());
+        service_fn(move |request: Request| {
+            name_span(&request);
+            let started = all.start(&request);
+            let response = route.call(request);
+            response.inspect_ok(move |response| all.record(&started, response))
+        })
+    });
+    // Without a state, axum would create the layer of a plain handler again for each request.
+    router.layer(layer).with_state(())
 }
 
-#[derive(Clone)]
-pub(super) struct MetricsService<S> {
-    inner: S,
-    handles: Arc<Mutex<BTreeMap<Key, Handles>>>,
+/// The series of one route, in a list that only grows.
+#[derive(Default)]
+struct RouteSeries {
+    route: OnceLock<Option<MatchedPath>>,
+    first: OnceLock<Box<Series>>,
 }
 
-impl<S> std::fmt::Debug for MetricsService<S> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("MetricsService")
-    }
-}
-
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Key {
+struct Series {
     method: &'static str,
-    /// The method of a gRPC service, whose methods all share one route.
-    grpc: Option<Arc<str>>,
-    /// The HTTP or gRPC status.
+    grpc: Option<String>,
     status: Status,
+    count: Counter,
+    seconds: Histogram,
+    next: OnceLock<Box<Series>>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Status {
     Http(u16),
     Grpc(u16),
 }
 
-#[derive(Clone)]
-struct Handles {
-    count: Counter,
-    seconds: Histogram,
+/// A request in progress.
+struct Started {
+    at: Instant,
+    method: &'static str,
+    /// The method of a gRPC service, whose methods all share one route.
+    grpc: Option<PathAndQuery>,
 }
 
-impl<S> Service<Request<Body>> for MetricsService<S>
-where
-    S: Service<Request<Body>, Response = Response, Error = Infallible>,
-    S::Future: Send + 'static,
-{
-    type Response = Response;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Response, Infallible>>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        self.inner.poll_ready(context)
-    }
-
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let begin = Instant::now();
+impl RouteSeries {
+    fn start(&self, request: &Request) -> Started {
+        let route = self
+            .route
+            .get_or_init(|| request.extensions().get().cloned());
+        let is_service = route
+            .as_ref()
+            .is_some_and(|it| it.as_str().ends_with("/{*rest}"));
+        let is_grpc = is_service && problem::is_grpc(request.headers());
         let method = METHODS
             .into_iter()
-            .find(|known| *known == request.method().as_str())
-            .unwrap_or("other");
-        let route = request.extensions().get::<MatchedPath>().cloned();
-        // A route of tonic serves all methods of a service. The label then names the method.
-        let service = route
-            .as_ref()
-            .is_some_and(|route| route.as_str().ends_with("/{*rest}"));
-        let grpc: Option<Arc<str>> = (service && problem::is_grpc(request.headers()))
-            .then(|| Arc::from(request.uri().path()));
-        let handles = Arc::clone(&self.handles);
-        let answered = self.inner.call(request);
-        async move {
-            let response = answered.await?;
-            let key = key(method, grpc, &response);
-            let handles = lock(&handles)
-                .entry(key)
-                .or_insert_with_key(|key| register(key, route.as_ref()))
-                .clone();
-            handles.count.increment(1);
-            handles.seconds.record(begin.elapsed().as_secs_f64());
-            Ok(response)
+            .find(|it| *it == request.method().as_str());
+        Started {
+            at: Instant::now(),
+            method: method.unwrap_or("other"),
+            grpc: request.uri().path_and_query().filter(|_| is_grpc).cloned(),
         }
-        .boxed()
     }
-}
 
-fn key(method: &'static str, grpc: Option<Arc<str>>, response: &Response) -> Key {
-    let Some(path) = grpc else {
-        let status = Status::Http(response.status().as_u16());
-        return Key {
-            method,
-            grpc: None,
-            status,
+    fn record(&self, started: &Started, response: &Response) {
+        let (status, grpc) = match &started.grpc {
+            None => (Status::Http(response.status().as_u16()), None),
+            Some(uri) => {
+                // An error response has only headers. The status of a stream comes at its end and is not counted.
+                let code = response.headers().get("grpc-status");
+                let code = code.and_then(|it| it.to_str().ok()?.parse::<u16>().ok());
+                // The number of existing methods is small, but the number of made-up ones is unlimited.
+                let grpc = (code != Some(UNIMPLEMENTED)).then_some(uri.path());
+                (Status::Grpc(code.unwrap_or(0)), grpc)
+            }
         };
-    };
-    // An error response has only headers. The status of a stream comes at its end and is not counted.
-    let code = response
-        .headers()
-        .get("grpc-status")
-        .and_then(|value| value.to_str().ok());
-    let status = Status::Grpc(code.and_then(|text| text.parse().ok()).unwrap_or(0));
-    // The number of existing methods is small, but the number of made-up ones is unlimited.
-    let grpc = (code != Some(UNIMPLEMENTED)).then_some(path);
-    Key {
-        method,
-        grpc,
-        status,
+        let series = self.find(started.method, grpc, status);
+        series.count.increment(1);
+        series.seconds.record(started.at.elapsed().as_secs_f64());
+    }
+
+    /// Returns the series with these labels. A new one is appended to the list.
+    fn find(&self, method: &'static str, grpc: Option<&str>, status: Status) -> &Series {
+        let mut next = &self.first;
+        loop {
+            let series = next.get_or_init(|| Box::new(self.register(method, grpc, status)));
+            if (series.status, series.grpc.as_deref(), series.method) == (status, grpc, method) {
+                return series;
+            }
+            next = &series.next;
+        }
+    }
+
+    fn register(&self, method: &'static str, grpc: Option<&str>, status: Status) -> Series {
+        let route = self.route.get().and_then(Option::as_ref);
+        let route = grpc.or(route.map(MatchedPath::as_str)).unwrap_or("none");
+        let code = match status {
+            Status::Http(status) => status.to_string(),
+            Status::Grpc(status) => format!("grpc {status}"),
+        };
+        Series {
+            method,
+            grpc: grpc.map(str::to_owned),
+            status,
+            count: metrics::counter!(
+                "quorate_http_requests_total",
+                "method" => method, "route" => route.to_owned(), "status" => code
+            ),
+            seconds: metrics::histogram!(
+                "quorate_http_request_seconds",
+                "method" => method, "route" => route.to_owned()
+            ),
+            next: OnceLock::new(),
+        }
     }
 }
 
-fn register(key: &Key, route: Option<&MatchedPath>) -> Handles {
-    let route = match (&key.grpc, route) {
-        (Some(method), _) => method.to_string(),
-        (None, Some(route)) => route.as_str().to_owned(),
-        (None, None) => "none".to_owned(),
-    };
-    let status = match key.status {
-        Status::Http(status) => status.to_string(),
-        Status::Grpc(status) => format!("grpc {status}"),
-    };
-    Handles {
-        count: metrics::counter!(
-            "quorate_http_requests_total",
-            "method" => key.method, "route" => route.clone(), "status" => status
-        ),
-        seconds: metrics::histogram!(
-            "quorate_http_request_seconds",
-            "method" => key.method, "route" => route
-        ),
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metrics::{Format, Scrape};
+    use crate::runtime::recorder::Recorder;
+    use axum::body::Body;
+    use axum::routing::any;
+    use futures::FutureExt as _;
+
+    #[test]
+    fn each_request_counts_once_in_the_series_of_its_labels() {
+        let respond = async |uri: http::Uri| [("grpc-status", uri.query().unwrap().to_owned())];
+        let mut router = measure(Router::new().route("/s/{*rest}", any(respond)));
+        let recorder = Recorder::new(1);
+        metrics::with_local_recorder(&recorder, || {
+            for uri in [
+                "/s/A?0", "/s/B?0", "/s/A?9", "/s/A?0", "/s/C?12", "/s/D?12", "/x",
+            ] {
+                let request = http::Request::post(uri).header("content-type", "application/grpc");
+                let response = router.call(request.body(Body::empty()).unwrap());
+                assert!(response.now_or_never().is_some());
+            }
+        });
+        let mut scrape = Scrape::default();
+        recorder.collect(&mut scrape);
+        let text = scrape.render(Format::Prometheus);
+        for end in [
+            r#"route="/s/A",status="grpc 0"} 2"#,
+            r#"route="/s/A",status="grpc 9"} 1"#,
+            r#"route="/s/B",status="grpc 0"} 1"#,
+            r#"route="/s/{*rest}",status="grpc 12"} 2"#,
+            r#"route="none",status="404"} 1"#,
+            r#"seconds_count{method="POST",route="/s/A"} 3"#,
+        ] {
+            let is_found = text.lines().any(|line| line.ends_with(end));
+            assert!(is_found, "{end} is not in {text}");
+        }
     }
 }

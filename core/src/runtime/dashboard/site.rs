@@ -12,7 +12,7 @@ use crate::runtime::extract::{BodyLimit, Raw};
 use crate::runtime::guard::{Guard, Identity};
 use crate::runtime::info::Common;
 use crate::runtime::monitor::Monitor;
-use crate::runtime::request_metrics::MetricsLayer;
+use crate::runtime::request_metrics::measure;
 use crate::runtime::roles::token_hash;
 use crate::runtime::{StartContext, problem};
 use crate::service::ClusterService;
@@ -149,7 +149,7 @@ impl Site {
         let no_page = async || Error::not_found("there is no such page");
         let routes = dashboard.routes.fallback(no_page);
         Self {
-            routes: (routes.method_not_allowed_fallback(problem::wrong_method)).layer(MetricsLayer),
+            routes: measure(routes.method_not_allowed_fallback(problem::wrong_method)),
             sections: dashboard.sections,
             finds: dashboard.finds,
             cluster: dashboard.cluster,

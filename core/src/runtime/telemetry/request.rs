@@ -7,7 +7,6 @@ use crate::connections::Connection;
 use crate::runtime::problem;
 use crate::trace::{self, KeyValue, Span, SpanBuilder, SpanKind};
 use crate::types::Principal;
-use axum::body::Body;
 use axum::extract::MatchedPath;
 use http::{Method, Request, Response};
 use std::net::IpAddr;
@@ -161,12 +160,14 @@ fn method_name(method: &Method) -> &'static str {
 }
 
 /// Names the span of a REST request after its route, which is known only inside the router.
-pub(in crate::runtime) fn name_span(request: Request<Body>) -> Request<Body> {
-    let route = request.extensions().get::<MatchedPath>();
-    if let Some(route) = route.filter(|_| !problem::is_grpc(request.headers())) {
-        let (span, route) = (Span::current(), route.as_str());
+pub(in crate::runtime) fn name_span<B>(request: &Request<B>) {
+    let span = Span::current();
+    if span.is_recording()
+        && !problem::is_grpc(request.headers())
+        && let Some(route) = request.extensions().get::<MatchedPath>()
+    {
+        let route = route.as_str();
         span.rename(format!("{} {route}", method_name(request.method())));
         span.set("http.route", || route.to_owned());
     }
-    request
 }
