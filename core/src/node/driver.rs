@@ -83,6 +83,8 @@ pub(super) struct Driver<M: StateMachine> {
     pub(super) inputs: Vec<DriverEvent<M>>,
     pub(super) outputs: Vec<Output<M>>,
     pub(super) next_tick: MonoInstant,
+    /// The counter of executed operations. It is kept here, so that a turn does not look it up.
+    pub(super) operations: metrics::Counter,
     /// Whether the node was removed from the cluster, which ends the driver.
     pub(super) is_removed: bool,
     pub(super) on_fatal: Box<dyn Fn(&str) + Send>,
@@ -155,7 +157,9 @@ impl<M: StateMachine> Driver<M> {
             metrics::gauge!("quorate_state_bytes_max").set(max as f64);
         }
         self.replica.turn(now, &mut outputs);
-        count_operations(&outputs);
+        if let count @ 1.. = count_operations(&outputs) {
+            self.operations.increment(count);
+        }
         for output in outputs.drain(..) {
             self.handle_output(output)?;
         }
@@ -302,8 +306,8 @@ fn reason(status: &Status) -> &'static str {
     }
 }
 
-/// Counts the client operations that the leader executed.
-fn count_operations<M: StateMachine>(outputs: &[Output<M>]) {
+/// Returns the number of client operations that the leader executed.
+fn count_operations<M: StateMachine>(outputs: &[Output<M>]) -> u64 {
     let executed = outputs.iter().filter(|output| {
         matches!(
             output,
@@ -313,11 +317,7 @@ fn count_operations<M: StateMachine>(outputs: &[Output<M>]) {
             }
         )
     });
-    let count = executed.count();
-    if count > 0 {
-        metrics::counter!("quorate_operations_total")
-            .increment(u64::try_from(count).unwrap_or(u64::MAX));
-    }
+    executed.count() as u64
 }
 
 #[cfg(test)]

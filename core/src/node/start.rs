@@ -426,6 +426,7 @@ async fn run<M: StateMachine, D: Disk>(
         inputs: Vec::new(),
         outputs: Vec::new(),
         next_tick: clock::monotonic() + replica::TICK,
+        operations: metrics::counter!("quorate_operations_total"),
         is_removed: false,
         on_fatal: on_fatal(shared, config.data_dir.is_some()),
     };

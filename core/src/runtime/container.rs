@@ -256,7 +256,7 @@ where
             ingress.open_service(problem::with_fallbacks(routes));
             tracing::info!(%api, after = ?begin.elapsed(), "ready");
         }
-        state_sender.send_modify(|state| state.status = status);
+        state_sender.send_modify(|state| state.set_status(status));
         tokio::select! {
             () = shutdown.wait() => break Ok(()),
             changed = service.status.changed() => if changed.is_err() {

@@ -8,6 +8,7 @@ use crate::service::ClusterInfo;
 use axum::Router;
 use axum::extract::State;
 use axum::routing::get;
+use http::HeaderValue;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -30,9 +31,20 @@ pub(super) struct ContainerState {
     pub(super) phase: Phase,
     /// The state that the service reports.
     pub(super) status: ClusterInfo,
+    /// The value of the header `quorate-leader`, which each response needs.
+    pub(super) leader_hint: Option<HeaderValue>,
 }
 
 impl ContainerState {
+    /// Stores the state that the service reports. Only a replica that knows the leader has a hint.
+    pub(super) fn set_status(&mut self, status: ClusterInfo) {
+        let node = status.node_id;
+        let leader = status.leader.filter(|_| node != 0);
+        let hint = leader.map(|leader| format!("leader={leader}, node={node}"));
+        self.leader_hint = hint.and_then(|hint| hint.try_into().ok());
+        self.status = status;
+    }
+
     /// Whether the container accepts new requests.
     pub(super) fn ready(&self) -> bool {
         self.phase == Phase::Running && self.status.ready

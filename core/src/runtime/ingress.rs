@@ -7,13 +7,12 @@ use super::info::ContainerState;
 use super::{api, problem};
 use crate::connections::{Connection, Connections};
 use crate::error::{Code, Error};
-use crate::service::ClusterInfo;
 use crate::types::Principal;
 use axum::Router;
 use axum::body::Body;
 use axum::response::Response;
 use futures::FutureExt as _;
-use http::{HeaderName, HeaderValue, Request};
+use http::{HeaderName, Request};
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -158,7 +157,7 @@ impl Ingress {
         let response = AssertUnwindSafe(router.call(request)).catch_unwind().await;
         match response {
             Ok(Ok(mut response)) => {
-                if let Some(hint) = leader_hint(&self.state.borrow().status) {
+                if let Some(hint) = self.state.borrow().leader_hint.clone() {
                     response.headers_mut().insert(LEADER, hint);
                 }
                 response
@@ -178,11 +177,4 @@ impl Ingress {
 fn bug(is_grpc: bool) -> Response {
     let detail = "this is a bug in Quorate; the log of this container has the location; the outcome of the request is unknown";
     problem::reject(is_grpc, Error::new(Code::Internal, detail))
-}
-
-/// Returns the value of [`LEADER`] if this container is a replica that knows the leader.
-fn leader_hint(status: &ClusterInfo) -> Option<HeaderValue> {
-    let (leader, node) = (status.leader?, status.node_id);
-    let hint = (node != 0).then(|| format!("leader={leader}, node={node}"))?;
-    hint.try_into().ok()
 }

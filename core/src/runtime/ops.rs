@@ -99,7 +99,7 @@ pub fn serve_without_api(
             let is_ready = status_now.ready && !drain.is_cancelled();
             ready.set(if is_ready { 1.0 } else { 0.0 });
             state_sender.send_modify(|state| {
-                state.status = status_now;
+                state.set_status(status_now);
                 if drain.is_cancelled() {
                     state.phase = Phase::Draining;
                 }
