@@ -89,7 +89,7 @@ impl TestContext {
     pub fn stop(&self, reason: StopReason) {
         match reason {
             StopReason::Shutdown => self.drain(),
-            _ => self.shared.trust(None, MonoInstant(0)),
+            _ => self.shared.trust(None, MonoInstant(u64::MAX)),
         }
         self.shared.stop(reason);
     }

@@ -1,6 +1,7 @@
 //! Proves how workers behave in an application, against the real queue: blocked and ended runtimes, dropped workers, logs,
 //! metrics, and the module `testing`.
 
+use futures::FutureExt as _;
 use metrics_exporter_prometheus::PrometheusBuilder;
 use quorate_work_queue::AttemptOutcome::{Completed, Failed, Lost, Released};
 use quorate_work_queue::testing::{TestContext, TestQueue};
@@ -12,7 +13,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -161,6 +162,37 @@ async fn the_shutdown_of_a_queue_ends_its_workers_and_releases_their_jobs() {
     let queue = open().await.unwrap();
     assert_eq!(outcomes(&queue, job).await, [Released]);
     queue.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_pause_beyond_its_lease_a_handler_is_cancelled_and_does_not_continue() {
+    let queue = TestQueue::new().await;
+    queue.enqueue("q", &()).await.unwrap();
+    let (sender, mut started) = tokio::sync::mpsc::unbounded_channel();
+    let worker = Worker::new(&queue, "q").lease(10 * SECOND);
+    let run = worker.run(move |_: Job<()>, context: Context| {
+        let (wake, woken) = oneshot::channel::<()>();
+        let (continues, has_continued) = oneshot::channel::<()>();
+        sender.send((context, wake, has_continued)).unwrap();
+        async move {
+            woken.await.unwrap();
+            continues.send(()).unwrap();
+            anyhow::Ok(())
+        }
+    });
+    let pause = async {
+        let (context, wake, has_continued) = started.recv().await.unwrap();
+        assert!(!context.is_cancelled());
+        // The clock jumps while no task runs, and the handler is the first task that is due afterwards.
+        wake.send(()).unwrap();
+        let _ = tokio::time::advance(10 * SECOND).now_or_never();
+        assert_eq!(context.stop_reason(), Some(StopReason::Unreachable));
+        assert!(has_continued.await.is_err());
+    };
+    tokio::select! {
+        report = run => panic!("{report:?}"),
+        () = pause => {}
+    }
 }
 
 /// The context stands for work that cannot be aborted, such as a blocking thread.

@@ -44,6 +44,8 @@ pub(crate) struct Shared {
     trusted_until: AtomicU64,
     /// Reading of `CLOCK_BOOTTIME` until which the handler may run. A revocation does not change it.
     run_until: AtomicU64,
+    /// Whether these readings are in the virtual time of a test, which other threads cannot read.
+    is_virtual: bool,
     stop: CancellationToken,
     pub(super) reason: OnceLock<StopReason>,
     progress: Mutex<Option<Progress>>,
@@ -69,6 +71,7 @@ impl Shared {
             slot,
             trusted_until: AtomicU64::new(0),
             run_until: AtomicU64::new(0),
+            is_virtual: clock::is_virtual(),
             stop,
             reason: OnceLock::new(),
             progress: Mutex::new(None),
@@ -88,6 +91,17 @@ impl Shared {
         // The first reason is kept, because later ones are its consequences.
         let _ = self.reason.set(reason);
         self.stop.cancel();
+    }
+
+    /// Asks the job to stop if its lease has expired, and returns whether it has. After a pause of the process, the handler can
+    /// run before the engine has checked the deadlines.
+    pub(super) fn stop_if_expired(&self) -> bool {
+        let has_expired = self.is_virtual == clock::is_virtual()
+            && clock::boottime().0 >= self.run_until.load(Ordering::Acquire);
+        if has_expired && !self.stop.is_cancelled() {
+            self.stop(StopReason::Unreachable);
+        }
+        has_expired
     }
 
     pub(crate) fn take_progress(&self) -> Option<Progress> {
@@ -134,9 +148,10 @@ impl Context {
         let _ = tokio::time::timeout(RETURN_PAUSE, self.cancelled()).await;
     }
 
-    /// Whether the job was asked to stop, for loops that do not await.
+    /// Whether the job was asked to stop, for loops that do not await. This is true as soon as the lease has expired, also
+    /// after a pause of the process.
     pub fn is_cancelled(&self) -> bool {
-        self.shared.stop.is_cancelled()
+        self.shared.stop_if_expired() || self.shared.stop.is_cancelled()
     }
 
     /// Returns the reason for which the job was asked to stop, or `None` if it was not.

@@ -12,6 +12,7 @@ use quorate_proto::queue as pb;
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::task::Poll;
 use tokio_util::task::AbortOnDropHandle;
 
 /// Number of consecutive heartbeats that do not list a lease before the queue takes the lease back.
@@ -125,8 +126,15 @@ impl Engine {
                 return;
             }
             let (queue, job, attempt) = (lease.queue.clone(), lease.job, lease.attempt);
-            let work = AssertUnwindSafe(crate::messaging::process(&*handler, *lease, context));
-            match work.catch_unwind().await {
+            let shared = Arc::clone(&context.shared);
+            let mut work = crate::messaging::process(&*handler, *lease, context);
+            let work = std::future::poll_fn(move |task| {
+                if shared.stop_if_expired() {
+                    return Poll::Ready(Settlement::Release);
+                }
+                work.poll_unpin(task)
+            });
+            match AssertUnwindSafe(work).catch_unwind().await {
                 // The last owner of `running` releases the lease.
                 Ok(Settlement::Release) => {}
                 Ok(settlement) => running.end(settlement),
