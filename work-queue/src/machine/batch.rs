@@ -43,14 +43,18 @@ impl QueueStateMachine {
         for queue in queues.iter().filter_map(|name| self.names.get((*name)?)) {
             self.check_not_draining(*queue)?;
         }
+        // The checks come first, so that a rejected batch creates no queue. A new queue has room for any one job.
+        if let Some((join_name, job)) = &join {
+            match self.names.get(join_name) {
+                Some(queue) => self.check_join(join_name, *queue, job)?,
+                None if join_name == name || self.names.contains_key(name) => {}
+                None => self.check_new_queues(2)?,
+            }
+        }
         let queue = self.queue_or_new(name)?;
         let join = match join {
             None => None,
-            Some((name, job)) => {
-                let queue = self.queue_or_new(&name)?;
-                self.check_join(&name, queue, &job)?;
-                Some(Box::new((queue, job)))
-            }
+            Some((name, job)) => Some(Box::new((self.queue_or_new(&name)?, job))),
         };
         let id = BatchId(ctx.next_id(self.index(queue).slot));
         let batch = Batch {

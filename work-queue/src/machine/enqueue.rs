@@ -1,10 +1,11 @@
 //! `Enqueue`: adds all jobs of a request, or none.
 
 use super::keys::Keys;
+use super::lanes::Lanes;
 use super::planted::{self, Bug};
 use super::rows::{Job, JobFlags, JobLinks, JobOptions, QueueId};
 use super::store::{Ctx, QueueStateMachine};
-use super::types::{BatchId, BatchState, Dedupe, JobId, NewJob, Reply, State};
+use super::types::{BatchId, BatchState, Dedupe, JobId, NewJob, Reply, Settings, State};
 use bytes::Bytes;
 use quorate_core::error::{Code, Error};
 use quorate_core::text::count;
@@ -140,11 +141,15 @@ impl QueueStateMachine {
             keyed.extend(keys.map(|keys| (keys, bytes)));
         }
         self.check_dependencies(&dependent)?;
-        let queue = queue.filter(|_| new_jobs > 0);
-        queue.map_or(Ok(()), |queue| {
-            self.check_room(queue, new_jobs, new_bytes)?;
-            self.check_quotas(queue, keyed)
-        })
+        match queue {
+            _ if new_jobs == 0 => Ok(()),
+            Some(queue) => {
+                self.check_room(queue, new_jobs, new_bytes)?;
+                self.check_quotas(queue, keyed)
+            }
+            // One request cannot reach the default `max_jobs` or `max_bytes`.
+            None => Self::check_quotas_of(name, &Settings::default(), &Lanes::default(), keyed),
+        }
     }
 
     /// Fails if a queue does not accept one job of this size.

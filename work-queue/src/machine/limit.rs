@@ -17,7 +17,7 @@ use super::store::{Ctx, QueueStateMachine};
 use super::types::{Fairness, Order, Settings, State, limits};
 use quorate_core::error::{Code, Error};
 use quorate_core::table::Table;
-use quorate_core::types::LogTime;
+use quorate_core::types::{LogTime, Name};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -318,10 +318,17 @@ impl QueueStateMachine {
         jobs: impl IntoIterator<Item = (&'a Keys, u64)>,
     ) -> Result<(), Error> {
         let (row, lanes) = (self.queue(queue), &self.index(queue).lanes);
-        let limits = [
-            row.settings.max_jobs_per_key,
-            row.settings.max_bytes_per_key,
-        ];
+        Self::check_quotas_of(&row.name, &row.settings, lanes, jobs)
+    }
+
+    /// Like [`Self::check_quotas`], for a queue that need not exist yet.
+    pub(super) fn check_quotas_of<'a>(
+        name: &Name,
+        settings: &Settings,
+        lanes: &Lanes,
+        jobs: impl IntoIterator<Item = (&'a Keys, u64)>,
+    ) -> Result<(), Error> {
+        let limits = [settings.max_jobs_per_key, settings.max_bytes_per_key];
         let (mut added, mut classes) = (BTreeMap::new(), BTreeMap::new());
         for (keys, bytes) in jobs {
             let sharing = &keys.sharing;
@@ -335,7 +342,7 @@ impl QueueStateMachine {
                 classes.insert(keys.requirements, sharing.requires.items());
             }
         }
-        let (name, max) = (&row.name, limits::REQUIREMENTS_MAX);
+        let max = limits::REQUIREMENTS_MAX;
         let full =
             |detail| Err(Error::new(Code::OverQuota, detail).retry_after_ms(FULL_RETRY_AFTER_MS));
         if !classes.is_empty() && lanes.size() + classes.values().sum::<usize>() > max {

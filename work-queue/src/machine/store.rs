@@ -189,17 +189,23 @@ impl QueueStateMachine {
         })
     }
 
+    /// Fails if the cluster has no room for this number of additional queues.
+    pub(super) fn check_new_queues(&self, new: usize) -> Result<(), Error> {
+        let (needed, max) = (self.names.len() + new, self.capacity.queues);
+        ensure!(
+            needed <= max,
+            OverQuota,
+            "this cluster would contain {needed} queues, but the limit is {max}; delete queues that are no longer used"
+        );
+        Ok(())
+    }
+
     /// Returns the queue with this name. Creates it with default settings if it does not exist.
     pub(super) fn queue_or_new(&mut self, name: &Name) -> Result<QueueId, Error> {
         if let Some(id) = self.names.get(name) {
             return Ok(*id);
         }
-        let queues = self.names.len();
-        ensure!(
-            queues < self.capacity.queues,
-            OverQuota,
-            "this cluster already contains {queues} queues, which is the limit; delete queues that are no longer used"
-        );
+        self.check_new_queues(1)?;
         self.header.queue_last = self
             .header
             .queue_last

@@ -327,3 +327,26 @@ fn a_sweep_of_many_children_takes_a_limited_number_of_steps_at_a_time() {
     assert_eq!(rig.batch(batch).counts.cancelled, 10);
     assert_eq!(rig.view(ids[9]).state, State::Cancelled);
 }
+
+#[test]
+fn a_rejected_batch_creates_no_queue() {
+    let mut rig = Rig::new();
+    rig.machine.capacity.queues = 2;
+    let settings = Box::new(Settings {
+        max_bytes: 1,
+        ..Settings::default()
+    });
+    let queue = name("small");
+    rig.run(Command::Configure { queue, settings }).unwrap();
+    let joined_in = |queue: &str| Command::CreateBatch {
+        queue: name("q"),
+        join: Some((name(queue), job("join"))),
+        on_dead: OnDead::Hold,
+        key: None,
+    };
+    for queue in ["small", "third"] {
+        assert_eq!(code(rig.run(joined_in(queue))), Code::OverQuota);
+        assert_eq!(rig.machine.names.len(), 1, "{queue}");
+    }
+    rig.run(joined_in("q")).unwrap();
+}

@@ -236,6 +236,20 @@ fn a_flood_of_one_key_or_of_requirements_is_rejected_and_others_are_not() {
 }
 
 #[test]
+fn the_limit_on_requirements_applies_to_the_first_jobs_of_a_queue() {
+    let mut rig = Rig::new();
+    let needs = |amount| keyed(|job| job.requires = gpus(amount));
+    let max = limits::REQUIREMENTS_MAX as u64;
+    let (queue, jobs) = (name("q"), (1..=max + 1).map(needs).collect());
+    assert_eq!(
+        code(rig.run(Command::Enqueue { queue, jobs })),
+        Code::OverQuota
+    );
+    assert!(rig.machine.names.is_empty());
+    rig.enqueue((1..=max).map(needs).collect());
+}
+
+#[test]
 fn a_resource_that_becomes_free_wakes_the_other_queues_of_its_worker() {
     let mut rig = Rig::new();
     let jobs = vec![keyed(|job| job.requires = gpus(1))];
