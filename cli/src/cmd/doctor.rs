@@ -6,6 +6,7 @@ use crate::errors::{Exit, Failure, Outcome};
 use crate::output::{Document, Render};
 use crate::rest;
 use crate::table::Table;
+use crate::view::{QUOTA_PROBLEM, QUOTA_REMEDY};
 use clap::Args;
 use futures::future::join_all;
 use quorate_core::client::{self, Cluster};
@@ -102,7 +103,7 @@ async fn examine(settings: &Settings, report: &mut Report) {
             Ok(config) => {
                 let hints = config.servers.iter().map(|server| hints(settings, server));
                 let hints = join_all(hints).await;
-                examine_servers(&config, &hints, report).await;
+                examine_servers(settings, &config, &hints, report).await;
                 hints.iter().flatten().for_each(|hints| report.hints(hints));
             }
             Err(failure) => wrong_settings(&failure.message, report),
@@ -155,6 +156,7 @@ async fn hints(settings: &Settings, server: &str) -> Outcome<Vec<Hint>> {
 
 /// Checks the connection to each server, and then their cluster. `hints` has those of each server.
 async fn examine_servers(
+    settings: &Settings,
     config: &client::Config,
     hints: &[Outcome<Vec<Hint>>],
     report: &mut Report,
@@ -215,7 +217,11 @@ async fn examine_servers(
             "set `QUORATE_SERVERS` to the servers of one cluster",
         );
     } else if let Some((id, (server, client))) = clusters.pop_first() {
-        match client.facts().await {
+        let (facts, is_full) = tokio::join!(client.facts(), is_quota_reached(settings, server));
+        if is_full {
+            report.add("blob_quota", "cluster", QUOTA_PROBLEM, QUOTA_REMEDY);
+        }
+        match facts {
             Ok(found) => {
                 report.examined.push(format!("cluster {id}"));
                 report.cluster(&found.cluster.unwrap_or_default(), &found.facts);
@@ -225,6 +231,12 @@ async fn examine_servers(
             Err(error) => unusable(server, &error, report),
         }
     }
+}
+
+/// Whether the files of a cluster have reached their quota. A cluster of leader election has none, and rejects the request.
+async fn is_quota_reached(settings: &Settings, server: &str) -> bool {
+    let store = tokio::time::timeout(TIMEOUT, rest::get(settings, server, "/v1/blob-store")).await;
+    matches!(store, Ok(Ok(store)) if store["full"] == true)
 }
 
 fn unusable(server: &str, error: &Error, report: &mut Report) {

@@ -38,11 +38,15 @@ impl Diagnosis {
         let client = connect::queue(&self.client)?;
         let mut printed = None;
         loop {
-            let reasons = reasons(&client, self.subject.as_deref()).await?;
+            let mut reasons = reasons(&client, self.subject.as_deref()).await?;
             if reasons.is_empty() && printed.is_none() {
                 context
                     .output
                     .note("There are no queues. The first job of a queue creates it.");
+            }
+            // The other reasons are useful even if this request fails.
+            if let Ok(store) = client.blob_store().await {
+                reasons.extend(Reason::of_files(&store));
             }
             if !self.watch {
                 return context.output.print(&List(reasons));

@@ -9,6 +9,13 @@ use quorate_work_queue::api::rest as api;
 use quorate_work_queue::{BlobStoreView, BlobUsage};
 use serde::Serialize;
 
+/// The effect of a reached quota, for `quorate doctor` and `quorate why`.
+pub(crate) const QUOTA_PROBLEM: &str =
+    "its files have reached their quota, so uploads fail and `quorate work` returns its jobs";
+/// The remedy for [`QUOTA_PROBLEM`].
+pub(crate) const QUOTA_REMEDY: &str =
+    "wait for the cleanup, or raise the quota with `quorate blobs configure`";
+
 /// The result of `quorate blobs gc`.
 pub(crate) struct Cleanup {
     pub(crate) usage: BlobUsage,

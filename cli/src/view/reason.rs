@@ -1,12 +1,14 @@
 //! The reasons why work waits.
 
 use super::text::{age, instant, word};
-use super::{Item, bar_line};
+use super::{Item, QUOTA_PROBLEM, QUOTA_REMEDY, bar_line};
 use crate::output::Document;
 use crate::table::Table;
 use quorate_core::text::count;
 use quorate_work_queue::api::rest as api;
-use quorate_work_queue::{BatchState, BatchView, JobView, QueueView, Rule, ScheduleView, Waiting};
+use quorate_work_queue::{
+    BatchState, BatchView, BlobStoreView, JobView, QueueView, Rule, ScheduleView, Waiting,
+};
 use serde::Serialize;
 use std::fmt::Display;
 
@@ -108,6 +110,15 @@ impl Reason {
             view.waiting,
             format!("the next tick is at {next}"),
         )
+    }
+
+    /// Returns the state of the cluster's files if they have reached their quota.
+    pub(crate) fn of_files(store: &BlobStoreView) -> Option<Self> {
+        store.is_full().then(|| Self {
+            kind: "cluster",
+            name: store.cluster_id.to_string(),
+            waiting: Err(format!("{QUOTA_PROBLEM}; {QUOTA_REMEDY}")),
+        })
     }
 
     /// Returns the name and the rule, without the text, which changes as time passes. `quorate why --watch` prints again when

@@ -216,7 +216,7 @@ fn a_copy_is_not_used_again_near_the_end_of_its_keep_time() {
     assert_ne!(unused_copy("c"), first);
 }
 
-/// Proves that a reached quota refuses uploads and holds jobs back without charging attempts.
+/// Proves that a reached quota refuses uploads, holds jobs back without charging attempts, and is named by `doctor` and `why`.
 #[test]
 fn the_quota_refuses_new_files() {
     let dir = tempfile::tempdir().unwrap();
@@ -248,6 +248,11 @@ fn the_quota_refuses_new_files() {
             .0,
         429
     );
+    let names_quota = |args: &[&str]| {
+        let output = site.command(args).output().unwrap();
+        text(&output.stdout).contains("have reached their quota")
+    };
+    assert!(names_quota(&["doctor"]) && names_quota(&["why"]) && names_quota(&["why", &id]));
     let _worker = site.worker("q", "true");
     until(|| {
         site.job(&id)["attempts"][0]["error"]
@@ -255,5 +260,6 @@ fn the_quota_refuses_new_files() {
             .contains("raise the quota")
     });
     site.json(&["blobs", "configure", "--quota", "off"]);
+    assert!(!names_quota(&["doctor"]) && !names_quota(&["why"]));
     site.completed(&id);
 }
