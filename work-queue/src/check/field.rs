@@ -106,14 +106,17 @@ pub(super) fn blobs(field: &str, blobs: &[Blob]) -> Result<(), Error> {
 
 pub(super) fn blob(blob: &Blob) -> Result<(), Error> {
     text("uri", &blob.uri)?;
-    let is_hex = |b: u8| matches!(b, b'0'..=b'9' | b'a'..=b'f');
-    let is_hash = blob.sha256.len() == 64 && blob.sha256.bytes().all(is_hex);
     ensure!(
-        blob.sha256.is_empty() || is_hash,
+        blob.sha256.is_empty() || is_sha256(&blob.sha256),
         InvalidArgument,
         "sha256: the value does not have 64 lower-case hexadecimal digits; leave it out if it is unknown"
     );
     Ok(())
+}
+
+/// Whether a text is a SHA-256 in lower-case hexadecimal digits.
+pub(crate) fn is_sha256(text: &str) -> bool {
+    text.len() == 64 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
 }
 
 /// Truncates a text to its first `max` bytes, at a character boundary.

@@ -11,6 +11,8 @@ mod pipeline;
 mod resources;
 mod settings;
 
+#[cfg(feature = "server")]
+pub(crate) use field::is_sha256;
 pub(crate) use field::{range, text, within};
 pub(crate) use job::new_job;
 pub(crate) use pipeline::items;

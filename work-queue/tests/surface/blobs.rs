@@ -56,6 +56,31 @@ async fn blobs() {
     }
 }
 
+/// Proves that other content than the expected one is an error of the client in an upload, and of the store in a download.
+#[tokio::test]
+async fn a_hash_that_differs_has_a_remedy() {
+    let container = Container::start(true).await;
+    let http = container.http();
+    let content = Bytes::from_static(b"content");
+    let stored = http.send("PUT", "/v1/blobs/a", &[], content).await.ok();
+    let path = format!("/v1/blobs/a?sha256={}", stored["sha256"].as_str().unwrap());
+    let upload = http.send("PUT", &path, &[], Bytes::new()).await;
+    assert_eq!(http.get(&path).await.text(), "content");
+    let file = container.blobs.as_ref().unwrap().path().join("a");
+    std::fs::remove_file(&file).unwrap();
+    std::fs::write(file, "damaged").unwrap();
+    for (answer, status, remedy) in [
+        (upload, 400, "upload the file again"),
+        (http.get(&path).await, 500, "store the file again"),
+        (http.get("/v1/blobs/a?sha256=A").await, 400, "use 64"),
+    ] {
+        assert!(
+            answer.status == status && answer.text().contains(remedy),
+            "{answer:?}"
+        );
+    }
+}
+
 /// Proves that REST shows outputs as URLs that can be opened, downloaded and sent back, and that the state contains names.
 #[tokio::test]
 async fn outputs_are_urls_in_rest_and_names_in_the_state() {

@@ -6,6 +6,7 @@
 
 use crate::api::Api;
 use crate::blobs::{BlobError, Blobs, Content, OWN, Source};
+use crate::check::is_sha256;
 use crate::machine::{Answer, Blob, BlobUsage, Command, JobView, Query, Settle, Settlement};
 use crate::queue::{cleanup, files::check_quota};
 use crate::service::RequestContext;
@@ -148,10 +149,7 @@ impl Expected {
             return Ok(source);
         };
         ensure!(
-            sha256.len() == 64
-                && sha256
-                    .bytes()
-                    .all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f')),
+            is_sha256(&sha256),
             InvalidArgument,
             "sha256: use 64 hexadecimal digits in lower case"
         );
@@ -188,7 +186,16 @@ impl From<BlobError> for Error {
             error @ (BlobError::Special(_) | BlobError::Exists(_)) => {
                 Self::invalid(format!("name: {error}"))
             }
-            error @ BlobError::Damaged { .. } => Self::invalid(error.to_string()),
+            // The server cannot distinguish a wrong hash from a damaged file, and the latter needs an operator.
+            error @ BlobError::Damaged { .. } => {
+                tracing::warn!(%error, "a download failed");
+                Self::new(
+                    Code::Internal,
+                    format!(
+                        "{error}; compare sha256 with the reference to the file, and store the file again if it is correct"
+                    ),
+                )
+            }
             BlobError::Elsewhere { .. } => Self::invalid(
                 "name: this is not the name of a blob; pass the uri that the upload returned",
             ),
@@ -254,7 +261,14 @@ pub(super) async fn put(
     let body = received(request.into_body().into_data_stream());
     let source = Source::new(body.map_err(BlobError::Request).boxed(), announced);
     let source = expected.of(&name, source)?;
-    let write = async { Ok(store.blobs.write(&name, source).await?) };
+    let write = async {
+        match store.blobs.write(&name, source).await {
+            Err(BlobError::Damaged { found, .. }) => Err(Error::invalid(format!(
+                "sha256: the body has {found} instead; nothing was stored; correct the hash, or upload the file again"
+            ))),
+            written => written.map_err(Error::from),
+        }
+    };
     let blob = caller
         .audited("put_blob", Role::Producer, &name, write)
         .await?;
