@@ -43,7 +43,7 @@ pub(crate) fn intercept() -> Option<ExitCode> {
                 std::io::stderr(),
                 "quorate: cannot run as process 1 of this container: {error}"
             );
-            Exit::Temporary.into()
+            Exit::Unavailable.into()
         }
     })
 }

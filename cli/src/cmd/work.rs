@@ -3,8 +3,8 @@
 use super::queue::note_if_queue_is_new;
 use crate::adapter::{Adapters, Logs};
 use crate::connect;
-use crate::context::Context;
-use crate::errors::{Exit, Failure, Outcome};
+use crate::context::{Context, cannot_start};
+use crate::errors::{Failure, Outcome};
 use crate::parse;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
@@ -191,9 +191,8 @@ impl WorkerOptions {
     ) -> Outcome {
         let settings = Settings::load(Pattern::WorkQueue, &self.flags.values)?;
         telemetry::init(&settings, Destination::Stderr, "quorate-worker")?;
-        let cannot_start = |error| Failure::new(Exit::Temporary, format!("cannot start: {error}"));
-        supervisor::adopt_orphans().map_err(cannot_start)?;
-        let runtime = tokio::runtime::Runtime::new().map_err(cannot_start)?;
+        supervisor::adopt_orphans().map_err(|error| cannot_start(&error))?;
+        let runtime = tokio::runtime::Runtime::new().map_err(|error| cannot_start(&error))?;
         let ended =
             runtime.block_on(self.work(agent::Config::new(name, task), &settings, context, agent));
         // The shutdown does not wait for threads, because one may be blocked on a file system that does not respond.
@@ -212,12 +211,7 @@ impl WorkerOptions {
             CancellationToken,
         ) -> Result<WorkerReport, StartError>,
     ) -> Outcome {
-        let shutdown = Shutdown::on_signals().map_err(|error| {
-            Failure::new(
-                Exit::Temporary,
-                format!("cannot watch for signals: {error}"),
-            )
-        })?;
+        let shutdown = Shutdown::on_signals().map_err(|error| cannot_start(&error))?;
         let queue = connect::queue_of(settings)?;
         let provides = self.provides.join(" ").parse()?;
         let mut config = self.config(config, settings);

@@ -776,3 +776,21 @@ fn a_broken_worker_is_quarantined_and_the_commands_show_why() {
         "quarantined"
     );
 }
+
+#[test]
+fn a_command_whose_runtime_cannot_start_exits_with_69() {
+    for args in ["why", "work q -- true"] {
+        // One free descriptor is enough to load the program, but not for a runtime.
+        let script = format!(r#"exec 3>&-; ulimit -n 4; exec "$0" {args}"#);
+        let mut command = clean_command(std::path::Path::new("sh"));
+        let output = command
+            .args(["-c", &script])
+            .arg(quorate())
+            .output()
+            .unwrap();
+        assert!(
+            output.status.code() == Some(69) && text(&output.stderr).contains("cannot start"),
+            "{args}: {output:?}"
+        );
+    }
+}
