@@ -2,7 +2,9 @@
 
 use super::display::ProgressDisplay;
 use super::{Config, JobExecutor, JobHandler, StartError, serve};
-use crate::machine::{Failure, Lease, PipelineSpec, PipelineView, Settlement, Stage, limits};
+use crate::machine::{
+    Failure, Lease, PipelineSpec, PipelineView, Resources, Settlement, Stage, limits,
+};
 use crate::pipeline::{Dispatcher, provides};
 use crate::queue::Queue;
 use crate::worker::{Context, Handler, WorkerReport};
@@ -28,15 +30,7 @@ pub async fn run_stages(
 ) -> Result<WorkerReport, StartError> {
     let stages = select(spec, names)?;
     config.provides = provides(spec, &stages, config.provides)?;
-    // Without this list, the cluster assumes that the worker knows all commands.
-    if stages.len() <= limits::RESOURCE_LABELS_MAX
-        && config.provides.iter().len() < limits::RESOURCES_MAX
-    {
-        let commands = Vec::from_iter(stages.iter().map(|stage| stage.command_label(pipeline)));
-        config.provides = config
-            .provides
-            .labels(Stage::COMMANDS, commands.iter().map(String::as_str));
-    }
+    config.provides = with_commands(config.provides, pipeline, &stages);
     let board = Arc::new(ProgressDisplay::new(config.display));
     let (mut dispatcher, mut queues) = (Dispatcher::new(pipeline), BTreeMap::new());
     for &stage in &stages {
@@ -139,6 +133,16 @@ fn select<'a>(spec: &'a PipelineSpec, names: &[Name]) -> Result<Vec<&'a Stage>, 
     Ok(stages)
 }
 
+/// Adds the list of the commands of these stages, if it fits. Without it, the cluster assumes that the worker knows all commands.
+fn with_commands(provides: Resources, pipeline: &Name, stages: &[&Stage]) -> Resources {
+    if stages.len() > limits::RESOURCE_LABELS_MAX || provides.iter().len() >= limits::RESOURCES_MAX
+    {
+        return provides;
+    }
+    let commands = Vec::from_iter(stages.iter().map(|stage| stage.command_label(pipeline)));
+    provides.labels(Stage::COMMANDS, commands.iter().map(String::as_str))
+}
+
 /// Fails if a stage in the cluster asks for other work than the stage of this worker does.
 fn compare(
     pipeline: &Name,
@@ -210,6 +214,25 @@ impl Handler for Checked {
             Err(error) => {
                 crate::pipeline::decline(&lease, &context, Failure::new(error.detail)).await
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::machine::StageKind;
+
+    #[test]
+    fn a_worker_lists_at_most_32_commands_and_only_if_it_has_room_for_the_resource() {
+        let name = |number: usize| Name::new(&format!("n{number}")).unwrap();
+        for (stages, resources, listed) in [(32, 15, Some(32)), (33, 0, None), (1, 16, None)] {
+            let stages = Vec::from_iter((0..stages).map(|n| Stage::new(name(n), StageKind::Map)));
+            let own =
+                (0..resources).fold(Resources::new(), |all, n| all.quantity(name(n).as_str(), 1));
+            let provides = with_commands(own, &name(0), &Vec::from_iter(&stages));
+            crate::check::resources("provides", &provides).unwrap();
+            assert_eq!(provides.labels_of(Stage::COMMANDS).map(<[_]>::len), listed);
         }
     }
 }

@@ -151,6 +151,27 @@ fn a_run_is_rejected_only_while_all_workers_of_a_stage_lack_its_command() {
 }
 
 #[test]
+fn the_commands_of_at_most_1000_workers_are_checked() {
+    let mut rig = Rig::new();
+    let version = |program: &str| spec(json!([{"name": "a", "queue": "q", "command": [program]}]));
+    let old = version("old").stages[0].command_label(&name(PIPELINE));
+    rig.put_pipeline(version("new"));
+    for workers in 1..=1_001 {
+        let open = Command::OpenSession {
+            worker: text(&format!("w{workers}")),
+            queue: Some(name("q")),
+            provides: Resources::new().labels(Stage::COMMANDS, [&*old]),
+        };
+        rig.run(open).unwrap();
+        if workers == 1_000 {
+            let started = rig.start(NewRun::new(items("x")));
+            assert_eq!(code(started), Code::InvalidArgument);
+        }
+    }
+    rig.start(NewRun::new(items("x"))).unwrap();
+}
+
+#[test]
 fn an_invalid_definition_is_rejected_with_the_name_of_its_stage() {
     let after_a = |mut stage: Value| {
         (stage["name"], stage["from"]) = (json!("b"), json!(["a"]));
