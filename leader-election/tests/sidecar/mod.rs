@@ -280,28 +280,18 @@ async fn an_open_stream_proves_that_the_application_is_alive() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_session_opened_by_the_application_is_kept_while_it_lives() {
+async fn a_session_opened_by_the_application_is_closed_when_it_exits() {
     let server = Container::start().await;
     let mut app = App::start();
     let pid = app.pid();
     let sidecar = server.sidecar(&[("QUORATE_APP_PID", &pid)]).await;
-    let body = json!({"ttl_ms": 1_000, "wait_ms": 9_000});
+    let body = json!({"ttl_ms": 3_600_000, "wait_ms": 9_000});
     let led = sidecar
         .http()
         .put("/v1/elections/e/candidates/app", &body)
         .await
         .ok();
     assert_eq!(led["self"], "leader");
-    // It still leads after several lengths of its lease, although it sends no renewals.
-    for _ in 0..6 {
-        tokio::time::sleep(Duration::from_millis(500)).await;
-        let seen = sidecar
-            .http()
-            .get("/v1/elections/e?candidate=app")
-            .await
-            .ok();
-        assert_eq!(seen["fencing_token"], led["fencing_token"]);
-    }
     app.kill();
     until("its session is closed", || async {
         is_vacant(&server).await

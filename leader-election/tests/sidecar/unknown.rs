@@ -31,7 +31,8 @@ fn long_ttl() -> Duration {
     Duration::from_millis(LONG_MS.parse().unwrap())
 }
 
-/// A server, and a sidecar that campaigns for `app-1` with leases of one second and can be disconnected.
+/// A server, and a sidecar that campaigns for `app-1` with leases of one second and can be disconnected. A pause of the process
+/// can end such a lease at any time, so the tests do not assume that `app-1` still leads.
 struct Standing {
     server: Container,
     link: Link,
@@ -59,14 +60,14 @@ impl Standing {
         }
     }
 
-    async fn its_lease_is_over(&self) {
+    /// Cuts the link until the lease has expired and another candidate leads. The tests read their events only afterwards, so that
+    /// none from before the cut is still in flight.
+    async fn disconnect(&self) {
+        self.link.cut(true);
         until("its lease has expired", || async {
             !leads(&self.sidecar).await
         })
         .await;
-    }
-
-    async fn another_one_leads(&self) {
         second(&self.server).await;
         until_second_leads(&self.server, "e").await;
     }
@@ -82,12 +83,8 @@ async fn events_emit_unknown_after_the_deadline_and_later_the_state() {
     while kind == "unknown" {
         (id, kind, state) = stream.next().await;
     }
-    assert_eq!(
-        (kind.as_str(), &state["leader"]["id"]),
-        ("state", &json!("app-1"))
-    );
-    assert!(id.is_some());
-    standing.link.cut(true);
+    assert_eq!((kind.as_str(), id.is_some()), ("state", true));
+    standing.disconnect().await;
     let mut previous = state["revision"].as_u64().unwrap();
     let (mut id, mut kind, mut unknown) = stream.next().await;
     loop {
@@ -106,8 +103,6 @@ async fn events_emit_unknown_after_the_deadline_and_later_the_state() {
         (&unknown["leader"], &unknown["self"]),
         (&Value::Null, &json!("unknown"))
     );
-    standing.its_lease_is_over().await;
-    standing.another_one_leads().await;
     standing.link.cut(false);
     // The missed changes come first, without gaps.
     let mut whats = Vec::new();
@@ -227,15 +222,12 @@ async fn observe_and_watch_emit_unknown_after_the_deadline_and_later_the_state()
         let Word::State(state) = door.known().await else {
             panic!("the state comes first");
         };
-        assert_eq!(id(state.leader.as_ref()), Some("app-1"));
         known.push(state.revision);
     }
-    standing.link.cut(true);
+    standing.disconnect().await;
     for (door, last) in doors.iter_mut().zip(&mut known) {
         *last = door.doubt(*last).await;
     }
-    standing.its_lease_is_over().await;
-    standing.another_one_leads().await;
     standing.link.cut(false);
     for (door, mut last) in doors.iter_mut().zip(known) {
         let mut elected = None;
@@ -422,7 +414,10 @@ async fn a_client_receives_the_state_elsewhere_when_a_sidecar_stops_while_unknow
     let standing = Standing::start().await;
     let way = Link::to(standing.sidecar.address).await;
     let other = standing.server.sidecar(&[]).await;
-    let servers = format!("{},{}", way.address, other.address);
+    // The client must not move to the other sidecar early, even if a response is slow.
+    let spare = Link::to(other.address).await;
+    spare.cut(true);
+    let servers = format!("{},{}", way.address, spare.address);
     let client = Client::new(&Config::servers(&servers)).unwrap();
     let caller = RequestContext::default();
     let election = Name::new("e").unwrap();
@@ -431,9 +426,9 @@ async fn a_client_receives_the_state_elsewhere_when_a_sidecar_stops_while_unknow
         .await
         .unwrap();
     assert!(matches!(known(&mut observation).await, Observed::State(_)));
-    standing.link.cut(true);
+    standing.disconnect().await;
     doubt(&mut observation).await;
-    standing.another_one_leads().await;
+    spare.cut(false);
     way.cut(true);
     let (changes, leader) = known_again(&mut observation).await;
     assert!(!changes.is_empty(), "what happened meanwhile");

@@ -256,6 +256,23 @@ async fn execute(service: &SidecarService, command: Command) -> Reply {
     executed.unwrap().reply
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_session_opened_by_the_application_is_kept_while_it_lives() {
+    let sidecar = Sidecar::start().await;
+    let campaign = Command::Campaign(Campaign {
+        election: name("e"),
+        candidate: name("one"),
+        session: None,
+        ttl_ms: 1_000,
+        priority: 0,
+        metadata: "".into(),
+    });
+    execute(&sidecar.service, campaign).await;
+    // It still leads after several lengths of its lease, although it sends no renewals.
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert!(sidecar.relied_on_until().is_some());
+}
+
 #[tokio::test]
 async fn a_late_request_ends_no_later_leadership_and_no_later_candidacy() {
     let sidecar = Sidecar::start().await;
