@@ -87,8 +87,8 @@ fn new_jobs(jobs: &mut [NewJob]) -> Result<(), Error> {
     Ok(())
 }
 
-fn new_batch(join: Option<&mut (Name, NewJob)>, key: Option<&Arc<str>>) -> Result<(), Error> {
-    if let Some((_, job)) = join {
+fn new_batch(join: Option<&mut NewJob>, key: Option<&Arc<str>>) -> Result<(), Error> {
+    if let Some(job) = join {
         ensure!(
             job.batch.is_none() && job.dedupe_key.is_none(),
             InvalidArgument,
