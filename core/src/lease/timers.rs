@@ -2,9 +2,9 @@
 
 use super::LeaseParams;
 use crate::planted::{self, Bug};
+use crate::table::{LookupMap, SortedSet};
 use crate::types::MonoInstant;
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
+use std::hash::Hash;
 
 /// The expiry timers of live leases, which exist while a replica leads a term. Keys are leases or sessions. All times
 /// are readings of the leader's [`LoopClock`](super::LoopClock).
@@ -15,9 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// no renewal of it is acknowledged.
 #[derive(Debug)]
 pub struct LeaseTimers<K> {
-    timers: BTreeMap<K, Timer>,
+    timers: LookupMap<K, Timer>,
     /// The timers whose leases can be ended: no renewal is pending, and the end is not yet proposed.
-    ends: BTreeSet<(MonoInstant, K)>,
+    ends: SortedSet<(MonoInstant, K)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -34,35 +34,35 @@ impl Timer {
     }
 }
 
-impl<K: Ord + Copy> Default for LeaseTimers<K> {
+impl<K> Default for LeaseTimers<K> {
     fn default() -> Self {
         Self {
-            timers: BTreeMap::new(),
-            ends: BTreeSet::new(),
+            timers: LookupMap::default(),
+            ends: SortedSet::default(),
         }
     }
 }
 
-impl<K: Ord + Copy> LeaseTimers<K> {
+impl<K: Hash + Ord + Copy> LeaseTimers<K> {
     /// Starts the timer of `key` at `now`, or restarts it with new parameters. A restart never shortens the timer, and
     /// withdraws the mark that the end of the lease is proposed.
     pub fn start(&mut self, key: K, terms: LeaseParams, now: MonoInstant) {
         let end = now + terms.expiry_timeout();
-        if let Entry::Vacant(place) = self.timers.entry(key) {
-            place.insert(Timer {
-                terms,
-                end,
-                pending: 0,
-                end_proposed: false,
-            });
-            self.ends.insert((end, key));
-            return;
-        }
-        self.change(key, |timer| {
+        let restarted = self.change(key, |timer| {
             timer.terms = terms;
             timer.end = timer.end.max(end);
             timer.end_proposed = false;
         });
+        if restarted.is_none() {
+            let timer = Timer {
+                terms,
+                end,
+                pending: 0,
+                end_proposed: false,
+            };
+            self.timers.insert(key, timer);
+            self.ends.insert((end, key));
+        }
     }
 
     /// Removes the timer of a lease that has ended.
@@ -138,7 +138,9 @@ impl<K: Ord + Copy> LeaseTimers<K> {
             if let Some(before) = before {
                 self.ends.remove(&before);
             }
-            self.ends.extend(after);
+            if let Some(after) = after {
+                self.ends.insert(after);
+            }
         }
         Some(result)
     }

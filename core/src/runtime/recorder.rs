@@ -3,8 +3,8 @@
 //! The catalog supplies the descriptions and the buckets, and says which labels name objects. The first objects get their own
 //! series, and later ones share one. Names that the catalog lacks, such as those of an application, are recorded as they are.
 
-use crate::metrics::catalog::{self, Kind, Values};
 use crate::ignore_poison;
+use crate::metrics::catalog::{self, Kind, Values};
 use crate::metrics::{ALL, AtomicDistribution, Sample, Scrape};
 use metrics::atomics::AtomicU64;
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Label, Metadata};

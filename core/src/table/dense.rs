@@ -1,24 +1,14 @@
 //! A [`Table`](super::Table) for many rows whose keys come from a counter.
 //!
-//! Rows with neighboring keys share a page, and a bitmap shows which of them exist. These pages are the entries of middle-level
-//! pages, which are in turn the entries of top-level pages, so a lookup among a million rows searches a tree of a few keys and
-//! then follows three pointers. A row needs little more than its own size, whereas a B-tree that grows at its end leaves its
-//! nodes half empty.
+//! Rows with neighboring keys share a page, and a bitmap shows which of them exist. A hash map finds the page of a key. A row needs
+//! little more than its own size, whereas a B-tree that grows at its end leaves its nodes half empty.
 
-use super::Snapshot;
-use std::collections::{BTreeMap, VecDeque};
+use super::{LookupMap, Snapshot, SortedSet};
+use std::collections::VecDeque;
 use std::marker::PhantomData;
 
-/// The number of entries of a page.
+/// The number of keys that a page covers.
 const PAGE_LEN: u64 = u64::BITS as u64;
-
-/// The number of keys that one page covers at the lowest, the middle and the highest level.
-const LOW: u64 = PAGE_LEN;
-const MIDDLE: u64 = LOW * PAGE_LEN;
-const HIGH: u64 = MIDDLE * PAGE_LEN;
-
-/// The pages of the highest level by their numbers. No page is empty.
-type Pages<V> = BTreeMap<u64, Page<Page<Page<V>>>>;
 
 /// An ordered map with at most one snapshot in progress. Its methods are those of [`Table`](super::Table).
 #[derive(Clone, Debug)]
@@ -29,7 +19,14 @@ pub struct DenseTable<K, V> {
     key: PhantomData<K>,
 }
 
-/// Rows or pages with consecutive numbers. Its methods ignore all but the lowest six bits of a number.
+/// The pages by their numbers. No page is empty.
+#[derive(Clone, Debug)]
+struct Pages<V> {
+    by_number: LookupMap<u64, Page<V>>,
+    numbers: SortedSet<u64>,
+}
+
+/// Rows with consecutive numbers. Its methods ignore all but the lowest six bits of a number.
 #[derive(Clone, Debug)]
 struct Page<T> {
     /// One bit for each number that has an entry.
@@ -42,30 +39,26 @@ fn bit(number: u64) -> u64 {
     1 << (number % PAGE_LEN)
 }
 
-fn get<V>(pages: &Pages<V>, key: u64) -> Option<&V> {
-    let high = pages.get(&(key / HIGH))?;
-    high.get(key / MIDDLE)?.get(key / LOW)?.get(key)
-}
+impl<V> Pages<V> {
+    fn get(&self, key: u64) -> Option<&V> {
+        self.by_number.get(&(key / PAGE_LEN))?.get(key)
+    }
 
-fn rows_from<V>(pages: &Pages<V>, key: u64) -> impl Iterator<Item = (u64, &V)> {
-    pages
-        .range(key / HIGH..)
-        .flat_map(move |(number, high)| high.entries_from(*number, key / MIDDLE))
-        .flat_map(move |(number, middle)| middle.entries_from(number, key / LOW))
-        .flat_map(move |(number, low)| low.entries_from(number, key))
-}
+    /// Returns the pages from that of a key on, with their numbers.
+    fn starting_at(&self, key: u64) -> impl Iterator<Item = (u64, &Page<V>)> {
+        let numbers = self.numbers.iter_from(&(key / PAGE_LEN));
+        numbers.filter_map(|number| Some((*number, self.by_number.get(number)?)))
+    }
 
-impl<T> Default for Page<T> {
-    fn default() -> Self {
-        Self {
-            present: 0,
-            entries: VecDeque::new(),
-        }
+    fn rows_from(&self, key: u64) -> impl Iterator<Item = (u64, &V)> {
+        let pages = self.starting_at(key);
+        pages.flat_map(move |(number, page)| page.entries_from(number, key))
     }
 }
 
 impl<T> Page<T> {
     /// Returns the position of an entry, or as an error the position at which it would be inserted.
+    #[inline]
     fn search(&self, number: u64) -> Result<usize, usize> {
         let count_below = || (self.present & (bit(number) - 1)).count_ones() as usize;
         if self.present & bit(number) == 0 {
@@ -100,13 +93,19 @@ impl<T> Page<T> {
             self.entries
                 .reserve_exact(len.div_ceil(2).clamp(1, PAGE_LEN as usize - len));
         }
-        self.entries.insert(position, entry);
+        match position == len {
+            true => self.entries.push_back(entry),
+            false => self.entries.insert(position, entry),
+        }
         self.present |= bit(number);
         None
     }
 
     fn remove(&mut self, number: u64) -> Option<T> {
-        let entry = self.entries.remove(self.search(number).ok()?)?;
+        let entry = match self.search(number).ok()? {
+            0 => self.entries.pop_front()?,
+            position => self.entries.remove(position)?,
+        };
         self.present &= !bit(number);
         if self.entries.len() <= self.entries.capacity() / 2 {
             // An entry that outlives its neighbors must not keep their memory.
@@ -115,12 +114,16 @@ impl<T> Page<T> {
         Some(entry)
     }
 
-    /// Returns the entries from the number `first` on, with their numbers. `own` is the number of this page. `first` must be in
-    /// this page or before it.
+    /// Returns the bits of the entries from the number `first` on. `own` is the number of this page. `first` must be in this page
+    /// or before it.
+    fn present_from(&self, own: u64, first: u64) -> u64 {
+        self.present & !(bit(first.max(own * PAGE_LEN)) - 1)
+    }
+
+    /// Returns the entries that [`Self::present_from`] selects, with their numbers.
     fn entries_from(&self, own: u64, first: u64) -> impl Iterator<Item = (u64, &T)> {
-        let first = first.max(own * PAGE_LEN);
-        let (Ok(position) | Err(position)) = self.search(first);
-        let mut left = self.present & !(bit(first) - 1);
+        let mut left = self.present_from(own, first);
+        let position = self.entries.len() - left.count_ones() as usize;
         self.entries.range(position..).map(move |entry| {
             let number = own * PAGE_LEN + u64::from(left.trailing_zeros());
             left &= left - 1;
@@ -129,25 +132,13 @@ impl<T> Page<T> {
     }
 }
 
-impl<T> Page<Page<T>> {
-    /// Changes a child page. The child is created if it does not exist, and removed if it is empty afterward.
-    fn change<R>(&mut self, number: u64, change: impl FnOnce(&mut Page<T>) -> R) -> R {
-        let position = self.search(number).unwrap_or_else(|position| {
-            self.insert(number, Page::default());
-            position
-        });
-        let result = change(&mut self.entries[position]);
-        if self.entries[position].present == 0 {
-            self.remove(number);
-        }
-        result
-    }
-}
-
 impl<K, V> Default for DenseTable<K, V> {
     fn default() -> Self {
         Self {
-            pages: BTreeMap::new(),
+            pages: Pages {
+                by_number: LookupMap::default(),
+                numbers: SortedSet::default(),
+            },
             len: 0,
             snapshot: None,
             key: PhantomData,
@@ -168,7 +159,7 @@ impl<K: Copy + From<u64> + Into<u64>, V: Clone> DenseTable<K, V> {
 
     /// Returns the row with this key.
     pub fn get(&self, key: &K) -> Option<&V> {
-        get(&self.pages, (*key).into())
+        self.pages.get((*key).into())
     }
 
     /// Whether there is a row with this key.
@@ -180,39 +171,46 @@ impl<K: Copy + From<u64> + Into<u64>, V: Clone> DenseTable<K, V> {
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         self.before_change(*key);
         let key: u64 = (*key).into();
-        let high = self.pages.get_mut(&(key / HIGH))?;
-        high.get_mut(key / MIDDLE)?.get_mut(key / LOW)?.get_mut(key)
+        self.pages
+            .by_number
+            .get_mut(&(key / PAGE_LEN))?
+            .get_mut(key)
     }
 
     /// Inserts a row and returns the one that it replaces.
     pub fn insert(&mut self, key: K, row: V) -> Option<V> {
-        let old = self.change_page(key, |page| page.insert(key.into(), row));
+        self.before_change(key);
+        let key: u64 = key.into();
+        let page = self.pages.by_number.get_or_insert_with(key / PAGE_LEN, || {
+            self.pages.numbers.insert(key / PAGE_LEN);
+            Page {
+                present: 0,
+                entries: VecDeque::new(),
+            }
+        });
+        let old = page.insert(key, row);
         self.len += usize::from(old.is_none());
         old
     }
 
     /// Removes a row and returns it.
     pub fn remove(&mut self, key: &K) -> Option<V> {
-        let old = self.change_page(*key, |page| page.remove((*key).into()));
-        self.len -= usize::from(old.is_some());
-        old
-    }
-
-    /// Inserts or removes the row of a key in its page.
-    fn change_page<R>(&mut self, key: K, change: impl FnOnce(&mut Page<V>) -> R) -> R {
-        self.before_change(key);
-        let key: u64 = key.into();
-        let high = self.pages.entry(key / HIGH).or_default();
-        let result = high.change(key / MIDDLE, |middle| middle.change(key / LOW, change));
-        if high.present == 0 {
-            self.pages.remove(&(key / HIGH));
+        self.before_change(*key);
+        let key: u64 = (*key).into();
+        let page = self.pages.by_number.get_mut(&(key / PAGE_LEN))?;
+        let old = page.remove(key)?;
+        if page.present == 0 {
+            self.pages.by_number.remove(&(key / PAGE_LEN));
+            self.pages.numbers.remove(&(key / PAGE_LEN));
         }
-        result
+        self.len -= 1;
+        Some(old)
     }
 
+    #[inline]
     fn before_change(&mut self, key: K) {
         if let Some(snapshot) = &mut self.snapshot {
-            snapshot.set_aside(&key.into(), || get(&self.pages, key.into()).cloned());
+            snapshot.set_aside(&key.into(), || self.pages.get(key.into()).cloned());
         }
     }
 
@@ -223,24 +221,27 @@ impl<K: Copy + From<u64> + Into<u64>, V: Clone> DenseTable<K, V> {
 
     /// Returns the rows from this key on, in order.
     pub fn iter_from(&self, key: K) -> impl Iterator<Item = (K, &V)> {
-        rows_from(&self.pages, key.into()).map(|(key, row)| (K::from(key), row))
+        self.pages
+            .rows_from(key.into())
+            .map(|(key, row)| (K::from(key), row))
     }
 
     /// Returns the lowest key from this one on.
-    #[allow(clippy::unnecessary_find_map, reason = "it is faster")]
     pub fn first_from(&self, key: K) -> Option<K> {
-        // Unlike `next`, this searches the nested pages without storing its position in each of them.
-        rows_from(&self.pages, key.into()).find_map(|(key, _)| Some(K::from(key)))
+        self.pages
+            .starting_at(key.into())
+            .find_map(|(number, page)| {
+                let present = page.present_from(number, key.into());
+                (present != 0)
+                    .then(|| K::from(number * PAGE_LEN + u64::from(present.trailing_zeros())))
+            })
     }
 
     /// See [`Table::snapshot_begin`](super::Table::snapshot_begin).
     pub fn snapshot_begin(&mut self) {
-        let last_key = self.pages.last_key_value().and_then(|(number, high)| {
-            let (number, middle) = high.entries_from(*number, 0).last()?;
-            let (number, low) = middle.entries_from(number, 0).last()?;
-            Some(low.entries_from(number, 0).last()?.0)
-        });
-        self.snapshot = last_key.map(Snapshot::new);
+        let last_page = self.pages.numbers.last();
+        let last_row = last_page.and_then(|number| self.pages.rows_from(number * PAGE_LEN).last());
+        self.snapshot = last_row.map(|(key, _)| Snapshot::new(key));
     }
 
     /// See [`Table::snapshot_rows`](super::Table::snapshot_rows).
@@ -249,7 +250,7 @@ impl<K: Copy + From<u64> + Into<u64>, V: Clone> DenseTable<K, V> {
             return true;
         };
         let cursor = snapshot.cursor;
-        let rows = rows_from(&self.pages, cursor.unwrap_or(0));
+        let rows = self.pages.rows_from(cursor.unwrap_or(0));
         let rows = rows.skip_while(|(key, _)| Some(*key) == cursor);
         let is_complete = snapshot.visit(rows, |key, row| take(&K::from(*key), row));
         self.snapshot.take_if(|_| is_complete);
@@ -275,7 +276,7 @@ impl<K: Copy + From<u64> + Into<u64> + Eq, V: Clone + Eq> PartialEq for DenseTab
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use std::collections::VecDeque;
+    use std::collections::BTreeMap;
 
     #[derive(Clone, Debug)]
     enum Step {
@@ -288,12 +289,11 @@ mod tests {
         Slice(usize),
     }
 
-    /// Returns keys near the ends of pages of each level.
+    /// Returns keys that are close together, far apart, or at the end of their range.
     fn key() -> impl Strategy<Value = u64> {
         prop_oneof![
             4 => 0..200_u64,
-            1 => MIDDLE - 70..MIDDLE + 70,
-            1 => HIGH - 70..HIGH + 70,
+            2 => 0..10_000_u64,
             1 => u64::MAX - 70..=u64::MAX,
         ]
     }
@@ -360,10 +360,8 @@ mod tests {
                 prop_assert_eq!((table.len(), table.get(&from)), (model.len(), model.get(&from)));
                 prop_assert_eq!(table.first_from(from), model.range(from..).next().map(|(key, _)| *key));
                 prop_assert!(table.iter_from(from).eq(model.range(from..).map(|(key, row)| (*key, row))));
-                for high in table.pages.values() {
-                    let mut lowest = high.entries.iter().flat_map(|middle| &middle.entries);
-                    prop_assert!(is_half_full(high) && high.entries.iter().all(is_half_full) && lowest.all(is_half_full));
-                }
+                prop_assert_eq!(table.pages.by_number.len(), table.pages.numbers.len());
+                prop_assert!(table.pages.starting_at(0).all(|(_, page)| is_half_full(page)));
             }
         }
     }

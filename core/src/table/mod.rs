@@ -9,8 +9,12 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 mod dense;
+mod lookup;
+mod sorted;
 
 pub use dense::DenseTable;
+pub use lookup::LookupMap;
+pub use sorted::SortedSet;
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};

@@ -17,7 +17,7 @@ use super::planted::{self, Bug};
 use super::rows::{Job, JobFlags, LiveLease, count_mut};
 use super::types::{Counts, JobId, NewJob, Retention, State};
 use quorate_core::hash;
-use quorate_core::table::DenseTable;
+use quorate_core::table::{DenseTable, SortedSet};
 use quorate_core::types::{LogTime, NUMBER_BITS, Slot, number_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,9 +47,9 @@ const fn prefix(state: State, priority: u8) -> u8 {
 const FINAL: [State; 3] = [State::Completed, State::Dead, State::Cancelled];
 
 /// Jobs ordered by a time.
-type Timeline = BTreeSet<(LogTime, JobId)>;
+type Timeline = SortedSet<(LogTime, JobId)>;
 
-pub(super) fn toggle<T: Ord>(set: &mut BTreeSet<T>, item: T, add: bool) {
+pub(super) fn toggle<T: Ord>(set: &mut SortedSet<T>, item: T, add: bool) {
     if add {
         set.insert(item);
     } else {
@@ -171,7 +171,7 @@ pub(super) struct QueueIndex {
     /// Jobs that wait for their first attempt, by their deadline.
     expiring: Timeline,
     /// Plain ready jobs that have a deadline, by priority and deadline.
-    urgent: BTreeSet<(u8, LogTime, JobId)>,
+    urgent: SortedSet<(u8, LogTime, JobId)>,
     /// For each final state, the retired jobs that cannot be evicted, ordered by the time at which they became final.
     retired: [Timeline; 3],
     /// For each final state, the retired jobs that are evicted if too many are stored, in the same order.
@@ -214,19 +214,20 @@ impl QueueIndex {
     }
 
     /// Updates the index for a row that was added (`before` is `None`), changed, or removed (`after` is `None`).
-    pub(super) fn replace(&mut self, before: Option<IndexedFields>, after: Option<IndexedFields>) {
-        if before == after {
-            return;
-        }
+    pub(super) fn replace(
+        &mut self,
+        before: Option<&IndexedFields>,
+        after: Option<&IndexedFields>,
+    ) {
         if let Some(fields) = before {
             let found = self.jobs.remove(&fields.key()).is_some();
             assert!(found, "a job is in exactly one state: {fields:?}");
-            self.account(&fields, false);
+            self.account(fields, false);
         }
         if let Some(fields) = after {
             let new = self.jobs.insert(fields.key(), ()).is_none();
             assert!(new, "a job is in exactly one state: {fields:?}");
-            self.account(&fields, true);
+            self.account(fields, true);
         }
     }
 
@@ -283,9 +284,8 @@ impl QueueIndex {
 
     /// Returns the plain ready jobs of a priority that have a deadline, earliest first.
     pub(super) fn urgent(&self, priority: u8) -> impl Iterator<Item = JobId> {
-        let jobs = self
-            .urgent
-            .range((priority, LogTime(0), JobId(0))..(priority + 1, LogTime(0), JobId(0)));
+        let jobs = self.urgent.iter_from(&(priority, LogTime(0), JobId(0)));
+        let jobs = jobs.take_while(move |(other, ..)| *other == priority);
         jobs.map(|(_, _, id)| *id)
     }
 

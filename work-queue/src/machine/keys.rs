@@ -5,10 +5,10 @@
 
 use super::rows::{JobOptions, new_job_memory, sharing_overhead};
 use super::types::{NewJob, Resources, Sharing};
+use quorate_core::table::LookupMap;
 use quorate_core::{codec, hash};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use std::collections::BTreeMap;
 use std::num::NonZeroU128;
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ const CACHE_BYTES_MAX: u64 = 2 << 20;
 
 /// A concurrency key, a fairness key or a set of requirements, as the first half of its SHA-256. A client therefore cannot find a key that
 /// shares the limits of another one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(super) struct Key(NonZeroU128);
 
 impl Key {
@@ -68,7 +68,7 @@ impl Keys {
 /// The keys of recent jobs, so that equal options are hashed and stored once. The behavior does not depend on its content.
 #[derive(Debug, Default)]
 pub(super) struct KeysCache {
-    by_hash: BTreeMap<u64, Arc<JobOptions>>,
+    by_hash: LookupMap<u64, Arc<JobOptions>>,
     /// The approximate memory of all options that were added since the cache was empty.
     bytes: u64,
 }

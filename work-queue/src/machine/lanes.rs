@@ -8,6 +8,7 @@
 use super::index::{IndexedFields, adjust, toggle};
 use super::keys::{Key, Keys};
 use super::types::{JobId, Resources, State};
+use quorate_core::table::{LookupMap, SortedSet};
 use quorate_core::types::LogTime;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,28 +63,28 @@ struct Lane {
     priority: u8,
     concurrency: Option<Key>,
     /// The jobs with their fairness keys.
-    jobs: BTreeMap<JobId, Option<Key>>,
+    jobs: SortedSet<(JobId, Option<Key>)>,
     /// Those that have a deadline.
-    urgent: BTreeSet<Rank>,
+    urgent: SortedSet<Rank>,
     /// The job that competes. There is none while the limits of the concurrency key are reached.
     head: Option<(Flow, Rank)>,
 }
 
 impl Lane {
-    fn is_open(&self, live_leases: &BTreeMap<Key, u64>, policy: &impl Policy) -> bool {
+    fn is_open(&self, live_leases: &LookupMap<Key, u64>, policy: &impl Policy) -> bool {
         let is_open = |key| policy.is_open(key, live_leases.get(&key).copied().unwrap_or(0));
         self.concurrency.is_none_or(is_open)
     }
 
     fn first(&self, policy: &impl Policy) -> Option<(Flow, Rank)> {
-        let (rank, key) = match self.urgent.first().filter(|_| policy.is_by_deadline()) {
-            Some(rank) => (*rank, &self.jobs[&rank.1]),
-            None => self
-                .jobs
-                .first_key_value()
-                .map(|(id, key)| ((NEVER, *id), key))?,
+        let (deadline, (id, key)) = match self.urgent.first().filter(|_| policy.is_by_deadline()) {
+            Some(&(deadline, id)) => (deadline, *self.jobs.iter_from(&(id, None)).next()?),
+            None => (NEVER, *self.jobs.first()?),
         };
-        Some(((self.priority, key.filter(|_| policy.is_fair())), rank))
+        Some((
+            (self.priority, key.filter(|_| policy.is_fair())),
+            (deadline, id),
+        ))
     }
 }
 
@@ -91,9 +92,9 @@ impl Lane {
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Heads {
     /// The turn of each flow.
-    turns: BTreeMap<Flow, u64>,
+    turns: LookupMap<Flow, u64>,
     /// The jobs of the flows, by priority and turn.
-    ranks: BTreeMap<(u8, u64), BTreeSet<Rank>>,
+    ranks: BTreeMap<(u8, u64), SortedSet<Rank>>,
 }
 
 impl Heads {
@@ -105,7 +106,7 @@ impl Heads {
             return;
         }
         if let Some((flow, rank)) = new {
-            let turn = *self.turns.entry(flow).or_insert_with(|| policy.turn(&flow));
+            let turn = *self.turns.get_or_insert_with(flow, || policy.turn(&flow));
             let ranks = self.ranks.entry((flow.0, turn)).or_default();
             if let Some((_, old)) = old.take_if(|old| old.0 == flow) {
                 ranks.remove(&old);
@@ -113,7 +114,8 @@ impl Heads {
             ranks.insert(rank);
         }
         if let Some((flow, rank)) = old
-            && let Entry::Occupied(mut ranks) = self.ranks.entry((flow.0, self.turns[&flow]))
+            && let Some(turn) = self.turns.get(&flow)
+            && let Entry::Occupied(mut ranks) = self.ranks.entry((flow.0, *turn))
             && ranks.get_mut().remove(&rank)
             && ranks.get().is_empty()
         {
@@ -153,9 +155,9 @@ pub(super) struct Lanes {
     /// The number of ready jobs in all classes.
     ready: u64,
     /// The number of live leases of each concurrency key that has any.
-    live_leases: BTreeMap<Key, u64>,
+    live_leases: LookupMap<Key, u64>,
     /// The number and the size of the waiting and running jobs of each fairness key.
-    held: BTreeMap<Key, (u64, u64)>,
+    held: LookupMap<Key, (u64, u64)>,
 }
 
 impl Lanes {
@@ -174,7 +176,7 @@ impl Lanes {
         if let Some(key) = keys.fairness
             && let Some(add) = changed(|fields| !fields.state.is_final())
         {
-            let held = self.held.entry(key).or_default();
+            let held = self.held.get_or_insert_with(key, || (0, 0));
             adjust(&mut held.0, 1, add);
             adjust(&mut held.1, bytes, add);
             if held.0 == 0 {
@@ -210,10 +212,7 @@ impl Lanes {
                 true => lane.is_open(&self.live_leases, policy),
                 false => lane.head.is_some(),
             };
-            match add {
-                true => lane.jobs.insert(fields.id, keys.fairness),
-                false => lane.jobs.remove(&fields.id),
-            };
+            toggle(&mut lane.jobs, (fields.id, keys.fairness), add);
             if let Some(deadline) = fields.deadline {
                 toggle(&mut lane.urgent, (deadline, fields.id), add);
             }
@@ -255,7 +254,7 @@ impl Lanes {
 
     /// Records that a job with this concurrency key has `new` live leases instead of `old`.
     fn replace_live_leases(&mut self, key: Key, old: u32, new: u32, policy: &impl Policy) {
-        let live_leases = self.live_leases.entry(key).or_default();
+        let live_leases = self.live_leases.get_or_insert_with(key, || 0);
         let (before, after) = (*live_leases, *live_leases + u64::from(new) - u64::from(old));
         *live_leases = after;
         if after == 0 {
@@ -326,11 +325,13 @@ impl Lanes {
         let Some(lane) = class.and_then(|class| class.lanes.get(&lane_id(keys, priority))) else {
             return 0;
         };
-        let older = lane.jobs.range(..rank.1).take(max).map(|(id, _)| id);
+        let older = lane.jobs.iter().map(|(id, _)| id);
+        let older = older.take_while(|id| **id < rank.1).take(max);
         if !policy.is_by_deadline() {
             return older.count();
         }
-        let urgent = BTreeSet::from_iter(lane.urgent.range(..rank).take(max).map(|(_, id)| id));
+        let urgent = lane.urgent.iter().take_while(|other| **other < rank);
+        let urgent = BTreeSet::from_iter(urgent.take(max).map(|(_, id)| id));
         let older = older.filter(|id| rank.0 == NEVER && !urgent.contains(id));
         max.min(urgent.len() + older.count())
     }
@@ -369,9 +370,8 @@ impl Lanes {
 
     /// Returns a ready job of each class.
     pub(super) fn samples(&self) -> impl Iterator<Item = JobId> {
-        let first = |class: &RequirementClass| {
-            Some(*class.lanes.first_key_value()?.1.jobs.first_key_value()?.0)
-        };
+        let first =
+            |class: &RequirementClass| Some(class.lanes.first_key_value()?.1.jobs.first()?.0);
         self.classes.values().filter_map(first)
     }
 

@@ -22,6 +22,7 @@ use super::types::{
 use quorate_core::error::Error;
 use quorate_core::lease::{LeaseParams, LeaseTimers};
 use quorate_core::machine::LeaderState;
+use quorate_core::table::{LookupMap, SortedSet};
 use quorate_core::types::{MonoInstant, Name};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,7 +50,7 @@ pub struct QueueLeaderState {
     /// Stall timers of leases.
     stalls: LeaseTimers<LeaseId>,
     sessions: LeaseTimers<SessionId>,
-    watched: BTreeMap<LeaseId, Watch>,
+    watched: LookupMap<LeaseId, Watch>,
     /// Unclaimed leases whose end has yet to be proposed.
     unclaimed: BTreeSet<LeaseId>,
     /// The number of the last heartbeat of each session that numbers its heartbeats.
@@ -220,7 +221,7 @@ impl LeaderState<QueueStateMachine> for QueueLeaderState {
         for (session, _) in machine.sessions.iter() {
             leader.sessions.start(*session, local(SESSION_IDLE_MS), now);
         }
-        for lease in machine.holds.values().flatten() {
+        for lease in machine.holds.values().flat_map(SortedSet::iter) {
             leader.watch(machine, *lease, now);
         }
         let due = machine.schedules.iter().filter(|(_, row)| row.is_due());

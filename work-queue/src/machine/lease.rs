@@ -9,9 +9,10 @@ use super::types::{
     AttemptOutcome, Event, ExpireCause, JobId, Lease, LeaseId, LeaseRequest, Reply, RevokeCause,
     SessionId, Sharing, State, limits,
 };
+use super::worker::IDLE;
 use bytes::Bytes;
 use quorate_core::error::Error;
-use std::collections::BTreeSet;
+use quorate_core::table::SortedSet;
 use std::sync::Arc;
 
 /// Each log entry has a budget of *steps*, which bounds the time to apply it. To choose a job, the queue checks each distinct
@@ -51,23 +52,21 @@ impl QueueStateMachine {
             self.queue_mut(queue).last_request = Some(ctx.time);
         }
         let hash_slot = self.index(queue).slot;
-        let held = self.holds.get(&session).map_or(0, BTreeSet::len);
+        let held = self.holds.get(&session).map_or(0, SortedSet::len);
         let room = limits::LEASES_PER_RENEWAL_MAX.saturating_sub(held);
         let max = usize::try_from(request.max).unwrap_or(usize::MAX).min(room);
 
         let name = Arc::clone(self.worker_of(session));
-        // If a worker is healthy and provides no resources, the leases that it holds do not affect which job it gets next. It can
-        // then be treated as idle, which saves looking up its state for each lease.
-        let is_simple = request.provides.is_empty() && self.requester(queue, request).is_healthy();
+        let health = self.health(&name, queue);
+        // If a worker is healthy and provides no resources, the leases that it holds do not affect which job it gets next.
+        let is_simple = request.provides.is_empty() && health.is_good();
         let mut leases = Vec::new();
         let mut bytes = 0;
         while leases.len() < max && bytes < limits::ANSWER_BYTES_MAX && self.steps_left > 0 {
             let steps = 1 + self.index(queue).lanes.size() / REQUIREMENTS_PER_STEP;
             self.steps_left = self.steps_left.saturating_sub(steps);
-            let requester = match is_simple {
-                true => Requester::idle(&name, &request.provides),
-                false => self.requester(queue, request),
-            };
+            let usage = if is_simple { &IDLE } else { self.usage(&name) };
+            let requester = Requester::new(&name, request, queue, health, usage);
             let Some(id) = self.next_job(queue, &requester) else {
                 if planted::is_active(Bug::LeasedToTwo)
                     && leases.is_empty()

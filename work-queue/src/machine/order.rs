@@ -31,7 +31,7 @@ impl QueueStateMachine {
             return None;
         }
         match self.next_ready(queue, requester) {
-            Some(id) if requester.is_healthy() => Some(id),
+            Some(id) if requester.health.is_good() => Some(id),
             Some(id) => (!self.must_leave_to_others(self.job(id), requester)).then_some(id),
             None => self.next_straggler(queue, requester),
         }

@@ -5,7 +5,7 @@ use super::quarantine::is_fault;
 use super::rows::{Job, QueueId};
 use super::store::QueueStateMachine;
 use super::types::{LeaseRequest, Resources, WorkerState};
-use super::worker::IDLE;
+use super::worker::{IDLE, Usage};
 use quorate_core::hash;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,22 +15,39 @@ pub(super) struct Requester<'a> {
     pub(super) name: &'a Arc<str>,
     provides: &'a Resources,
     used: &'a BTreeMap<Arc<str>, u64>,
-    state: WorkerState,
+    pub(super) health: Health,
     running: u32,
-    /// Whether it has a long series of recent failures (see `quarantine`).
+}
+
+/// The standing of a worker in one queue (see `quarantine`).
+#[derive(Clone, Copy, Default)]
+pub(super) struct Health {
+    state: WorkerState,
+    /// Whether it has a long series of recent failures.
     is_suspect: bool,
 }
 
+impl Health {
+    /// Whether the worker is not quarantined, not on probation, and has no recent series of failures.
+    pub(super) fn is_good(self) -> bool {
+        self.state == WorkerState::Active && !self.is_suspect
+    }
+}
+
 impl<'a> Requester<'a> {
-    /// Returns a healthy worker without leases.
-    pub(super) fn idle(name: &'a Arc<str>, provides: &'a Resources) -> Self {
+    pub(super) fn new(
+        name: &'a Arc<str>,
+        request: &'a LeaseRequest,
+        queue: QueueId,
+        health: Health,
+        usage: &'a Usage,
+    ) -> Self {
         Self {
             name,
-            provides,
-            used: &IDLE.quantities,
-            state: WorkerState::Active,
-            running: 0,
-            is_suspect: false,
+            provides: &request.provides,
+            used: &usage.quantities,
+            health,
+            running: usage.running(queue),
         }
     }
 
@@ -42,14 +59,9 @@ impl<'a> Requester<'a> {
         }
     }
 
-    /// Whether it is not quarantined, not on probation, and has no recent series of failures.
-    pub(super) fn is_healthy(&self) -> bool {
-        self.state == WorkerState::Active && !self.is_suspect
-    }
-
     /// Whether its state allows another job.
     pub(super) fn may_start(&self) -> bool {
-        match self.state {
+        match self.health.state {
             WorkerState::Active => true,
             WorkerState::Quarantined => planted::is_active(Bug::QuarantinedWorkerServed),
             WorkerState::Probation => self.running == 0,
@@ -60,7 +72,8 @@ impl<'a> Requester<'a> {
     /// also depends on this worker's health or leases, the number is a hash of its name. `allows_copies` is whether the queue allows
     /// speculative copies.
     pub(super) fn wait_class(&self, allows_copies: bool) -> u64 {
-        match !self.is_healthy() || !self.used.is_empty() || (allows_copies && self.running > 0) {
+        match !self.health.is_good() || !self.used.is_empty() || (allows_copies && self.running > 0)
+        {
             true => hash::of_text(self.name.bytes()),
             false => self.provides.fingerprint(),
         }
@@ -78,19 +91,24 @@ impl QueueStateMachine {
             .session
             .and_then(|session| self.sessions.get(&session));
         let name = session.map_or(&request.worker, |session| &session.worker);
+        Requester::new(
+            name,
+            request,
+            queue,
+            self.health(name, queue),
+            self.usage(name),
+        )
+    }
+
+    pub(super) fn health(&self, name: &Arc<str>, queue: QueueId) -> Health {
         let record = self
             .workers
             .get(name)
             .and_then(|row| row.queues.get(&queue));
-        let usage = self.usage(name);
-        Requester {
-            name,
-            provides: &request.provides,
-            used: &usage.quantities,
-            state: record.map_or(WorkerState::Active, |record| record.state),
-            running: usage.running(queue),
-            is_suspect: record.is_some_and(|record| record.suspect_until.is_some()),
-        }
+        record.map_or_else(Health::default, |record| Health {
+            state: record.state,
+            is_suspect: record.suspect_until.is_some(),
+        })
     }
 
     /// Whether a suspect worker must leave a ready job that it has just failed to other workers, which currently hold leases. A
@@ -98,7 +116,7 @@ impl QueueStateMachine {
     /// and would never get a strike.
     pub(super) fn must_leave_to_others(&self, job: &Job, requester: &Requester<'_>) -> bool {
         let last = job.stored_attempts().last();
-        requester.is_suspect
+        requester.health.is_suspect
             && self.index(job.queue).live_leases > requester.running.into()
             && last.is_some_and(|last| {
                 last.worker == *requester.name && last.ended.is_some_and(|(_, end)| is_fault(end))

@@ -3,6 +3,7 @@
 use super::settle::LeaseEnd;
 use super::store::{Ctx, QueueStateMachine};
 use super::types::AttemptOutcome;
+use quorate_core::table::SortedSet;
 
 impl QueueStateMachine {
     /// Ends all leases without counting their attempts, and removes all sessions. Returns the longest duration of these leases.
@@ -14,7 +15,7 @@ impl QueueStateMachine {
             self.queue_mut(queue).first_revision = self.header.revision;
         }
         let mut longest_ms = 0;
-        for lease in Vec::from_iter(self.holds.values().flatten().copied()) {
+        for lease in Vec::from_iter(self.holds.values().flat_map(SortedSet::iter).copied()) {
             if let Some(grant) = self.live_grant(lease) {
                 longest_ms = longest_ms.max(grant.lease_ms);
                 // The outcome is not `Released`, because the holder would then receive `already_settled` instead of

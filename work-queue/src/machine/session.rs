@@ -6,7 +6,9 @@ use super::store::{Ctx, QueueStateMachine};
 use super::types::{
     AttemptOutcome, Event, LeaseId, LeaseRequest, Reply, Resources, SessionId, Settlement,
 };
+use super::worker::Usage;
 use quorate_core::error::Error;
+use quorate_core::table::SortedSet;
 use quorate_core::types::{Name, Slot};
 use std::sync::Arc;
 
@@ -80,7 +82,7 @@ impl QueueStateMachine {
         session: SessionId,
     ) -> Result<Reply, Error> {
         self.check_session(session)?;
-        let held = self.holds.get(&session).cloned().unwrap_or_default();
+        let held = Vec::from_iter(self.held_by(session));
         self.claim_steps(held.len())?;
         for lease in held {
             if let Some(job) = self.leases.get(&lease).copied() {
@@ -132,7 +134,9 @@ impl QueueStateMachine {
         let held = self.holds.entry(session).or_default();
         let usage = match self.usage.get_mut(&row.worker) {
             Some(usage) => usage,
-            None => self.usage.entry(row.worker.clone()).or_default(),
+            None => self
+                .usage
+                .get_or_insert_with(row.worker.clone(), Usage::default),
         };
         if held.is_empty() {
             self.idle.remove(&(row.used, session));
@@ -182,7 +186,11 @@ impl QueueStateMachine {
 
     /// Returns the live leases of a session.
     pub(super) fn held_by(&self, session: SessionId) -> impl Iterator<Item = LeaseId> + '_ {
-        self.holds.get(&session).into_iter().flatten().copied()
+        self.holds
+            .get(&session)
+            .into_iter()
+            .flat_map(SortedSet::iter)
+            .copied()
     }
 
     /// Returns the state of a live lease.

@@ -59,7 +59,7 @@ impl QueueStateMachine {
         requester: &Requester<'_>,
     ) -> Option<JobId> {
         let (row, index, policy) = (self.queue(queue), self.index(queue), self.policy(queue));
-        if row.stragglers.credit < COPY || !requester.is_healthy() {
+        if row.stragglers.credit < COPY || !requester.health.is_good() {
             return None;
         }
         let may_copy = |id: &JobId| {
@@ -72,8 +72,9 @@ impl QueueStateMachine {
                 && requester.fits(&sharing.requires)
                 && key.is_none_or(|key| policy.allows(Some(key), index.lanes.live_leases(key)))
         };
-        let stragglers = index.copyable.range(..(row.stragglers.before, JobId(0)));
+        let stragglers = index.copyable.iter();
         stragglers
+            .take_while(|(started, _)| *started < row.stragglers.before)
             .take(SEARCH_MAX)
             .map(|(_, id)| *id)
             .find(may_copy)
@@ -138,7 +139,7 @@ impl QueueStateMachine {
             let mut others = self
                 .index(queue)
                 .copyable
-                .range((stragglers.before, JobId(0))..);
+                .iter_from(&(stragglers.before, JobId(0)));
             Some(others.next()?.0.saturating_add_ms(ms.saturating_add(1)))
         });
         let old = std::mem::replace(&mut self.index_mut(queue).straggler_alarm, due);

@@ -27,7 +27,7 @@ use super::types::{
 use super::worker::{Usage, Worker};
 use quorate_core::error::{Code, Error};
 use quorate_core::machine::ApplyContext;
-use quorate_core::table::{DenseTable, Table};
+use quorate_core::table::{DenseTable, LookupMap, SortedSet, Table};
 use quorate_core::types::{LogTime, Name, Slot};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -121,7 +121,7 @@ pub struct QueueStateMachine {
     /// Leases of all stored attempts, live or ended.
     pub(super) leases: DenseTable<LeaseId, JobId>,
     /// Live leases of each session that has any.
-    pub(super) holds: BTreeMap<SessionId, BTreeSet<LeaseId>>,
+    pub(super) holds: BTreeMap<SessionId, SortedSet<LeaseId>>,
     /// Sessions without leases, by their last use.
     pub(super) idle: BTreeSet<(LogTime, SessionId)>,
     pub(super) children: BTreeMap<(BatchId, u32), JobId>,
@@ -140,7 +140,7 @@ pub struct QueueStateMachine {
     pub(super) schedule_timers: BTreeSet<(LogTime, Name)>,
     pub(super) alarms: BTreeSet<(LogTime, Alarm)>,
     /// The live leases and occupied resources of each worker that has live leases.
-    pub(super) usage: BTreeMap<Arc<str>, Usage>,
+    pub(super) usage: LookupMap<Arc<str>, Usage>,
     /// Remaining [`Capacity::operation_steps`] of the log entry that is being applied.
     pub(super) steps_left: usize,
     /// The last queue in which a lease has ended in this log entry, with the worker if that has freed resources. Their waiting
@@ -323,7 +323,7 @@ impl QueueStateMachine {
             job.queue,
             keyed(&job),
             None,
-            Some(IndexedFields::of(id, &job)),
+            Some(&IndexedFields::of(id, &job)),
         );
         for grant in job.grants() {
             self.link_lease(grant, job.queue, &job.sharing().requires);
@@ -378,7 +378,7 @@ impl QueueStateMachine {
         if let Some(key) = job.free_key() {
             self.index_mut(queue).dedupe.remove(&key);
         }
-        self.reindex(queue, keys, Some(before), Some(after));
+        self.reindex(queue, keys, Some(&before), Some(&after));
         let has_dependencies = !(self.dependents.is_empty() && self.resolutions.is_empty());
         if has_dependencies && before.resolution() != after.resolution() {
             self.resolve(id.into(), after.resolution());
@@ -424,7 +424,7 @@ impl QueueStateMachine {
         );
         self.folders.count_job(&job, false);
         let fields = IndexedFields::of(id, &job);
-        self.reindex(job.queue, keyed(&job), Some(fields), None);
+        self.reindex(job.queue, keyed(&job), Some(&fields), None);
         for attempt in job.stored_attempts() {
             self.leases.remove(&attempt.lease);
         }
@@ -493,8 +493,8 @@ impl QueueStateMachine {
         &mut self,
         queue: QueueId,
         keys: Option<(Arc<Keys>, u64)>,
-        before: Option<IndexedFields>,
-        after: Option<IndexedFields>,
+        before: Option<&IndexedFields>,
+        after: Option<&IndexedFields>,
     ) {
         if before == after {
             return;
@@ -502,18 +502,18 @@ impl QueueStateMachine {
         self.index_mut(queue).replace(before, after);
         if let Some((keys, bytes)) = keys {
             if keys.sharing.is_keyed() {
-                self.reindex_keyed(queue, (&keys, bytes), (before.as_ref(), after.as_ref()));
+                self.reindex_keyed(queue, (&keys, bytes), (before, after));
             }
             if keys.sharing.idempotent {
                 self.update_straggler_alarm(queue);
             }
         }
-        for fields in [before, after].into_iter().flatten() {
-            self.rows_digest ^= fields.digest();
-        }
+        self.rows_digest ^= before.map_or(0, IndexedFields::digest);
+        self.rows_digest ^= after.map_or(0, IndexedFields::digest);
         self.memory += after.map_or(0, |fields| fields.memory);
         self.memory -= before.map_or(0, |fields| fields.memory);
-        if before.iter().chain(&after).any(IndexedFields::is_timed) {
+        if before.is_some_and(IndexedFields::is_timed) || after.is_some_and(IndexedFields::is_timed)
+        {
             self.update_timer(queue);
         }
     }
