@@ -194,8 +194,9 @@ async fn use_the_work_queue(browser: &Browser) {
         "POST /v1/leases/{}/fail",
         id(&split["leases"][0]["lease_id"])
     );
-    server.call(&fail, json!({"error": "e", "retry": false}));
-    browser.sees_later("It is held by 1 dead job.").await;
+    server.call(&fail, json!({"error": HOSTILE, "retry": false}));
+    check(browser, "held-run", "It is held by 1 dead job.").await;
+    browser.sees(HOSTILE).await;
     browser
         .click("#retry button", "The dead jobs run again.")
         .await;

@@ -385,6 +385,36 @@ async fn many_jobs_are_counted_and_not_listed() {
 }
 
 #[tokio::test]
+async fn a_held_run_shows_its_error_and_a_queue_its_number_of_workers() {
+    let api = Api::server("work-queue");
+    let call = async |request: &str, body: Value| api.rest("all-admin", request, body).await;
+    let stages = json!({"stages": [{"name": "only"}]});
+    call("PUT /v1/pipelines/a-p", stages).await.json();
+    let items = json!({"items": vec![json!({"payload": 1}); 13]});
+    let run = call("POST /v1/pipelines/a-p/runs", items).await.json();
+    let mut leased = Value::Null;
+    for worker in 0..13 {
+        let request = json!({"worker": format!("w{worker}"), "max": 1, "lease_ms": 600_000});
+        leased = call("POST /v1/queues/a-p--only/leases", request)
+            .await
+            .json();
+    }
+    let lease = leased["leases"][0]["lease_id"].as_str().unwrap();
+    let failure = json!({"error": "no such codec", "retry": false});
+    call(&format!("POST /v1/leases/{lease}/fail"), failure)
+        .await
+        .json();
+    let run = format!("/ui/pipelines/a-p/runs/{}", run["id"].as_str().unwrap());
+    for (path, text) in [
+        (run.as_str(), "no such codec"),
+        ("/ui/queues/a-p--only", "12 of 13 shown"),
+    ] {
+        let page = api.get("a-reader", path).await;
+        assert!(page.text.contains(text), "{page:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_hint_is_an_event_a_metric_a_line_on_the_dashboard_and_a_finding() {
     let [election, root, queue] =
         ["leader-election", "scatter-gather", "work-queue"].map(Api::server);

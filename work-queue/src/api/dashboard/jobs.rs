@@ -61,7 +61,7 @@ fn labels(job: &JobView) -> String {
 }
 
 /// Returns what a job waits for, where it runs, or how it has ended.
-fn status(job: &JobView) -> String {
+pub(super) fn status(job: &JobView) -> String {
     let attempt = job.attempts.last();
     shortened(&match (job.state, job.waiting.last(), attempt) {
         (State::Dead, _, Some(attempt)) if !attempt.error.is_empty() => attempt.error.to_string(),

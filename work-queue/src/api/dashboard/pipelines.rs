@@ -3,7 +3,7 @@
 use super::{Paging, ROWS, class, no_such_action, optional};
 use crate::api::Api;
 use crate::graph::Layout;
-use crate::machine::{Command, PipelineView, Query, RunId, RunView, StageState};
+use crate::machine::{Answer, Command, JobId, PipelineView, Query, RunId, RunView, StageState};
 use askama::Template;
 use axum::extract::State as With;
 use axum::response::Response;
@@ -21,6 +21,9 @@ const STEP_Y: usize = HEIGHT + 20;
 
 /// The limit on the characters of a name in a box.
 const NAME_CHARS_MAX: usize = 18;
+
+/// The limit on the dead jobs whose errors the page of a run shows. Each needs a query.
+const ERRORS_MAX: usize = 5;
 
 #[derive(Template)]
 #[template(path = "graph.html")]
@@ -163,6 +166,8 @@ struct RunPage<'a> {
     /// The number of jobs that wait or run, and of dead jobs that hold the run.
     unfinished: u64,
     dead: u64,
+    /// The stage, the ID and the error of the first dead jobs.
+    errors: Vec<(&'a Name, JobId, String)>,
     can_act: bool,
 }
 
@@ -180,6 +185,20 @@ pub(super) async fn show_run(
         version: Some(run.version),
     };
     let pipeline = api.query(&visit.caller, query).await?.pipeline()?;
+    let mut errors = Vec::new();
+    for stage in &run.stages {
+        let queue = stage.queue.as_ref();
+        if !queue.is_some_and(|queue| visit.may(Role::Reader, queue.as_str())) {
+            continue;
+        }
+        for &job in stage.dead_jobs.iter().take(ERRORS_MAX - errors.len()) {
+            // The job may have been removed since the run was read.
+            let answer = api.query(&visit.caller, Query::Job { job }).await;
+            if let Ok(view) = answer.and_then(Answer::job) {
+                errors.push((&stage.name, job, super::jobs::status(&view)));
+            }
+        }
+    }
     let page = RunPage {
         visit: &visit,
         run: &run,
@@ -190,6 +209,7 @@ pub(super) async fn show_run(
             .iter()
             .map(|it| it.counts.dead.saturating_sub(it.skipped))
             .sum(),
+        errors,
         can_act: !run.state.is_final() && visit.may(Role::Producer, name.as_str()),
     };
     let json = [format!("/v1/pipelines/{name}/runs/{id}")];

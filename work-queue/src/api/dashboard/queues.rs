@@ -194,7 +194,8 @@ struct Page<'a> {
     charts: [Html; 2],
     jobs: Html,
     workers: Vec<(&'a WorkerView, &'a WorkerQueue)>,
-    has_more_workers: bool,
+    /// The number of workers, if the page shows only some of them.
+    workers_total: Option<String>,
     is_operator: bool,
 }
 
@@ -281,7 +282,10 @@ pub(super) async fn show(
         workers.filter_map(|it| Some((it, it.queues.iter().find(|it| it.queue == name)?)));
     let mut workers = Vec::from_iter(workers);
     workers.sort_by_key(|(worker, record)| (record.reason.is_empty(), worker.sessions == 0));
-    let has_more_workers = next.is_some() || workers.len() > PREVIEW_ROWS;
+    let workers_total = match next {
+        Some(_) => Some(format!("at least {}", workers.len())),
+        None => (workers.len() > PREVIEW_ROWS).then(|| workers.len().to_string()),
+    };
     workers.truncate(PREVIEW_ROWS);
     let series = visit.series("queue", Some(name.as_str()));
     let page = Page {
@@ -296,7 +300,7 @@ pub(super) async fn show(
             jobs,
         }),
         workers,
-        has_more_workers,
+        workers_total,
         is_operator: visit.may(Role::Operator, name.as_str()),
     };
     let json = [
