@@ -244,9 +244,10 @@ impl Validity {
         let length = self.not_after_s.saturating_sub(self.not_before_s);
         match self.not_after_s.saturating_sub(now_s) {
             0 => Some("has expired".to_owned()),
-            left if left < EXPIRES_SOON.as_secs().min(length / 4) => {
-                Some(format!("expires in {} hours", left / 3600))
-            }
+            left if left < EXPIRES_SOON.as_secs().min(length / 4) => Some(match left / 3600 {
+                0 | 1 => format!("expires in {} min", left.div_ceil(60)),
+                hours => format!("expires in {hours} hours"),
+            }),
             _ => None,
         }
     }
@@ -285,6 +286,8 @@ mod tests {
             assert_eq!(validity.warning(UnixTime::now().as_secs()), None);
             assert_eq!(before_end(ahead_s + 7_200), None);
             assert!(before_end(ahead_s - 1).unwrap().starts_with("expires in "));
+            assert_eq!(before_end(7_200).unwrap(), "expires in 2 hours");
+            assert_eq!(before_end(90).unwrap(), "expires in 2 min");
             assert_eq!(before_end(0).unwrap(), "has expired");
         }
         assert!(of(&authority.issued().cert).not_after_s > UnixTime::now().as_secs() + 365 * DAY_S);
