@@ -296,6 +296,7 @@ fn unusual_workers(workers: &[Arc<Series>]) -> Vec<Hint> {
 mod tests {
     use super::*;
     use crate::machine::{Counts, JobId, LeaseId, Settings, Waiting, WorkerQueue, WorkerState};
+    use quorate_core::runtime::monitor::recording::{self, Row};
     use std::collections::BTreeSet;
 
     /// A queue whose three workers each complete six jobs in ten seconds, as fast as jobs arrive. `step` counts the samples.
@@ -389,25 +390,27 @@ mod tests {
 
     /// Returns the hints for samples that were taken from a real server every ten seconds.
     fn recorded(samples: &str) -> BTreeSet<String> {
-        let (mut history, mut found) = (History::default(), BTreeSet::new());
-        for (step, line) in (1..).zip(samples.lines().skip(1)) {
-            let numbers = Vec::from_iter(line.split(',').map(|it| it.parse::<u64>().unwrap()));
-            let (mut observed, now) = (healthy(step), step * 10_000);
-            observed.queues[0].counts.ready = numbers[0];
+        let mut found = BTreeSet::new();
+        recording::replay(samples, |rows, history| {
+            let (row, mut observed) = (&rows[0], healthy(0));
+            observed.queues[0].counts.ready = row.number("ready");
             for flow in observed.flows.values_mut() {
                 [flow.enqueued, flow.completed, flow.failed, flow.run_ms] =
-                    numbers[1..5].try_into().unwrap();
+                    ["enqueued", "completed", "failed", "run_ms"].map(|it| row.number(it));
             }
-            for (worker, numbers) in observed.workers.iter_mut().zip(numbers[5..].chunks(4)) {
+            for worker in &mut observed.workers {
+                let [running, completed, failed, oldest_ms] =
+                    ["running", "completed", "failed", "oldest_ms"]
+                        .map(|column| row.number(&format!("{}_{column}", worker.name)));
                 let record = &mut worker.queues[0];
-                record.running = numbers[0].try_into().unwrap();
-                (record.completed, record.failed) = (numbers[1], numbers[2]);
-                worker.jobs[0].started = LogTime(now.saturating_sub(numbers[3]));
+                record.running = running.try_into().unwrap();
+                (record.completed, record.failed) = (completed, failed);
+                worker.jobs[0].started = LogTime(history.now().0.saturating_sub(oldest_ms));
             }
-            history.advance(LogTime(now));
-            let hints = examine(&observed, &mut history).into_iter();
-            found.extend(hints.map(|hint| format!("{} {}", hint.kind, hint.subject)));
-        }
+            let hints = examine(&observed, history);
+            found.extend(hints.iter().map(|it| format!("{} {}", it.kind, it.subject)));
+            hints
+        });
         found
     }
 
@@ -429,6 +432,34 @@ mod tests {
         assert_eq!(
             Vec::from_iter(recorded(include_str!("recorded/faulty.csv"))),
             faults
+        );
+    }
+
+    /// The healthy queue has no worker for 40 s and during a pause, and its jobs wait for a resource that other jobs use.
+    #[test]
+    fn a_real_queue_is_stuck_only_while_no_worker_can_run_its_jobs() {
+        let found = |samples: &str| {
+            recording::replay(samples, |rows, history| {
+                let reason = |row: &Row<'_>| Waiting {
+                    rule: serde_json::from_value(row.text("rule").into()).unwrap(),
+                    detail: row.text("detail").to_owned(),
+                    since: LogTime(row.number("since_ms")),
+                    jobs: row.number("jobs"),
+                };
+                let reasons = rows.iter().filter(|row| !row.text("rule").is_empty());
+                let mut observed = healthy(0);
+                observed.queues[0].paused = rows[0].number("paused") == 1;
+                observed.queues[0].waiting = reasons.map(reason).collect();
+                examine(&observed, history)
+            })
+        };
+        assert_eq!(found(include_str!("recorded/waiting-healthy.csv")), [""; 0]);
+        assert_eq!(
+            found(include_str!("recorded/waiting-faulty.csv")),
+            [
+                "190 to 260 s: queue q has been stuck for 2 min 19 s, with 167 ready jobs. No worker has requested work from queue q for 2m 19s.",
+                "470 to 520 s: queue q has been stuck for 1 min 59 s, with 3 ready jobs. No worker provides gpu=1."
+            ]
         );
     }
 
@@ -456,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_is_stuck_without_a_worker_but_not_if_it_is_paused_or_busy() {
+    fn a_queue_is_stuck_without_a_worker_but_not_if_it_is_paused_or_limited() {
         let wait = |rule, detail: &'static str, paused| {
             move |_, it: &mut Observed| {
                 let (detail, since) = (detail.to_owned(), LogTime(0));
@@ -481,11 +512,6 @@ mod tests {
         );
         never_finds(wait(Rule::NoWorker, "", true));
         never_finds(wait(Rule::Rate, "", false));
-        never_finds(wait(
-            Rule::Resources,
-            "other jobs use the gpu=1 of 2 workers",
-            false,
-        ));
     }
 
     #[test]

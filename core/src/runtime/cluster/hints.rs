@@ -104,6 +104,7 @@ fn free_space(series: &Series, state: &pb::NodeState) -> Option<Hint> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::runtime::monitor::recording::{self, Row};
     use crate::types::LogTime;
 
     /// Returns the hints after 20 minutes, in which each node reports a write time and its free MiB of 10 GiB.
@@ -132,6 +133,38 @@ mod tests {
                 .iter()
                 .map(|it| format!("{}: {}", it.subject, it.detail)),
         )
+    }
+
+    /// In the healthy cluster, a disk is slow for less than a minute, and a volume is half full.
+    #[test]
+    fn a_real_disk_is_reported_while_it_is_slow_or_almost_full() {
+        let found = |samples: &str| {
+            recording::replay(samples, |rows, history| {
+                let member = |row: &Row<'_>| pb::Member {
+                    node_id: row.number("node"),
+                    state: Some(pb::NodeState {
+                        write_us: row.number("write_us"),
+                        free_bytes: row.number("free_bytes"),
+                        total_bytes: row.number("total_bytes"),
+                        ..Default::default()
+                    }),
+                    ..Default::default()
+                };
+                let cluster = pb::GetResponse {
+                    members: rows.iter().map(member).collect(),
+                    ..Default::default()
+                };
+                examine(&cluster, history)
+            })
+        };
+        assert_eq!(found(include_str!("recorded/healthy.csv")), [""; 0]);
+        assert_eq!(
+            found(include_str!("recorded/faulty.csv")),
+            [
+                "250 to 420 s: node 2 has a disk that has become slow. A write takes 44 ms, compared with 0.22 ms on the fastest node.",
+                "710 to 750 s: node 3 has a volume that is almost full. Only 104.8 MiB of 512 MiB are free. At the present rate, it is full in 3 min."
+            ]
+        );
     }
 
     #[test]

@@ -56,21 +56,26 @@ fn examine(found: &[(String, Validity)], history: &History) -> Vec<Hint> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::LogTime;
+    use crate::runtime::monitor::recording;
 
+    /// Each certificate is valid for eight minutes. The healthy server gets a new one every five minutes.
     #[test]
-    fn a_certificate_is_reported_only_near_its_end() {
-        const DAY_S: u64 = 86_400;
-        let validity = Validity {
-            not_before_s: 0,
-            not_after_s: 365 * DAY_S,
+    fn a_real_certificate_is_reported_near_its_end_until_it_is_renewed() {
+        let found = |samples: &str| {
+            recording::replay(samples, |rows, history| {
+                let validity = Validity {
+                    not_before_s: rows[0].number("not_before_s"),
+                    not_after_s: rows[0].number("not_after_s"),
+                };
+                examine(&[("api.crt".to_owned(), validity)], history)
+            })
         };
-        let problems = [100, 363, 366].map(|day| {
-            let mut history = History::default();
-            history.advance(LogTime(day * DAY_S * 1000));
-            let mut hints = examine(&[("a.crt".to_owned(), validity)], &history);
-            hints.pop().unwrap_or_default().problem
-        });
-        assert_eq!(problems, ["", "expires in 48 hours", "has expired"]);
+        assert_eq!(found(include_str!("recorded/healthy.csv")), [""; 0]);
+        assert_eq!(
+            found(include_str!("recorded/faulty.csv")),
+            [
+                "350 to 540 s: certificate api.crt has expired. Its validity ends at 2026-12-26T20:41:37Z."
+            ]
+        );
     }
 }

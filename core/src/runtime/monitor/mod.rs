@@ -7,6 +7,8 @@
 mod certificates;
 mod events;
 mod history;
+#[doc(hidden)]
+pub mod recording;
 mod rest;
 
 pub(super) use certificates::certificates;

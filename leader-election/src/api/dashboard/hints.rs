@@ -75,7 +75,55 @@ pub(super) fn examine(recent: &Leaderships, _: &mut History) -> Vec<Hint> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_core::runtime::monitor::recording::{self, Row};
     use quorate_core::types::{FencingToken, LogTime, Name};
+
+    /// A sample has the leaderships that have ended since the last one. The healthy election has a rolling restart and one failover.
+    #[test]
+    fn a_real_election_is_unstable_until_its_short_leaderships_leave_the_window() {
+        let tenure = |row: &Row<'_>| {
+            let cause = Cause::ALL
+                .iter()
+                .find(|it| it.as_str() == row.text("cause"))?;
+            Some(Tenure {
+                election: Name::new("e").unwrap(),
+                candidate: Name::new(row.text("leader")).unwrap(),
+                token: FencingToken(row.number("token")),
+                since: LogTime(row.number("began_ms")),
+                ended: Some((LogTime(row.number("ended_ms")), *cause)),
+            })
+        };
+        let found = |samples: &str| {
+            let mut items = Vec::<Tenure>::new();
+            recording::replay(samples, |rows, history| {
+                let as_of = history.now();
+                items.extend(rows.iter().filter_map(tenure));
+                items.retain(|it| as_of.saturating_ms_since(it.since) <= WINDOW_MS);
+                let recent = Leaderships {
+                    items: items.clone(),
+                    lease: None,
+                    as_of,
+                };
+                examine(&recent, history)
+            })
+        };
+        // The rolling restart ends four leaderships, because one candidate is elected again while it stops. The failover is the fifth.
+        let healthy = include_str!("recorded/healthy.csv");
+        let (restart, _failover) = healthy.split_once("# 300 s").unwrap();
+        assert_eq!(found(restart), [""; 0]);
+        assert_eq!(
+            found(healthy),
+            [
+                "310 to 570 s: election e has lost its leader 5 times within 10 min. A leadership typically lasted 20 s. In 3 cases, the session was closed."
+            ]
+        );
+        assert_eq!(
+            found(include_str!("recorded/faulty.csv")),
+            [
+                "120 to 650 s: election e has lost its leader 5 times within 10 min. A leadership typically lasted 19.8 s. In 5 cases, the session expired."
+            ]
+        );
+    }
 
     #[test]
     fn five_short_leaderships_of_one_election_are_too_many() {

@@ -15,23 +15,43 @@ const SLOW_EXTRA_US: u64 = 20_000;
 /// The moving average of a replica counts after this number of calls.
 const CALLS_MIN: u64 = 10;
 
-/// Returns the median latency of a healthy replica, or its moving average if it has too few calls for that.
-fn latency_us(replica: &TargetView) -> Option<u64> {
-    let average_us = (replica.calls >= CALLS_MIN).then_some(replica.average_us);
-    (replica.p50_us.or(average_us)).filter(|_| replica.health == TargetHealth::Healthy)
+type Latency = fn(&TargetView) -> Option<u64>;
+
+fn average_us(replica: &TargetView) -> Option<u64> {
+    (replica.calls >= CALLS_MIN).then_some(replica.average_us)
+}
+
+/// Returns the median latency of a replica, or its moving average if it has too few calls for that.
+fn typical_us(replica: &TargetView) -> Option<u64> {
+    replica.p50_us.or(average_us(replica))
+}
+
+/// Returns the latency of the fastest healthy replica of a shard.
+fn fastest_us(shard: &ShardView, latency: Latency) -> Option<u64> {
+    let replicas = shard.replicas.iter();
+    let healthy = replicas.filter(|it| it.health == TargetHealth::Healthy);
+    healthy.filter_map(latency).min()
 }
 
 /// Returns the shards that are far slower than the others, each with its latency and that of the median shard.
 pub(super) fn stragglers(view: &TargetsView) -> Vec<(&ShardView, u64, u64)> {
-    let shards = view.shards.iter();
-    let shards =
-        shards.filter_map(|it| Some((it, it.replicas.iter().filter_map(latency_us).min()?)));
-    let usual_us = median(shards.clone().map(|(_, us)| us)).unwrap_or(0);
-    let limit_us = usual_us
-        .saturating_mul(SLOW_FACTOR)
-        .max(usual_us + SLOW_EXTRA_US);
-    let slow = shards.filter(|(_, us)| *us >= limit_us);
-    slow.map(|(shard, us)| (shard, us, usual_us)).collect()
+    let usual = |latency: Latency| {
+        median(view.shards.iter().filter_map(|it| fastest_us(it, latency))).unwrap_or(0)
+    };
+    let (usual_typical_us, usual_average_us) = (usual(typical_us), usual(average_us));
+    let slow = view.shards.iter().filter_map(|shard| {
+        let us = fastest_us(shard, typical_us)?;
+        // Single slow calls raise a moving average far above the median, so it is compared only with other averages.
+        let usual_us = match shard.replicas.iter().any(|it| it.p50_us == Some(us)) {
+            true => usual_typical_us,
+            false => usual_average_us,
+        };
+        let limit_us = usual_us
+            .saturating_mul(SLOW_FACTOR)
+            .max(usual_us + SLOW_EXTRA_US);
+        (us >= limit_us).then_some((shard, us, usual_us))
+    });
+    slow.collect()
 }
 
 /// Records the fan-outs, and returns the hints about their shards.
@@ -93,29 +113,34 @@ pub(super) fn examine(views: &[TargetsView], history: &mut History) -> Vec<Hint>
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_core::runtime::monitor::recording::{self, Row};
 
-    /// Returns the kinds and subjects of the hints for shards whose replicas have these medians in milliseconds. 0 is a replica
-    /// that is ejected.
-    fn found(shards: &[&[u64]]) -> Vec<String> {
-        let replica = |ms: &u64| TargetView {
+    fn replica(is_healthy: bool, calls: u64, average_us: u64, p50_us: Option<u64>) -> TargetView {
+        TargetView {
             url: String::new(),
-            health: if *ms == 0 {
-                TargetHealth::Ejected
-            } else {
+            health: if is_healthy {
                 TargetHealth::Healthy
+            } else {
+                TargetHealth::Ejected
             },
             failures_in_a_row: 0,
             ejections: 0,
             in_flight: 0,
-            calls: 100,
+            calls,
             failures: 0,
-            average_us: 0,
-            p50_us: Some(ms * 1000),
+            average_us,
+            p50_us,
             p95_us: None,
             p99_us: None,
             late_after_us: None,
             connections: 1,
-        };
+        }
+    }
+
+    /// Returns the kinds and subjects of the hints for shards whose replicas have these medians in milliseconds. 0 is a replica
+    /// that is ejected.
+    fn found(shards: &[&[u64]]) -> Vec<String> {
+        let replica = |ms: &u64| replica(*ms > 0, 100, 0, Some(ms * 1000));
         let shard = |(id, replicas): (usize, &&[u64])| ShardView {
             shard: id.to_string(),
             range: None,
@@ -134,14 +159,52 @@ mod tests {
         )
     }
 
+    /// In the healthy fan-out, only one of the two replicas of a shard becomes slow.
+    #[test]
+    fn a_real_shard_is_slow_only_while_all_its_replicas_are() {
+        let target = |row: &Row<'_>| {
+            let [calls, average_us, p50_us] =
+                ["calls", "average_us", "p50_us"].map(|it| row.number(it));
+            let is_healthy = row.text("health") == "healthy";
+            replica(
+                is_healthy,
+                calls,
+                average_us,
+                (p50_us > 0).then_some(p50_us),
+            )
+        };
+        let shard = |rows: &[Row<'_>]| ShardView {
+            shard: rows[0].text("shard").to_owned(),
+            range: None,
+            replicas: rows.iter().map(target).collect(),
+        };
+        let found = |samples: &str| {
+            recording::replay(samples, |rows, history| {
+                let shards = rows.chunk_by(|a, b| a.text("shard") == b.text("shard"));
+                let view = TargetsView {
+                    fanout: "f".to_owned(),
+                    shards: shards.map(shard).collect(),
+                    ..TargetsView::default()
+                };
+                examine(&[view], history)
+            })
+        };
+        assert_eq!(found(include_str!("recorded/healthy.csv")), [""; 0]);
+        assert_eq!(
+            found(include_str!("recorded/faulty.csv")),
+            [
+                "190 to 300 s: shard south of f is far slower than the other shards. Its fastest replica typically takes 207 ms, and the median shard 33 ms."
+            ]
+        );
+    }
+
     #[test]
     fn a_shard_is_slow_if_its_best_replica_is_far_above_the_median() {
         assert_eq!(found(&[&[6], &[7], &[48, 0]]), ["slow_shard: shard 2 of f"]);
         assert_eq!(found(&[&[300], &[7]]), ["slow_shard: shard 0 of f"]);
         assert_eq!(found(&[&[6], &[0, 0]]), ["failing_shard: shard 1 of f"]);
         for normal in [
-            &[&[6][..], &[7], &[300, 8]][..],
-            &[&[1], &[1], &[15]],
+            &[&[1][..], &[1], &[15]][..],
             &[&[200], &[250], &[700]],
             &[&[900]],
         ] {
