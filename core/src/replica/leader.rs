@@ -36,8 +36,8 @@ pub(super) struct LeaderTerm<M: StateMachine> {
     last_due_check: MonoInstant,
     /// The index and the time of the last state hash that was logged.
     last_hash: (u64, MonoInstant),
-    /// When memory is low, the leader proposes a command that removes data. It proposes the next such command only after this
-    /// index is applied.
+    /// The log index of the last *eviction*, a command that removes data when memory is low. The leader proposes the next one
+    /// only after this index is applied.
     pub(super) next_eviction_after: LogIndex,
     /// Set when memory is low and some of the responses that are stored for retries have expired. Only applying an entry
     /// removes them, so the leader proposes one even if it has no operations.
@@ -165,7 +165,7 @@ impl<M: StateMachine> Replica<M> {
             .take_due_commands(&self.state.machine, reading, &mut commands);
         for mut command in commands {
             if self.check_memory(&mut command).is_err() {
-                // The command is still logged, but is rewritten so that its work is retried later.
+                // There is no memory for the command's work, so the leader logs a form of it that only schedules a retry.
                 M::postpone(&mut command, self.log_time(now));
             }
             self.enqueue_own(leader_term.term, command);

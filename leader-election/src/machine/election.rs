@@ -1,8 +1,8 @@
 //! One election: its candidates, its leader and its settings. One row contains all of its state, and its rules are
 //! methods of that row.
 //!
-//! A rule changes the row and reports each change through [`Step::record`]. [`Election::reconcile`] comes last: it
-//! elects, begins a transfer to a better candidate, and revokes a leader that did not drain in time.
+//! A rule changes the row and reports each change through [`Step::record`]. [`Election::reconcile`] runs after the rules of a
+//! command. It elects, begins a transfer to a better candidate, and revokes a leader that did not *drain* (finish its work) in time.
 
 use super::store::Step;
 use super::types::{
@@ -71,8 +71,8 @@ impl Election {
 
     /// Returns the sort key of a candidate. The preferred candidate has the lowest key, followed by those with higher
     /// priorities. In a tie, the one that has joined earlier wins, because `candidates` is in that order. A candidate is
-    /// *passed over* after it has resigned its leadership or an operator has ended it. It stays a candidate, but is not elected
-    /// even if it is the only one. This ends when it campaigns again or a leader is elected.
+    /// *passed over* after it has resigned or an operator has ended its leadership. Until it campaigns again or a leader is
+    /// elected, it does not win by rank, even if it is the only candidate.
     pub(super) fn rank(&self, candidate: &Candidate) -> (bool, bool, Reverse<u32>) {
         let preferred = self.prefers(&candidate.candidate) && !candidate.passed_over;
         (
@@ -153,7 +153,7 @@ impl Election {
         leads
     }
 
-    /// Ends the leadership, if there is one. With [`Cause::Forced`], `operator` has the principal and the reason.
+    /// Ends the leadership, if there is one. With [`Cause::Forced`], `operator` records who has forced the end, and why.
     pub(super) fn end(
         &mut self,
         step: &mut Step<'_, '_>,

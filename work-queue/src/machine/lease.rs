@@ -15,9 +15,9 @@ use quorate_core::error::Error;
 use quorate_core::table::SortedSet;
 use std::sync::Arc;
 
-/// Each log entry has a budget of *steps*, which bounds the time to apply it. To choose a job, the queue checks each distinct
-/// set of requirements against what the worker provides. That costs one step, plus one for every `REQUIREMENTS_PER_STEP` resources and
-/// labels in those sets.
+/// Each log entry has a budget of *steps*, which bounds the time to apply it. Choosing a job costs one step, plus one for
+/// every `REQUIREMENTS_PER_STEP` resources and labels that the queue compares with those of the worker. Jobs with equal
+/// requirements need only one comparison.
 const REQUIREMENTS_PER_STEP: usize = 50;
 
 impl QueueStateMachine {
@@ -58,7 +58,7 @@ impl QueueStateMachine {
 
         let name = Arc::clone(self.worker_of(session));
         let health = self.health(&name, queue);
-        // If a worker is healthy and provides no resources, the leases that it holds do not affect which job it gets next.
+        // A worker's current leases affect its next job only if it provides resources, or the rules in `quarantine` restrict it.
         let is_simple = request.provides.is_empty() && health.is_good();
         let mut leases = Vec::new();
         let mut bytes = 0;
@@ -155,9 +155,9 @@ impl QueueStateMachine {
             self.take_turn(queue, priority, keys);
         }
         self.count_attempt(queue, is_copy);
-        // Wake the waiting workers, because this grant can give them work in two ways. Another worker may have been barred from
-        // this job because it has just failed it (`must_leave_to_others`), and can now take the job behind it. Also, an
-        // ordinary attempt adds to the budget for speculative copies (`count_attempt`).
+        // Wake the waiting workers, because this grant can give them work in two ways. A worker that had failed this job and
+        // was not allowed to retry it (`must_leave_to_others`) can now take the next one. Also, an ordinary attempt adds to the
+        // budget for speculative copies (`count_attempt`).
         let settings = &self.queue(queue).settings;
         if settings.quarantine.is_some() || settings.speculation.is_some() {
             self.emit_ready(ctx, queue);
