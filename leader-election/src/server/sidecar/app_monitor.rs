@@ -131,6 +131,14 @@ impl AppMonitor {
         self.is_proven.subscribe()
     }
 
+    /// Whether the sidecar is shutting down, or the application has exited.
+    pub(super) fn is_ending(&self) -> bool {
+        matches!(
+            *self.liveness.borrow(),
+            AppLiveness::Stopping | AppLiveness::Gone
+        )
+    }
+
     pub(super) fn set(&self, next: AppLiveness) {
         self.liveness.send_if_modified(|liveness| {
             let is_final = match *liveness {
