@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::marker::PhantomData;
 
 /// The number of keys that a page covers.
-const PAGE_LEN: u64 = u64::BITS as u64;
+pub(super) const PAGE_LEN: u64 = u64::BITS as u64;
 
 /// An ordered map with at most one snapshot in progress. Its methods are those of [`Table`](super::Table).
 #[derive(Clone, Debug)]
@@ -35,7 +35,8 @@ struct Page<T> {
     entries: VecDeque<T>,
 }
 
-fn bit(number: u64) -> u64 {
+/// Returns the bit of a number in the bitmap of its page.
+pub(super) fn bit(number: u64) -> u64 {
     1 << (number % PAGE_LEN)
 }
 
@@ -114,15 +115,10 @@ impl<T> Page<T> {
         Some(entry)
     }
 
-    /// Returns the bits of the entries from the number `first` on. `own` is the number of this page. `first` must be in this page
-    /// or before it.
-    fn present_from(&self, own: u64, first: u64) -> u64 {
-        self.present & !(bit(first.max(own * PAGE_LEN)) - 1)
-    }
-
-    /// Returns the entries that [`Self::present_from`] selects, with their numbers.
+    /// Returns the entries from the number `first` on, with their numbers. `own` is the number of this page. `first` must be in
+    /// this page or before it.
     fn entries_from(&self, own: u64, first: u64) -> impl Iterator<Item = (u64, &T)> {
-        let mut left = self.present_from(own, first);
+        let mut left = self.present & !(bit(first.max(own * PAGE_LEN)) - 1);
         let position = self.entries.len() - left.count_ones() as usize;
         self.entries.range(position..).map(move |entry| {
             let number = own * PAGE_LEN + u64::from(left.trailing_zeros());
@@ -224,17 +220,6 @@ impl<K: Copy + From<u64> + Into<u64>, V: Clone> DenseTable<K, V> {
         self.pages
             .rows_from(key.into())
             .map(|(key, row)| (K::from(key), row))
-    }
-
-    /// Returns the lowest key from this one on.
-    pub fn first_from(&self, key: K) -> Option<K> {
-        self.pages
-            .starting_at(key.into())
-            .find_map(|(number, page)| {
-                let present = page.present_from(number, key.into());
-                (present != 0)
-                    .then(|| K::from(number * PAGE_LEN + u64::from(present.trailing_zeros())))
-            })
     }
 
     /// See [`Table::snapshot_begin`](super::Table::snapshot_begin).
@@ -358,7 +343,6 @@ mod tests {
                     }
                 }
                 prop_assert_eq!((table.len(), table.get(&from)), (model.len(), model.get(&from)));
-                prop_assert_eq!(table.first_from(from), model.range(from..).next().map(|(key, _)| *key));
                 prop_assert!(table.iter_from(from).eq(model.range(from..).map(|(key, row)| (*key, row))));
                 prop_assert_eq!(table.pages.by_number.len(), table.pages.numbers.len());
                 prop_assert!(table.pages.starting_at(0).all(|(_, page)| is_half_full(page)));

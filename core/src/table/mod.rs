@@ -9,10 +9,12 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 mod dense;
+mod dense_set;
 mod lookup;
 mod sorted;
 
 pub use dense::DenseTable;
+pub use dense_set::DenseSet;
 pub use lookup::LookupMap;
 pub use sorted::SortedSet;
 

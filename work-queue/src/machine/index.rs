@@ -17,7 +17,7 @@ use super::planted::{self, Bug};
 use super::rows::{Job, JobFlags, LiveLease, count_mut};
 use super::types::{Counts, JobId, NewJob, Retention, State};
 use quorate_core::hash;
-use quorate_core::table::{DenseTable, SortedSet};
+use quorate_core::table::{DenseSet, SortedSet};
 use quorate_core::types::{LogTime, NUMBER_BITS, Slot, number_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -165,7 +165,7 @@ pub(super) struct QueueIndex {
     /// The hash of the queue's name, which forms the upper bits of all IDs in the queue.
     pub(super) slot: Slot,
     /// Every job of the queue, by prefix and number.
-    jobs: DenseTable<u64, ()>,
+    jobs: DenseSet,
     /// Delayed jobs by the time they become ready.
     delayed: Timeline,
     /// Jobs that wait for their first attempt, by their deadline.
@@ -220,12 +220,12 @@ impl QueueIndex {
         after: Option<&IndexedFields>,
     ) {
         if let Some(fields) = before {
-            let found = self.jobs.remove(&fields.key()).is_some();
+            let found = self.jobs.remove(fields.key());
             assert!(found, "a job is in exactly one state: {fields:?}");
             self.account(fields, false);
         }
         if let Some(fields) = after {
-            let new = self.jobs.insert(fields.key(), ()).is_none();
+            let new = self.jobs.insert(fields.key());
             assert!(new, "a job is in exactly one state: {fields:?}");
             self.account(fields, true);
         }
@@ -295,8 +295,7 @@ impl QueueIndex {
     }
 
     fn keys(&self, from: u64, end: u64) -> impl Iterator<Item = u64> {
-        let keys = self.jobs.iter_from(from).map(|(key, ())| key);
-        keys.take_while(move |key| *key < end)
+        self.jobs.iter_from(from).take_while(move |key| *key < end)
     }
 
     /// Returns any job.
