@@ -17,7 +17,7 @@ mod timers;
 
 pub use client::ClientLease;
 pub use clock::LoopClock;
-pub use timers::LeaseTimers;
+pub use timers::{LEASES_KEPT, LeaseTimers};
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

@@ -6,6 +6,10 @@ use crate::table::{LookupMap, SortedSet};
 use crate::types::MonoInstant;
 use std::hash::Hash;
 
+/// The number of leases for which a [`LookupMap`] of the leader keeps room. A worker often ends all its leases at once, and then
+/// takes as many new ones.
+pub const LEASES_KEPT: usize = 2_048;
+
 /// The expiry timers of live leases, which exist while a replica leads a term. Keys are leases or sessions. All times
 /// are readings of the leader's [`LoopClock`](super::LoopClock).
 ///
@@ -15,7 +19,7 @@ use std::hash::Hash;
 /// no renewal of it is acknowledged.
 #[derive(Debug)]
 pub struct LeaseTimers<K> {
-    timers: LookupMap<K, Timer>,
+    timers: LookupMap<K, Timer, LEASES_KEPT>,
     /// The timers whose leases can be ended: no renewal is pending, and the end is not yet proposed.
     ends: SortedSet<(MonoInstant, K)>,
 }

@@ -8,18 +8,21 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::hash::Hash;
 
-/// The maximum number of entries in the hash table. They fit into 65,536 buckets.
+/// The maximum number of entries in the hash table.
 const HASHED_MAX: usize = if cfg!(test) { 50 } else { 50_000 };
 
 /// A map without an order. Its methods are those of [`BTreeMap`].
+///
+/// A hash table that is mostly empty shrinks, unless it has room for at most `KEPT` entries. Set `KEPT` for a map that often
+/// becomes empty, if a replica has only a few such maps. No limit counts this memory.
 #[derive(Clone, Debug)]
-pub struct LookupMap<K, V> {
+pub struct LookupMap<K, V, const KEPT: usize = 0> {
     hashed: HashMap<K, V>,
     /// The entries that were inserted while the hash table was full.
     overflow: BTreeMap<K, V>,
 }
 
-impl<K, V> Default for LookupMap<K, V> {
+impl<K, V, const KEPT: usize> Default for LookupMap<K, V, KEPT> {
     fn default() -> Self {
         Self {
             hashed: HashMap::default(),
@@ -28,7 +31,7 @@ impl<K, V> Default for LookupMap<K, V> {
     }
 }
 
-impl<K: Hash + Ord, V> LookupMap<K, V> {
+impl<K: Hash + Ord, V, const KEPT: usize> LookupMap<K, V, KEPT> {
     /// Returns the number of entries.
     pub fn len(&self) -> usize {
         self.hashed.len() + self.overflow.len()
@@ -77,7 +80,7 @@ impl<K: Hash + Ord, V> LookupMap<K, V> {
         let Some(value) = self.hashed.remove(key) else {
             return self.overflow.remove(key);
         };
-        if self.hashed.capacity() > 16 * (self.hashed.len() + 1) {
+        if self.hashed.capacity() > KEPT.max(4 * (self.hashed.len() + 1)) {
             self.hashed.shrink_to_fit();
         }
         Some(value)
@@ -104,11 +107,22 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
+    #[test]
+    fn an_empty_map_keeps_only_the_room_that_it_may() {
+        fn room<const KEPT: usize>() -> usize {
+            let mut map = LookupMap::<u8, u8, KEPT>::default();
+            assert!((0..10).all(|key| map.insert(key, key).is_none()));
+            assert!((0..10).all(|key| map.remove(&key).is_some()));
+            map.hashed.capacity()
+        }
+        assert!(room::<0>() <= 4 && room::<100>() > 4);
+    }
+
     proptest! {
         /// There are more keys than the hash table takes in tests.
         #[test]
         fn it_behaves_like_a_btree(steps in prop::collection::vec((0..4, 0..100_u8, any::<u32>()), 0..600)) {
-            let (mut map, mut model) = (LookupMap::default(), BTreeMap::new());
+            let (mut map, mut model) = (LookupMap::<u8, u32>::default(), BTreeMap::new());
             for (kind, key, value) in steps {
                 match kind {
                     0 => prop_assert_eq!(map.insert(key, value), model.insert(key, value)),
@@ -119,7 +133,7 @@ mod tests {
                 prop_assert_eq!((map.len(), map.get(&key)), (model.len(), model.get(&key)));
                 prop_assert!(map.hashed.len() <= HASHED_MAX);
             }
-            let mut copy = LookupMap::default();
+            let mut copy = LookupMap::<u8, u32>::default();
             for (key, value) in model {
                 prop_assert_ne!(&map, &copy);
                 copy.insert(key, value);

@@ -2,6 +2,7 @@
 //!
 //! The items are stored in a sorted list of short, sorted *runs*. A change at either end takes constant time, whereas a B-tree
 //! descends through all its levels, and compares most keys of each node on the way to its end. Other changes need two binary searches.
+//! One that adds or removes a run also moves up to half of the list, which has an entry for every 16 to 64 items.
 
 use std::collections::VecDeque;
 
@@ -11,7 +12,8 @@ const RUN_MAX: usize = 64;
 /// An ordered set. Its methods are those of [`BTreeSet`](std::collections::BTreeSet).
 #[derive(Clone, Debug)]
 pub struct SortedSet<T> {
-    /// No run is empty. Except for the first one, each run has more than `RUN_MAX / 2` items together with the next one.
+    /// Except for the first one, each run has more than `RUN_MAX / 2` items together with the next one. Only an empty set can have
+    /// an empty run, which saves an allocation for its next item.
     runs: VecDeque<VecDeque<T>>,
     len: usize,
 }
@@ -98,7 +100,7 @@ impl<T: Ord> SortedSet<T> {
         self.len -= 1;
         let items = &mut self.runs[run];
         items.remove(place);
-        if items.is_empty() {
+        if items.is_empty() && self.len > 0 {
             self.remove_run(run);
             return true;
         }
@@ -181,7 +183,7 @@ mod tests {
                 prop_assert_eq!((set.len(), set.first(), set.last()), (model.len(), model.first(), model.last()));
                 prop_assert_eq!(set.contains(&from), model.contains(&from));
                 let lens = Vec::from_iter(set.runs.iter().map(VecDeque::len));
-                prop_assert!(lens.iter().all(|len| (1..=RUN_MAX).contains(len)));
+                prop_assert!(lens == [0] || lens.iter().all(|len| (1..=RUN_MAX).contains(len)));
                 prop_assert!(lens.windows(2).skip(1).all(|pair| pair[0] + pair[1] > RUN_MAX / 2), "{:?}", lens);
                 prop_assert!(set.runs.iter().all(|run| run.capacity() <= 4 * (run.len() + 1)));
             }

@@ -20,7 +20,7 @@ use super::types::{
     SESSION_IDLE_MS, SessionId,
 };
 use quorate_core::error::Error;
-use quorate_core::lease::{LeaseParams, LeaseTimers};
+use quorate_core::lease::{LEASES_KEPT, LeaseParams, LeaseTimers};
 use quorate_core::machine::LeaderState;
 use quorate_core::table::{LookupMap, SortedSet};
 use quorate_core::types::{MonoInstant, Name};
@@ -50,7 +50,7 @@ pub struct QueueLeaderState {
     /// Stall timers of leases.
     stalls: LeaseTimers<LeaseId>,
     sessions: LeaseTimers<SessionId>,
-    watched: LookupMap<LeaseId, Watch>,
+    watched: LookupMap<LeaseId, Watch, LEASES_KEPT>,
     /// Unclaimed leases whose end has yet to be proposed.
     unclaimed: BTreeSet<LeaseId>,
     /// The number of the last heartbeat of each session that numbers its heartbeats.
