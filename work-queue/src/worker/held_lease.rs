@@ -72,6 +72,10 @@ impl HeldLease {
         if let Some(until) = self.holder.trusted_until() {
             self.run_until = self.run_until.max(until);
         }
+        // After a pause, the handler can notice the expiry before this late acknowledgement. Its grace period must still end.
+        if self.shared.reason.get() == Some(&StopReason::Unreachable) {
+            self.stop(StopReason::Unreachable, sent);
+        }
         self.publish();
     }
 
@@ -195,6 +199,14 @@ mod tests {
             held.renewed(at(now + 1));
             assert!(held.is_valid(at(now + 2)));
         }
+    }
+
+    #[test]
+    fn a_handler_that_has_noticed_the_expiry_is_dropped_despite_a_late_acknowledgement() {
+        let mut held = held(at(0), at(1), true);
+        held.shared.stop(StopReason::Unreachable);
+        held.renewed(at(6_000));
+        assert_eq!(held.deadlines(GRACE).1, at(11_000));
     }
 
     #[test]
