@@ -56,7 +56,7 @@ async fn blobs() {
     }
 }
 
-/// Proves that other content than the expected one is an error of the client in an upload, and of the store in a download.
+/// Proves that other content than the expected one is rejected with a remedy, so that clients do not retry.
 #[tokio::test]
 async fn a_hash_that_differs_has_a_remedy() {
     let container = Container::start(true).await;
@@ -69,13 +69,13 @@ async fn a_hash_that_differs_has_a_remedy() {
     let file = container.blobs.as_ref().unwrap().path().join("a");
     std::fs::remove_file(&file).unwrap();
     std::fs::write(file, "damaged").unwrap();
-    for (answer, status, remedy) in [
-        (upload, 400, "upload the file again"),
-        (http.get(&path).await, 500, "store the file again"),
-        (http.get("/v1/blobs/a?sha256=A").await, 400, "use 64"),
+    for (answer, remedy) in [
+        (upload, "upload the file again"),
+        (http.get(&path).await, "store the file again"),
+        (http.get("/v1/blobs/a?sha256=A").await, "use 64"),
     ] {
         assert!(
-            answer.status == status && answer.text().contains(remedy),
+            answer.status == 400 && answer.text().contains(remedy),
             "{answer:?}"
         );
     }

@@ -65,7 +65,7 @@ fn the_files_of_a_job_pass_through_a_bucket() {
             < LARGE
     );
     let (status, _) = site.http(&format!("GET /v1/blobs/{}{other}", name(log)), b"");
-    assert_eq!(status, 500);
+    assert_eq!(status, 400);
 
     // A client that disconnects leaves no upload.
     let address = site.dev.address;

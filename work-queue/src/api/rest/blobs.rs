@@ -186,15 +186,12 @@ impl From<BlobError> for Error {
             error @ (BlobError::Special(_) | BlobError::Exists(_)) => {
                 Self::invalid(format!("name: {error}"))
             }
-            // The server cannot distinguish a wrong hash from a damaged file, and the latter needs an operator.
+            // The hash may be wrong, or the file replaced or damaged. Only the last needs an operator, and no retry helps.
             error @ BlobError::Damaged { .. } => {
                 tracing::warn!(%error, "a download failed");
-                Self::new(
-                    Code::Internal,
-                    format!(
-                        "{error}; compare sha256 with the reference to the file, and store the file again if it is correct"
-                    ),
-                )
+                Self::invalid(format!(
+                    "{error}; compare sha256 with the reference to the file, and store the file again if it is correct"
+                ))
             }
             BlobError::Elsewhere { .. } => Self::invalid(
                 "name: this is not the name of a blob; pass the uri that the upload returned",
