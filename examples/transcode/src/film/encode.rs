@@ -162,6 +162,10 @@ impl Encoder<'_> {
         let first_s = self.chunk.first_s();
         let appearance = &self.recipe.video.appearance;
         let mut filters = vec![trim(first_s, self.chunk.guard_us)];
+        if self.recipe.from_packets {
+            // Only a decoder shows that the times contradict the order of the pictures. The chunk then lacks a frame.
+            filters.push("select='not(lte(pts,prev_pts))'".to_owned());
+        }
         filters.extend(appearance.filters(rendition, self.recipe.is_deep()));
         // Frames are not counted, because the count starts again if the source changes its size. With a constant rate,
         // the time base rounds each time to that of its frame.

@@ -376,6 +376,36 @@ fn the_encoder_finds_the_damage_that_the_packets_do_not_show() {
     assert!(is_explained, "{failure:?}");
 }
 
+/// Creates a film of two parts. Only the second has B-frames, and these further options.
+fn make_with_late_b_frames(options: &str, output: &Path) {
+    let args = format!("{PICTURE} -c:v libx264 -preset ultrafast -g 25");
+    let [first, second, list] = ["1.ts", "2.ts", "list"].map(|it| output.with_file_name(it));
+    assert!(make(&args, &first));
+    assert!(make(&format!("{args} -bf 3 {options}"), &second));
+    std::fs::write(&list, "file 1.ts\nfile 2.ts\n").unwrap();
+    let concat = format!("-f concat -i {} -c copy", list.display());
+    assert!(make(&concat, output));
+}
+
+/// Proves that a film is rejected if a later part states the times of decoding as those of the display.
+#[test]
+fn the_encoder_finds_times_that_contradict_the_order_of_the_pictures() {
+    let Some(tools) = tools() else { return };
+    let dir = tempfile::tempdir().unwrap();
+    let (source, settings) = (dir.path().join("film.mp4"), settings_with(""));
+    make_with_late_b_frames("-bsf:v setts=pts=DTS", &source);
+    let mut plan = plan_film(&tools, &source, &settings).unwrap();
+    let recipe = Recipe::new(&plan, &settings).unwrap();
+    let pieces = split::split(&tools, &source, &mut plan, dir.path()).unwrap();
+    let results = plan.chunks.iter().zip(&pieces.chunks);
+    let failure = results
+        .map(|(chunk, input)| encode::chunk(&tools, &recipe, chunk, input, dir.path()))
+        .find_map(Result::err);
+    let is_explained =
+        matches!(&failure, Some(Failure::Unreadable(text)) if text.contains("readable frames"));
+    assert!(is_explained, "{failure:?}");
+}
+
 /// Proves that the checks can fail: with two swapped chunks, with a missing chunk, and with delayed sound.
 #[test]
 fn a_film_joined_wrongly_does_not_pass() {
