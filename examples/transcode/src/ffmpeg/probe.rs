@@ -58,8 +58,8 @@ pub struct Contents {
     pub end: i64,
     /// The packets of the video stream.
     pub packets: Vec<Packet>,
-    /// Whether the file does not contain the display times of the packets, as some AVI files. `packets` are then those of
-    /// a copy that stores each frame as a key frame.
+    /// Whether the display times of the packets are missing, as in some AVI files, or cannot be copied. `packets` are then
+    /// those of a copy that stores each frame as a key frame.
     pub untimed: bool,
     /// Whether only the key frames were decoded. `frames` are then the times of the packets, and `damage` lacks the errors
     /// of the other frames.
@@ -117,14 +117,14 @@ fn examine(
     let report = Report::read(tools, file)?;
     let mut streams = report.streams(file, tracks)?;
     let base = streams.video.time_base;
-    let reorders = report.reorders_h264().filter(|_| try_packets);
-    let listed = reorders.and_then(|reorders| list_video(tools, file, reorders));
+    let delay = report.h264_delay();
+    let listed = (delay.filter(|_| try_packets)).and_then(|delay| list_video(tools, file, delay));
     let from_packets = listed.is_some();
     let (mut video, mut video_errors) = match listed {
         Some(video) => (video, Errors::default()),
         None => read_video(tools, file, true, "default")?,
     };
-    let untimed = !video.is_in_order();
+    let untimed = !video.is_in_order() || delay.is_some_and(|delay| video.exceeds(delay));
     if untimed {
         (video, video_errors) = read_video(tools, file, false, "default")?;
         let copy = video.frames.iter().map(|pts| Packet {
@@ -279,6 +279,14 @@ impl VideoFrames {
         self.frames.windows(2).all(|pair| pair[0] < pair[1])
     }
 
+    /// Whether a frame is stored more than `delay` packets after its place in the order of display. ffmpeg changes the
+    /// times of such packets when it copies them from Matroska.
+    fn exceeds(&self, delay: usize) -> bool {
+        let mut pairs = self.packets.iter().skip(delay).zip(&self.frames);
+        self.packets.len() == self.frames.len()
+            && pairs.any(|(packet, due)| packet.pts.is_some_and(|pts| pts < *due))
+    }
+
     /// Removes the pictures before the first key frame, and returns their number. A recording of a broadcast can start with
     /// pictures that refer to others before its start.
     fn remove_incomplete(&mut self) -> usize {
@@ -323,7 +331,7 @@ impl VideoFrames {
 ///
 /// Each key frame must be an IDR picture that is displayed before all later packets. It resets the decoder, so the chunks
 /// share no packets, and their decoders return the same frames and errors as one decoder for the whole film.
-fn list_video(tools: &Tools, file: &Path, reorders: bool) -> Option<VideoFrames> {
+fn list_video(tools: &Tools, file: &Path, delay: usize) -> Option<VideoFrames> {
     // The types of NAL units with the slices of IDR pictures and of other pictures (table 7-1 of H.264).
     let (slices, read) = tool::both(
         || ["5", "1"].map(|unit| packets_with(tools, file, unit).ok()),
@@ -348,7 +356,8 @@ fn list_video(tools: &Tools, file: &Path, reorders: bool) -> Option<VideoFrames>
         && video.packets.first()?.key
         && moved.iter().all(|packet| !packet.key)
         // Some files state the times of decoding as those of the display.
-        && (!reorders || !moved.is_empty())
+        && (delay == 0 || !moved.is_empty())
+        && !video.exceeds(delay)
         && video.is_in_order()
         && !video.has_hidden
         // Each field can have its own packet.

@@ -149,7 +149,7 @@ struct StreamReport {
     channel_layout: Option<String>,
     width: u32,
     height: u32,
-    has_b_frames: u32,
+    has_b_frames: usize,
     time_base: String,
     avg_frame_rate: String,
     r_frame_rate: String,
@@ -278,13 +278,13 @@ impl Report {
         })
     }
 
-    /// If the picture is H.264 in MP4 or Matroska, which store one frame in each packet, returns whether its decoder
-    /// reorders frames.
-    pub(super) fn reorders_h264(&self) -> Option<bool> {
+    /// If the picture is H.264 in MP4 or Matroska, which store one frame in each packet, returns the number of frames
+    /// by which its decoder reorders at the start.
+    pub(super) fn h264_delay(&self) -> Option<usize> {
         let (_, video) = self.of_type("video").next()?;
         let container = self.format.format_name.split(',').next();
         let is_known = video.codec_name == "h264" && matches!(container, Some("mov" | "matroska"));
-        is_known.then_some(video.has_b_frames > 0)
+        is_known.then_some(video.has_b_frames)
     }
 
     /// The announced end of the picture.

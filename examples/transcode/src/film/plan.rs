@@ -71,7 +71,7 @@ pub struct Plan {
     pub constant_rate: Option<Ratio>,
     /// Duration of the last frame, in microseconds. It is often displayed for longer than the others.
     pub last_frame_us: i64,
-    /// Whether the packets of the film have no display times, so that it is decoded before it is split.
+    /// Whether the packets of the film have no usable display times, so that it is decoded before it is split.
     pub untimed: bool,
     /// Whether the frames were counted without decoding them, so that the encoders must detect damage.
     #[serde(default)]

@@ -387,6 +387,19 @@ fn make_with_late_b_frames(options: &str, output: &Path) {
     assert!(make(&concat, output));
 }
 
+#[test]
+fn b_frames_can_start_within_a_film() {
+    let Some(tools) = tools() else { return };
+    let dir = tempfile::tempdir().unwrap();
+    for name in ["film.mkv", "film.mp4"] {
+        let source = dir.path().join(name);
+        make_with_late_b_frames("", &source);
+        let work = split_with(&tools, &source, settings_with("")).unwrap();
+        let checks = work.finish(false).unwrap();
+        assert!(verify::all_passed(&checks), "{name}: {checks:#?}");
+    }
+}
+
 /// Proves that a film is rejected if a later part states the times of decoding as those of the display.
 #[test]
 fn the_encoder_finds_times_that_contradict_the_order_of_the_pictures() {
