@@ -118,15 +118,26 @@ impl<T: Ord> SortedSet<T> {
             Some(first) if first < item => {}
             first => return (0, if first == Some(item) { Ok(0) } else { Err(0) }),
         }
-        let begins_by = |run: &VecDeque<T>| run[0] <= *item;
-        let run = if !self.runs.get(1).is_some_and(begins_by) {
-            0
-        } else if self.runs.back().is_some_and(begins_by) {
-            self.runs.len() - 1
-        } else {
-            self.runs.partition_point(begins_by) - 1
-        };
+        let run = self.run_of(item);
         (run, self.runs[run].binary_search(item))
+    }
+
+    /// Returns the last run that begins at or before an item. The first run must do so.
+    fn run_of(&self, item: &T) -> usize {
+        let begins_by = |run: usize| self.runs.get(run).is_some_and(|run| run[0] <= *item);
+        if !begins_by(1) {
+            return 0;
+        }
+        // Most other items are near the end, so the search begins there and doubles its steps.
+        let (mut low, mut high, mut step) = (1, self.runs.len(), 1);
+        while high - low > 1 {
+            let middle = high.saturating_sub(step).max(low.midpoint(high));
+            match begins_by(middle) {
+                true => low = middle,
+                false => (high, step) = (middle, step.saturating_mul(2)),
+            }
+        }
+        low
     }
 
     /// Merges a run with the next one if both are short.
