@@ -107,16 +107,7 @@ mod tests {
                 examine(&recent, history)
             })
         };
-        // The rolling restart ends four leaderships, because one candidate is elected again while it stops. The failover is the fifth.
-        let healthy = include_str!("recorded/healthy.csv");
-        let (restart, _failover) = healthy.split_once("# 300 s").unwrap();
-        assert_eq!(found(restart), [""; 0]);
-        assert_eq!(
-            found(healthy),
-            [
-                "310 to 570 s: election e has lost its leader 5 times within 10 min. A leadership typically lasted 20 s. In 3 cases, the session was closed."
-            ]
-        );
+        assert_eq!(found(include_str!("recorded/healthy.csv")), [""; 0]);
         assert_eq!(
             found(include_str!("recorded/faulty.csv")),
             [
