@@ -44,13 +44,13 @@ pub(super) async fn run(handle: Election, election: Name, app: Arc<AppMonitor>) 
         if !has_stopped {
             app.gone_or(relied_on_until).await;
         }
-        // A confirmation could elect an application that is stopping again. Without a confirmation, the cluster may still show this
-        // candidate as the leader. In both cases, the candidacy must end.
+        // A confirmation could elect an application that is stopping again, so its candidacy ends instead.
         if app.is_ending() {
             drop((guard, candidacy));
             return std::future::pending().await;
         }
         if !guard.acknowledge().await {
+            // The cluster may still show this candidate as the leader, so the candidacy must end.
             drop(candidacy.take());
         }
     }
