@@ -149,7 +149,7 @@ fn the_cost_of_tracing_is_measured_with_and_without_a_collector() {
     ]);
     let loads = report.as_array().unwrap();
     assert!(
-        loads.len() == 4 && loads.iter().all(|load| load["total"].as_f64() > Some(0.0)),
+        loads.len() == 5 && loads.iter().all(|load| load["total"].as_f64() > Some(0.0)),
         "{report}"
     );
 }
