@@ -1,0 +1,126 @@
+//! Tests `quorate watch-dir` with a directory and a bucket.
+
+use super::{Bench, stage};
+use crate::blobs::bucket::Bucket;
+use crate::support::{Dev, until};
+use quorate_bench::Server;
+use serde_json::json;
+use std::time::Duration;
+
+#[test]
+fn a_watched_file_starts_one_run_even_after_a_restart_and_the_retention_of_the_run() {
+    let read = stage(
+        "read",
+        "map",
+        &[],
+        r#"cat "$WORK_INPUT_DIR"/* >> "$DIR/.read""#,
+    );
+    let bench = Bench::new(Dev::start(), &[]);
+    std::fs::write(
+        &bench.file,
+        json!({"stages": [read], "retention_ms": 10_000}).to_string(),
+    )
+    .unwrap();
+    let write = |name: &str| {
+        std::fs::write(bench.dev.path(".new"), format!("{name}\n")).unwrap();
+        std::fs::rename(bench.dev.path(".new"), bench.dev.path(name)).unwrap();
+    };
+    std::fs::create_dir(bench.dev.path("sub")).unwrap();
+    ["sub/a.txt", ".hidden.txt", "other.bin"]
+        .into_iter()
+        .for_each(write);
+    let _worker = bench.work(&[]);
+    // The blob store is inside of the directory, and contains copies whose names match.
+    let watch = |log, settle| {
+        let timing = ["--interval", "50ms", "--settle", settle];
+        bench.start(
+            log,
+            &[
+                &[
+                    "watch-dir",
+                    ".",
+                    "--pipeline",
+                    &bench.file,
+                    "--glob",
+                    "*.txt",
+                ],
+                &timing[..],
+            ]
+            .concat(),
+        )
+    };
+    let patient = watch("patient.log", "1h");
+    until("the watcher runs", || {
+        patient.log_tail().contains("watching")
+    });
+    std::thread::sleep(Duration::from_millis(500));
+    assert_eq!(bench.runs(), 0, "the file has not settled");
+    let watchers = [watch("one.log", "100ms"), watch("two.log", "100ms")];
+    until("the file is read", || bench.read(".read") == "sub/a.txt\n");
+    drop((patient, watchers));
+    until("the run is removed", || bench.runs() == 0);
+
+    // Files are examined by name, so this one comes last.
+    write("z.txt");
+    let _watcher = watch("three.log", "100ms");
+    until("the new file is read", || {
+        bench.read(".read").contains("z.txt")
+    });
+    assert_eq!(bench.read(".read"), "sub/a.txt\nz.txt\n");
+}
+
+#[test]
+fn objects_start_runs_whether_or_not_they_are_in_the_blob_store() {
+    let Some(bucket) = Bucket::new("watched") else {
+        return;
+    };
+    let emit = stage("emit", "map", &[], r#"cp "$WORK_INPUT_DIR"/* "$out/items""#);
+    let read = stage(
+        "read",
+        "map",
+        &["emit"],
+        r#"cat "$WORK_INPUT_DIR"/* >> "$DIR/read""#,
+    );
+    let bench = Bench::new(Dev::start(), &[emit, read]);
+    let start = |log, args: &[&str]| {
+        let mut command = bench.command(args);
+        command.envs(bucket.env());
+        Server::start(log, command, bench.dev.path(log)).unwrap()
+    };
+    let _worker = start(
+        "worker.log",
+        &[
+            "pipeline",
+            "work",
+            &bench.file,
+            "--env",
+            "DIR",
+            "--work-dir",
+            "work",
+        ],
+    );
+    let _watcher = start(
+        "watcher.log",
+        &[
+            "watch-dir",
+            "s3://watched",
+            "--pipeline",
+            &bench.file,
+            "--interval",
+            "200ms",
+            "--settle",
+            "0s",
+        ],
+    );
+    for (key, body, read) in [
+        ("p/in/a", "1", "1"),
+        ("other/b", "2", "12"),
+        ("p/in/a", "3", "123"),
+    ] {
+        bucket.python(&format!(
+            "s3.put_object(Bucket=BUCKET, Key='{key}', Body=b'{body}')['ETag']"
+        ));
+        until(read, || bench.read("read") == read);
+    }
+    assert_eq!(bench.runs(), 3, "the files of Quorate start no run");
+}
