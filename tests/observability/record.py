@@ -7,7 +7,6 @@ Each action of the plan becomes a comment in the file that it concerns. Afterwar
 """
 
 import contextlib
-import http.server
 import os
 import random
 import signal
@@ -80,7 +79,7 @@ class Recording(Processes):
         options = ["--servers", f"http://{self.elections.api}", "--election", "e", "--app-pid", os.getpid(), "--candidate-id"]
         self.candidates = {name: Container(self, "sidecar", "leader-election", *options, name).ready() for name in "abc"}
 
-        self.root, leaves = Container(self, "serve", "scatter-gather").ready(), self.start_leaves()
+        self.root, leaves = Container(self, "serve", "scatter-gather").ready(), self.start_leaves(self.leaf_delay, b"[1]")
         paths = {"north": ["north"], "south": ["south-1", "south-2"], "west": ["west"]}
         shards = [{"id": shard, "replicas": [f"{leaves}/{path}" for path in paths[shard]]} for shard in paths]
         call(self.root.api, "PUT", "/v1/fanouts/f", {"shards": shards, "timeout_ms": 5000, "merge": "concat"})
@@ -107,22 +106,8 @@ class Recording(Processes):
         threading.Thread(target=loop, daemon=True).start()
         self.callback(self.stopped.set)
 
-    def start_leaves(self):
-        slow = self.slow_leaves
-
-        class Leaf(http.server.BaseHTTPRequestHandler):
-            protocol_version, disable_nagle_algorithm = "HTTP/1.1", True
-
-            def do_POST(self):
-                self.rfile.read(int(self.headers["content-length"]))
-                time.sleep(random.lognormvariate(0, 0.6) * (0.15 if any(name in self.path for name in slow) else 0.015))
-                self.wfile.write(b"HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 3\r\n\r\n[1]")
-
-        server = self.enter_context(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Leaf))
-        server.handle_error = lambda *_: None
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        self.callback(server.shutdown)
-        return f"http://127.0.0.1:{server.server_port}"
+    def leaf_delay(self, path):
+        return random.lognormvariate(0, 0.6) * (0.15 if any(name in path for name in self.slow_leaves) else 0.015)
 
     def work(self, *options):
         options = ["--servers", f"http://{self.api}", "--work-dir", "work", "--slots", 2, *options]

@@ -1,11 +1,13 @@
 """Processes, requests and waits for the tests."""
 
 import contextlib
+import http.server
 import json
 import os
 import socket
 import subprocess
 import tempfile
+import threading
 import time
 import urllib.request
 from pathlib import Path
@@ -65,6 +67,23 @@ class Processes(contextlib.ExitStack):
         self.callback(process.wait)
         self.callback(process.kill)
         return process
+
+    def start_leaves(self, delay, body):
+        """Starts a server that responds to each POST with the JSON `body` after `delay(path)` seconds. Returns its URL."""
+
+        class Leaf(http.server.BaseHTTPRequestHandler):
+            protocol_version, disable_nagle_algorithm = "HTTP/1.1", True
+
+            def do_POST(self):
+                self.rfile.read(int(self.headers["content-length"]))
+                time.sleep(delay(self.path))
+                self.wfile.write(b"HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: %d\r\n\r\n%b" % (len(body), body))
+
+        server = self.enter_context(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Leaf))
+        server.handle_error = lambda *_: None
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        self.callback(server.shutdown)
+        return f"http://127.0.0.1:{server.server_port}"
 
 
 class Container:

@@ -1,7 +1,6 @@
 """All three patterns under a light load, a Prometheus that scrapes them, and the problems of docs/observability.md."""
 
 import contextlib
-import http.server
 import itertools
 import json
 import os
@@ -31,7 +30,7 @@ class World(Processes):
     def begin(self):
         self.began, self.has_problems, self.stopped = time.time(), False, threading.Event()
         self.queue, self.election = replicas(self, "work-queue"), replicas(self, "leader-election")
-        leaves = self.start_leaves()
+        leaves = self.start_leaves(self.leaf_delay, b'{"n":1}')
         self.root = Container(self, "serve", "scatter-gather")
         self.gate = Container(self, "sidecar", "scatter-gather", "--upstream", leaves)
         for container in [*self.queue, *self.election, self.root, self.gate]:
@@ -83,22 +82,8 @@ class World(Processes):
                 return
             call(api, "POST", f"{path}/renew", {"session": session})
 
-    def start_leaves(self):
-        world = self
-
-        class Leaf(http.server.BaseHTTPRequestHandler):
-            protocol_version, disable_nagle_algorithm = "HTTP/1.1", True
-
-            def do_POST(self):
-                self.rfile.read(int(self.headers["content-length"]))
-                time.sleep(random.uniform(0.5, 0.7) if world.has_problems and "south" in self.path else random.uniform(0.01, 0.03))
-                self.wfile.write(b'HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 7\r\n\r\n{"n":1}')
-
-        server = self.enter_context(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Leaf))
-        server.handle_error = lambda *_: None
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        self.callback(server.shutdown)
-        return f"http://127.0.0.1:{server.server_port}"
+    def leaf_delay(self, path):
+        return random.uniform(0.5, 0.7) if self.has_problems and "south" in path else random.uniform(0.01, 0.03)
 
     def targets(self):
         """Returns the ops listeners of each job."""
