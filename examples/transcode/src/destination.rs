@@ -4,7 +4,6 @@ use crate::film::segments::{MANIFEST, MASTER};
 use crate::film::settings::{Package, Settings};
 use crate::job::watch::TRANSFERS_MAX;
 use anyhow::{Context as _, bail};
-use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_work_queue::Blobs;
 use std::ffi::OsStr;
@@ -15,8 +14,6 @@ use std::path::{Path, PathBuf};
 
 /// A film is rarely smaller than this fraction of its source. Less free space is rejected at the start.
 const SIZE_FRACTION: u64 = 100;
-/// The empty object that tests whether a bucket can be written to.
-const PROBE: &str = ".quorate-probe";
 
 /// A place to which the film can be written.
 #[derive(Clone, Debug)]
@@ -56,9 +53,7 @@ impl Destination {
                 );
             }
             let bucket = Blobs::open(&place.directory().to_string_lossy())?;
-            bucket.put(PROBE, Bytes::new()).await?;
-            // The result does not need the permission to delete.
-            let _best_effort = bucket.remove(PROBE).await;
+            bucket.check_writable().await?;
             place.bucket = Some(bucket);
             return Ok(place);
         }

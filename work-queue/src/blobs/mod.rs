@@ -42,6 +42,9 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// The beginning of the names that Quorate chooses.
 pub(crate) const OWN: &str = "quorate/";
 
+/// The file that [`Blobs::check_writable`] writes. The name is fixed, so a store that forbids deletions keeps only one such file.
+const PROBE: &str = ".quorate-probe";
+
 /// A blob store: a directory or a bucket for large data, which all producers and workers share. Cheap to clone.
 ///
 /// If the future of an operation is dropped, the file that it writes appears either completely or not at all.
@@ -175,6 +178,26 @@ impl Blobs {
     /// Fails if the store cannot be used.
     pub async fn check(&self) -> Result<(), BlobError> {
         self.store.check().await
+    }
+
+    /// Checks only that the store accepts writes, for a store that receives results and is not used by a queue. Unlike
+    /// [`Blobs::check`], it needs no conditional writes. It writes the empty file `.quorate-probe`, and deletes it if the store
+    /// permits that.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be written.
+    pub async fn check_writable(&self) -> Result<(), BlobError> {
+        self.put(PROBE, Bytes::new()).await?;
+        let entry = BlobEntry {
+            name: PROBE.to_owned(),
+            size: 0,
+            modified: SystemTime::UNIX_EPOCH,
+            version: String::new(),
+            upload: None,
+        };
+        // A writer does not need the permission to delete.
+        let _best_effort = self.delete(&entry).await;
+        Ok(())
     }
 
     /// Returns the directory of the store, or `None` for a bucket.
@@ -377,21 +400,6 @@ impl Blobs {
         self.write(name, source).await
     }
 
-    /// Deletes the blob `name` if it exists, even if a job refers to it.
-    ///
-    /// # Errors
-    /// Fails if the name is outside the store, or if the store fails.
-    pub async fn remove(&self, name: &str) -> Result<(), BlobError> {
-        let entry = BlobEntry {
-            name: self.path(name)?,
-            size: 0,
-            modified: SystemTime::UNIX_EPOCH,
-            version: String::new(),
-            upload: None,
-        };
-        self.delete(&entry).await
-    }
-
     /// Stores the content of an open file as `name`.
     #[cfg(feature = "agent")]
     pub(crate) async fn store_file(
@@ -492,6 +500,17 @@ mod tests {
         let error = blobs.fetch(&stored, &to).await.unwrap_err();
         assert!(matches!(error, BlobError::Damaged { .. }), "{error}");
         assert!(!to.exists() && !dir.path().join("to.part").exists());
+    }
+
+    #[tokio::test]
+    async fn the_check_for_writes_leaves_no_file_and_fails_without_a_store() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = dir.path().join("store");
+        let blobs = Blobs::open(&format!("file://{}", store.display())).unwrap();
+        blobs.check_writable().await.unwrap();
+        // Only an empty directory can be removed.
+        std::fs::remove_dir(store).unwrap();
+        blobs.check_writable().await.unwrap_err();
     }
 
     #[tokio::test]
