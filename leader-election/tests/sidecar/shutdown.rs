@@ -198,25 +198,3 @@ async fn an_application_that_closed_its_session_is_not_waited_for() {
         .unwrap()
         .unwrap();
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_sidecar_that_shuts_down_is_not_elected_again() {
-    // The confirmation that elected it again competed with the end of its session, so one round proves little.
-    for _ in 0..5 {
-        let (server, app) = (Container::start().await, App::start());
-        let pid = app.pid();
-        let options = [
-            ("QUORATE_APP_PID", &*pid),
-            ("QUORATE_SESSION_TTL_MS", "3600000"),
-            GRACE,
-        ];
-        let sidecar = first(server.address, &options).await;
-        believed_until(true, &sidecar, "/v1/elections/e").await;
-        second(&server).await;
-        sidecar.shutdown.trigger();
-        drop(app);
-        until_second_leads(&server, "e").await;
-        let recent = server.http().get("/v1/elections/e/leaderships").await.ok();
-        assert_eq!(recent["items"].as_array().unwrap().len(), 2, "{recent}");
-    }
-}

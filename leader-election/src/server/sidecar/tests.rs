@@ -19,6 +19,7 @@ use quorate_core::runtime::settings::FlagValues;
 use quorate_core::runtime::{Pattern, Settings};
 use quorate_core::types::{MonoInstant, Name};
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -31,11 +32,25 @@ fn name(name: &str) -> Name {
     Name::new(name).unwrap()
 }
 
+/// Returns the campaign of the candidate `two`, whose session does not expire during a test.
+fn second_campaign() -> Command {
+    Command::Campaign(Campaign {
+        election: name("e"),
+        candidate: name("two"),
+        session: None,
+        ttl_ms: 3_600_000,
+        priority: 0,
+        metadata: "".into(),
+    })
+}
+
 /// A cluster with simulated failures.
 struct Cluster {
     node: ElectionNode,
     /// The errors of the next campaigns.
     failures: Mutex<VecDeque<Code>>,
+    /// Whether requests to close a session fail.
+    keeps_sessions: AtomicBool,
     /// Every observation breaks when this changes.
     breaks: watch::Sender<()>,
     seen: Mutex<ReceivedRequests>,
@@ -60,9 +75,13 @@ impl ElectionService for Cluster {
                 Command::Campaign(_) => seen.campaigns += 1,
                 _ => {}
             }
-            let campaign = matches!(command, Command::Campaign(_));
-            let mut failures = self.failures.lock().unwrap();
-            campaign.then(|| failures.pop_front()).flatten()
+            match &command {
+                Command::Campaign(_) => self.failures.lock().unwrap().pop_front(),
+                Command::CloseSession { .. } if self.keeps_sessions.load(Ordering::SeqCst) => {
+                    Some(Code::NoQuorum)
+                }
+                _ => None,
+            }
         };
         match failure {
             Some(code) => Err(Error::new(code, "simulated failure")),
@@ -127,6 +146,7 @@ impl Sidecar {
         let cluster = Arc::new(Cluster {
             node: ElectionNode::new(node),
             failures: Mutex::default(),
+            keeps_sessions: AtomicBool::new(false),
             breaks: watch::Sender::new(()),
             seen: Mutex::default(),
         });
@@ -217,14 +237,6 @@ async fn a_broken_observation_is_resumed_with_the_same_session() {
     // Proves: the sidecar continues to observe under the session that leads, and opens no other one.
     let sidecar = Sidecar::leading(1_000).await;
     sidecar.cluster.breaks.send_replace(());
-    let two = Campaign {
-        election: name("e"),
-        candidate: name("two"),
-        session: None,
-        ttl_ms: 3_600_000,
-        priority: 0,
-        metadata: "".into(),
-    };
     let transfer = Command::Transfer {
         election: name("e"),
         to: name("two"),
@@ -232,7 +244,7 @@ async fn a_broken_observation_is_resumed_with_the_same_session() {
         token: None,
     };
     let (node, caller) = (&sidecar.cluster.node, RequestContext::default());
-    node.execute(&caller, Command::Campaign(two)).await.unwrap();
+    node.execute(&caller, second_campaign()).await.unwrap();
     let ordered = node.execute(&caller, transfer).await.unwrap();
     assert!(matches!(ordered.reply, Reply::TransferStarted(_)));
     let mut observed = node.observe(&caller, name("e"), None, false).await.unwrap();
@@ -249,6 +261,34 @@ async fn a_broken_observation_is_resumed_with_the_same_session() {
     };
     tokio::time::timeout(TIMEOUT, handed_over).await.unwrap();
     assert_eq!(sidecar.seen(|seen| (seen.opened, seen.closed)), (1, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sidecar_that_shuts_down_is_not_elected_again() {
+    // A confirmation of the drain would elect the sidecar again if it arrived before the end of the session. The session cannot be
+    // closed here, so a confirmation would always arrive first.
+    let sidecar = Sidecar::leading(2_000).await;
+    let (cluster, service) = (&sidecar.cluster, &sidecar.service);
+    cluster.keeps_sessions.store(true, Ordering::SeqCst);
+    let key = (name("e"), name("one"));
+    let (token, _) = service.sessions.promise_validity(&key).unwrap();
+    let (node, caller) = (&cluster.node, RequestContext::default());
+    node.execute(&caller, second_campaign()).await.unwrap();
+    let mut observed = node.observe(&caller, name("e"), None, false).await.unwrap();
+
+    // The application exits while the sidecar waits for it.
+    let exit = async { service.app.set(AppLiveness::Gone) };
+    futures::future::join(service.stop(), exit).await;
+    let successor = async {
+        loop {
+            let event = observed.next().await.unwrap().unwrap();
+            if let Some(leader) = event.leader().filter(|leader| leader.token != token) {
+                return leader.candidate.clone();
+            }
+        }
+    };
+    let successor = tokio::time::timeout(TIMEOUT, successor).await.unwrap();
+    assert_eq!(successor, name("two"));
 }
 
 async fn execute(service: &SidecarService, command: Command) -> Reply {
