@@ -8,6 +8,7 @@ use http::{HeaderMap, StatusCode};
 use opentelemetry_proto::tonic::trace::v1::Span;
 use serde_json::json;
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 const QUEUE: &[&str] = &["serve", "work-queue"];
 const ROOT: &[&str] = &["serve", "scatter-gather"];
@@ -352,22 +353,27 @@ fn only_the_default_sampler_skips_traces_and_it_follows_a_sampled_parent() {
             ("OTEL_BSP_MAX_QUEUE_SIZE", "100000"),
         ];
         let server = Process::start(QUEUE, &with(collector.variables("grpc"), &more));
-        // The spans of these requests use up the limit for ten seconds.
         let jobs = json!({"jobs": vec![json!({"payload": 1}); 1000]});
+        let start = Instant::now();
         for _ in 0..11 {
             server.ok("POST /v1/queues/q/jobs", TRACED, &jobs);
         }
         server.ok("GET /v1/queues", "", &Value::Null);
-        let metrics = healthcheck::get(server.ops, "/metrics", TIMEOUT).unwrap().1;
-        let skipped = format!("\nquorate_traces_skipped_total {}\n", u8::from(is_limited));
-        assert!(metrics.contains(&skipped), "{metrics}");
+        // The spans of the jobs use up the limit for ten seconds. On a host that needs longer, either decision is correct.
+        let is_above_limit = start.elapsed() < Duration::from_secs(10);
 
         server.ok("POST /v1/queues/last/jobs", TRACED, &json!({"payload": 1}));
         collector.span("create last", None);
         let spans = collector.spans();
         let count = |name: &str| spans.iter().filter(|span| span.name == name).count();
         assert_eq!(count("create q"), 11_000);
-        assert_eq!(count("GET /v1/queues"), usize::from(!is_limited));
+        let sampled = count("GET /v1/queues");
+        if is_above_limit || !is_limited {
+            assert_eq!(sampled, usize::from(!is_limited));
+        }
+        let metrics = healthcheck::get(server.ops, "/metrics", TIMEOUT).unwrap().1;
+        let skipped = format!("\nquorate_traces_skipped_total {}\n", 1 - sampled);
+        assert!(metrics.contains(&skipped), "{metrics}");
     }
 }
 
