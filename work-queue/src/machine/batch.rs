@@ -47,8 +47,7 @@ impl QueueStateMachine {
         if let Some((join_name, job)) = &join {
             match self.names.get(join_name) {
                 Some(queue) => self.check_join(join_name, *queue, job)?,
-                None if join_name == name || self.names.contains_key(name) => {}
-                None => self.check_new_queues(2)?,
+                None => self.check_new_queues([name, join_name])?,
             }
         }
         let queue = self.queue_or_new(name)?;

@@ -25,6 +25,7 @@ impl QueueStateMachine {
     ) -> Result<Reply, Error> {
         if let Some(dead_letter) = &settings.dead_letter {
             self.check_dead_letter(name, dead_letter)?;
+            self.check_new_queues([name, dead_letter])?;
             self.queue_or_new(dead_letter)?;
         }
         let id = self.queue_or_new(name)?;

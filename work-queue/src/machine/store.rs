@@ -189,23 +189,29 @@ impl QueueStateMachine {
         })
     }
 
-    /// Fails if the cluster has no room for this number of additional queues.
-    pub(super) fn check_new_queues(&self, new: usize) -> Result<(), Error> {
-        let (needed, max) = (self.names.len() + new, self.capacity.queues);
+    /// Fails if the cluster has no room for those of these queues that do not exist yet.
+    pub(super) fn check_new_queues<'a>(
+        &self,
+        names: impl IntoIterator<Item = &'a Name>,
+    ) -> Result<(), Error> {
+        let names = names.into_iter();
+        let new = BTreeSet::from_iter(names.filter(|name| !self.names.contains_key(*name)));
+        let (needed, max) = (self.names.len() + new.len(), self.capacity.queues);
         ensure!(
-            needed <= max,
+            new.is_empty() || needed <= max,
             OverQuota,
             "this cluster would contain {needed} queues, but the limit is {max}; delete queues that are no longer used"
         );
         Ok(())
     }
 
-    /// Returns the queue with this name. Creates it with default settings if it does not exist.
+    /// Returns the queue with this name. Creates it with default settings if it does not exist. A rejected command must
+    /// change nothing, so a command calls this after its last check, and calls [`Self::check_new_queues`] if it needs several.
     pub(super) fn queue_or_new(&mut self, name: &Name) -> Result<QueueId, Error> {
         if let Some(id) = self.names.get(name) {
             return Ok(*id);
         }
-        self.check_new_queues(1)?;
+        self.check_new_queues([name])?;
         self.header.queue_last = self
             .header
             .queue_last

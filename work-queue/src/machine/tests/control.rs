@@ -377,6 +377,26 @@ fn queues_above_the_limit_are_rejected() {
     assert_eq!(code(rig.run(other)), Code::OverQuota);
 }
 
+#[test]
+fn a_rejected_configuration_creates_no_dead_letter_queue() {
+    let mut rig = Rig::new();
+    rig.machine.capacity.queues = 1;
+    let configure = Command::Configure {
+        queue: name("q"),
+        settings: Box::new(Settings {
+            dead_letter: Some(name("letters")),
+            ..Settings::default()
+        }),
+    };
+    assert_eq!(code(rig.run(configure.clone())), Code::OverQuota);
+    assert!(rig.machine.names.is_empty());
+
+    rig.machine.capacity.queues = 2;
+    rig.run(configure.clone()).unwrap();
+    // Queues that exist need no room.
+    rig.run(configure).unwrap();
+}
+
 /// A redrive examines a limited number of dead jobs.
 #[test]
 fn a_redrive_skips_any_number_of_dead_jobs_of_finished_batches() {
