@@ -28,6 +28,9 @@ impl QueueStateMachine {
         request: &LeaseRequest,
     ) -> Result<(QueueId, SessionId), Error> {
         let session = self.session_of(request)?;
+        if session.is_none() {
+            self.check_new_session()?;
+        }
         let queue = self.queue_or_new(&request.queue)?;
         let session = match session {
             Some(session) => session,

@@ -13,6 +13,17 @@ use quorate_core::types::{Name, Slot};
 use std::sync::Arc;
 
 impl QueueStateMachine {
+    /// Fails if the cluster is at its limit of sessions, and all of them hold leases.
+    pub(super) fn check_new_session(&self) -> Result<(), Error> {
+        let sessions = self.sessions.len();
+        ensure!(
+            sessions < self.capacity.sessions || !self.idle.is_empty(),
+            OverQuota,
+            "{sessions} sessions hold leases, which is the limit of this cluster; stop some workers"
+        );
+        Ok(())
+    }
+
     /// Opens a session. At the limit of sessions, this closes the least recently used session without leases. Its worker gets
     /// `session_expired` and opens another one.
     pub(super) fn open_session(
@@ -21,14 +32,10 @@ impl QueueStateMachine {
         worker: &Arc<str>,
         slot: Slot,
     ) -> Result<SessionId, Error> {
-        if self.sessions.len() >= self.capacity.sessions {
-            let Some((_, oldest)) = self.idle.first().copied() else {
-                bail!(
-                    OverQuota,
-                    "{} sessions hold leases, which is the limit of this cluster; stop some workers",
-                    self.sessions.len()
-                );
-            };
+        self.check_new_session()?;
+        if self.sessions.len() >= self.capacity.sessions
+            && let Some((_, oldest)) = self.idle.first().copied()
+        {
             self.end_session(ctx, oldest);
         }
         let id = SessionId(ctx.next_id(slot));

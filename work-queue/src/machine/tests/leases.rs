@@ -137,6 +137,23 @@ fn a_request_for_which_no_session_can_be_opened_settles_nothing() {
 }
 
 #[test]
+fn a_request_for_which_no_session_can_be_opened_creates_no_queue() {
+    let mut rig = Rig::new();
+    rig.machine.capacity.sessions = 1;
+    rig.enqueue(vec![job("a")]);
+    let (session, _) = rig.lease(None, 1);
+    let from_other = |session| {
+        Command::lease(LeaseRequest {
+            queue: name("other"),
+            ..request(session, 1)
+        })
+    };
+    assert_eq!(code(rig.run(from_other(None))), Code::OverQuota);
+    assert_eq!(rig.machine.names.len(), 1);
+    rig.run(from_other(Some(session))).unwrap();
+}
+
+#[test]
 fn ids_have_the_slot_of_their_queue_and_tokens_have_none() {
     let mut rig = Rig::new();
     let id = rig.enqueue(vec![job("a")])[0];
