@@ -1,7 +1,7 @@
 //! `Enqueue`: adds all jobs of a request, or none.
 
+use super::index::QueueIndex;
 use super::keys::Keys;
-use super::lanes::Lanes;
 use super::planted::{self, Bug};
 use super::rows::{Job, JobFlags, JobLinks, JobOptions, QueueId};
 use super::store::{Ctx, QueueStateMachine};
@@ -147,8 +147,7 @@ impl QueueStateMachine {
                 self.check_room(queue, new_jobs, new_bytes)?;
                 self.check_quotas(queue, keyed)
             }
-            // One request cannot reach the default `max_jobs` or `max_bytes`.
-            None => Self::check_quotas_of(name, &Settings::default(), &Lanes::default(), keyed),
+            None => Self::check_first_jobs(name, new_jobs, new_bytes, keyed),
         }
     }
 
@@ -191,7 +190,29 @@ impl QueueStateMachine {
         new_bytes: u64,
     ) -> Result<(), Error> {
         let (row, index) = (self.queue(queue), self.index(queue));
-        let (name, settings) = (&row.name, &row.settings);
+        Self::check_not_full_of(&row.name, &row.settings, index, new_jobs, new_bytes)
+    }
+
+    /// Fails if a queue that does not exist yet would not accept these jobs. `keyed` has those with keys, each with its size.
+    pub(super) fn check_first_jobs<'a>(
+        name: &Name,
+        new_jobs: u64,
+        new_bytes: u64,
+        keyed: impl IntoIterator<Item = (&'a Keys, u64)>,
+    ) -> Result<(), Error> {
+        let (settings, index) = (Settings::default(), QueueIndex::default());
+        Self::check_not_full_of(name, &settings, &index, new_jobs, new_bytes)?;
+        Self::check_quotas_of(name, &settings, &index.lanes, keyed)
+    }
+
+    /// Like [`Self::check_not_full`], for a queue that need not exist yet.
+    fn check_not_full_of(
+        name: &Name,
+        settings: &Settings,
+        index: &QueueIndex,
+        new_jobs: u64,
+        new_bytes: u64,
+    ) -> Result<(), Error> {
         for (what, new, held, max) in [
             ("jobs", new_jobs, index.held_jobs, settings.max_jobs),
             ("bytes", new_bytes, index.held_bytes, settings.max_bytes),

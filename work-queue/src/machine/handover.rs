@@ -247,16 +247,21 @@ impl QueueStateMachine {
             }
         }
         for (name, jobs) in &added {
-            let (queue, bytes) = (self.queue_id(name)?, jobs.iter().map(|job| job.1).sum());
+            let bytes: u64 = jobs.iter().map(|job| job.1).sum();
+            let keyed = jobs
+                .iter()
+                .filter_map(|(keys, bytes)| Some((keys.as_deref()?, *bytes)));
+            let Some(&queue) = self.names.get(*name) else {
+                // The start of a run creates its queues after this check.
+                Self::check_first_jobs(name, jobs.len() as u64, bytes, keyed)?;
+                continue;
+            };
             match emitter {
                 None => self.check_not_draining(queue)?,
                 Some(own) if own == queue => continue,
                 Some(_) => {}
             }
             self.check_not_full(queue, jobs.len() as u64, bytes)?;
-            let keyed = jobs
-                .iter()
-                .filter_map(|(keys, bytes)| Some((keys.as_deref()?, *bytes)));
             self.check_quotas(queue, keyed)?;
         }
         Ok(())

@@ -79,6 +79,10 @@ impl QueueStateMachine {
             let mut stages = spec.stages.iter().filter(|stage| stage.is_runnable());
             stages.try_for_each(|stage| self.check_command(name, stage))?;
         }
+        self.check_new_queues(spec.stages.iter().filter_map(|stage| stage.queue.as_ref()))?;
+        let (_, fed) = count_duplicates(0, 0, new.items.len())?;
+        let plan = Plan::input(&spec, new.traceparent.clone(), 0, new.items);
+        self.check_plan(&plan, None)?;
         let mut stages = Vec::with_capacity(spec.stages.len());
         for stage in &spec.stages {
             let queue = stage.queue.as_ref().map(|queue| self.queue_or_new(queue));
@@ -87,9 +91,6 @@ impl QueueStateMachine {
                 ..StageRow::default()
             });
         }
-        let (_, fed) = count_duplicates(0, 0, new.items.len())?;
-        let plan = Plan::input(&spec, new.traceparent.clone(), 0, new.items);
-        self.check_plan(&plan, None)?;
         let id = RunId(ctx.next_id(Slot::of(name)));
         if let (Some(key), Some(ms)) = (&new.key, new.key_window_ms) {
             let row = (JobId(id.0), ctx.time.saturating_add_ms(ms));

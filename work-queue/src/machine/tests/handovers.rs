@@ -133,3 +133,44 @@ fn an_emitting_job_waits_neither_for_a_drain_nor_for_room_in_its_own_queue() {
     let error = rig.run(start(NewRun::new(items(1)))).unwrap_err();
     assert!(error.detail.contains("draining"), "{error}");
 }
+
+#[test]
+fn a_rejected_run_creates_no_queue() {
+    let mut rig = Rig::new();
+    let next = |name, queue| json!({"name": name, "queue": queue, "from": ["first"]});
+    let first = json!({"name": "first", "queue": "q"});
+    let stages = json!([first, next("a", "x"), next("b", "y"), next("c", "y")]);
+    put(&mut rig, stages);
+    limit_jobs(&mut rig, "q", 1);
+    let run = |count| start(NewRun::new(items(count)));
+
+    assert_eq!(code(rig.run(run(2))), Code::TooLarge);
+    assert_eq!(rig.machine.names.len(), 1);
+
+    rig.machine.capacity.queues = 2;
+    assert_eq!(code(rig.run(run(1))), Code::OverQuota);
+    assert_eq!(rig.machine.names.len(), 1);
+
+    // Stages that share a queue need room for only one.
+    rig.machine.capacity.queues = 3;
+    rig.run(run(1)).unwrap();
+    assert_eq!(rig.machine.names.len(), 3);
+}
+
+#[test]
+fn the_limits_of_a_new_queue_apply_to_the_input_of_a_run() {
+    let mut rig = Rig::new();
+    put(&mut rig, json!([{"name": "first", "queue": "q"}]));
+    let large = Item {
+        payload: Bytes::from(vec![0; 1 << 20]),
+        ..Item::default()
+    };
+    let count = (Settings::default().max_bytes >> 20) as usize + 1;
+    let run = NewRun {
+        // The state machine would otherwise hash all payloads.
+        fingerprint: Some(0),
+        ..NewRun::new(vec![large; count])
+    };
+    assert_eq!(code(rig.run(start(run))), Code::TooLarge);
+    assert!(rig.machine.names.is_empty());
+}
