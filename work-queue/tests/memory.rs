@@ -159,3 +159,41 @@ fn a_ready_job_costs_little_besides_its_payload() {
         "{sparse} bytes for each job, of which {counted} are counted"
     );
 }
+
+/// A replica that has both led and followed has two sets of statistics for each queue.
+#[test]
+fn a_queue_needs_no_more_memory_than_is_counted() {
+    const QUEUES: usize = 1_000;
+    let _turn = TURN.blocking_lock();
+    let mut machine = QueueStateMachine::new();
+    let (mut token, principal) = (FencingToken(1 << 50), Principal::anonymous());
+    let mut enqueue = |machine: &mut QueueStateMachine, queue: &str| {
+        let mut events = Vec::new();
+        let mut ctx = ApplyContext {
+            time: LogTime(1),
+            level: QueueStateMachine::LEVEL,
+            principal: &principal,
+            token_last: &mut token,
+            events: &mut events,
+        };
+        let (queue, jobs) = (Name::new(queue).unwrap(), vec![NewJob::default()]);
+        let command = Command::Enqueue { queue, jobs };
+        machine.apply(&mut ctx, command).unwrap();
+    };
+    // The first job allocates the history of events, which all queues share.
+    enqueue(&mut machine, "first");
+    let region = Region::new(ALLOCATOR);
+    for is_leader in [false, true] {
+        machine.set_counting(is_leader);
+        for number in 0..QUEUES {
+            enqueue(&mut machine, &format!("q{number}"));
+        }
+    }
+    let change = region.change();
+    let used = (change.bytes_allocated - change.bytes_deallocated) / QUEUES;
+    let counted = machine.memory_bytes() as usize / QUEUES;
+    assert!(
+        used <= counted,
+        "{used} bytes for each queue with two jobs, of which {counted} are counted"
+    );
+}

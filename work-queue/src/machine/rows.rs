@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 /// The approximate memory of a row with everything that is derived from it, in addition to its texts. Measured, and rounded
 /// up.
-pub(super) const QUEUE_MEMORY: usize = 1024;
+pub(super) const QUEUE_MEMORY: usize = 6 * 1024;
 pub(super) const SESSION_MEMORY: usize = 256;
 pub(super) const BATCH_MEMORY: usize = 512;
 const JOB_MEMORY: usize = 256;
