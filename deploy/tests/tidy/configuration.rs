@@ -10,28 +10,30 @@ These settings apply to all containers and commands. Sources override each other
 (`QUORATE_CONFIG`, in TOML with the keys below) < environment < flag (the key with dashes: `--data-dir`). An empty variable
 is ignored. An unknown variable or key prevents the start with exit code 78, and the error suggests the most similar name.
 The service links of Kubernetes (`*_SERVICE_HOST`, `*_SERVICE_PORT*`, `*_PORT`, `*_PORT_*`) are ignored.
-`quorate config show --origin` prints the current values and their origins. If a default has three values, they apply to
-leader election, the work queue and scatter/gather.
+`quorate config show --origin` prints the current values and their origins.";
+
+fn reference() -> String {
+    let patterns = Vec::from_iter(Pattern::SERVED.iter().map(|pattern| format!("`{pattern}`")));
+    let mut text = format!(
+        "{HEAD} If a default has several values, they apply to
+these patterns: {}.
 
 | Key | Variable | Default | Meaning |
 | --- | --- | --- | --- |
-";
-
-fn reference() -> String {
-    let mut text = HEAD.to_owned();
+",
+        patterns.join(", ")
+    );
     for row in DEFINITIONS {
         let default = match row.default {
             Fallback::None => String::new(),
             Fallback::Text(text) => format!("`{text}`"),
-            Fallback::Of(of) => [
-                Pattern::LeaderElection,
-                Pattern::WorkQueue,
-                Pattern::ScatterGather,
-            ]
-            .into_iter()
-            .map(|pattern| of(pattern).map_or_else(|| "–".to_owned(), |text| format!("`{text}`")))
-            .collect::<Vec<_>>()
-            .join(", "),
+            Fallback::Of(of) => Pattern::SERVED
+                .iter()
+                .map(|&pattern| {
+                    of(pattern).map_or_else(|| "–".to_owned(), |text| format!("`{text}`"))
+                })
+                .collect::<Vec<_>>()
+                .join(", "),
         };
         writeln!(
             text,

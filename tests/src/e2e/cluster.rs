@@ -273,7 +273,7 @@ impl Cluster {
         let id = std::iter::once(id);
         Ok(match self.pattern {
             Pattern::LeaderElection => self.election_client(id)?.cluster().await?.leader,
-            Pattern::WorkQueue | Pattern::ScatterGather | Pattern::Adapter => {
+            _ => {
                 let config = self.client_config(id)?;
                 queue::Client::new(&config)?.cluster().await?.leader
             }

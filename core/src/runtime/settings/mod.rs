@@ -35,6 +35,9 @@ pub enum Pattern {
 }
 
 impl Pattern {
+    /// The patterns that have a server and an image.
+    pub const SERVED: &[Self] = &[Self::LeaderElection, Self::WorkQueue, Self::ScatterGather];
+
     /// Returns the name in paths, metrics and `GET /v1/info`.
     pub const fn as_str(self) -> &'static str {
         match self {
