@@ -5,7 +5,7 @@ use clap::{Args, ValueEnum};
 use quorate_core::runtime::settings::ServeFlags;
 use quorate_core::runtime::{Exit, Program, Role};
 
-/// A pattern, as it is named on the command line.
+/// A pattern, as it is named on the command line. `serve`, `sidecar`, `run` and `dev` take their patterns from this list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Pattern {
     /// Leader election

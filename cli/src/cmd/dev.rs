@@ -2,13 +2,14 @@
 
 use super::container::{Pattern, ended};
 use crate::errors::Outcome;
-use clap::Args;
+use clap::{Args, ValueEnum as _};
 use futures::future::join_all;
 use quorate_core::output::Destination;
 use quorate_core::runtime::BindPolicy;
-use quorate_core::runtime::settings::{FlagValues, ServeFlags};
+use quorate_core::runtime::settings::ServeFlags;
 use quorate_core::runtime::{
-    ClusterInfo, ContainerSpec, Exit, Settings, Shutdown, StartContext, block_on, run, telemetry,
+    ClusterInfo, ContainerSpec, Exit, Failure, Program, Settings, Shutdown, StartContext, block_on,
+    run, telemetry,
 };
 use tokio::sync::watch;
 
@@ -31,40 +32,48 @@ pub(crate) struct Dev {
 impl Dev {
     pub(crate) fn run(self) -> Outcome {
         ended(block_on(async |shutdown| {
-            let flags = &self.flags.values;
-            let mut queue = Settings::load(Pattern::WorkQueue.program().pattern, flags)?;
-            let mut election = self.flags_with_addresses("127.0.0.1:7071", "127.0.0.1:7171");
-            if let Some(listen) = &self.election_listen {
-                election.insert("listen", listen.clone());
+            let queue = self.settings(Pattern::WorkQueue)?;
+            // The work queue starts first, so that no other container takes its port as a free one.
+            let mut containers = vec![container(
+                Pattern::WorkQueue,
+                queue.clone(),
+                shutdown.clone(),
+            )];
+            for &pattern in Pattern::value_variants() {
+                if pattern != Pattern::WorkQueue {
+                    containers.push(container(
+                        pattern,
+                        self.settings(pattern)?,
+                        shutdown.clone(),
+                    ));
+                }
             }
-            let mut election =
-                Settings::load(Pattern::LeaderElection.program().pattern, &election)?;
-            queue.data_dir = queue.data_dir.map(|dir| dir.join("work-queue"));
-            election.data_dir = election.data_dir.map(|dir| dir.join("leader-election"));
-            let scatter = self.flags_with_addresses("127.0.0.1:7073", "127.0.0.1:7173");
-            let scatter = Settings::load(Pattern::ScatterGather.program().pattern, &scatter)?;
             telemetry::init(&queue, Destination::Stdout, "quorate-dev")?;
-            let exits = join_all([
-                container(Pattern::WorkQueue, queue, shutdown.clone()),
-                container(Pattern::LeaderElection, election, shutdown.clone()),
-                container(Pattern::ScatterGather, scatter, shutdown),
-            ]);
-            let failed = exits.await.into_iter().find(|exit| *exit != Exit::Ok);
+            let exits = join_all(containers).await;
+            let failed = exits.into_iter().find(|exit| *exit != Exit::Ok);
             Ok(failed.unwrap_or(Exit::Ok))
         })?)
     }
 
-    /// Returns the flags for a container other than the work queue, with these addresses for its API and its health checks. If
-    /// --listen is given, the container uses free ports instead.
-    fn flags_with_addresses(&self, listen: &str, ops: &str) -> FlagValues {
-        let mut values = self.flags.values.clone();
-        let (listen, ops) = match values.get("listen") {
-            None => (listen, ops),
-            Some(_) => ("127.0.0.1:0", "127.0.0.1:0"),
-        };
-        values.insert("listen", listen.to_owned());
-        values.insert("ops_listen", ops.to_owned());
-        values
+    /// Returns the settings of one container. The addresses in the flags are those of the work queue. The other containers use
+    /// their default ports, or free ports if --listen is given.
+    fn settings(&self, pattern: Pattern) -> Result<Settings, Failure> {
+        let served = pattern.program().pattern;
+        let mut flags = self.flags.values.clone();
+        if pattern != Pattern::WorkQueue {
+            let (api_port, ops_port) = match flags.get("listen") {
+                None => (served.api_port(), served.ops_port()),
+                Some(_) => (0, 0),
+            };
+            flags.insert("listen", format!("127.0.0.1:{api_port}"));
+            flags.insert("ops_listen", format!("127.0.0.1:{ops_port}"));
+        }
+        if let (Pattern::LeaderElection, Some(listen)) = (pattern, &self.election_listen) {
+            flags.insert("listen", listen.clone());
+        }
+        let mut settings = Settings::load(served, &flags)?;
+        settings.data_dir = settings.data_dir.map(|dir| dir.join(served.as_str()));
+        Ok(settings)
     }
 }
 
@@ -77,7 +86,7 @@ async fn container(pattern: Pattern, settings: Settings, shutdown: Shutdown) -> 
     };
     let exit = run(spec, settings, shutdown.clone(), |starting| async move {
         let service = (program.dev)(starting.clone()).await?;
-        tokio::spawn(greet(pattern, starting, service.status.clone()));
+        tokio::spawn(greet(program, starting, service.status.clone()));
         Ok(service)
     });
     let exit = exit.await;
@@ -86,56 +95,10 @@ async fn container(pattern: Pattern, settings: Settings, shutdown: Shutdown) -> 
 }
 
 /// Prints how to use a container as soon as it is ready.
-async fn greet(pattern: Pattern, starting: StartContext, mut status: watch::Receiver<ClusterInfo>) {
+async fn greet(program: Program, starting: StartContext, mut status: watch::Receiver<ClusterInfo>) {
     if status.wait_for(|status| status.ready).await.is_err() {
         return;
     }
-    let (api, ops) = (starting.api, starting.ops);
-    let text = match pattern {
-        Pattern::ScatterGather => format!(
-            "scatter/gather is ready
-
-  API      http://{api}      PUT /v1/fanouts/NAME defines a fan-out
-  browser  http://{api}/ui"
-        ),
-        Pattern::LeaderElection => format!(
-            "leader election is ready
-
-  API      http://{api}      REST and gRPC; http://{api}/openapi.json
-  browser  http://{api}/ui
-
-Become the leader, and show the current leader:
-
-  curl -s -X PUT http://{api}/v1/elections/planner/candidates/me -H 'content-type: application/json' -d '{{\"ttl_ms\":60000,\"wait_ms\":5000}}'
-  curl -s http://{api}/v1/elections/planner
-  QUORATE_SERVERS=http://{api} quorate election exec planner -- sh -c 'echo leading with $ELECTION_FENCING_TOKEN; sleep 60'"
-        ),
-        Pattern::WorkQueue => {
-            let data = match &starting.settings.data_dir {
-                Some(dir) => format!("data in {}", dir.display()),
-                None => "in memory, lost on exit".to_owned(),
-            };
-            let servers = if api.port() == starting.settings.pattern.api_port() {
-                String::new()
-            } else {
-                format!("For the other commands: export QUORATE_SERVERS=http://{api}\n\n")
-            };
-            format!(
-                "the work queue is ready ({data})
-
-  API      http://{api}      REST and gRPC; http://{api}/openapi.json
-  browser  http://{api}/ui
-  health   http://{ops}/readyz, metrics http://{ops}/metrics
-
-Enqueue a job, lease it, look at the queue:
-
-  curl -s http://{api}/v1/queues/hello/jobs -H 'content-type: application/json' -d '{{\"payload\":{{\"to\":\"world\"}}}}'
-  curl -s http://{api}/v1/queues/hello/leases -H 'content-type: application/json' -d '{{\"worker\":\"me\"}}'
-  curl -s http://{api}/v1/queues/hello
-
-{servers}Ctrl-C stops it."
-            )
-        }
-    };
+    let text = (program.greeting)(&starting);
     Destination::Stderr.line(format_args!("\nquorate dev: {text}\n"));
 }

@@ -24,6 +24,7 @@
 //!         start: |starting| Box::pin(start_sidecar(starting)),
 //!     },
 //!     dev: |starting| Box::pin(start_server(starting)),
+//!     greeting: |starting| format!("my queue is ready at http://{}", starting.api),
 //! };
 //!
 //! fn main() -> std::process::ExitCode {

@@ -34,6 +34,8 @@ pub struct Program {
     pub sidecar: Role,
     /// Starts a server for development. It stores its data in memory unless the settings contain a data directory.
     pub dev: Start,
+    /// Returns the text that `quorate dev` prints when that server is ready: its addresses, and the first steps.
+    pub greeting: fn(&StartContext) -> String,
 }
 
 /// One container of a pattern.
@@ -154,6 +156,7 @@ mod tests {
             serve: role("serve", "About the server"),
             sidecar: role("sidecar", "About the sidecar"),
             dev: start,
+            greeting: |_| String::new(),
         };
         let mut command = program.command();
         command.clone().debug_assert();

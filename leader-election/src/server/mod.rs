@@ -13,7 +13,9 @@ pub use sidecar::sidecar;
 
 use crate::api::{Api, grpc};
 use futures::future::BoxFuture;
-use quorate_core::runtime::{ClusterInfo, Failure, Pattern, Program, Role, StartedService};
+use quorate_core::runtime::{
+    ClusterInfo, Failure, Pattern, Program, Role, StartContext, StartedService,
+};
 use quorate_core::types::Name;
 use tokio::sync::watch;
 
@@ -37,7 +39,24 @@ pub const PROGRAM: Program = Program {
         start: |starting| Box::pin(sidecar(starting)),
     },
     dev: |starting| Box::pin(dev_replica(starting)),
+    greeting,
 };
+
+fn greeting(starting: &StartContext) -> String {
+    let api = starting.api;
+    format!(
+        "leader election is ready
+
+  API      http://{api}      REST and gRPC; http://{api}/openapi.json
+  browser  http://{api}/ui
+
+Become the leader, and show the current leader:
+
+  curl -s -X PUT http://{api}/v1/elections/planner/candidates/me -H 'content-type: application/json' -d '{{\"ttl_ms\":60000,\"wait_ms\":5000}}'
+  curl -s http://{api}/v1/elections/planner
+  QUORATE_SERVERS=http://{api} quorate election exec planner -- sh -c 'echo leading with $ELECTION_FENCING_TOKEN; sleep 60'"
+    )
+}
 
 fn started(
     api: &Api,

@@ -10,7 +10,7 @@ mod watch;
 pub use gate::gate;
 pub use root::root;
 
-use quorate_core::runtime::{Pattern, Program, Role};
+use quorate_core::runtime::{Pattern, Program, Role, StartContext};
 
 /// The version of this build, for `/v1/info`.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -32,4 +32,15 @@ pub const PROGRAM: Program = Program {
         start: |starting| Box::pin(gate(starting)),
     },
     dev: |starting| Box::pin(root(starting)),
+    greeting,
 };
+
+fn greeting(starting: &StartContext) -> String {
+    let api = starting.api;
+    format!(
+        "scatter/gather is ready
+
+  API      http://{api}      PUT /v1/fanouts/NAME defines a fan-out
+  browser  http://{api}/ui"
+    )
+}

@@ -43,7 +43,36 @@ pub const PROGRAM: Program = Program {
         start: |starting| Box::pin(sidecar(starting)),
     },
     dev: |starting| Box::pin(dev_replica(starting)),
+    greeting,
 };
+
+fn greeting(starting: &StartContext) -> String {
+    let (api, ops) = (starting.api, starting.ops);
+    let data = match &starting.settings.data_dir {
+        Some(dir) => format!("data in {}", dir.display()),
+        None => "in memory, lost on exit".to_owned(),
+    };
+    let servers = if api.port() == starting.settings.pattern.api_port() {
+        String::new()
+    } else {
+        format!("For the other commands: export QUORATE_SERVERS=http://{api}\n\n")
+    };
+    format!(
+        "the work queue is ready ({data})
+
+  API      http://{api}      REST and gRPC; http://{api}/openapi.json
+  browser  http://{api}/ui
+  health   http://{ops}/readyz, metrics http://{ops}/metrics
+
+Enqueue a job, lease it, look at the queue:
+
+  curl -s http://{api}/v1/queues/hello/jobs -H 'content-type: application/json' -d '{{\"payload\":{{\"to\":\"world\"}}}}'
+  curl -s http://{api}/v1/queues/hello/leases -H 'content-type: application/json' -d '{{\"worker\":\"me\"}}'
+  curl -s http://{api}/v1/queues/hello
+
+{servers}Ctrl-C stops it."
+    )
+}
 
 /// Builds the routes of a service. `role` is `serve`, `sidecar` or `dev`. `status` reports whether the service is
 /// ready. `stop` stops the service after the last response.
