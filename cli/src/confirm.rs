@@ -1,16 +1,16 @@
 //! Confirmation of operations that cannot be undone.
 
-use crate::context::Context;
 use crate::errors::{Exit, Failure, Outcome};
+use crate::output::Output;
 use std::io::{self, IsTerminal, Write};
 
 /// Succeeds if `--yes` was given or the user confirms the question. Without a terminal, `--yes` is required, so that scripts do
 /// not wait for an answer.
-pub(crate) fn confirm(context: Context, yes: bool, question: &str) -> Outcome {
+pub(crate) fn confirm(output: Output, yes: bool, question: &str) -> Outcome {
     if yes {
         return Ok(());
     }
-    if !(io::stdin().is_terminal() && context.output.interactive()) {
+    if !(io::stdin().is_terminal() && output.interactive()) {
         return Err(Failure::usage(format!("{question} Add --yes to confirm.")));
     }
     let mut line = String::new();

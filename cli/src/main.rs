@@ -8,7 +8,6 @@ mod args;
 mod cmd;
 mod confirm;
 mod connect;
-mod context;
 mod doctor;
 mod errors;
 mod output;
@@ -17,6 +16,7 @@ mod pid1;
 mod pipeline;
 mod progress;
 mod rest;
+mod runtime;
 mod source;
 mod submit;
 mod table;
@@ -41,10 +41,8 @@ fn main() -> ExitCode {
     }
     quorate_core::standalone::mark_as_quorate_program();
     let cli = args::Cli::parse();
-    let context = context::Context {
-        output: output::Output::new(cli.output),
-    };
-    let code = match cli.command.run(context) {
+    let output = output::Output::new(cli.output);
+    let code = match cli.command.run(output) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             if !failure.message.is_empty() {

@@ -1,6 +1,5 @@
 //! Commands that watch a job, a batch or a queue, and their progress bars.
 
-use crate::context::Context;
 use crate::errors::{Exit, Failure, Outcome};
 use crate::output::{Output, Render};
 use crate::view::{bar_line, details, title, total};
@@ -152,7 +151,7 @@ async fn interruptible(
 }
 
 /// Watches a batch. A batch that is held by a dead job waits for an operator, so the command continues to watch it.
-pub(crate) async fn watch_batch(queue: &Queue, batch: &Batch, context: Context) -> Outcome {
+pub(crate) async fn watch_batch(queue: &Queue, batch: &Batch, output: Output) -> Outcome {
     // Caches the description of the dead jobs, together with the state of the batch in which it was read.
     let notice = RefCell::new((None, String::new()));
     let get = async |previous: Option<&BatchView>| {
@@ -197,7 +196,7 @@ pub(crate) async fn watch_batch(queue: &Queue, batch: &Batch, context: Context) 
         })
     };
     let change = |view: &BatchView| (view.state, view.counts);
-    let watching = watch(context.output, format!("batch {}", batch.id()), get, change);
+    let watching = watch(output, format!("batch {}", batch.id()), get, change);
     interruptible(watching, "batch", batch.id()).await
 }
 
@@ -229,7 +228,7 @@ async fn dead_jobs(queue: &Queue, batch: &Batch, view: &BatchView) -> String {
 }
 
 /// Watches a job. The bar shows the progress that its worker reports.
-pub(crate) async fn watch_job(queue: &Queue, job: JobId, context: Context) -> Outcome {
+pub(crate) async fn watch_job(queue: &Queue, job: JobId, output: Output) -> Outcome {
     let get = async |previous: Option<&JobView>| {
         let view = queue
             .wait_for(job, previous.map_or(Duration::ZERO, |_| REFRESH))
@@ -256,7 +255,7 @@ pub(crate) async fn watch_job(queue: &Queue, job: JobId, context: Context) -> Ou
         })
     };
     let change = |view: &JobView| (view.state, view.attempts.len());
-    let watching = watch(context.output, format!("job {job}"), get, change);
+    let watching = watch(output, format!("job {job}"), get, change);
     interruptible(watching, "jobs", job).await
 }
 
@@ -265,7 +264,7 @@ pub(crate) async fn watch_queue(
     queue: &Queue,
     name: &str,
     drains: bool,
-    context: Context,
+    output: Output,
 ) -> Outcome {
     let get = async |previous: Option<&QueueView>| {
         if previous.is_some() {
@@ -292,7 +291,7 @@ pub(crate) async fn watch_queue(
         })
     };
     let change = |view: &QueueView| (view.counts, view.waiting.is_empty());
-    watch(context.output, format!("queue {name}"), get, change).await
+    watch(output, format!("queue {name}"), get, change).await
 }
 
 /// Prints events until their stream ends.

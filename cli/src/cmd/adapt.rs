@@ -1,8 +1,8 @@
 //! `quorate adapt`: the adapters for metrics and health as a separate container.
 
 use crate::adapter::Adapters;
-use crate::context::cannot_start;
 use crate::errors::{Failure, Outcome};
+use crate::runtime::cannot_start;
 use clap::Args;
 use quorate_core::output::Destination;
 use quorate_core::runtime::settings::AdaptFlags;

@@ -2,8 +2,8 @@
 
 use crate::confirm::confirm;
 use crate::connect;
-use crate::context::Context;
 use crate::errors::{Failure, Outcome};
+use crate::output::Output;
 use crate::view::{BackupDocument, NewClusterDocument, SurvivorDocument};
 use clap::{Args, ValueEnum};
 use quorate_core::machine::StateMachine;
@@ -105,50 +105,50 @@ impl From<RestoreError> for Failure {
 }
 
 impl Snapshot {
-    pub(super) async fn run(self, context: Context) -> Outcome {
+    pub(super) async fn run(self, output: Output) -> Outcome {
         let cluster = connect::cluster(&Settings::load(Pattern::WorkQueue, &self.client.values)?)?;
         let chunks = cluster.backup(&Principal::anonymous()).await?;
         let (file, header) = backup::save(chunks, &self.to.0).await?;
-        context.output.print(&BackupDocument::new(&file, header))
+        output.print(&BackupDocument::new(&file, header))
     }
 }
 
 impl Verify {
-    pub(super) fn run(self, context: Context) -> Outcome {
+    pub(super) fn run(self, output: Output) -> Outcome {
         let file = &self.file.0;
         let header = if backup::header(file)?.pattern == ElectionStateMachine::NAME {
             backup::verify::<ElectionStateMachine>(file)?
         } else {
             backup::verify::<QueueStateMachine>(file)?
         };
-        context.output.print(&BackupDocument::new(file, header))
+        output.print(&BackupDocument::new(file, header))
     }
 }
 
 impl Restore {
-    pub(super) fn run(self, context: Context) -> Outcome {
+    pub(super) fn run(self, output: Output) -> Outcome {
         let restore = match self.pattern {
             Replicated::LeaderElection => backup::restore::<ElectionStateMachine>,
             Replicated::WorkQueue => backup::restore::<QueueStateMachine>,
         };
         let new = restore(&self.from.0, &self.data_dir, self.node_id)?;
-        context.output.print(&NewClusterDocument::new(&new, None))
+        output.print(&NewClusterDocument::new(&new, None))
     }
 }
 
 impl UnsafeRecover {
-    pub(super) fn run(self, context: Context) -> Outcome {
+    pub(super) fn run(self, output: Output) -> Outcome {
         match self.pattern {
-            Replicated::LeaderElection => self.recover::<ElectionStateMachine>(context),
-            Replicated::WorkQueue => self.recover::<QueueStateMachine>(context),
+            Replicated::LeaderElection => self.recover::<ElectionStateMachine>(output),
+            Replicated::WorkQueue => self.recover::<QueueStateMachine>(output),
         }
     }
 
-    fn recover<M: StateMachine>(&self, context: Context) -> Outcome {
+    fn recover<M: StateMachine>(&self, output: Output) -> Outcome {
         let survivor = Survivor::<M>::open(&self.data_dir)?;
         let found = SurvivorDocument::new(&survivor);
         if self.dry_run {
-            return context.output.print(&found);
+            return output.print(&found);
         }
         // Unlike a note, this warning is printed even if stderr is not a terminal.
         let _ = writeln!(
@@ -164,10 +164,8 @@ If a majority of the nodes can be started again, do that instead.
 ",
             found.node_id, found.index, found.term, found.time, found.cluster_id
         );
-        confirm(context, self.yes, "Create a new cluster from this node?")?;
+        confirm(output, self.yes, "Create a new cluster from this node?")?;
         let (new, old_files) = survivor.recover()?;
-        context
-            .output
-            .print(&NewClusterDocument::new(&new, Some(&old_files)))
+        output.print(&NewClusterDocument::new(&new, Some(&old_files)))
     }
 }

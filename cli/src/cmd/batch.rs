@@ -2,8 +2,8 @@
 
 use super::queue::note_if_queue_is_new;
 use crate::connect;
-use crate::context::Context;
 use crate::errors::{Failure, Outcome};
+use crate::output::Output;
 use crate::progress::watch_batch;
 use crate::submit::payload_of;
 use crate::view::List;
@@ -126,9 +126,8 @@ impl Options {
 }
 
 impl Batch {
-    pub(crate) async fn run(self, context: Context) -> Outcome {
+    pub(crate) async fn run(self, output: Output) -> Outcome {
         let client = &connect::queue(&self.client)?;
-        let output = context.output;
         let batch = match self.command {
             Command::List { limit } => {
                 return output.print(&List(client.batches(limit as usize).await?));
@@ -142,7 +141,7 @@ impl Batch {
                 let batch = client.open_batch(batch);
                 // `watch_batch` retries during an outage, so this request comes first to report a wrong address.
                 batch.view().await?;
-                return watch_batch(client, &batch, context).await;
+                return watch_batch(client, &batch, output).await;
             }
             Command::Get(One { batch }) => {
                 return output.print(&client.open_batch(batch).view().await?);

@@ -1,7 +1,7 @@
 //! `quorate bench`: starts the program `quorate-bench`, which is installed next to this one.
 
-use crate::context::Context;
 use crate::errors::{Exit, Failure, Outcome};
+use crate::output::Output;
 use clap::{Args, ValueEnum as _};
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
@@ -22,8 +22,8 @@ pub(crate) struct Bench {
 }
 
 impl Bench {
-    pub(crate) fn run(self, context: Context) -> Outcome {
-        let format = context.output.format().to_possible_value();
+    pub(crate) fn run(self, output: Output) -> Outcome {
+        let format = output.format().to_possible_value();
         let format = format.map_or_else(String::new, |format| format.get_name().to_owned());
         let program = std::env::current_exe()
             .map(|path| path.with_file_name("quorate-bench"))

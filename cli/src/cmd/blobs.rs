@@ -1,7 +1,7 @@
 //! `quorate blobs`: the usage, the settings and the cleanup of files.
 
-use crate::context::Context;
 use crate::errors::{Failure, Outcome};
+use crate::output::Output;
 use crate::view::Cleanup;
 use crate::{connect, parse};
 use clap::{ArgGroup, Args, Subcommand};
@@ -55,9 +55,8 @@ fn or_zero(text: &str, parse: fn(&str) -> Result<u64, String>) -> Result<u64, St
 }
 
 impl Blobs {
-    pub(crate) async fn run(self, context: Context) -> Outcome {
+    pub(crate) async fn run(self, output: Output) -> Outcome {
         let settings = Settings::load(Pattern::WorkQueue, &self.client.values)?;
-        let output = context.output;
         let client = connect::queue_of(&settings)?;
         match self.command {
             Command::Usage => output.print(&client.blob_store().await?),

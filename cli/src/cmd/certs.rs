@@ -5,9 +5,8 @@
 //! private key of the CA. Anyone with this key can create certificates for new nodes, so keep it only on the operator's
 //! machine.
 
-use crate::context::Context;
 use crate::errors::{Exit, Failure, Outcome};
-use crate::output::Document;
+use crate::output::{Document, Output};
 use crate::parse;
 use crate::table::Table;
 use crate::view::{Item, List};
@@ -94,7 +93,7 @@ impl Item for CertFile {
 }
 
 impl Certs {
-    pub(crate) fn run(self, context: Context) -> Outcome {
+    pub(crate) fn run(self, output: Output) -> Outcome {
         let mut nodes = BTreeSet::from_iter((1..=self.nodes).map(NodeId));
         let mut clients = BTreeSet::from_iter(self.clients.iter().cloned());
         if self.renew {
@@ -132,7 +131,7 @@ impl Certs {
             secret(&file, &format!("{}\n", random_hex()))?;
         }
         files.push(CertFile { file, written });
-        context.output.print(&List(files))
+        output.print(&List(files))
     }
 
     /// Finds the files `{prefix}NAME.crt` in the directory, and returns each `NAME` that `parse` accepts.
@@ -295,9 +294,7 @@ mod tests {
     fn existing_files_are_kept_unless_they_are_renewed() {
         use std::os::unix::fs::PermissionsExt as _;
         let dir = tempfile::tempdir().unwrap();
-        let context = Context {
-            output: crate::output::Output::new(crate::output::Format::Table),
-        };
+        let output = Output::new(crate::output::Format::Table);
         let hosts = |hosts: &[&str]| {
             hosts
                 .iter()
@@ -314,7 +311,7 @@ mod tests {
             renew,
         };
         let read = |name: &str| std::fs::read_to_string(dir.path().join(name)).unwrap();
-        args(1, false).run(context).unwrap();
+        args(1, false).run(output).unwrap();
         let first = (read("ca.crt"), read("node-1.crt"), read("token"));
         assert_eq!(first.2.len(), 2 * TOKEN_BYTES + 1, "it ends with a newline");
         for key in ["ca.key", "node-1.key", "api.key", "client-app.key", "token"] {
@@ -324,14 +321,14 @@ mod tests {
                 .mode();
             assert_eq!(mode & 0o777, 0o600, "{key}");
         }
-        args(2, false).run(context).unwrap();
+        args(2, false).run(output).unwrap();
         assert_eq!(first, (read("ca.crt"), read("node-1.crt"), read("token")));
         assert!(read("node-2.crt").contains("BEGIN CERTIFICATE"));
         let renewed = Certs {
             hosts: Vec::new(),
             ..args(2, true)
         };
-        renewed.run(context).unwrap();
+        renewed.run(output).unwrap();
         let valid = || Vec::from_iter(certs::hosts(&read("api.crt")).unwrap()).join(" ");
         assert_eq!(
             valid(),
@@ -344,10 +341,10 @@ mod tests {
             hosts: hosts(names),
             ..args(1, renew)
         };
-        with(&["queue-1"], true).run(context).unwrap();
+        with(&["queue-1"], true).run(output).unwrap();
         assert_eq!(valid(), "127.0.0.1 localhost queue-1");
         let refusal = with(&["queue-1", "queue-2"], false)
-            .run(context)
+            .run(output)
             .unwrap_err();
         assert!(
             refusal.message.contains("not valid for queue-2"),
@@ -360,7 +357,7 @@ mod tests {
             cluster: Name::new("orders").unwrap(),
             ..with(&[], false)
         };
-        let refusal = other.run(context).unwrap_err();
+        let refusal = other.run(output).unwrap_err();
         assert!(refusal.message.contains("orders"), "{refusal}");
     }
 }

@@ -5,8 +5,9 @@ use super::backup::{Restore, Snapshot, UnsafeRecover, Verify};
 use super::certs::Certs;
 use super::members::Members;
 use crate::connect;
-use crate::context::Context;
 use crate::errors::{Exit, Failure, Outcome};
+use crate::output::Output;
+use crate::runtime::block_on;
 use crate::view::{ClusterDocument, LevelDocument, NodeRow};
 use clap::{Args, Subcommand};
 use quorate_core::client::Cluster as Client;
@@ -71,21 +72,21 @@ struct Upgrade {
 }
 
 impl Cluster {
-    pub(crate) fn run(self, context: Context) -> Outcome {
+    pub(crate) fn run(self, output: Output) -> Outcome {
         match self.command {
-            Command::Status(args) => context.block_on(status(args, context)),
-            Command::Upgrade(args) => context.block_on(upgrade(args, context)),
-            Command::Certs(args) => args.run(context),
-            Command::Members(args) => context.block_on(args.run(context)),
-            Command::Snapshot(args) => context.block_on(args.run(context)),
-            Command::Verify(args) => args.run(context),
-            Command::Restore(args) => args.run(context),
-            Command::UnsafeRecover(args) => args.run(context),
+            Command::Status(args) => block_on(status(args, output)),
+            Command::Upgrade(args) => block_on(upgrade(args, output)),
+            Command::Certs(args) => args.run(output),
+            Command::Members(args) => block_on(args.run(output)),
+            Command::Snapshot(args) => block_on(args.run(output)),
+            Command::Verify(args) => args.run(output),
+            Command::Restore(args) => args.run(output),
+            Command::UnsafeRecover(args) => args.run(output),
         }
     }
 }
 
-async fn status(args: Status, context: Context) -> Outcome {
+async fn status(args: Status, output: Output) -> Outcome {
     let settings = Settings::load(Pattern::WorkQueue, &args.client.values)?;
     let config = settings.cluster()?;
     let requests = config.servers.iter().map(async |server| {
@@ -101,7 +102,7 @@ async fn status(args: Status, context: Context) -> Outcome {
     let mut errors = responses.iter().filter_map(|(_, it)| it.as_ref().err());
     let is_rejected = errors.any(|error| error.code == Code::Unauthenticated);
     let document = document(responses);
-    context.output.print(&document)?;
+    output.print(&document)?;
     let serves = document.leader.is_some() && document.nodes.iter().any(|node| node.ready);
     if serves {
         Ok(())
@@ -119,12 +120,12 @@ async fn status(args: Status, context: Context) -> Outcome {
     }
 }
 
-async fn upgrade(args: Upgrade, context: Context) -> Outcome {
+async fn upgrade(args: Upgrade, output: Output) -> Outcome {
     let settings = Settings::load(Pattern::WorkQueue, &args.client.values)?;
     let cluster = connect::cluster(&settings)?;
     let level = args.level.unwrap_or(0);
     let level = cluster.upgrade(&Principal::anonymous(), level).await?;
-    context.output.print(&LevelDocument { level })
+    output.print(&LevelDocument { level })
 }
 
 /// Combines the responses of the servers. Among the nodes that know a leader, the one with the highest term is believed,

@@ -1,9 +1,9 @@
 //! `quorate config`: the current settings, the documentation of all settings, and the roles of clients.
 
-use crate::context::Context;
 use crate::errors::{Exit, Failure, Outcome};
-use crate::output::{Document, Render, write_out};
+use crate::output::{Document, Output, Render, write_out};
 use crate::rest;
+use crate::runtime::block_on;
 use crate::table::Table;
 use clap::{Args, Subcommand};
 use quorate_core::access::{Role, Scope};
@@ -76,14 +76,14 @@ struct Hash {
 }
 
 impl Config {
-    pub(crate) fn run(self, context: Context) -> Outcome {
+    pub(crate) fn run(self, output: Output) -> Outcome {
         match self.command {
             Command::Show(show) => {
                 let settings = Settings::load(Pattern::WorkQueue, &show.flags.values)?;
-                context.output.print(&Shown::new(&settings, show.origin))
+                output.print(&Shown::new(&settings, show.origin))
             }
-            Command::Docs(Docs {}) => context.output.print(&Documented::new()),
-            Command::Roles(roles) => roles.run(context),
+            Command::Docs(Docs {}) => output.print(&Documented::new()),
+            Command::Roles(roles) => roles.run(output),
             Command::Hash(hash) => write_out((hashes(&hash.token)?.join("\n") + "\n").as_bytes()),
         }
     }
@@ -100,7 +100,7 @@ fn hashes(file: &Path) -> Outcome<Vec<String>> {
 }
 
 impl Roles {
-    fn run(self, context: Context) -> Outcome {
+    fn run(self, output: Output) -> Outcome {
         let settings = Settings::load(Pattern::WorkQueue, &self.client.values)?;
         let Some(path) = self.roles_file.as_ref().or(settings.roles_file.as_ref()) else {
             return Err(Failure::config(
@@ -109,7 +109,7 @@ impl Roles {
         };
         let roles = roles::Roles::read(path)?;
         if self.check_names {
-            context.block_on(check_names(&roles, path, &settings))?;
+            block_on(check_names(&roles, path, &settings))?;
         }
         let client_of = |(hash, number): (String, u32)| {
             roles.client_of(&hash).map(Client::from).ok_or_else(|| {
@@ -130,7 +130,7 @@ impl Roles {
                 .collect::<Outcome<_>>()?,
         };
         clients.dedup_by(|a, b| a.principal == b.principal);
-        context.output.print(&Clients { clients })
+        output.print(&Clients { clients })
     }
 }
 

@@ -1,9 +1,8 @@
 //! `quorate doctor`: collects the facts about this host, the servers and their cluster. `crate::doctor` has the rules.
 
-use crate::context::Context;
 use crate::doctor::{Hint, Report};
 use crate::errors::{Exit, Failure, Outcome};
-use crate::output::{Document, Render};
+use crate::output::{Document, Output, Render};
 use crate::rest;
 use crate::table::Table;
 use crate::view::{QUOTA_PROBLEM, QUOTA_REMEDY};
@@ -44,14 +43,14 @@ pub(crate) struct Doctor {
 }
 
 impl Doctor {
-    pub(crate) async fn run(self, context: Context) -> Outcome {
+    pub(crate) async fn run(self, output: Output) -> Outcome {
         let mut report = Report::default();
         report.examined.push(HERE.to_owned());
         match Settings::load(Pattern::WorkQueue, &self.flags.values) {
             Ok(settings) => examine(&settings, &mut report).await,
             Err(failure) => wrong_settings(&failure.message, &mut report),
         }
-        context.output.print(&report)?;
+        output.print(&report)?;
         match report.findings.len() {
             0 => Ok(()),
             _ => Err(Failure::silent(Exit::Refused)),

@@ -1,7 +1,7 @@
 //! `quorate healthcheck`: a probe for images without a shell.
 
-use crate::context::Context;
 use crate::errors::Outcome;
+use crate::output::Output;
 use clap::{Args, ValueEnum};
 use quorate_core::runtime::settings::ServeFlags;
 use quorate_core::runtime::{Pattern, Settings, healthcheck};
@@ -35,7 +35,7 @@ enum Probe {
 }
 
 impl Healthcheck {
-    pub(crate) fn run(self, context: Context) -> Outcome {
+    pub(crate) fn run(self, output: Output) -> Outcome {
         let settings = Settings::load(Pattern::WorkQueue, &self.flags.values)?;
         let path = match self.probe {
             Probe::Ready => "/readyz",
@@ -44,7 +44,7 @@ impl Healthcheck {
             Probe::App => crate::adapter::HEALTH_PATH,
         };
         let answer = healthcheck::check(&settings, path, self.timeout)?;
-        context.output.note(answer.trim());
+        output.note(answer.trim());
         Ok(())
     }
 }

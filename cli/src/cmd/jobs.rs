@@ -2,8 +2,8 @@
 
 use super::outputs::Outputs;
 use crate::connect;
-use crate::context::Context;
 use crate::errors::{Failure, Outcome};
+use crate::output::Output;
 use crate::parse;
 use crate::progress::{print_events, watch_job};
 use crate::view::List;
@@ -84,10 +84,9 @@ struct Several {
 }
 
 impl Jobs {
-    pub(crate) async fn run(self, context: Context) -> Outcome {
+    pub(crate) async fn run(self, output: Output) -> Outcome {
         let settings = Settings::load(Pattern::WorkQueue, &self.client.values)?;
         let client = &connect::queue_of(&settings)?;
-        let output = context.output;
         let jobs = match &self.command {
             Command::Get(args)
             | Command::Cancel(args)
@@ -99,7 +98,7 @@ impl Jobs {
             Command::Watch { job } => {
                 // `watch_job` retries during an outage, so this request comes first to report a wrong address.
                 client.get(*job).await?;
-                return watch_job(client, *job, context).await;
+                return watch_job(client, *job, output).await;
             }
             Command::Events { job, after } => {
                 return print_events(client.job_events(*job, *after).await?, output).await;

@@ -1,8 +1,8 @@
 //! `quorate cluster add`, `remove`, `replace`, `promote` and `transfer`: change the members of a cluster or its leader.
 
 use crate::connect;
-use crate::context::Context;
 use crate::errors::{Exit, Failure, Outcome};
+use crate::output::Output;
 use crate::view::MembersDocument;
 use clap::{Args, Subcommand};
 use quorate_core::client::Cluster;
@@ -97,7 +97,7 @@ pub(super) struct Options {
 }
 
 impl Members {
-    pub(super) async fn run(self, context: Context) -> Outcome {
+    pub(super) async fn run(self, output: Output) -> Outcome {
         let (Self::Add {
             options: Options { client, .. },
             ..
@@ -162,11 +162,11 @@ impl Members {
             Self::Transfer { to, .. } => {
                 let to = ids(to.as_slice())?.pop().unwrap_or(0);
                 let after = cluster.transfer(&Principal::anonymous(), to).await?;
-                return context.output.print(&MembersDocument::from(&after));
+                return output.print(&MembersDocument::from(&after));
             }
         };
         request.dry_run = options.dry_run;
-        change(&cluster, request, options.timeout, context).await
+        change(&cluster, request, options.timeout, output).await
     }
 }
 
@@ -194,18 +194,14 @@ async fn change(
     cluster: &Cluster,
     request: ChangeRequest,
     timeout: Duration,
-    context: Context,
+    output: Output,
 ) -> Outcome {
     let (begin, dry_run) = (Instant::now(), request.dry_run);
     let mut state = cluster.change(&Principal::anonymous(), request).await?;
     if dry_run {
-        context
-            .output
-            .note("Nothing was changed. These would be the members:");
+        output.note("Nothing was changed. These would be the members:");
     } else if state.changing {
-        context
-            .output
-            .note("Waiting until the change is complete. It continues if you press Ctrl-C.");
+        output.note("Waiting until the change is complete. It continues if you press Ctrl-C.");
     }
     // A node that is behind may not know of the change yet.
     let begun = state.config_index;
@@ -214,7 +210,7 @@ async fn change(
         tokio::time::sleep(POLL_INTERVAL).await;
         state = cluster.describe().await?;
     }
-    context.output.print(&MembersDocument::from(&state))?;
+    output.print(&MembersDocument::from(&state))?;
     if is_pending(&state) {
         let problem = "the change is not complete yet, and continues; `quorate cluster status` shows the members that delay it";
         return Err(Failure::new(Exit::Temporary, problem));

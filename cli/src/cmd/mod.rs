@@ -30,8 +30,9 @@ mod why;
 mod work;
 mod workers;
 
-use crate::context::Context;
 use crate::errors::Outcome;
+use crate::output::Output;
+use crate::runtime::block_on;
 use clap::Subcommand;
 
 /// The commands of `quorate`.
@@ -66,33 +67,33 @@ pub(crate) enum Command {
 
 impl Command {
     /// Executes the command.
-    pub(crate) fn run(self, context: Context) -> Outcome {
+    pub(crate) fn run(self, output: Output) -> Outcome {
         match self {
             Self::Serve(serve) => serve.run(),
             Self::Sidecar(sidecar) => sidecar.run(),
             Self::Dev(dev) => dev.run(),
-            Self::Work(work) => work.run(context),
+            Self::Work(work) => work.run(output),
             Self::Source(source) => source.run(),
             Self::Run(run) => run.run(),
             Self::Adapt(adapt) => adapt.run(),
-            Self::Submit(submit) => submit.run(context),
-            Self::Queue(queue) => context.block_on(queue.run(context)),
-            Self::Jobs(jobs) => context.block_on(jobs.run(context)),
-            Self::Batch(batch) => context.block_on(batch.run(context)),
-            Self::Pipeline(pipeline) => pipeline.run(context),
+            Self::Submit(submit) => submit.run(output),
+            Self::Queue(queue) => block_on(queue.run(output)),
+            Self::Jobs(jobs) => block_on(jobs.run(output)),
+            Self::Batch(batch) => block_on(batch.run(output)),
+            Self::Pipeline(pipeline) => pipeline.run(output),
             Self::WatchDir(watcher) => watcher.run(),
-            Self::Election(election) => election.run(context),
-            Self::Cluster(cluster) => cluster.run(context),
-            Self::Scatter(scatter) => context.block_on(scatter.run(context)),
-            Self::Bench(bench) => bench.run(context),
-            Self::Doctor(doctor) => context.block_on(doctor.run(context)),
-            Self::Healthcheck(healthcheck) => healthcheck.run(context),
-            Self::Config(config) => config.run(context),
+            Self::Election(election) => election.run(output),
+            Self::Cluster(cluster) => cluster.run(output),
+            Self::Scatter(scatter) => block_on(scatter.run(output)),
+            Self::Bench(bench) => bench.run(output),
+            Self::Doctor(doctor) => block_on(doctor.run(output)),
+            Self::Healthcheck(healthcheck) => healthcheck.run(output),
+            Self::Config(config) => config.run(output),
             Self::Completions(completions) => completions.run(),
-            Self::Schedule(schedule) => context.block_on(schedule.run(context)),
-            Self::Workers(workers) => context.block_on(workers.run(context)),
-            Self::Blobs(blobs) => context.block_on(blobs.run(context)),
-            Self::Why(why) => context.block_on(why.run(context)),
+            Self::Schedule(schedule) => block_on(schedule.run(output)),
+            Self::Workers(workers) => block_on(workers.run(output)),
+            Self::Blobs(blobs) => block_on(blobs.run(output)),
+            Self::Why(why) => block_on(why.run(output)),
         }
     }
 }

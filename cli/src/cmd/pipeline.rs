@@ -3,14 +3,14 @@
 use super::work::WorkerOptions;
 use crate::confirm::confirm;
 use crate::connect;
-use crate::context::Context;
 use crate::errors::{Exit, Failure, Outcome};
-use crate::output::write_out;
+use crate::output::{Output, write_out};
 use crate::parse;
 use crate::pipeline::definition::{self, Definition};
 use crate::pipeline::input::Start;
 use crate::pipeline::results::Results;
 use crate::pipeline::{graph, watch::watch_run};
+use crate::runtime::block_on;
 use crate::view::{List, nodes};
 use clap::{Args, Subcommand};
 use quorate_core::runtime::settings::ClientFlags;
@@ -183,16 +183,15 @@ impl With<Latest> {
 }
 
 impl Pipeline {
-    pub(crate) fn run(self, context: Context) -> Outcome {
-        let output = context.output;
+    pub(crate) fn run(self, output: Output) -> Outcome {
         let settings = |client: &ClientFlags| Settings::load(Pattern::WorkQueue, &client.values);
         match self.command {
-            Command::Work(work) => work.run(context),
-            Command::Run(With { args, client }) => context.block_on(async {
+            Command::Work(work) => work.run(output),
+            Command::Run(With { args, client }) => block_on(async {
                 let settings = settings(&client)?;
-                Box::pin(args.run(&connect::queue_of(&settings)?, &settings, context)).await
+                Box::pin(args.run(&connect::queue_of(&settings)?, &settings, output)).await
             }),
-            Command::Show(With { args, client }) => context.block_on(async {
+            Command::Show(With { args, client }) => block_on(async {
                 let Definition { name, spec } = Definition::of(&args.pipeline)?;
                 let spec = match spec {
                     Some(spec) => spec,
@@ -208,7 +207,7 @@ impl Pipeline {
                     false => output.print(&spec),
                 }
             }),
-            Command::Apply(With { args, client }) => context.block_on(async {
+            Command::Apply(With { args, client }) => block_on(async {
                 let (name, spec) = definition::read(&args.file)?;
                 let definition = Definition {
                     name,
@@ -216,17 +215,17 @@ impl Pipeline {
                 };
                 output.print(&definition.apply(&connect::queue(&client)?).await?)
             }),
-            Command::List(client) => context.block_on(async {
-                output.print(&List(connect::queue(&client)?.pipelines().await?))
-            }),
-            Command::Delete(With { args, client }) => context.block_on(async {
+            Command::List(client) => {
+                block_on(async { output.print(&List(connect::queue(&client)?.pipelines().await?)) })
+            }
+            Command::Delete(With { args, client }) => block_on(async {
                 let name = Definition::of(&args.pipeline)?.name;
-                confirm(context, args.yes, &format!("Delete the pipeline {name}?"))?;
+                confirm(output, args.yes, &format!("Delete the pipeline {name}?"))?;
                 Ok(connect::queue(&client)?
                     .delete_pipeline(name.as_str())
                     .await?)
             }),
-            Command::Runs(With { args, client }) => context.block_on(async {
+            Command::Runs(With { args, client }) => block_on(async {
                 let (name, queue) = (
                     Definition::of(&args.pipeline)?.name,
                     connect::queue(&client)?,
@@ -234,24 +233,24 @@ impl Pipeline {
                 output.print(&List(queue.runs(name.as_str(), args.limit as usize).await?))
             }),
             Command::Get(run) => {
-                context.block_on(async { output.print(&run.open().await?.1.view().await?) })
+                block_on(async { output.print(&run.open().await?.1.view().await?) })
             }
-            Command::Watch(run) => context.block_on(async {
+            Command::Watch(run) => block_on(async {
                 let (queue, run) = run.open().await?;
                 let again = "`quorate pipeline watch` shows it again";
-                watch_run(&queue, &run, &run.view().await?, again, context).await
+                watch_run(&queue, &run, &run.view().await?, again, output).await
             }),
-            Command::Results { run, results } => context.block_on(async {
+            Command::Results { run, results } => block_on(async {
                 results
                     .run(&run.open().await?.1, &settings(&run.client)?, output)
                     .await
             }),
-            Command::Retry(run) => context.block_on(async {
+            Command::Retry(run) => block_on(async {
                 let (_, run) = run.open().await?;
                 run.retry().await?;
                 output.print(&run.view().await.map_err(Error::after_execution)?)
             }),
-            Command::Cancel(run) => context.block_on(async {
+            Command::Cancel(run) => block_on(async {
                 let (_, run) = run.open().await?;
                 run.cancel().await?;
                 output.print(&run.view().await.map_err(Error::after_execution)?)
@@ -261,7 +260,7 @@ impl Pipeline {
 }
 
 impl Work {
-    fn run(self, context: Context) -> Outcome {
+    fn run(self, output: Output) -> Outcome {
         let (name, spec) = definition::read(&self.file)?;
         let shards = spec
             .stages
@@ -279,7 +278,7 @@ impl Work {
         self.options.run(
             name.as_str(),
             task,
-            context,
+            output,
             async |queue, mut config, shutdown| {
                 if !self.shard.is_empty() {
                     let shards = Vec::from_iter(self.shard.iter().map(u32::to_string));

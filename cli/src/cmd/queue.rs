@@ -2,8 +2,8 @@
 
 use crate::confirm::confirm;
 use crate::connect;
-use crate::context::Context;
 use crate::errors::Outcome;
+use crate::output::Output;
 use crate::parse;
 use crate::progress::{print_events, watch_queue};
 use crate::view::{List, Redriven};
@@ -184,9 +184,8 @@ struct Set {
 }
 
 impl Queue {
-    pub(crate) async fn run(self, context: Context) -> Outcome {
+    pub(crate) async fn run(self, output: Output) -> Outcome {
         let client = &connect::queue(&self.client)?;
-        let output = context.output;
         let queue = match self.command {
             Command::List => {
                 let queues = client.queues().await?;
@@ -196,7 +195,7 @@ impl Queue {
                 return output.print(&List(queues));
             }
             Command::Get { one, watch: true } => {
-                return watch_queue(client, &one.queue, false, context).await;
+                return watch_queue(client, &one.queue, false, output).await;
             }
             Command::Get { one, .. } => return output.print(&client.inspect(&one.queue).await?),
             Command::Set(set) => {
@@ -215,7 +214,7 @@ impl Queue {
                 let counts = client.inspect(&queue).await?.counts;
                 let waiting = text::count(counts.waiting(), "waiting job");
                 let question = format!("Cancel {waiting} of {queue}?");
-                confirm(context, yes, &question)?;
+                confirm(output, yes, &question)?;
                 let count = client.purge(&queue).await?;
                 output.note(format!("cancelled {}", text::count(count, "job")));
                 queue
@@ -223,7 +222,7 @@ impl Queue {
             Command::Drain { one, watch } => {
                 client.drain(&one.queue).await?;
                 if watch {
-                    return watch_queue(client, &one.queue, true, context).await;
+                    return watch_queue(client, &one.queue, true, output).await;
                 }
                 one.queue
             }
@@ -240,7 +239,7 @@ impl Queue {
             }
             Command::Delete(Confirmed { queue, yes }) => {
                 let question = format!("Delete the queue {queue} and its finished jobs?");
-                confirm(context, yes, &question)?;
+                confirm(output, yes, &question)?;
                 client.delete(&queue).await?;
                 output.note(format!("{queue} is deleted"));
                 return Ok(());

@@ -7,8 +7,8 @@
 
 use super::container::Pattern;
 use crate::adapter::{self, Adapters, Logs};
-use crate::context::cannot_start;
 use crate::errors::{Exit, Failure, Outcome};
+use crate::runtime::cannot_start;
 use clap::Args;
 use quorate_core::output::{self, Destination};
 use quorate_core::runtime::settings::RunFlags;

@@ -1,8 +1,7 @@
 //! `quorate scatter`: sends requests to a fan-out, and explains their results.
 
-use crate::context::Context;
 use crate::errors::{Exit, Failure, Outcome};
-use crate::output::{Document, Render, write_out};
+use crate::output::{Document, Output, Render, write_out};
 use crate::rest;
 use crate::table::Table;
 use clap::{Args, Subcommand};
@@ -59,7 +58,7 @@ struct Request {
 }
 
 impl Scatter {
-    pub(crate) async fn run(self, context: Context) -> Outcome {
+    pub(crate) async fn run(self, output: Output) -> Outcome {
         match self.command {
             Command::Query(request) => {
                 let reply = request.send(&self.client, false).await?;
@@ -76,7 +75,7 @@ impl Scatter {
                 let report = serde_json::from_slice(&reply.body).map_err(|error| {
                     Failure::new(Exit::Temporary, format!("the report is not JSON: {error}"))
                 })?;
-                context.output.print(&Explained(report))
+                output.print(&Explained(report))
             }
         }
     }

@@ -1,8 +1,8 @@
 //! `quorate schedule`: jobs at the ticks of a cron expression.
 
 use crate::connect;
-use crate::context::Context;
 use crate::errors::Outcome;
+use crate::output::Output;
 use crate::parse;
 use crate::submit::payload_of;
 use crate::view::List;
@@ -89,9 +89,8 @@ struct Set {
 }
 
 impl Schedules {
-    pub(crate) async fn run(self, context: Context) -> Outcome {
+    pub(crate) async fn run(self, output: Output) -> Outcome {
         let client = &connect::queue(&self.client)?;
-        let output = context.output;
         let pauses = matches!(self.command, Command::Pause(_));
         let (name, schedule) = match self.command {
             Command::List => {

@@ -3,11 +3,11 @@
 use super::batch::Options;
 use super::queue::note_if_queue_is_new;
 use crate::connect;
-use crate::context::Context;
 use crate::errors::{Failure, Outcome};
-use crate::output::{Document, Render};
+use crate::output::{Document, Output, Render};
 use crate::parse;
 use crate::progress::watch_batch;
+use crate::runtime::block_on;
 use crate::submit::chunks::{ChunkLimits, Chunks};
 use crate::submit::files::upload_files;
 use crate::submit::template::Text;
@@ -122,7 +122,7 @@ pub(crate) struct Submit {
 }
 
 impl Submit {
-    pub(crate) fn run(self, context: Context) -> Outcome {
+    pub(crate) fn run(self, output: Output) -> Outcome {
         if !self.batch && (self.options.join.is_some() || self.options.key.is_some()) {
             return Err(Failure::usage("--join and --key need --batch"));
         }
@@ -140,10 +140,10 @@ impl Submit {
             .map(|url| Blobs::open(&url.0))
             .transpose()
             .map_err(|error| Failure::config(error.to_string()))?;
-        context.block_on(async {
+        block_on(async {
             let client = connect::queue_of(&settings)?;
             let chunks = Chunks::new(items, ChunkLimits::default());
-            self.submit(&client, blobs.as_ref(), chunks, &jobs, context)
+            self.submit(&client, blobs.as_ref(), chunks, &jobs, output)
                 .await
         })
     }
@@ -214,7 +214,7 @@ impl Submit {
         blobs: Option<&Blobs>,
         mut chunks: Chunks,
         jobs: &Jobs,
-        context: Context,
+        output: Output,
     ) -> Outcome {
         let note_if_queue_is_new = note_if_queue_is_new(client, self.queue()?).await;
         let mut batch = None;
@@ -238,7 +238,7 @@ impl Submit {
         };
         while let Some(chunk) = chunks.next().await {
             let rows = &mut submitted.jobs;
-            let sent = self.send(client, blobs, chunk, jobs, batch.as_ref(), rows, context);
+            let sent = self.send(client, blobs, chunk, jobs, batch.as_ref(), rows, output);
             match sent.await {
                 // The batch was sealed before, so the advice of `interrupted` does not apply. The error itself says how to
                 // enqueue further jobs.
@@ -251,7 +251,7 @@ impl Submit {
         if let Some(note) = note_if_queue_is_new.filter(|_| count > 0) {
             Destination::Stderr.line(note);
         }
-        context.output.note(format!(
+        output.note(format!(
             "{} in {}, {duplicates} of them existed already",
             text::count(count as u64, "job"),
             self.queue()?
@@ -267,10 +267,10 @@ impl Submit {
                 .map_err(|_| Failure::usage("a batch has at most 1000000 jobs"))?;
             batch.seal(expected).await?;
             if self.watch {
-                return watch_batch(client, batch, context).await;
+                return watch_batch(client, batch, output).await;
             }
         }
-        context.output.print(&submitted)
+        output.print(&submitted)
     }
 
     #[allow(clippy::too_many_arguments, reason = "the state of one submission")]
@@ -282,7 +282,7 @@ impl Submit {
         jobs: &Jobs,
         batch: Option<&Batch>,
         rows: &mut Vec<Row>,
-        context: Context,
+        output: Output,
     ) -> Outcome {
         let mut items = chunk.map_err(Failure::usage)?;
         upload_files(client, blobs, &mut items).await?;
@@ -292,7 +292,7 @@ impl Submit {
         let mut items = items.iter();
         // One chunk may need several requests, because a template can make a job much larger than its item.
         for request in requests(jobs) {
-            let enqueued = add(client, self.queue()?, request, context).await?;
+            let enqueued = add(client, self.queue()?, request, output).await?;
             let enqueued = enqueued.into_iter().zip(items.by_ref());
             rows.extend(enqueued.map(|(job, item)| Row {
                 id: job.id.to_string(),
@@ -331,7 +331,7 @@ async fn add(
     client: &Queue,
     queue: &str,
     jobs: Vec<NewJob>,
-    context: Context,
+    output: Output,
 ) -> Outcome<Vec<Enqueued>> {
     let mut full_since = None;
     loop {
@@ -344,7 +344,7 @@ async fn add(
         }
         let since = full_since.get_or_insert_with(|| {
             let note = format!("waiting up to {FULL_WAIT_MAX:?} for room: {}", error.detail);
-            context.output.note(note);
+            output.note(note);
             Instant::now()
         });
         if since.elapsed() >= FULL_WAIT_MAX {

@@ -1,8 +1,8 @@
 //! `quorate why`: the rules that hold work back.
 
 use crate::connect;
-use crate::context::Context;
 use crate::errors::Outcome;
+use crate::output::Output;
 use crate::view::{List, Reason};
 use clap::Args;
 use quorate_core::runtime::settings::ClientFlags;
@@ -34,26 +34,24 @@ pub(crate) struct Diagnosis {
 }
 
 impl Diagnosis {
-    pub(crate) async fn run(self, context: Context) -> Outcome {
+    pub(crate) async fn run(self, output: Output) -> Outcome {
         let client = connect::queue(&self.client)?;
         let mut printed = None;
         loop {
             let mut reasons = reasons(&client, self.subject.as_deref()).await?;
             if reasons.is_empty() && printed.is_none() {
-                context
-                    .output
-                    .note("There are no queues. The first job of a queue creates it.");
+                output.note("There are no queues. The first job of a queue creates it.");
             }
             // The other reasons are useful even if this request fails.
             if let Ok(store) = client.blob_store().await {
                 reasons.extend(Reason::of_files(&store));
             }
             if !self.watch {
-                return context.output.print(&List(reasons));
+                return output.print(&List(reasons));
             }
             let rules = Some(reasons.iter().map(Reason::identity).collect::<Vec<_>>());
             if printed != rules {
-                context.output.print_next(&List(reasons))?;
+                output.print_next(&List(reasons))?;
                 printed = rules;
             }
             tokio::time::sleep(INTERVAL).await;

@@ -3,9 +3,10 @@
 use super::queue::note_if_queue_is_new;
 use crate::adapter::{Adapters, Logs};
 use crate::connect;
-use crate::context::{Context, cannot_start};
 use crate::errors::{Failure, Outcome};
+use crate::output::Output;
 use crate::parse;
+use crate::runtime::cannot_start;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
 use quorate_core::output::Destination;
@@ -154,7 +155,7 @@ enum StdoutArg {
 }
 
 impl Work {
-    pub(crate) fn run(self, context: Context) -> Outcome {
+    pub(crate) fn run(self, output: Output) -> Outcome {
         let task = match self.http {
             Some(url) => JobExecutor::Http(url),
             None => JobExecutor::Command(self.command),
@@ -162,13 +163,13 @@ impl Work {
         self.options.run(
             self.queue.as_str(),
             task,
-            context,
+            output,
             async |queue, config, shutdown| {
                 // The note is printed only on a terminal. Elsewhere, stderr contains nothing but the log.
-                if context.output.interactive()
+                if output.interactive()
                     && let Some(note) = note_if_queue_is_new(queue, &config.queue).await
                 {
-                    context.output.status(note);
+                    output.status(note);
                 }
                 agent::run(queue, config, shutdown).await
             },
@@ -182,7 +183,7 @@ impl WorkerOptions {
         self,
         name: &str,
         task: JobExecutor,
-        context: Context,
+        output: Output,
         agent: impl AsyncFnOnce(
             &Queue,
             agent::Config,
@@ -194,7 +195,7 @@ impl WorkerOptions {
         supervisor::adopt_orphans().map_err(|error| cannot_start(&error))?;
         let runtime = tokio::runtime::Runtime::new().map_err(|error| cannot_start(&error))?;
         let ended =
-            runtime.block_on(self.work(agent::Config::new(name, task), &settings, context, agent));
+            runtime.block_on(self.work(agent::Config::new(name, task), &settings, output, agent));
         // The shutdown does not wait for threads, because one may be blocked on a file system that does not respond.
         runtime.shutdown_background();
         ended
@@ -204,7 +205,7 @@ impl WorkerOptions {
         self,
         config: agent::Config,
         settings: &Settings,
-        context: Context,
+        output: Output,
         agent: impl AsyncFnOnce(
             &Queue,
             agent::Config,
@@ -224,7 +225,7 @@ impl WorkerOptions {
             .await
             .map_err(|error| Failure::config(error.to_string()))?;
         logs.finish(LAST_LINES_MAX).await;
-        context.output.status(format!(
+        output.status(format!(
             "{} completed, {} failed, {} returned to the queue, {} not recorded",
             report.completed, report.failed, report.released, report.lost
         ));

@@ -1,8 +1,8 @@
 //! `quorate workers`: workers and their quarantine.
 
 use crate::connect;
-use crate::context::Context;
 use crate::errors::Outcome;
+use crate::output::Output;
 use crate::view::List;
 use clap::{Args, Subcommand};
 use quorate_core::error::Error;
@@ -53,9 +53,8 @@ struct One {
 }
 
 impl Workers {
-    pub(crate) async fn run(self, context: Context) -> Outcome {
+    pub(crate) async fn run(self, output: Output) -> Outcome {
         let client = &connect::queue(&self.client)?;
-        let output = context.output;
         let worker = match self.command {
             Command::List => {
                 let workers = client.workers(usize::MAX).await?;

@@ -4,8 +4,8 @@
 use super::definition::Definition;
 use super::watch::watch_run;
 use crate::connect;
-use crate::context::Context;
 use crate::errors::{Failure, Outcome};
+use crate::output::Output;
 use crate::parse;
 use crate::submit::files::{require_store, upload_files};
 use crate::submit::template::Text;
@@ -128,7 +128,7 @@ impl Start {
         Ok(inputs)
     }
 
-    pub(crate) async fn run(self, queue: &Queue, settings: &Settings, context: Context) -> Outcome {
+    pub(crate) async fn run(self, queue: &Queue, settings: &Settings, output: Output) -> Outcome {
         let (definition, items) = (Definition::of(&self.pipeline)?, self.items.parse()?);
         let mut inputs = self.inputs().map_err(Failure::usage)?;
         let has_files = inputs.iter().any(|input| input.file.is_some());
@@ -192,11 +192,11 @@ impl Start {
         };
         if self.watch {
             let again = "the same command continues it";
-            return tokio::try_join!(feeding, watch_run(queue, &run, &view, again, context))
+            return tokio::try_join!(feeding, watch_run(queue, &run, &view, again, output))
                 .map(drop);
         }
         feeding.await?;
-        context.output.print(&run.view().await?)
+        output.print(&run.view().await?)
     }
 }
 

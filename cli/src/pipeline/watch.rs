@@ -1,7 +1,7 @@
 //! Shows all stages of a run on one screen.
 
-use crate::context::Context;
 use crate::errors::{Exit, Failure, Outcome};
+use crate::output::Output;
 use crate::progress::{Snapshot, watch};
 use crate::view::{details, run_line, stage_table};
 use quorate_core::text::on_one_line;
@@ -26,7 +26,7 @@ pub(crate) async fn watch_run(
     run: &Run,
     first: &RunView,
     again: &str,
-    context: Context,
+    output: Output,
 ) -> Outcome {
     let (pipeline, id) = (&first.pipeline, first.id);
     // Caches the description of the dead jobs.
@@ -70,7 +70,7 @@ pub(crate) async fn watch_run(
     };
     let change = |view: &RunView| view.revision;
     tokio::select! {
-        outcome = watch(context.output, format!("run {id}"), get, change) => outcome,
+        outcome = watch(output, format!("run {id}"), get, change) => outcome,
         Ok(()) = tokio::signal::ctrl_c() => Err(Failure::new(
             Exit::Temporary,
             format!("{id} is not cancelled; {again}, and `quorate pipeline cancel {pipeline} {id}` ends it"),

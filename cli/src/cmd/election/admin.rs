@@ -1,7 +1,7 @@
 //! `quorate election revoke|transfer`: the commands with which an operator changes the leader.
 
-use crate::context::Context;
 use crate::errors::{Exit, Failure, Outcome};
+use crate::output::Output;
 use crate::parse;
 use clap::Args;
 use quorate_core::error::Error;
@@ -44,7 +44,7 @@ pub(super) struct Revoke {
 }
 
 impl Revoke {
-    pub(super) async fn run(self, client: &Election, context: Context) -> Outcome {
+    pub(super) async fn run(self, client: &Election, output: Output) -> Outcome {
         let (election, token) = (self.election.clone(), self.token.map(FencingToken));
         let command = match (self.session, token) {
             (Some(session), Some(token)) => Command::Resign {
@@ -65,7 +65,7 @@ impl Revoke {
             .await?;
         let view = client.get(self.election.as_str()).await;
         let view = view.map_err(Error::after_execution)?;
-        context.output.print(&json::Election::from(view))
+        output.print(&json::Election::from(view))
     }
 }
 
@@ -87,7 +87,7 @@ pub(super) struct Transfer {
 }
 
 impl Transfer {
-    pub(super) async fn run(self, client: &Election, context: Context) -> Outcome {
+    pub(super) async fn run(self, client: &Election, output: Output) -> Outcome {
         let transfer = client
             .transfer(&self.election, self.to.as_str(), self.drain)
             .await?;
@@ -98,7 +98,7 @@ impl Transfer {
             let leader = view.leader.as_deref();
             let done = leader.is_some_and(|leader| leader.candidate == self.to);
             if done || transfer.done || self.wait.is_zero() {
-                return context.output.print(&json::Election::from(view));
+                return output.print(&json::Election::from(view));
             }
             let mut candidates = view.candidates.iter();
             if !candidates.any(|candidate| candidate.candidate == self.to) {

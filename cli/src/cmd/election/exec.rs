@@ -3,10 +3,10 @@
 //! A supervisor kills the command's process group before the lease ends, even if this process is paused or killed.
 
 use crate::connect;
-use crate::context::{Context, cannot_start};
 use crate::errors::{Exit, Failure, Outcome};
 use crate::output::Output;
 use crate::parse;
+use crate::runtime::cannot_start;
 use clap::Args;
 use quorate_core::output::{self, Destination};
 use quorate_core::runtime::settings::ClientFlags;
@@ -76,7 +76,7 @@ enum ExecOutcome {
 }
 
 impl Exec {
-    pub(super) fn run(self, client: &ClientFlags, context: Context) -> Outcome {
+    pub(super) fn run(self, client: &ClientFlags, output: Output) -> Outcome {
         if self.kill_grace * 3 >= self.ttl {
             return Err(Failure::usage(
                 "--kill-grace must be less than a third of --ttl, so that the command ends before the lease",
@@ -103,7 +103,7 @@ impl Exec {
             if let Some(id) = &self.candidate {
                 election = election.candidate(id.as_str())?;
             }
-            let ended = self.campaign(&election, &shutdown, context.output).await;
+            let ended = self.campaign(&election, &shutdown, output).await;
             election.shutdown().await;
             ended
         })?;

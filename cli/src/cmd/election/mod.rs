@@ -5,8 +5,9 @@ mod exec;
 mod show;
 
 use crate::connect;
-use crate::context::Context;
 use crate::errors::Outcome;
+use crate::output::Output;
+use crate::runtime::block_on;
 use clap::{Args, Subcommand};
 use quorate_core::runtime::settings::ClientFlags;
 
@@ -32,21 +33,21 @@ enum Command {
 }
 
 impl Election {
-    pub(crate) fn run(self, context: Context) -> Outcome {
+    pub(crate) fn run(self, output: Output) -> Outcome {
         let command = match self.command {
-            Command::Exec(exec) => return exec.run(&self.client, context),
+            Command::Exec(exec) => return exec.run(&self.client, output),
             command => command,
         };
-        context.block_on(async {
+        block_on(async {
             let client = connect::election(&self.client)?;
             match command {
-                Command::Get(args) => args.run(&client, context).await,
-                Command::List(args) => args.run(&client, context).await,
-                Command::Watch(args) => args.run(&client, context).await,
-                Command::Check(args) => args.run(&client, context).await,
-                Command::Revoke(args) => args.run(&client, context).await,
-                Command::Transfer(args) => args.run(&client, context).await,
-                Command::Exec(exec) => exec.run(&self.client, context),
+                Command::Get(args) => args.run(&client, output).await,
+                Command::List(args) => args.run(&client, output).await,
+                Command::Watch(args) => args.run(&client, output).await,
+                Command::Check(args) => args.run(&client, output).await,
+                Command::Revoke(args) => args.run(&client, output).await,
+                Command::Transfer(args) => args.run(&client, output).await,
+                Command::Exec(exec) => exec.run(&self.client, output),
             }
         })
     }

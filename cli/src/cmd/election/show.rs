@@ -1,7 +1,7 @@
 //! `quorate election get|list|watch|check`: shows elections.
 
-use crate::context::Context;
 use crate::errors::{Exit, Failure, Outcome};
+use crate::output::Output;
 use crate::parse;
 use clap::Args;
 use futures::StreamExt as _;
@@ -19,9 +19,9 @@ pub(super) struct Get {
 }
 
 impl Get {
-    pub(super) async fn run(self, client: &Election, context: Context) -> Outcome {
+    pub(super) async fn run(self, client: &Election, output: Output) -> Outcome {
         let view = client.get(&self.election).await?;
-        context.output.print(&json::Election::from(view))
+        output.print(&json::Election::from(view))
     }
 }
 
@@ -35,7 +35,7 @@ pub(super) struct List {
 }
 
 impl List {
-    pub(super) async fn run(self, client: &Election, context: Context) -> Outcome {
+    pub(super) async fn run(self, client: &Election, output: Output) -> Outcome {
         let mut page = client.list(&self.prefix, None).await?;
         while page.next.is_some() {
             let more = client.list(&self.prefix, page.next).await?;
@@ -44,9 +44,9 @@ impl List {
         }
         if page.items.is_empty() {
             let note = "There is no such election. An election is created by its first candidate.";
-            context.output.note(note);
+            output.note(note);
         }
-        context.output.print(&json::Elections::from(page))
+        output.print(&json::Elections::from(page))
     }
 }
 
@@ -63,19 +63,19 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    pub(super) async fn run(self, client: &Election, context: Context) -> Outcome {
+    pub(super) async fn run(self, client: &Election, output: Output) -> Outcome {
         let mut observation = client.observe(self.election.as_str()).await?;
         while let Some(observed) = observation.next().await {
             match observed? {
                 Observed::State(view) => {
-                    context.output.print_next(&json::Election::from(view))?;
+                    output.print_next(&json::Election::from(view))?;
                 }
                 Observed::Change(change) => {
-                    context.output.print_next(&json::Change::from(&*change))?;
+                    output.print_next(&json::Change::from(&*change))?;
                 }
                 Observed::Unknown => {
                     let unknown = json::Election::unknown(self.election.clone());
-                    context.output.print_next(&unknown)?;
+                    output.print_next(&unknown)?;
                 }
             }
         }
@@ -95,10 +95,10 @@ pub(super) struct Check {
 }
 
 impl Check {
-    pub(super) async fn run(self, client: &Election, context: Context) -> Outcome {
+    pub(super) async fn run(self, client: &Election, output: Output) -> Outcome {
         let token = FencingToken(self.token);
         if client.check(&self.election, token).await? {
-            context.output.note("current");
+            output.note("current");
             return Ok(());
         }
         let text = format!("{token} is not the token of the current leader");
