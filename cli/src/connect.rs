@@ -19,9 +19,13 @@ pub(crate) fn queue_of(settings: &Settings) -> Outcome<Queue> {
 /// Opens the blob store for writing, if the settings name one.
 pub(crate) fn blobs(settings: &Settings) -> Outcome<Option<Blobs>> {
     let blobs = settings.blobs.as_ref().map(|url| Blobs::open(&url.0));
-    blobs
-        .transpose()
-        .map_err(|error| Failure::config(error.to_string()))
+    Ok(blobs.transpose()?)
+}
+
+/// Opens the blob store without creating it, if the settings name one.
+pub(crate) fn existing_blobs(settings: &Settings) -> Outcome<Option<Blobs>> {
+    let url = settings.blobs.as_ref();
+    Ok(url.map(|url| Blobs::open_existing(&url.0)).transpose()?)
 }
 
 /// Returns a client of leader election. It connects with the first request.

@@ -5,6 +5,7 @@
 use quorate_core::error::{Code, Error, Kind};
 use quorate_core::runtime;
 pub(crate) use quorate_core::runtime::Exit;
+use quorate_work_queue::BlobError;
 use std::fmt;
 
 /// The failure of a command.
@@ -80,6 +81,15 @@ fn advice(code: Code) -> &'static str {
 impl From<runtime::Failure> for Failure {
     fn from(failure: runtime::Failure) -> Self {
         Self::new(failure.exit, failure.message)
+    }
+}
+
+impl From<BlobError> for Failure {
+    fn from(error: BlobError) -> Self {
+        match error {
+            BlobError::Unavailable { .. } => Self::new(Exit::Temporary, error.to_string()),
+            _ => Self::config(error.to_string()),
+        }
     }
 }
 

@@ -76,10 +76,7 @@ impl Blobs {
                 let missing = || {
                     Failure::config("set --blobs (QUORATE_BLOBS) to the blob store of the workers")
                 };
-                let store = quorate_work_queue::Blobs::open_existing(
-                    &settings.blobs.as_ref().ok_or_else(missing)?.0,
-                );
-                let store = store.map_err(|error| Failure::config(error.to_string()))?;
+                let store = connect::existing_blobs(&settings)?.ok_or_else(missing)?;
                 let usage = client.blobs(store).collect_blobs(dry_run).await?;
                 output.print(&Cleanup { usage, dry_run })
             }

@@ -1,5 +1,6 @@
 //! `quorate jobs outputs`: copies the files and results of jobs to a directory.
 
+use crate::connect;
 use crate::errors::{Exit, Failure, Outcome};
 use crate::output::{Document, Output, Render};
 use crate::table::Table;
@@ -7,11 +8,10 @@ use bytes::Bytes;
 use clap::Args;
 use quorate_core::runtime::Settings;
 use quorate_core::text::count;
+use quorate_work_queue::Queue;
 use quorate_work_queue::agent::output_names;
 use quorate_work_queue::machine::{BatchId, Blob, JobId, State};
-use quorate_work_queue::{BlobError, Blobs, Queue};
 use serde::Serialize;
-use std::fmt::Display;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
@@ -85,13 +85,8 @@ impl Outputs {
         let missing: Vec<String> = missing
             .map(|job| format!("{} is {}", job.job, job.state))
             .collect();
-        let failed = |error: &dyn Display| Failure::config(error.to_string());
-        let store = settings
-            .blobs
-            .as_ref()
-            .map(|url| Blobs::open_existing(&url.0));
-        let store = store.transpose().map_err(|error| failed(&error))?;
-        let in_dir = |error| failed(&format_args!("{}: {error}", self.to.display()));
+        let store = connect::existing_blobs(settings)?;
+        let in_dir = |error| Failure::config(format!("{}: {error}", self.to.display()));
         std::fs::create_dir_all(&self.to).map_err(in_dir)?;
         let mut written = Vec::new();
         for job in jobs {
@@ -113,7 +108,7 @@ impl Outputs {
                     path = self.to.join(format!("join-{name}"));
                 }
                 if path.symlink_metadata().is_ok() {
-                    return Err(failed(&format_args!(
+                    return Err(Failure::config(format!(
                         "{} exists already; choose an empty directory",
                         path.display()
                     )));
@@ -121,13 +116,7 @@ impl Outputs {
                 match (content, &store) {
                     (None, _) => std::fs::write(&path, &job.result).map_err(in_dir)?,
                     (Some(file), Some(store)) => {
-                        let fetched = store.fetch(file, &path).await;
-                        fetched.map_err(|error| match error {
-                            BlobError::Unavailable { .. } => {
-                                Failure::new(Exit::Temporary, error.to_string())
-                            }
-                            _ => failed(&error),
-                        })?;
+                        store.fetch(file, &path).await?;
                     }
                     (Some(_), None) => {
                         return Err(Failure::config(

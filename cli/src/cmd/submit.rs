@@ -135,11 +135,10 @@ impl Submit {
         let jobs = self.jobs()?;
         let items = self.source()?.items().map_err(Failure::usage)?;
         let settings = Settings::load(Pattern::WorkQueue, &self.client.values)?;
-        let blobs = settings.blobs.as_ref().filter(|_| !self.glob.is_empty());
-        let blobs = blobs
-            .map(|url| Blobs::open(&url.0))
-            .transpose()
-            .map_err(|error| Failure::config(error.to_string()))?;
+        let blobs = match self.glob.is_empty() {
+            true => None,
+            false => connect::blobs(&settings)?,
+        };
         block_on(async {
             let client = connect::queue_of(&settings)?;
             let chunks = Chunks::new(items, ChunkLimits::default());

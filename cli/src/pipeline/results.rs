@@ -1,5 +1,6 @@
 //! `quorate pipeline results`: prints the items that have left a run, or copies them to a directory.
 
+use crate::connect;
 use crate::errors::{Exit, Failure, Outcome};
 use crate::output::{Output, write_out};
 use crate::submit::files::require_store;
@@ -9,7 +10,7 @@ use futures::TryStreamExt as _;
 use quorate_core::runtime::Settings;
 use quorate_core::text::count;
 use quorate_work_queue::agent::output_names;
-use quorate_work_queue::{Blob, BlobError, Blobs, ItemView, Run, RunState};
+use quorate_work_queue::{Blob, ItemView, Run, RunState};
 use std::path::{Path, PathBuf};
 
 // The subcommand already has an argument group of this name.
@@ -53,25 +54,16 @@ impl Results {
 
 async fn copy(items: &[ItemView], dir: &Path, settings: &Settings) -> Outcome {
     let in_dir = |error| Failure::config(format!("{}: {error}", dir.display()));
-    let in_store = |error: BlobError| match error {
-        BlobError::Unavailable { .. } => Failure::new(Exit::Temporary, error.to_string()),
-        _ => Failure::config(error.to_string()),
-    };
-    let store = settings
-        .blobs
-        .as_ref()
-        .map(|url| Blobs::open_existing(&url.0));
-    let store = store.transpose().map_err(in_store)?;
+    let store = connect::existing_blobs(settings)?;
     std::fs::create_dir_all(dir).map_err(in_dir)?;
     for (index, ItemView { item, .. }) in (0..).zip(items) {
+        let payload_name = match item.payload_is_json {
+            true => "result.json",
+            false => "result",
+        };
         // The payload comes first, so that no file takes its name.
         let payload = (!item.payload.is_empty()).then(|| Blob {
-            uri: if item.payload_is_json {
-                "result.json"
-            } else {
-                "result"
-            }
-            .into(),
+            uri: payload_name.into(),
             sha256: "".into(),
             size: 0,
         });
@@ -88,10 +80,8 @@ async fn copy(items: &[ItemView], dir: &Path, settings: &Settings) -> Outcome {
             if place == 0 && payload.is_some() {
                 std::fs::write(&path, &item.payload).map_err(in_dir)?;
             } else {
-                let fetched = require_store(store.as_ref())?
-                    .fetch(&files[place], &path)
-                    .await;
-                fetched.map_err(in_store)?;
+                let store = require_store(store.as_ref())?;
+                store.fetch(&files[place], &path).await?;
             }
         }
     }
