@@ -29,6 +29,15 @@ pub(crate) fn time(text: &str) -> Result<Duration, String> {
     Ok(time)
 }
 
+/// Parses a duration of at least a millisecond, see [`time`].
+pub(crate) fn positive_time(text: &str) -> Result<Duration, String> {
+    let time = time(text)?;
+    if time < Duration::from_millis(1) {
+        return Err("the minimum is 1ms".to_owned());
+    }
+    Ok(time)
+}
+
 /// Parses a duration in milliseconds, see [`time`].
 pub(crate) fn millis(text: &str) -> Result<u64, String> {
     let time = time(text)?;

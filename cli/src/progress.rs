@@ -181,17 +181,14 @@ pub(crate) async fn watch_batch(queue: &Queue, batch: &Batch, output: Output) ->
         };
         let counts = view.counts;
         let done = counts.completed + counts.cancelled + view.skipped.min(counts.dead);
+        let is_completed = view.state == BatchState::Completed;
         Ok(Snapshot {
             units: (done, total(&view)),
             message: bar_line(&view),
             screen: String::new(),
             waiting,
             notice: notice.borrow().1.clone(),
-            succeeded: match view.state {
-                BatchState::Completed => Some(true),
-                BatchState::Dead | BatchState::Cancelled => Some(false),
-                _ => None,
-            },
+            succeeded: view.state.is_final().then_some(is_completed),
             view,
         })
     };
@@ -240,17 +237,14 @@ pub(crate) async fn watch_job(queue: &Queue, job: JobId, output: Output) -> Outc
             (None, State::Leased) => format!("attempt {} runs", view.attempts.len()),
             _ => String::new(),
         };
+        let is_completed = view.state == State::Completed;
         Ok(Snapshot {
             units,
             message,
             screen: String::new(),
             waiting: details(&view.waiting),
             notice: String::new(),
-            succeeded: match view.state {
-                State::Completed => Some(true),
-                State::Dead | State::Cancelled => Some(false),
-                _ => None,
-            },
+            succeeded: view.state.is_final().then_some(is_completed),
             view,
         })
     };

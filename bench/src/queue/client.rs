@@ -14,8 +14,7 @@ use quorate_work_queue::{Context, Handler, Producer, Queue, Worker};
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 /// All connections of a load.
@@ -98,8 +97,8 @@ impl Transport for RustClient {
         let worked = worker
             .run_handler(Arc::clone(&handler) as Arc<dyn Handler>)
             .await;
-        worked.map_err(|error| Failed::Rejected(error.to_string()))?;
-        Ok(std::mem::take(&mut handler.lock().latency))
+        worked.map_err(Failed::rejected)?;
+        Ok(std::mem::take(&mut lock(&handler.state).latency))
     }
 }
 
@@ -116,26 +115,20 @@ struct Completions {
     latency: Latency,
 }
 
-impl Completer {
-    fn lock(&self) -> std::sync::MutexGuard<'_, Completions> {
-        lock(&self.state)
-    }
-}
-
 #[async_trait]
 impl Handler for Completer {
     async fn handle(&self, lease: Lease, _: Context) -> Settlement {
         // A payload without a number is not from this load. The ledger counts such jobs as doubled.
         let number = body::number(&lease.payload).unwrap_or(u64::MAX);
         self.ledger.leased(number);
-        self.lock()
+        lock(&self.state)
             .pending
             .insert(lease.id, (number, Instant::now()));
         Settlement::Complete(Completion::default())
     }
 
     fn recorded(&self, lease: LeaseId) {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         if let Some((number, start)) = state.pending.remove(&lease) {
             state.latency.record(start.elapsed());
             self.ledger.completed(number);

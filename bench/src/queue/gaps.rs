@@ -1,7 +1,7 @@
 //! Measures the longest time between two acknowledgements over all connections, which is how users see an outage.
 
 use quorate_core::lock;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 /// The times between acknowledgements. All tasks of a load share one value.
@@ -25,7 +25,7 @@ impl Gaps {
 
     /// Records an acknowledgement. Tasks may report slightly out of order.
     pub(super) fn acknowledged(&self, now: Instant) {
-        let mut state = self.lock();
+        let mut state = lock(&self.0);
         if let Some(gap) = now.checked_duration_since(state.last) {
             state.longest = state.longest.max(gap);
             state.last = now;
@@ -34,18 +34,14 @@ impl Gaps {
 
     /// Returns the longest gap since the last call, including the current one.
     pub(super) fn take_longest(&self, now: Instant) -> Duration {
-        let mut state = self.lock();
+        let mut state = lock(&self.0);
         let current = now.saturating_duration_since(state.last);
         std::mem::take(&mut state.longest).max(current)
     }
 
     /// Returns the time since the last acknowledgement.
     pub(super) fn current(&self, now: Instant) -> Duration {
-        now.saturating_duration_since(self.lock().last)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        lock(&self.0)
+        now.saturating_duration_since(lock(&self.0).last)
     }
 }
 

@@ -7,8 +7,8 @@
 use crate::{Accounting, Latency, Summary};
 use quorate_core::lock;
 use std::collections::HashMap;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard};
 use std::time::Instant;
 
 const ACKNOWLEDGED: u8 = 1;
@@ -64,13 +64,13 @@ impl Ledger {
     /// Records when a job of a load at a fixed rate should be sent.
     pub(super) fn due(&self, number: u64, at: Instant) {
         if self.numbered {
-            self.lock().due.insert(number, at);
+            lock(&self.end_to_end).due.insert(number, at);
         }
     }
 
     /// Returns the times from [`Ledger::due`] to [`Ledger::completed`].
     pub(super) fn end_to_end(&self) -> Summary {
-        self.lock().latency.summary()
+        lock(&self.end_to_end).latency.summary()
     }
 
     /// Records that the queue acknowledged a job.
@@ -103,7 +103,7 @@ impl Ledger {
         if !self.numbered {
             return bump(&self.completed);
         }
-        let mut times = self.lock();
+        let mut times = lock(&self.end_to_end);
         if let Some(due) = times.due.remove(&number) {
             times.latency.record(due.elapsed());
         }
@@ -144,10 +144,6 @@ impl Ledger {
             redelivered: load(&self.redelivered),
             unknown: load(&self.unknown),
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, EndToEnd> {
-        lock(&self.end_to_end)
     }
 
     fn lost(&self) -> u64 {

@@ -12,6 +12,7 @@ use crate::table::Table;
 use crate::view::{Item, List};
 use clap::Args;
 use quorate_core::output::Destination;
+use quorate_core::text::hex;
 use quorate_core::tls::certs::{self, CertificateAuthority, Issued};
 use quorate_core::types::{Name, NodeId};
 use serde::Serialize;
@@ -127,8 +128,9 @@ impl Certs {
         let file = self.dir.join("token");
         let written = !exists(&file)?;
         if written {
+            let token: [u8; TOKEN_BYTES] = rand::random();
             // The file ends with a newline, so that another token can be appended with `>>`.
-            secret(&file, &format!("{}\n", random_hex()))?;
+            write_secret(&file, &format!("{}\n", hex(&token)))?;
         }
         files.push(CertFile { file, written });
         output.print(&List(files))
@@ -180,7 +182,7 @@ impl Certs {
 
     /// Returns the existing authority, or creates one.
     fn authority(&self, files: &mut Vec<CertFile>) -> Outcome<CertificateAuthority> {
-        let (cert, key) = (self.dir.join("ca.crt"), self.dir.join("ca.key"));
+        let [cert, key] = self.paths("ca");
         if exists(&cert)? || exists(&key)? {
             let read = |path: &Path| {
                 std::fs::read_to_string(path).map_err(|error| cannot("read", path, &error))
@@ -218,7 +220,7 @@ impl Certs {
     fn write(&self, name: &str, issued: &Issued, files: &mut Vec<CertFile>) -> Outcome {
         let [cert, key] = self.paths(name);
         // The key is written first, because an existing certificate means that both files are complete.
-        secret(&key, &issued.key)?;
+        write_secret(&key, &issued.key)?;
         replace(&cert, &issued.cert, 0o644)?;
         files.extend([cert, key].map(|file| CertFile {
             file,
@@ -246,7 +248,7 @@ fn cannot(what: &str, path: &Path, error: &std::io::Error) -> Failure {
 }
 
 /// Writes a file that only this user can read.
-fn secret(path: &Path, text: &str) -> Outcome {
+fn write_secret(path: &Path, text: &str) -> Outcome {
     replace(path, text, 0o600)
 }
 
@@ -277,11 +279,6 @@ fn replace(path: &Path, text: &str, mode: u32) -> Outcome {
         })
         .and_then(|()| std::fs::rename(&partial, path));
     written.map_err(|error| cannot("write", path, &error))
-}
-
-fn random_hex() -> String {
-    let bytes: [u8; TOKEN_BYTES] = rand::random();
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

@@ -125,13 +125,8 @@ async fn examine_peers(settings: &Settings, report: &mut Report) {
     let attempts = others.map(|(node, address)| async move {
         let connected =
             tokio::time::timeout(TIMEOUT, TcpStream::connect(address.to_string())).await;
-        (
-            node,
-            address,
-            connected
-                .unwrap_or_else(|elapsed| Err(elapsed.into()))
-                .err(),
-        )
+        let connected = connected.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        (node, address, connected.err())
     });
     for (node, address, error) in join_all(attempts).await {
         if let Some(error) = error {

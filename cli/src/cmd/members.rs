@@ -98,23 +98,13 @@ pub(super) struct Options {
 
 impl Members {
     pub(super) async fn run(self, output: Output) -> Outcome {
-        let (Self::Add {
-            options: Options { client, .. },
-            ..
-        }
-        | Self::Remove {
-            options: Options { client, .. },
-            ..
-        }
-        | Self::Replace {
-            options: Options { client, .. },
-            ..
-        }
-        | Self::Promote {
-            options: Options { client, .. },
-            ..
-        }
-        | Self::Transfer { client, .. }) = &self;
+        let client = match &self {
+            Self::Add { options, .. }
+            | Self::Remove { options, .. }
+            | Self::Replace { options, .. }
+            | Self::Promote { options, .. } => &options.client,
+            Self::Transfer { client, .. } => client,
+        };
         let cluster = connect::cluster(&Settings::load(Pattern::WorkQueue, &client.values)?)?;
         let before = cluster.describe().await?;
         let ids = |names: &[String]| -> Outcome<Vec<u64>> {

@@ -164,10 +164,8 @@ struct Latest {
 
 impl With<Latest> {
     async fn open(&self) -> Outcome<(Queue, Run)> {
-        let (name, queue) = (
-            Definition::of(&self.args.pipeline)?.name,
-            connect::queue(&self.client)?,
-        );
+        let name = Definition::of(&self.args.pipeline)?.name;
+        let queue = connect::queue(&self.client)?;
         let id = match self.args.run {
             Some(id) => Some(id),
             None => queue
@@ -226,10 +224,8 @@ impl Pipeline {
                     .await?)
             }),
             Command::Runs(With { args, client }) => block_on(async {
-                let (name, queue) = (
-                    Definition::of(&args.pipeline)?.name,
-                    connect::queue(&client)?,
-                );
+                let name = Definition::of(&args.pipeline)?.name;
+                let queue = connect::queue(&client)?;
                 output.print(&List(queue.runs(name.as_str(), args.limit as usize).await?))
             }),
             Command::Get(run) => {

@@ -39,24 +39,16 @@ pub(crate) struct Source {
     #[arg(long)]
     url: BaseUrl,
     /// Time between two requests for the list
-    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = positive_time)]
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse::positive_time)]
     interval: Duration,
     /// Time limit for each response of the application
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = positive_time)]
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse::positive_time)]
     timeout: Duration,
     /// Time for which the queue remembers an item; each needs about 200 bytes and its name on every replica
-    #[arg(long, value_name = "TIME", default_value = "365days", value_parser = positive_time)]
+    #[arg(long, value_name = "TIME", default_value = "365days", value_parser = parse::positive_time)]
     dedupe_window: Duration,
     #[command(flatten)]
     flags: WorkFlags,
-}
-
-pub(super) fn positive_time(text: &str) -> Result<Duration, String> {
-    let time = parse::time(text)?;
-    if time < Duration::from_millis(1) {
-        return Err("the minimum is 1ms".to_owned());
-    }
-    Ok(time)
 }
 
 impl Source {

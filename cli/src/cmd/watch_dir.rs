@@ -1,6 +1,5 @@
 //! `quorate watch-dir`: starts a run of a pipeline for each new file.
 
-use super::source::positive_time;
 use crate::connect;
 use crate::errors::{Failure, Outcome};
 use crate::parse;
@@ -45,13 +44,13 @@ pub(crate) struct WatchDir {
     #[arg(long, value_name = "PATTERN")]
     glob: Option<glob::Pattern>,
     /// Time between two listings
-    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = positive_time)]
+    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = parse::positive_time)]
     interval: Duration,
     /// Time for which a file must be unchanged
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse::time)]
     settle: Duration,
     /// Time for which the cluster remembers a file, up to 366 days; older files are ignored
-    #[arg(long, value_name = "TIME", default_value = "365days", value_parser = positive_time)]
+    #[arg(long, value_name = "TIME", default_value = "365days", value_parser = parse::positive_time)]
     dedupe_window: Duration,
     #[command(flatten)]
     items: ItemOptions,

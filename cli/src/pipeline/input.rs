@@ -14,6 +14,7 @@ use clap::Args;
 use quorate_core::output::Destination;
 use quorate_core::retry::Backoff;
 use quorate_core::runtime::Settings;
+use quorate_core::text::hex;
 use quorate_work_queue::{Code, Item, NewJob, NewRun, Queue, Run};
 use sha2::{Digest as _, Sha256};
 use std::path::Path;
@@ -252,10 +253,5 @@ pub(super) fn key(kind: &str, parts: &[&[u8]]) -> String {
         hash.update((part.len() as u64).to_le_bytes());
         hash.update(part);
     }
-    let hash = hash
-        .finalize()
-        .iter()
-        .take(16)
-        .fold(0, |all, byte| all << 8 | u128::from(*byte));
-    format!("{kind}-{hash:032x}")
+    format!("{kind}-{}", hex(&hash.finalize()[..16]))
 }

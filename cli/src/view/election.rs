@@ -28,12 +28,9 @@ impl Render for Election {
                 table.field("metadata", &leader.metadata);
             }
         }
-        if let Some(token) = &self.lead.fencing_token {
-            table.field("token", token);
-        }
-        if let Some(until) = &self.locked_until {
-            table.field("locked until", until);
-        }
+        table
+            .field_if("token", self.lead.fencing_token)
+            .field_if("locked until", self.locked_until.as_ref());
         let (Some(revision), Some(as_of)) = (&self.revision, &self.as_of) else {
             table.field(
                 "reason",

@@ -34,21 +34,15 @@ enum Command {
 
 impl Election {
     pub(crate) fn run(self, output: Output) -> Outcome {
-        let command = match self.command {
-            Command::Exec(exec) => return exec.run(&self.client, output),
-            command => command,
-        };
-        block_on(async {
-            let client = connect::election(&self.client)?;
-            match command {
-                Command::Get(args) => args.run(&client, output).await,
-                Command::List(args) => args.run(&client, output).await,
-                Command::Watch(args) => args.run(&client, output).await,
-                Command::Check(args) => args.run(&client, output).await,
-                Command::Revoke(args) => args.run(&client, output).await,
-                Command::Transfer(args) => args.run(&client, output).await,
-                Command::Exec(exec) => exec.run(&self.client, output),
-            }
-        })
+        let client = || connect::election(&self.client);
+        match self.command {
+            Command::Get(args) => block_on(async { args.run(&client()?, output).await }),
+            Command::List(args) => block_on(async { args.run(&client()?, output).await }),
+            Command::Watch(args) => block_on(async { args.run(&client()?, output).await }),
+            Command::Check(args) => block_on(async { args.run(&client()?, output).await }),
+            Command::Revoke(args) => block_on(async { args.run(&client()?, output).await }),
+            Command::Transfer(args) => block_on(async { args.run(&client()?, output).await }),
+            Command::Exec(args) => args.run(&self.client, output),
+        }
     }
 }
