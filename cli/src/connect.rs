@@ -13,7 +13,7 @@ pub(crate) fn queue(flags: &ClientFlags) -> Outcome<Queue> {
 
 /// Returns a client of the work queue, for settings that are already loaded.
 pub(crate) fn queue_of(settings: &Settings) -> Outcome<Queue> {
-    Queue::connect_with(&settings.cluster()?).map_err(|error| wrong(&error))
+    Queue::connect_with(&settings.cluster()?).map_err(|error| config_failure(&error))
 }
 
 /// Opens the blob store for writing, if the settings name one.
@@ -31,15 +31,15 @@ pub(crate) fn existing_blobs(settings: &Settings) -> Outcome<Option<Blobs>> {
 /// Returns a client of leader election. It connects with the first request.
 pub(crate) fn election(flags: &ClientFlags) -> Outcome<Election> {
     let settings = Settings::load(Pattern::LeaderElection, &flags.values)?;
-    Election::connect_with(&settings.cluster()?).map_err(|error| wrong(&error))
+    Election::connect_with(&settings.cluster()?).map_err(|error| config_failure(&error))
 }
 
 /// Returns a client that administers the cluster that the settings name. It works for every pattern.
 pub(crate) fn cluster(settings: &Settings) -> Outcome<quorate_core::client::Cluster> {
     let cluster = quorate_core::client::Cluster::new(&settings.cluster()?);
-    cluster.map_err(|error| wrong(&error))
+    cluster.map_err(|error| config_failure(&error))
 }
 
-fn wrong(error: &quorate_core::Error) -> Failure {
+fn config_failure(error: &quorate_core::Error) -> Failure {
     Failure::config(error.to_string())
 }

@@ -11,7 +11,7 @@ use std::process::{Command, ExitCode};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Commands that start programs.
-const STARTERS: &[&str] = &["work", "run"];
+const SPAWNING_COMMANDS: &[&str] = &["work", "run"];
 
 /// A signal as tokio and as rustix name it.
 type Forwarded = (fn() -> SignalKind, Signal);
@@ -29,8 +29,9 @@ const FORWARDED: &[Forwarded] = &[
 /// If this is process 1 and its command starts programs, runs the command in a child and returns the child's exit code.
 /// Otherwise, returns `None`. Call it at the start of `main`.
 pub(crate) fn intercept() -> Option<ExitCode> {
-    let starts = std::env::args_os().any(|argument| STARTERS.iter().any(|it| argument == **it));
-    if std::process::id() != 1 || !starts {
+    let spawns =
+        std::env::args_os().any(|argument| SPAWNING_COMMANDS.iter().any(|it| argument == **it));
+    if std::process::id() != 1 || !spawns {
         return None;
     }
     let runtime = tokio::runtime::Builder::new_current_thread()

@@ -70,13 +70,13 @@ pub(crate) async fn watch<T: Render, C: PartialEq>(
     };
     let bar = ProgressBar::with_draw_target(Some(0), target)
         .with_style(style("{pos}/{len} [{bar:16}] {wide_msg}"));
-    let (mut printed, mut responded) = (None, Instant::now());
+    let (mut printed, mut last_response) = (None, Instant::now());
     let (mut notice, mut previous) = (String::new(), None);
-    let (mut moved, mut is_noted) = (Instant::now(), false);
+    let (mut waiting_since, mut is_noted) = (Instant::now(), false);
     loop {
         match get(previous.as_ref()).await {
             Ok(snapshot) => {
-                responded = Instant::now();
+                last_response = Instant::now();
                 let changed = Some(change(&snapshot.view));
                 if output.streams() && printed != changed {
                     output.print_next(&snapshot.view)?;
@@ -88,9 +88,9 @@ pub(crate) async fn watch<T: Render, C: PartialEq>(
                     false => &snapshot.message,
                 });
                 if !is_waiting {
-                    (moved, is_noted) = (responded, false);
+                    (waiting_since, is_noted) = (last_response, false);
                 } else if !is_noted
-                    && moved.elapsed() >= WAITING_NOTE_AFTER
+                    && waiting_since.elapsed() >= WAITING_NOTE_AFTER
                     && !output.interactive()
                 {
                     is_noted = true;
@@ -120,7 +120,9 @@ pub(crate) async fn watch<T: Render, C: PartialEq>(
                 }
                 previous = Some(snapshot.view);
             }
-            Err(error) if error.outcome == Kind::Rejected || responded.elapsed() > OUTAGE_MAX => {
+            Err(error)
+                if error.outcome == Kind::Rejected || last_response.elapsed() > OUTAGE_MAX =>
+            {
                 return Err(error.into());
             }
             Err(error) => {
@@ -253,11 +255,11 @@ pub(crate) async fn watch_job(queue: &Queue, job: JobId, output: Output) -> Outc
     interruptible(watching, "jobs", job).await
 }
 
-/// Watches a queue until none of its jobs waits or runs, or, if `drains` is true, until its drain has ended.
+/// Watches a queue until none of its jobs waits or runs, or, if `until_drained` is true, until its drain has ended.
 pub(crate) async fn watch_queue(
     queue: &Queue,
     name: &str,
-    drains: bool,
+    until_drained: bool,
     output: Output,
 ) -> Outcome {
     let get = async |previous: Option<&QueueView>| {
@@ -280,7 +282,7 @@ pub(crate) async fn watch_queue(
             screen: String::new(),
             waiting: details(&view.waiting),
             notice: String::new(),
-            succeeded: (left == 0 || drains && !view.draining).then_some(dead == 0),
+            succeeded: (left == 0 || until_drained && !view.draining).then_some(dead == 0),
             view,
         })
     };

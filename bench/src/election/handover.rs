@@ -103,7 +103,7 @@ pub(super) async fn exits(servers: &str, options: &super::Election) -> Result<Su
     const ELECTION: &str = "bench-exit";
     let dir = temp_dir(options.data_dir.as_deref(), "quorate-bench-")?;
     let start = |id: &str| WithSidecar::start(dir.path(), servers, ELECTION, id);
-    let kill = |beside: &mut WithSidecar| beside.application.kill();
+    let kill = |pair: &mut WithSidecar| pair.application.kill();
     kill_leaders(servers, ELECTION, options.exits, start, kill).await
 }
 
@@ -125,7 +125,7 @@ async fn kill_leaders<T>(
         let leader = leader_with_follower(&observer, election).await?;
         let mut observation = observer.observe(election).await?;
         let index = usize::from(leader.candidate.as_str() == CANDIDATES[1]);
-        // The kill must not follow the election at once, and not always a renewal.
+        // Without this pause, each kill would directly follow an election or a renewal.
         tokio::time::sleep(Duration::from_millis(300)).await;
         let killed = Instant::now();
         kill(&mut candidates[index])?;

@@ -1,6 +1,6 @@
 //! Measures the effects of a kill of the Raft leader on applications and clients.
 
-use super::{POLL, client, patient, within};
+use super::{POLL, client, long_timeout, within};
 use crate::nodes::Nodes;
 use crate::{Latency, Summary};
 use anyhow::Result;
@@ -41,7 +41,11 @@ pub(super) async fn kills(nodes: &mut Nodes, kills: u32) -> Result<(Summary, u64
             settings: Some(Settings::default()),
         };
         within("an acknowledged write", async {
-            while client.execute(&patient(), write.clone()).await.is_err() {
+            while client
+                .execute(&long_timeout(), write.clone())
+                .await
+                .is_err()
+            {
                 tokio::time::sleep(POLL).await;
             }
         })

@@ -1,4 +1,4 @@
-//! Measures how much one cluster carries: renewals, sessions and elections.
+//! Measures the capacity of one cluster: renewals, sessions and elections.
 
 use super::{
     LONG_MS, SETUP_IN_FLIGHT, campaign, client, execute_all, ms, open_session, per_second,
@@ -113,7 +113,7 @@ pub(super) async fn check_leader(client: &Client, count: u32, candidate: &str) -
     Ok(())
 }
 
-/// Sessions and elections that one cluster carried at the same time.
+/// Sessions and elections that one cluster held at the same time.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(super) struct Capacity {
     pub(super) sessions: u32,
@@ -127,7 +127,7 @@ pub(super) struct Capacity {
 }
 
 /// Creates many sessions and elections, each with a leader, and renews them.
-pub(super) async fn carry(nodes: &Nodes, options: &super::Election) -> Result<Option<Capacity>> {
+pub(super) async fn capacity(nodes: &Nodes, options: &super::Election) -> Result<Option<Capacity>> {
     let (sessions, elections) = (options.carried_sessions, options.carried_elections);
     if sessions == 0 || elections == 0 {
         return Ok(None);

@@ -1,5 +1,5 @@
-//! `quorate bench election`: measures how fast leadership changes, what a crash costs, and how much one cluster
-//! carries.
+//! `quorate bench election`: measures how fast leadership changes, what a crash costs, and the capacity of one
+//! cluster.
 //!
 //! The clients run in this process and use gRPC. Applications that crash are processes of `quorate election exec`, or
 //! processes beside a sidecar.
@@ -131,7 +131,7 @@ impl Election {
         note("the Raft leader is killed");
         let (raft_leader_killed, leaderships_lost) = kills::kills(&mut nodes, self.kills).await?;
         note("many sessions and elections");
-        let carried = load::carry(&nodes, self).await?;
+        let carried = load::capacity(&nodes, self).await?;
         Ok(Report {
             nodes: self.nodes,
             transfer,
@@ -175,7 +175,7 @@ fn client(servers: &str) -> Result<Client, Error> {
 }
 
 /// Returns a request context with a timeout of [`TIMEOUT`].
-fn patient() -> RequestContext {
+fn long_timeout() -> RequestContext {
     RequestContext {
         timeout: TIMEOUT,
         ..RequestContext::default()
@@ -197,7 +197,7 @@ async fn execute_all(
     commands: impl Iterator<Item = Result<Command, Error>>,
 ) -> Result<(), Error> {
     let done = futures::stream::iter(commands)
-        .map(|command| async move { client.execute(&patient(), command?).await.map(drop) })
+        .map(|command| async move { client.execute(&long_timeout(), command?).await.map(drop) })
         .buffer_unordered(SETUP_IN_FLIGHT);
     let done: Vec<Result<(), Error>> = done.collect().await;
     done.into_iter().collect()

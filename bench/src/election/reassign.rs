@@ -5,7 +5,7 @@
 
 use super::load::check_leader;
 use super::{
-    LONG_MS, POLL, SETUP_IN_FLIGHT, campaign, client, execute_all, ms, open_session, patient,
+    LONG_MS, POLL, SETUP_IN_FLIGHT, campaign, client, execute_all, long_timeout, ms, open_session,
     within,
 };
 use anyhow::{Context as _, Result, bail};
@@ -120,7 +120,8 @@ async fn renew_during<T>(
 async fn observe_all(client: &Client, count: u32) -> Result<SelectAll<Observation>> {
     let observations = futures::stream::iter(0..count).map(|number| async move {
         let election = Name::new(&format!("bench-{number}"))?;
-        Ok::<_, anyhow::Error>(client.observe(&patient(), election, None, false).await?)
+        let caller = long_timeout();
+        anyhow::Ok(client.observe(&caller, election, None, false).await?)
     });
     let observations = observations.buffer_unordered(SETUP_IN_FLIGHT);
     let observations: Vec<Observation> = observations.try_collect().await?;

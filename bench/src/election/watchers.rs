@@ -1,6 +1,6 @@
 //! Measures how fast changes reach many observers of one election. Each observer must receive every change in order.
 
-use super::{LONG_MS, client, open_session, patient, within};
+use super::{LONG_MS, client, long_timeout, open_session, within};
 use crate::{Latency, Summary};
 use anyhow::{Context as _, Result, bail};
 use futures::StreamExt as _;
@@ -50,7 +50,7 @@ pub(super) async fn watch(servers: &[String], watchers: u32) -> Result<Option<Ob
         })
     };
     let first = campaign(String::new());
-    let campaigned = Campaigned::try_from(candidate.execute(&patient(), first).await?.reply)?;
+    let campaigned = Campaigned::try_from(candidate.execute(&long_timeout(), first).await?.reply)?;
     let connections = watchers.div_ceil(OBSERVERS_PER_CONNECTION);
     let ready = Arc::new(Barrier::new(watchers as usize + 1));
     let (received, mut all_received) = mpsc::unbounded_channel();
@@ -63,7 +63,7 @@ pub(super) async fn watch(servers: &[String], watchers: u32) -> Result<Option<Ob
             let (ready, revision) = (Arc::clone(&ready), campaigned.revision);
             observers.spawn(async move {
                 let observation = client
-                    .observe(&patient(), election, Some(revision), false)
+                    .observe(&long_timeout(), election, Some(revision), false)
                     .await;
                 ready.wait().await;
                 let done = match observation {

@@ -18,8 +18,8 @@ impl Merger for Lengths {
 }
 
 impl MergeAccumulator for Sum {
-    fn push(&mut self, piece: ShardAnswer) -> Result<(), RejectedAnswer> {
-        self.0 += piece.body.len();
+    fn push(&mut self, answer: ShardAnswer) -> Result<(), RejectedAnswer> {
+        self.0 += answer.body.len();
         Ok(())
     }
 

@@ -89,7 +89,7 @@ pub(super) async fn overhead(leaves: usize, requests: u32) -> Result<Overhead> {
                 std::str::from_utf8(&answer.merged.body)?.parse()?
             }
             1 => joined(&calls).await?,
-            _ => joined_in_time(&calls).await?,
+            _ => joined_with_deadline(&calls).await?,
         };
         if bytes != leaves * RESPONSE_BYTES {
             bail!("the responses of {leaves} leaves have {bytes} bytes");
@@ -150,7 +150,7 @@ async fn joined(calls: &[(Arc<Host>, Call)]) -> Result<usize> {
 }
 
 /// The same with a time limit that is sent to the leaves.
-async fn joined_in_time(calls: &[(Arc<Host>, Call)]) -> Result<usize> {
+async fn joined_with_deadline(calls: &[(Arc<Host>, Call)]) -> Result<usize> {
     let mut headers = HeaderMap::new();
     let ms = u64::try_from(TIMEOUT.as_millis())?;
     headers.insert("quorate-deadline-ms", HeaderValue::from(ms));

@@ -147,9 +147,9 @@ impl Batch {
                 return output.print(&client.open_batch(batch).view().await?);
             }
             Command::Create { queue, options } => {
-                let note_if_queue_is_new = note_if_queue_is_new(client, &queue).await;
+                let new_queue_note = note_if_queue_is_new(client, &queue).await;
                 let batch = options.create(client, &queue).await?;
-                if let Some(note) = note_if_queue_is_new {
+                if let Some(note) = new_queue_note {
                     Destination::Stderr.line(note);
                 }
                 if batch.is_existing() {

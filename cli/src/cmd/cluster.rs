@@ -128,7 +128,7 @@ async fn upgrade(args: Upgrade, output: Output) -> Outcome {
     output.print(&LevelDocument { level })
 }
 
-/// Combines the responses of the servers. Among the nodes that know a leader, the one with the highest term is believed,
+/// Combines the responses of the servers. Among the nodes that know a leader, the one with the highest term is used,
 /// because a disconnected node may still name an earlier leader.
 fn document(responses: Vec<(String, Result<GetResponse, Error>)>) -> ClusterDocument {
     let clusters = responses.iter().filter_map(|(_, it)| it.as_ref().ok());

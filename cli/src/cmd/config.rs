@@ -80,9 +80,9 @@ impl Config {
         match self.command {
             Command::Show(show) => {
                 let settings = Settings::load(Pattern::WorkQueue, &show.flags.values)?;
-                output.print(&Shown::new(&settings, show.origin))
+                output.print(&CurrentSettings::new(&settings, show.origin))
             }
-            Command::Docs(Docs {}) => output.print(&Documented::new()),
+            Command::Docs(Docs {}) => output.print(&SettingDocs::new()),
             Command::Roles(roles) => roles.run(output),
             Command::Hash(hash) => write_out((hashes(&hash.token)?.join("\n") + "\n").as_bytes()),
         }
@@ -137,7 +137,7 @@ impl Roles {
 /// Fails if a pattern of the file matches none of the names on the servers.
 async fn check_names(roles: &roles::Roles, file: &Path, settings: &Settings) -> Outcome {
     let mut unmatched = roles.patterns().to_vec();
-    // This pattern also grants what concerns the whole cluster.
+    // A pattern that covers all names also grants cluster-wide permissions, so it is never unused.
     unmatched.retain(|(_, pattern)| !pattern.covers(Scope::All));
     for server in settings.servers.0.iter().map(ToString::to_string) {
         let info = rest::get(settings, &server, "/v1/info").await?;
@@ -239,21 +239,21 @@ impl Render for Clients {
 }
 
 #[derive(Serialize)]
-struct Shown {
-    settings: Vec<ShownRow>,
+struct CurrentSettings {
+    settings: Vec<CurrentSetting>,
 }
 
 #[derive(Serialize)]
-struct ShownRow {
+struct CurrentSetting {
     name: &'static str,
     value: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     origin: Option<String>,
 }
 
-impl Shown {
+impl CurrentSettings {
     fn new(settings: &Settings, origin: bool) -> Self {
-        let rows = settings.show().map(|(row, value, from)| ShownRow {
+        let rows = settings.show().map(|(row, value, from)| CurrentSetting {
             name: row.name,
             value,
             origin: origin.then(|| from.to_string()),
@@ -264,13 +264,13 @@ impl Shown {
     }
 }
 
-impl Document for Shown {
+impl Document for CurrentSettings {
     fn document(&self) -> impl Serialize {
         self
     }
 }
 
-impl Render for Shown {
+impl Render for CurrentSettings {
     fn table(&self) -> Table {
         let origin = self.settings.iter().any(|row| row.origin.is_some());
         let mut table = Table::new(if origin {
@@ -290,12 +290,12 @@ impl Render for Shown {
 }
 
 #[derive(Serialize)]
-struct Documented {
-    settings: Vec<DocumentedRow>,
+struct SettingDocs {
+    settings: Vec<SettingDoc>,
 }
 
 #[derive(Serialize)]
-struct DocumentedRow {
+struct SettingDoc {
     env: &'static str,
     flag: String,
     key: &'static str,
@@ -304,9 +304,9 @@ struct DocumentedRow {
     doc: &'static str,
 }
 
-impl Documented {
+impl SettingDocs {
     fn new() -> Self {
-        let row = |row: &Definition| DocumentedRow {
+        let row = |row: &Definition| SettingDoc {
             env: row.env,
             flag: format!("--{}", row.flag()),
             key: row.name,
@@ -320,13 +320,13 @@ impl Documented {
     }
 }
 
-impl Document for Documented {
+impl Document for SettingDocs {
     fn document(&self) -> impl Serialize {
         self
     }
 }
 
-impl Render for Documented {
+impl Render for SettingDocs {
     fn table(&self) -> Table {
         let mut table = Table::new(&["VARIABLE", "FLAG", "DEFAULT", "MEANING"]);
         for row in &self.settings {

@@ -82,12 +82,12 @@ impl Sidecar {
 }
 
 fn run(program: &Program, role: Role, flags: &ServeFlags) -> Outcome {
-    ended(program.run(role, flags)?)
+    outcome_of(program.run(role, flags)?)
 }
 
 /// Converts the exit code of a container to the outcome of the command. A failure has no message, because the container has
 /// already logged the reason.
-pub(super) fn ended(exit: Exit) -> Outcome {
+pub(super) fn outcome_of(exit: Exit) -> Outcome {
     match exit {
         Exit::Ok => Ok(()),
         exit => Err(Failure::silent(exit)),

@@ -1,6 +1,6 @@
 //! `quorate dev`: all patterns in one process, for development.
 
-use super::container::{Pattern, ended};
+use super::container::{Pattern, outcome_of};
 use crate::errors::Outcome;
 use clap::{Args, ValueEnum as _};
 use futures::future::join_all;
@@ -31,7 +31,7 @@ pub(crate) struct Dev {
 
 impl Dev {
     pub(crate) fn run(self) -> Outcome {
-        ended(block_on(async |shutdown| {
+        outcome_of(block_on(async |shutdown| {
             let queue = self.settings(Pattern::WorkQueue)?;
             // The work queue starts first, so that no other container takes its port as a free one.
             let mut containers = vec![container(

@@ -148,7 +148,7 @@ async fn hints(settings: &Settings, server: &str) -> Outcome<Vec<Hint>> {
     hints.map_err(|error| Failure::new(Exit::Refused, format!("unexpected response: {error}")))
 }
 
-/// Checks the connection to each server, and then their cluster. `hints` has those of each server.
+/// Checks the connection to each server, and then their cluster. `hints` contains the hints of each server, in order.
 async fn examine_servers(
     settings: &Settings,
     config: &client::Config,
@@ -167,7 +167,7 @@ async fn examine_servers(
     for (server, (response, hints)) in config.servers.iter().zip(responses) {
         report.examined.push(server.clone());
         let needs_hints = |failure: &Failure| match &response {
-            // A client of a cluster that lacks the role for hints has no problem.
+            // It is not a finding if the client lacks the role to read hints.
             Ok((_, cluster)) => !cluster.cluster_id.is_empty() && failure.exit != Exit::Config,
             // Any other error is the finding for this server.
             Err(error) => error.code == Code::Unimplemented,
@@ -220,7 +220,7 @@ async fn examine_servers(
                 report.examined.push(format!("cluster {id}"));
                 report.cluster(&found.cluster.unwrap_or_default(), &found.facts);
             }
-            // A client without the role for this has no problem. The report does not list the cluster as examined.
+            // A missing role is not a finding. The report then does not list the cluster as examined.
             Err(error) if error.code == Code::Forbidden => {}
             Err(error) => unusable(server, &error, report),
         }

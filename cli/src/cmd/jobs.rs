@@ -42,16 +42,16 @@ enum Command {
     },
     /// Show jobs with their attempts, progress and results
     #[command(after_help = "Example:\n  quorate jobs get j10000000000000007")]
-    Get(Several),
+    Get(JobIds),
     /// Cancel jobs; a running job is asked to stop within a quarter of its lease
     #[command(after_help = "Example:\n  quorate jobs cancel j10000000000000007")]
-    Cancel(Several),
+    Cancel(JobIds),
     /// Make dead or delayed jobs ready now, and count their attempts from 0
     #[command(after_help = "Example:\n  quorate jobs retry j10000000000000007")]
-    Retry(Several),
+    Retry(JobIds),
     /// Let the join of a batch continue without these dead jobs
     #[command(after_help = "Example:\n  quorate jobs skip j10000000000000007")]
-    Skip(Several),
+    Skip(JobIds),
     /// Copy the files and results of a job, or of all jobs of a batch, to a directory
     #[command(after_help = "Example:
   quorate jobs outputs b10000000000000003 --to thumbnails --blobs file:///srv/blobs
@@ -77,7 +77,7 @@ Existing files are not replaced. The command fails if a job is not completed, af
 }
 
 #[derive(Debug, Args)]
-struct Several {
+struct JobIds {
     /// The jobs, as `submit` and `jobs list` print them
     #[arg(required = true, value_name = "JOB")]
     jobs: Vec<JobId>,

@@ -130,7 +130,7 @@ impl Outputs {
                 });
             }
         }
-        output.print(&Written { files: written })?;
+        output.print(&WrittenFiles { files: written })?;
         match missing.first() {
             None => Ok(()),
             Some(first) => Err(Failure::new(
@@ -146,7 +146,7 @@ impl Outputs {
 
 /// The files that were written.
 #[derive(Serialize)]
-struct Written {
+struct WrittenFiles {
     files: Vec<WrittenFile>,
 }
 
@@ -156,13 +156,13 @@ struct WrittenFile {
     job_id: JobId,
 }
 
-impl Document for Written {
+impl Document for WrittenFiles {
     fn document(&self) -> impl Serialize {
         self
     }
 }
 
-impl Render for Written {
+impl Render for WrittenFiles {
     fn table(&self) -> Table {
         let mut table = Table::new(&["JOB", "FILE"]);
         for file in &self.files {

@@ -48,55 +48,55 @@ A filter keeps its item with exit code 0, and drops it with 1 or its drop_exit_c
   quorate pipeline run words.toml books/*.txt --watch
   quorate pipeline run greet '{\"to\":\"ada\"}' --key monday
   seq 1000 | quorate pipeline run numbers.toml --json-lines")]
-    Run(With<Start>),
+    Run(WithClient<Start>),
     /// Check a pipeline, and draw its stages
     #[command(
         after_help = "Examples:\n  quorate pipeline show words.toml\n  quorate pipeline show words --svg > words.svg"
     )]
-    Show(With<Show>),
+    Show(WithClient<Show>),
     /// Store the file of a pipeline in the cluster; later runs use it
     #[command(after_help = "Example:\n  quorate pipeline apply words.toml")]
-    Apply(With<Apply>),
+    Apply(WithClient<Apply>),
     /// List the stored pipelines
     #[command(after_help = "Example:\n  quorate pipeline list")]
     List(ClientFlags),
     /// Delete a pipeline whose runs are all final; its queues remain
     #[command(after_help = "Example:\n  quorate pipeline delete words")]
-    Delete(With<Delete>),
+    Delete(WithClient<Delete>),
     /// List the runs of a pipeline, oldest first
     #[command(after_help = "Example:\n  quorate pipeline runs words")]
-    Runs(With<Runs>),
+    Runs(WithClient<Runs>),
     /// Show a run: the state, counts and rate of each stage, and the time left
     #[command(after_help = "Example:\n  quorate pipeline get words r10000000000000003")]
-    Get(With<Latest>),
+    Get(WithClient<RunArgs>),
     /// Watch a run until it is final; exits 0 only if it was completed
     #[command(after_help = "Example:\n  quorate pipeline watch words && echo done")]
-    Watch(With<Latest>),
+    Watch(WithClient<RunArgs>),
     /// Show or copy the items that have left the last stages of a run; exits 0 only if it was completed
     #[command(
         after_help = "Examples:\n  quorate pipeline results words --lines\n  quorate pipeline results film r10000000000000003 --to out"
     )]
     Results {
         #[command(flatten)]
-        run: With<Latest>,
+        run: WithClient<RunArgs>,
         #[command(flatten)]
         results: Results,
     },
     /// Run the dead jobs of a run again
     #[command(after_help = "Example:\n  quorate pipeline retry words r10000000000000003")]
-    Retry(With<Latest>),
+    Retry(WithClient<RunArgs>),
     /// Cancel a run and its jobs
     #[command(
         after_help = "Example:\n  quorate pipeline cancel words r10000000000000003",
         mut_arg("run", |arg| arg.required(true).help("The run")),
     )]
-    Cancel(With<Latest>),
+    Cancel(WithClient<RunArgs>),
 }
 
 /// Arguments with the settings of a client. A worker has other settings, so these cannot belong to the parent command.
 #[derive(Debug, Args)]
 #[group(skip)]
-struct With<T: Args> {
+struct WithClient<T: Args> {
     #[command(flatten)]
     args: T,
     #[command(flatten)]
@@ -154,7 +154,7 @@ struct Runs {
 }
 
 #[derive(Debug, Args)]
-struct Latest {
+struct RunArgs {
     /// The pipeline
     #[arg(value_name = "FILE|NAME")]
     pipeline: String,
@@ -162,7 +162,7 @@ struct Latest {
     run: Option<RunId>,
 }
 
-impl With<Latest> {
+impl WithClient<RunArgs> {
     async fn open(&self) -> Outcome<(Queue, Run)> {
         let name = Definition::of(&self.args.pipeline)?.name;
         let queue = connect::queue(&self.client)?;
@@ -185,11 +185,11 @@ impl Pipeline {
         let settings = |client: &ClientFlags| Settings::load(Pattern::WorkQueue, &client.values);
         match self.command {
             Command::Work(work) => work.run(output),
-            Command::Run(With { args, client }) => block_on(async {
+            Command::Run(WithClient { args, client }) => block_on(async {
                 let settings = settings(&client)?;
                 Box::pin(args.run(&connect::queue_of(&settings)?, &settings, output)).await
             }),
-            Command::Show(With { args, client }) => block_on(async {
+            Command::Show(WithClient { args, client }) => block_on(async {
                 let Definition { name, spec } = Definition::of(&args.pipeline)?;
                 let spec = match spec {
                     Some(spec) => spec,
@@ -205,7 +205,7 @@ impl Pipeline {
                     false => output.print(&spec),
                 }
             }),
-            Command::Apply(With { args, client }) => block_on(async {
+            Command::Apply(WithClient { args, client }) => block_on(async {
                 let (name, spec) = definition::read(&args.file)?;
                 let definition = Definition {
                     name,
@@ -216,14 +216,14 @@ impl Pipeline {
             Command::List(client) => {
                 block_on(async { output.print(&List(connect::queue(&client)?.pipelines().await?)) })
             }
-            Command::Delete(With { args, client }) => block_on(async {
+            Command::Delete(WithClient { args, client }) => block_on(async {
                 let name = Definition::of(&args.pipeline)?.name;
                 confirm(output, args.yes, &format!("Delete the pipeline {name}?"))?;
                 Ok(connect::queue(&client)?
                     .delete_pipeline(name.as_str())
                     .await?)
             }),
-            Command::Runs(With { args, client }) => block_on(async {
+            Command::Runs(WithClient { args, client }) => block_on(async {
                 let name = Definition::of(&args.pipeline)?.name;
                 let queue = connect::queue(&client)?;
                 output.print(&List(queue.runs(name.as_str(), args.limit as usize).await?))
@@ -233,8 +233,8 @@ impl Pipeline {
             }
             Command::Watch(run) => block_on(async {
                 let (queue, run) = run.open().await?;
-                let again = "`quorate pipeline watch` shows it again";
-                watch_run(&queue, &run, &run.view().await?, again, output).await
+                let resume_hint = "`quorate pipeline watch` shows it again";
+                watch_run(&queue, &run, &run.view().await?, resume_hint, output).await
             }),
             Command::Results { run, results } => block_on(async {
                 results

@@ -75,7 +75,7 @@ impl Scatter {
                 let report = serde_json::from_slice(&reply.body).map_err(|error| {
                     Failure::new(Exit::Temporary, format!("the report is not JSON: {error}"))
                 })?;
-                output.print(&Explained(report))
+                output.print(&Explanation(report))
             }
         }
     }
@@ -136,15 +136,15 @@ fn header<'a>(reply: &'a Reply, name: &str) -> &'a str {
 }
 
 /// The report of one request.
-struct Explained(Value);
+struct Explanation(Value);
 
-impl Document for Explained {
+impl Document for Explanation {
     fn document(&self) -> impl Serialize {
         &self.0
     }
 }
 
-impl Render for Explained {
+impl Render for Explanation {
     fn table(&self) -> Table {
         let text = |value: &Value| match value {
             Value::Null => "–".to_owned(),

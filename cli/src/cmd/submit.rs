@@ -215,7 +215,7 @@ impl Submit {
         jobs: &Jobs,
         output: Output,
     ) -> Outcome {
-        let note_if_queue_is_new = note_if_queue_is_new(client, self.queue()?).await;
+        let new_queue_note = note_if_queue_is_new(client, self.queue()?).await;
         let mut batch = None;
         let mut is_sealed = false;
         if self.batch {
@@ -247,7 +247,7 @@ impl Submit {
         }
         let count = submitted.jobs.len();
         let duplicates = submitted.jobs.iter().filter(|row| row.duplicate).count();
-        if let Some(note) = note_if_queue_is_new.filter(|_| count > 0) {
+        if let Some(note) = new_queue_note.filter(|_| count > 0) {
             Destination::Stderr.line(note);
         }
         output.note(format!(

@@ -5,7 +5,7 @@ use quorate_work_queue::{Code, Error, Name, PipelineSpec, PipelineView, Queue};
 use std::io::Read as _;
 use std::path::Path;
 
-/// More of a file is not read. The parser rejects a text of this size.
+/// The maximum number of bytes that are read from a file. The parser rejects a text of this size.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// A pipeline on the command line: a file, or the name of a stored one.

@@ -192,8 +192,8 @@ impl Start {
             })
         };
         if self.watch {
-            let again = "the same command continues it";
-            return tokio::try_join!(feeding, watch_run(queue, &run, &view, again, output))
+            let resume_hint = "the same command continues it";
+            return tokio::try_join!(feeding, watch_run(queue, &run, &view, resume_hint, output))
                 .map(drop);
         }
         feeding.await?;

@@ -16,16 +16,16 @@ use std::time::Duration;
 const REFRESH: Duration = Duration::from_millis(300);
 /// Maximum number of dead jobs to describe.
 const DEAD_MAX: usize = 3;
-/// The number of the oldest jobs of a queue among which a returned job of the run is looked for.
+/// How many of the oldest jobs of a queue are searched for a job that a worker has returned.
 const JOBS_EXAMINED_MAX: usize = 10;
 
 /// Watches a run, of which `first` is a recent state. A run that is held by a dead job waits for an operator, so the command
-/// continues to watch it. After Ctrl-C, the message contains `again`.
+/// continues to watch it. After Ctrl-C, the message contains `resume_hint`.
 pub(crate) async fn watch_run(
     queue: &Queue,
     run: &Run,
     first: &RunView,
-    again: &str,
+    resume_hint: &str,
     output: Output,
 ) -> Outcome {
     let (pipeline, id) = (&first.pipeline, first.id);
@@ -73,7 +73,7 @@ pub(crate) async fn watch_run(
         outcome = watch(output, format!("run {id}"), get, change) => outcome,
         Ok(()) = tokio::signal::ctrl_c() => Err(Failure::new(
             Exit::Temporary,
-            format!("{id} is not cancelled; {again}, and `quorate pipeline cancel {pipeline} {id}` ends it"),
+            format!("{id} is not cancelled; {resume_hint}, and `quorate pipeline cancel {pipeline} {id}` ends it"),
         )),
     }
 }

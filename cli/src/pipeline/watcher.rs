@@ -31,7 +31,7 @@ pub(crate) struct Watcher {
     pub(crate) interval: Duration,
     pub(crate) settle: Duration,
     pub(crate) window: Duration,
-    /// Receives whether the last scan has reached the directory and the cluster.
+    /// Reports whether the last scan has reached the directory and the cluster.
     pub(crate) status: watch::Sender<ClusterInfo>,
 }
 
@@ -130,7 +130,7 @@ impl Watcher {
         Ok(())
     }
 
-    /// Ignores hidden files, and those that Quorate has written, which would start runs without end.
+    /// Ignores hidden files, and those that Quorate has written, which would otherwise start runs in an endless loop.
     fn selects(&self, name: &str) -> bool {
         let in_store = self.store.name_of(&self.watched.url(name));
         !name.split('/').any(|part| part.starts_with('.'))

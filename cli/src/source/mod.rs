@@ -25,7 +25,7 @@ pub(crate) struct Poller {
     pub(crate) queue: Name,
     pub(crate) interval: Duration,
     pub(crate) dedupe_window: Duration,
-    /// Receives whether the queue responds. Readiness does not depend on the application.
+    /// Reports whether the queue responds. Readiness does not depend on the application.
     pub(crate) status: watch::Sender<ClusterInfo>,
 }
 

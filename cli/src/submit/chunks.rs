@@ -32,7 +32,7 @@ pub(crate) struct Chunks {
     items: mpsc::Receiver<Result<Item, String>>,
     limits: ChunkLimits,
     /// The item that did not fit into the last group, or the error after it.
-    left: Option<Result<Item, String>>,
+    pending: Option<Result<Item, String>>,
 }
 
 impl Chunks {
@@ -55,14 +55,14 @@ impl Chunks {
         Self {
             items: receiver,
             limits,
-            left: None,
+            pending: None,
         }
     }
 
     /// Returns the next group, or `None` at the end. An error is returned only after all items that precede it.
     pub(crate) async fn next(&mut self) -> Option<Result<Vec<Item>, String>> {
-        let first = match self.left.take() {
-            Some(left) => left,
+        let first = match self.pending.take() {
+            Some(pending) => pending,
             None => self.items.recv().await?,
         };
         let first = match first {
@@ -82,7 +82,7 @@ impl Chunks {
                     group.push(item);
                 }
                 other => {
-                    self.left = Some(other);
+                    self.pending = Some(other);
                     break;
                 }
             }
