@@ -25,14 +25,14 @@ pub(super) struct Recorder {
 
 #[derive(Debug, Default)]
 struct Registry {
-    series: HashMap<Key, Arc<Series>>,
+    series: HashMap<Key, Series>,
     /// For each label that names objects, those that have their own series.
     objects: HashMap<&'static str, HashSet<String>>,
     is_aggregated: bool,
     descriptions: HashMap<String, SharedString>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Series {
     Counter(Arc<AtomicU64>),
     /// The bits of a float.
@@ -67,7 +67,7 @@ impl Recorder {
         scrape.raise("quorate_metrics_aggregated", &[], is_aggregated.into());
         for (key, series) in all {
             let name = key.name();
-            let (kind, sample) = match &*series {
+            let (kind, sample) = match series {
                 Series::Counter(count) => (
                     Kind::Counter,
                     Sample::Number(count.load(Ordering::Relaxed) as f64),
@@ -88,10 +88,10 @@ impl Recorder {
         }
     }
 
-    fn series(&self, key: &Key, new: impl FnOnce() -> Series) -> Option<Arc<Series>> {
+    fn series(&self, key: &Key, new: impl FnOnce() -> Series) -> Option<Series> {
         let registry = ignore_poison(self.registry.read());
         if let Some(series) = registry.series.get(key) {
-            return Some(Arc::clone(series));
+            return Some(series.clone());
         }
         drop(registry);
         let mut registry = ignore_poison(self.registry.write());
@@ -99,11 +99,7 @@ impl Recorder {
         if registry.series.len() >= SERIES_MAX {
             return registry.series.get(&key).cloned();
         }
-        let series = registry
-            .series
-            .entry(key)
-            .or_insert_with(|| Arc::new(new()));
-        Some(Arc::clone(series))
+        Some(registry.series.entry(key).or_insert_with(new).clone())
     }
 
     fn describe(&self, name: &KeyName, text: SharedString) {
@@ -149,32 +145,23 @@ impl metrics::Recorder for Recorder {
     }
 
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-        match self
-            .series(key, || Series::Counter(Arc::default()))
-            .as_deref()
-        {
-            Some(Series::Counter(count)) => Counter::from_arc(Arc::clone(count)),
+        match self.series(key, || Series::Counter(Arc::default())) {
+            Some(Series::Counter(count)) => Counter::from_arc(count),
             _ => Counter::noop(),
         }
     }
 
     fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
-        match self
-            .series(key, || Series::Gauge(Arc::default()))
-            .as_deref()
-        {
-            Some(Series::Gauge(bits)) => Gauge::from_arc(Arc::clone(bits)),
+        match self.series(key, || Series::Gauge(Arc::default())) {
+            Some(Series::Gauge(bits)) => Gauge::from_arc(bits),
             _ => Gauge::noop(),
         }
     }
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
         let empty = || AtomicDistribution::new(bounds(key.name()));
-        match self
-            .series(key, || Series::Histogram(Arc::new(empty())))
-            .as_deref()
-        {
-            Some(Series::Histogram(values)) => Histogram::from_arc(Arc::clone(values)),
+        match self.series(key, || Series::Histogram(Arc::new(empty()))) {
+            Some(Series::Histogram(values)) => Histogram::from_arc(values),
             _ => Histogram::noop(),
         }
     }
