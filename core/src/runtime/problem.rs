@@ -11,6 +11,9 @@ use utoipa::openapi;
 /// The media type of a problem.
 pub const MEDIA_TYPE: &str = "application/problem+json";
 
+/// The gRPC status of a method that does not exist.
+pub(super) const GRPC_UNIMPLEMENTED: u16 = 12;
+
 /// Returns the description of an error response for an OpenAPI document.
 pub(super) fn describe(errors: &str) -> openapi::Response {
     let schema = openapi::Ref::from_schema_name("Problem");
@@ -52,6 +55,11 @@ pub fn is_grpc(headers: &HeaderMap) -> bool {
     headers
         .get(CONTENT_TYPE)
         .is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
+}
+
+/// Returns the gRPC status in the headers of a response. Only an error has its status there.
+pub(super) fn grpc_status(headers: &HeaderMap) -> Option<u16> {
+    headers.get("grpc-status")?.to_str().ok()?.parse().ok()
 }
 
 /// Returns the response for a rejected request.

@@ -4,8 +4,8 @@
 //! the route only to a layer, of which it creates one instance for each route and method. That instance keeps the handles of its
 //! series, so a request finds them without a lock, a hash or an allocation.
 
-use super::problem;
-use super::telemetry::request::name_span;
+use super::problem::{self, GRPC_UNIMPLEMENTED};
+use super::telemetry::request::{known_method, name_span};
 use axum::Router;
 use axum::extract::{MatchedPath, Request};
 use axum::response::Response;
@@ -17,12 +17,6 @@ use std::sync::OnceLock;
 use std::time::Instant;
 use tower::layer::layer_fn;
 use tower::{Service as _, service_fn};
-
-/// The methods that have a separate label. All other methods share one.
-const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
-
-/// The gRPC status of a method that does not exist.
-const UNIMPLEMENTED: u16 = 12;
 
 /// Adds the metrics to each route. The same layer names the spans, because each layer of axum costs three allocations for a
 /// request.
@@ -80,12 +74,9 @@ impl RouteSeries {
             .as_ref()
             .is_some_and(|it| it.as_str().ends_with("/{*rest}"));
         let is_grpc = is_service && problem::is_grpc(request.headers());
-        let method = METHODS
-            .into_iter()
-            .find(|it| *it == request.method().as_str());
         Started {
             at: Instant::now(),
-            method: method.unwrap_or("other"),
+            method: known_method(request.method()).unwrap_or("other"),
             grpc: request.uri().path_and_query().filter(|_| is_grpc).cloned(),
         }
     }
@@ -94,11 +85,10 @@ impl RouteSeries {
         let (status, grpc) = match &started.grpc {
             None => (Status::Http(response.status().as_u16()), None),
             Some(uri) => {
-                // An error response has only headers. The status of a stream comes at its end and is not counted.
-                let code = response.headers().get("grpc-status");
-                let code = code.and_then(|it| it.to_str().ok()?.parse::<u16>().ok());
+                // The status of a stream comes at its end and is not counted.
+                let code = problem::grpc_status(response.headers());
                 // The number of existing methods is small, but the number of made-up ones is unlimited.
-                let grpc = (code != Some(UNIMPLEMENTED)).then_some(uri.path());
+                let grpc = (code != Some(GRPC_UNIMPLEMENTED)).then_some(uri.path());
                 (Status::Grpc(code.unwrap_or(0)), grpc)
             }
         };

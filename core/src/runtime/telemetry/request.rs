@@ -4,7 +4,7 @@
 //! The attributes follow <https://opentelemetry.io/docs/specs/semconv/http/> and <https://opentelemetry.io/docs/specs/semconv/rpc/>.
 
 use crate::connections::Connection;
-use crate::runtime::problem;
+use crate::runtime::problem::{self, GRPC_UNIMPLEMENTED};
 use crate::trace::{self, KeyValue, Span, SpanBuilder, SpanKind};
 use crate::types::Principal;
 use axum::extract::MatchedPath;
@@ -30,7 +30,6 @@ const PERIODIC: [&str; 7] = [
 
 /// The gRPC codes that are failures of the server, and not of the client.
 const GRPC_FAILURES: [u16; 6] = [2, 4, GRPC_UNIMPLEMENTED, 13, 14, 15];
-const GRPC_UNIMPLEMENTED: u16 = 12;
 
 /// A request in progress. Dropping it writes its line and ends its span, also if the client has disconnected.
 #[derive(Debug)]
@@ -108,9 +107,7 @@ impl RequestObserver {
         let respond = self.span.scope(respond);
         let response = trace::with_traceparent(self.traceparent.as_deref(), respond).await?;
         self.status = Some(response.status().as_u16());
-        // Only an error has its status in the head.
-        let code = response.headers().get("grpc-status");
-        let code = code.and_then(|code| code.to_str().ok()?.parse().ok());
+        let code = problem::grpc_status(response.headers());
         self.grpc_status = problem::is_grpc(response.headers()).then(|| code.unwrap_or(0));
         Ok(response)
     }
@@ -153,10 +150,14 @@ impl Drop for RequestObserver {
     }
 }
 
-fn method_name(method: &Method) -> &'static str {
+/// Returns the name of a common method. All other methods share one name in spans and metrics, because clients can make them up.
+pub(in crate::runtime) fn known_method(method: &Method) -> Option<&'static str> {
     let known = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
-    let name = known.into_iter().find(|known| *known == method.as_str());
-    name.unwrap_or("_OTHER")
+    known.into_iter().find(|known| *known == method.as_str())
+}
+
+fn method_name(method: &Method) -> &'static str {
+    known_method(method).unwrap_or("_OTHER")
 }
 
 /// Names the span of a REST request after its route, which is known only inside the router.
