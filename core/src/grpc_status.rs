@@ -12,9 +12,9 @@ use tonic::Status;
 use tonic_types::{ErrorDetails, StatusExt as _};
 
 /// The value of `ErrorInfo.domain` in every status of Quorate.
-pub const DOMAIN: &str = "quorate";
+const DOMAIN: &str = "quorate";
 /// The key in `ErrorInfo.metadata` whose value is `rejected`, `not_done` or `unknown`.
-pub const OUTCOME: &str = "outcome";
+const OUTCOME: &str = "outcome";
 
 impl From<Error> for Status {
     fn from(error: Error) -> Self {

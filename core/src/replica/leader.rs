@@ -238,8 +238,7 @@ impl<M: StateMachine> Replica<M> {
             Ok(()) => {
                 let raft = &self.raw.raft;
                 let (index, term) = (raft.raft_log.last_index(), raft.term);
-                self.pending
-                    .proposed(index, term, header, (batch.ops, batch.waiters));
+                self.pending.proposed(index, term, header, batch);
             }
             // Raft has too many uncommitted bytes or is transferring the leadership. The batch is proposed later.
             Err(_) if !batch.ops.is_empty() => self.pending.put_back(batch),

@@ -192,14 +192,8 @@ impl<C: Serialize> ProposalQueue<C> {
     }
 
     /// Records that raft has accepted a batch as the entry at this index.
-    pub(super) fn proposed(
-        &mut self,
-        index: u64,
-        term: u64,
-        header: Header,
-        batch: (Vec<LoggedOp<C>>, Vec<ReplyTarget>),
-    ) {
-        let (ops, waiters) = batch;
+    pub(super) fn proposed(&mut self, index: u64, term: u64, header: Header, batch: Batch<C>) {
+        let Batch { ops, waiters, .. } = batch;
         assert!(
             self.in_flight()
                 .next_back()

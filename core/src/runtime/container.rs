@@ -236,7 +236,7 @@ where
         service.api = service
             .api
             .merge(monitor::router(monitor.clone(), drain.clone()));
-        ingress.open_dashboard(Site::new(dashboard, (guard, common, monitor), &context));
+        ingress.open_dashboard(Site::new(dashboard, guard, common, monitor, &context));
     }
     state_sender.send_modify(|state| state.phase = Phase::Running);
     metrics::gauge!("quorate_start_seconds").set(begin.elapsed().as_secs_f64());

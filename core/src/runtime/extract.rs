@@ -10,9 +10,9 @@ use crate::error::{Code, Error};
 use axum::body::Body;
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use bytes::{Bytes, BytesMut};
+use http::HeaderMap;
 use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE};
 use http::request::Parts;
-use http::{HeaderMap, Uri};
 use http_body_util::BodyExt as _;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
@@ -96,7 +96,17 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Query<T> {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Error> {
-        query(&parts.uri).map(Self)
+        axum::extract::Query::try_from_uri(&parts.uri)
+            .map(|axum::extract::Query(value)| Self(value))
+            .map_err(|rejection| {
+                let text = rejection.body_text();
+                let why = text
+                    .rsplit_once("query string: ")
+                    .map_or(&*text, |(_, why)| why);
+                Error::invalid(format!(
+                    "the query string: {why}; /openapi.json describes the parameters"
+                ))
+            })
     }
 }
 
@@ -113,24 +123,6 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Path<T>
             .map(|axum::extract::Path(value)| Self(value))
             .map_err(|rejection| Error::invalid(rejection.body_text()))
     }
-}
-
-/// Parses a query string.
-///
-/// # Errors
-/// A parameter is invalid.
-pub fn query<T: DeserializeOwned>(uri: &Uri) -> Result<T, Error> {
-    axum::extract::Query::try_from_uri(uri)
-        .map(|axum::extract::Query(value)| value)
-        .map_err(|rejection| {
-            let text = rejection.body_text();
-            let why = text
-                .rsplit_once("query string: ")
-                .map_or(&*text, |(_, why)| why);
-            Error::invalid(format!(
-                "the query string: {why}; /openapi.json describes the parameters"
-            ))
-        })
 }
 
 /// The mark at the start of UTF-8 text that some editors and libraries write. JSON parsers may ignore it (RFC 8259, section

@@ -3,6 +3,7 @@
 
 use super::exit::Failure;
 use crate::files::Reloaded;
+use crate::text::hex;
 use crate::token::read;
 use crate::types::Principal;
 use sha2::{Digest as _, Sha256};
@@ -60,8 +61,7 @@ fn equal(a: &[u8; 32], b: &[u8; 32]) -> bool {
 
 fn token(line: &str) -> Token {
     let digest: [u8; 32] = Sha256::digest(line.as_bytes()).into();
-    let [a, b, c, d, ..] = digest;
-    let name = format!("token:{a:02x}{b:02x}{c:02x}{d:02x}");
+    let name = format!("token:{}", hex(&digest[..4]));
     if line.len() < TOKEN_CHARS_GOOD {
         tracing::warn!(
             principal = name,

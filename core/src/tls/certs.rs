@@ -95,7 +95,7 @@ impl CertificateAuthority {
     /// The system provides no randomness.
     pub fn create(cluster: &Name) -> Result<Self, TlsError> {
         let key = KeyPair::generate().map_err(failed)?;
-        let mut params = authority_params(cluster)?;
+        let mut params = authority_params(cluster);
         dated(&mut params, AUTHORITY_DAYS);
         let cert = params.self_signed(&key).map_err(failed)?.pem();
         Ok(Self {
@@ -114,7 +114,7 @@ impl CertificateAuthority {
         let authority = Self {
             cluster: cluster.clone(),
             cert: cert.to_owned(),
-            issuer: Issuer::new(authority_params(cluster)?, key),
+            issuer: Issuer::new(authority_params(cluster), key),
         };
         let probe = authority.client("probe", 1)?;
         authority.verify(&probe).map_err(|error| {
@@ -243,13 +243,13 @@ fn failed(error: impl std::fmt::Display) -> TlsError {
 
 /// Returns the parameters of a cluster's authority. They depend only on the name of the cluster, so that an authority can be
 /// loaded without parsing its certificate.
-pub(super) fn authority_params(cluster: &Name) -> Result<CertificateParams, TlsError> {
-    let mut params = CertificateParams::new(Vec::new()).map_err(failed)?;
+pub(super) fn authority_params(cluster: &Name) -> CertificateParams {
+    let mut params = CertificateParams::default();
     params.distinguished_name = distinguished(&format!("{cluster} authority"));
     // The authority signs only end-entity certificates.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    Ok(params)
+    params
 }
 
 fn distinguished(common_name: &str) -> DistinguishedName {

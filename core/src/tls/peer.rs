@@ -327,7 +327,7 @@ mod tests {
             params.extended_key_usages = vec![ServerAuth, ClientAuth];
             change(&mut params);
             let ca_key = KeyPair::from_pem(&authority.issued().key).unwrap();
-            let issuer = Issuer::new(authority_params(&cluster).unwrap(), ca_key);
+            let issuer = Issuer::new(authority_params(&cluster), ca_key);
             let key = KeyPair::generate().unwrap();
             Issued {
                 cert: params.signed_by(&key, &issuer).unwrap().pem(),

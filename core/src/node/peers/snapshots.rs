@@ -36,11 +36,6 @@ pub(super) async fn send<M: StateMachine, D: Disk>(
     mut orders: mpsc::Receiver<SnapshotOrder>,
 ) {
     let peer = dialer.peer;
-    let sent = |ok| {
-        shared
-            .mailbox
-            .push(DriverEvent::Input(Input::SnapshotSent { to: peer, ok }));
-    };
     let mut next = orders.recv().await;
     while let Some(order) = next {
         let sending = send_one(&dialer, order, disk.clone(), &shared.tasks);
@@ -55,7 +50,8 @@ pub(super) async fn send<M: StateMachine, D: Disk>(
                     Ok(slices) => tracing::info!(%peer, slices, "snapshot sent"),
                     Err(error) => tracing::warn!(%peer, error, "cannot send the snapshot; retrying later"),
                 }
-                sent(result.is_ok());
+                let sent = Input::SnapshotSent { to: peer, ok: result.is_ok() };
+                shared.mailbox.push(DriverEvent::Input(sent));
                 next = orders.recv().await;
             }
         }
@@ -68,13 +64,8 @@ async fn send_one<D: Disk>(
     disk: D,
     tasks: &TaskTracker,
 ) -> Result<u64, String> {
-    let (
-        Link {
-            mut reader,
-            mut writer,
-        },
-        _,
-    ) = dialer.connect(Purpose::Snapshot).await?;
+    let (mut link, _) = dialer.connect(Purpose::Snapshot).await?;
+    let Link { reader, writer } = &mut link;
     // The disk of the peer may be slow.
     writer.stall_max = SLICE_WAIT_MAX;
     writer.send(message).await?;

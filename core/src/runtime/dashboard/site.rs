@@ -142,7 +142,9 @@ struct SignIn<'a> {
 impl Site {
     pub(in crate::runtime) fn new(
         dashboard: Dashboard,
-        (guard, common, monitor): (Guard, Common, Monitor),
+        guard: Guard,
+        common: Common,
+        monitor: Monitor,
         context: &StartContext,
     ) -> Self {
         let settings = &context.settings;

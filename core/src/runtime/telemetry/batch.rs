@@ -2,12 +2,12 @@
 //!
 //! It replaces the batch processor of the SDK, which does not reveal how many spans it drops.
 
-use crate::lock;
+use crate::{ignore_poison, lock};
 use opentelemetry::Context;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{Span, SpanData, SpanProcessor};
 use std::collections::VecDeque;
-use std::sync::{Condvar, Mutex, PoisonError};
+use std::sync::{Condvar, Mutex};
 use std::time::Duration;
 
 /// The limit on the time for which the end of the process waits for the collector.
@@ -71,17 +71,13 @@ pub(super) fn start(
 
 /// Waits for a batch that is full or due.
 fn next_batch(config: BatchConfig) -> Vec<SpanData> {
-    let must_wait = |state: &mut State| {
-        state.spans.len()
-            < if state.is_flushing {
-                1
-            } else {
-                config.batch_max
-            }
+    let must_wait = |state: &mut State| match state.is_flushing {
+        true => state.spans.is_empty(),
+        false => state.spans.len() < config.batch_max,
     };
     loop {
         let waited = CHANGED.wait_timeout_while(lock(&STATE), config.delay, must_wait);
-        let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let (mut state, _) = ignore_poison(waited);
         if let count @ 1.. = state.spans.len().min(config.batch_max) {
             state.is_exporting = true;
             return state.spans.drain(..count).collect();
@@ -100,7 +96,7 @@ pub(super) fn flush() {
     CHANGED.notify_all();
     let is_busy = |state: &mut State| state.is_exporting || !state.spans.is_empty();
     let waited = CHANGED.wait_timeout_while(state, FLUSH_TIMEOUT, is_busy);
-    waited.unwrap_or_else(PoisonError::into_inner).0.is_flushing = false;
+    ignore_poison(waited).0.is_flushing = false;
 }
 
 #[derive(Debug)]
