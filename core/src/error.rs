@@ -225,7 +225,7 @@ impl Error {
     /// for example because a token or the client stream has expired.
     #[must_use]
     pub fn after(self, unknown: &mut Option<Self>) -> Self {
-        let says_not_done = match self.outcome {
+        let implies_not_executed = match self.outcome {
             Kind::Retryable => true,
             Kind::Rejected => match self.code {
                 Code::Unauthenticated
@@ -240,7 +240,7 @@ impl Error {
             Kind::Unknown => false,
         };
         match unknown {
-            Some(unknown) if says_not_done => unknown.clone(),
+            Some(unknown) if implies_not_executed => unknown.clone(),
             _ => {
                 if self.outcome == Kind::Unknown {
                     *unknown = Some(self.clone());

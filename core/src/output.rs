@@ -26,7 +26,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The queues for stdout and stderr. Each is created when it is first used.
 static QUEUES: [OnceLock<Queue>; 2] = [const { OnceLock::new() }; 2];
 
-/// Writes what other modules still hold at the end of the process.
+/// A hook that exports the remaining spans and log lines before the process ends.
 pub(crate) static BEFORE_FLUSH: OnceLock<Box<dyn Fn() + Send + Sync>> = OnceLock::new();
 
 /// An output stream. Writing to it does not block.

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 pub struct RequestContext {
     /// The principal that sent the request.
     pub principal: Principal,
-    /// Its roles. Without them, it may do everything.
+    /// The roles of the principal. `None` allows everything.
     pub permissions: Option<Arc<Permissions>>,
     /// The address of the client, for the audit log.
     pub source: Option<IpAddr>,

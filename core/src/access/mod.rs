@@ -1,7 +1,7 @@
 //! Roles: what the client of an API may do, and with which names.
 //!
 //! The listener finds the [`Permissions`] of a request in the roles file. Each pattern knows which role a command or query
-//! needs, and checks it with the methods of [`RequestContext`]. A context without permissions may do everything.
+//! needs, and checks it with the methods of [`RequestContext`]. A context whose permissions are `None` may do everything.
 
 mod audit;
 mod owners;

@@ -6,7 +6,7 @@ use crate::types::MonoInstant;
 /// The lease of one holder. Times are readings of the holder's own clock, which includes suspended time.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientLease {
-    terms: LeaseParams,
+    params: LeaseParams,
     trusted_until: Option<MonoInstant>,
     released: bool,
 }
@@ -14,18 +14,18 @@ pub struct ClientLease {
 impl ClientLease {
     /// Creates a lease that was granted in the response to a request. `sent` is the time just before the request was
     /// sent.
-    pub fn granted(terms: LeaseParams, sent: MonoInstant) -> Self {
+    pub fn granted(params: LeaseParams, sent: MonoInstant) -> Self {
         Self {
-            terms,
-            trusted_until: Some(sent + terms.holder_validity()),
+            params,
+            trusted_until: Some(sent + params.holder_validity()),
             released: false,
         }
     }
 
     /// Creates a lease whose grant was a stored response to a retry. It is not valid until it is renewed.
-    pub fn replayed(terms: LeaseParams) -> Self {
+    pub fn replayed(params: LeaseParams) -> Self {
         Self {
-            terms,
+            params,
             trusted_until: None,
             released: false,
         }
@@ -35,7 +35,7 @@ impl ClientLease {
     /// effect after a release.
     pub fn renewed(&mut self, sent: MonoInstant) {
         if !self.released {
-            let until = sent + self.terms.holder_validity();
+            let until = sent + self.params.holder_validity();
             self.trusted_until = Some(self.trusted_until.map_or(until, |old| old.max(until)));
         }
     }

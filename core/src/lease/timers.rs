@@ -26,7 +26,7 @@ pub struct LeaseTimers<K> {
 
 #[derive(Clone, Copy, Debug)]
 struct Timer {
-    terms: LeaseParams,
+    params: LeaseParams,
     end: MonoInstant,
     pending: u32,
     end_proposed: bool,
@@ -50,16 +50,16 @@ impl<K> Default for LeaseTimers<K> {
 impl<K: Hash + Ord + Copy> LeaseTimers<K> {
     /// Starts the timer of `key` at `now`, or restarts it with new parameters. A restart never shortens the timer, and
     /// withdraws the mark that the end of the lease is proposed.
-    pub fn start(&mut self, key: K, terms: LeaseParams, now: MonoInstant) {
-        let end = now + terms.expiry_timeout();
+    pub fn start(&mut self, key: K, params: LeaseParams, now: MonoInstant) {
+        let end = now + params.expiry_timeout();
         let restarted = self.change(key, |timer| {
-            timer.terms = terms;
+            timer.params = params;
             timer.end = timer.end.max(end);
             timer.end_proposed = false;
         });
         if restarted.is_none() {
             let timer = Timer {
-                terms,
+                params,
                 end,
                 pending: 0,
                 end_proposed: false,
@@ -88,7 +88,7 @@ impl<K: Hash + Ord + Copy> LeaseTimers<K> {
             timer.pending = timer.pending.saturating_sub(1);
             let live = !timer.end_proposed || planted::is_active(Bug::AckAfterExpiryProposed);
             if live {
-                timer.end = timer.end.max(receipt + timer.terms.expiry_timeout());
+                timer.end = timer.end.max(receipt + timer.params.expiry_timeout());
             }
             live
         })

@@ -20,8 +20,8 @@ use tokio::time::{Instant, timeout};
 const NEW_MEMBERS_MAX: usize = 5;
 
 /// The time for which a request waits for a new node that is just starting, and the pause between its attempts.
-const NEWCOMER_WAIT: Duration = Duration::from_secs(2);
-const NEWCOMER_PAUSE: Duration = Duration::from_millis(100);
+const NEW_NODE_WAIT: Duration = Duration::from_secs(2);
+const NEW_NODE_PAUSE: Duration = Duration::from_millis(100);
 
 /// The timeout for the leader to accept a change or a transfer.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -156,7 +156,7 @@ impl<M: StateMachine> Node<M> {
                 "peer: write the host:port on which the new node listens for other nodes",
             ));
         }
-        let learns = match members.get(NodeId(new.replaces)) {
+        let is_learner = match members.get(NodeId(new.replaces)) {
             Some(old) => old.role == Role::Learner,
             None if new.replaces == 0 => new.learner,
             None => return Err(members.no_such_member(NodeId(new.replaces))),
@@ -164,7 +164,7 @@ impl<M: StateMachine> Node<M> {
         if let [only] = &members.all[..] {
             only.check_address(self.shared.peers.address(only))?;
         }
-        let deadline = Instant::now() + NEWCOMER_WAIT;
+        let deadline = Instant::now() + NEW_NODE_WAIT;
         let response = loop {
             let response = self.shared.peers.hello_at(peer).await;
             let has_cluster = |it: &HelloResponse| {
@@ -179,7 +179,7 @@ impl<M: StateMachine> Node<M> {
             {
                 break response;
             }
-            tokio::time::sleep(NEWCOMER_PAUSE).await;
+            tokio::time::sleep(NEW_NODE_PAUSE).await;
         };
         let remedy = format!(
             "start it with an empty data directory and with {JOIN} set to the members of this cluster"
@@ -225,7 +225,11 @@ impl<M: StateMachine> Node<M> {
             disk: DiskId(disk),
             number: number_of(&identity),
             peer: peer.clone(),
-            role: if learns { Role::Learner } else { Role::Voter },
+            role: if is_learner {
+                Role::Learner
+            } else {
+                Role::Voter
+            },
         })
     }
 }

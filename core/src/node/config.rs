@@ -74,7 +74,7 @@ impl Config {
     /// nodes, and is the same on each of them. IDs start at 1. The node listens on its own address if this is an IP address.
     /// Otherwise, call [`Self::with_peer_listen`].
     ///
-    /// Without [`Self::with_peer_tls`], everybody who can reach this address can read and change all data.
+    /// Without [`Self::with_peer_tls`], anyone who can reach this address can read and change all data.
     pub fn cluster(
         node: u64,
         peers: impl IntoIterator<Item = (u64, impl ToString)>,

@@ -92,7 +92,7 @@ impl<M: StateMachine> Node<M> {
             }
         };
         let mut described = Vec::from_iter(members.all.iter().map(describe));
-        name_slow_members(&mut described);
+        flag_slow_members(&mut described);
         pb::GetResponse {
             cluster_id: status.cluster.map(|id| id.to_string()).unwrap_or_default(),
             group: GroupId(0).0,
@@ -109,7 +109,7 @@ impl<M: StateMachine> Node<M> {
 }
 
 /// Sets the `reason` of each member that reports no problem itself, but has a much slower disk than another one or lags behind.
-fn name_slow_members(members: &mut [pb::Member]) {
+fn flag_slow_members(members: &mut [pb::Member]) {
     let write_times = members
         .iter()
         .filter_map(|member| Some(member.state.as_ref()?.write_us));
@@ -161,7 +161,7 @@ mod tests {
             (2_000, 3_000),
         ]
         .map(member);
-        name_slow_members(&mut members);
+        flag_slow_members(&mut members);
         let reasons = members.map(|member| {
             member
                 .state

@@ -31,7 +31,7 @@ pub(super) struct Examiner {
     starts_alone: bool,
     /// The time and the size in milliseconds of the last step of the wall clock.
     step: watch::Sender<(MonoInstant, i64)>,
-    /// The fields of its state that describe its volume and its snapshot.
+    /// The last measurement of the volume and the snapshot.
     pub(super) storage: watch::Sender<quorate_proto::peer::NodeState>,
     /// Locked while facts are collected, so that many clients cannot use up the connections of the peer ports.
     collecting: Mutex<()>,

@@ -37,7 +37,7 @@ impl<M: StateMachine> Node<M> {
                 let _ = to.send(read(replica, now));
             }
         }));
-        // An overloaded node needs its metrics most, so a full mailbox is no obstacle. Scrapes wait for each other.
+        // An overloaded node needs its metrics most, so this ignores the limit of the mailbox. Scrapes run one at a time.
         self.shared.mailbox.push(DriverEvent::Inspect(inspection));
         result.await.ok()
     }

@@ -7,7 +7,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 /// The number of items for which an empty mailbox keeps memory. The memory of larger bursts is released.
-const ROOM_KEPT: usize = 4096;
+const CAPACITY_KEPT: usize = 4096;
 
 /// A queue from many threads and tasks into one receiver.
 ///
@@ -122,7 +122,7 @@ impl<T> Mailbox<T> {
             };
         }
         inner.is_due = false;
-        into.shrink_to(ROOM_KEPT);
+        into.shrink_to(CAPACITY_KEPT);
         std::mem::swap(into, &mut inner.items);
         !(inner.closed && into.is_empty())
     }

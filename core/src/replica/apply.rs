@@ -189,7 +189,9 @@ impl<M: StateMachine> Replica<M> {
             },
         );
         self.wait_queues = wait_queues;
-        refused.iter().for_each(|waiter| self.refuse_size(waiter));
+        refused
+            .iter()
+            .for_each(|waiter| self.reject_too_large(waiter));
     }
 
     /// Replies to the operations whose wait has timed out.

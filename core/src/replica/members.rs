@@ -155,14 +155,14 @@ impl Members {
         by_number.or_else(|| self.all.iter().find(|member| member.disk == disk))
     }
 
-    /// Whether the member with this ID exists and has a role that `is_one` accepts.
-    pub fn has_role(&self, node: NodeId, is_one: impl Fn(Role) -> bool) -> bool {
-        self.get(node).is_some_and(|member| is_one(member.role))
+    /// Whether the member with this ID exists and has a role that `filter` accepts.
+    pub fn has_role(&self, node: NodeId, filter: impl Fn(Role) -> bool) -> bool {
+        self.get(node).is_some_and(|member| filter(member.role))
     }
 
-    /// Returns the IDs of the members whose role `is_one` accepts.
-    pub fn nodes(&self, is_one: impl Fn(Role) -> bool) -> impl Iterator<Item = NodeId> {
-        let members = self.all.iter().filter(move |member| is_one(member.role));
+    /// Returns the IDs of the members whose role `filter` accepts.
+    pub fn nodes(&self, filter: impl Fn(Role) -> bool) -> impl Iterator<Item = NodeId> {
+        let members = self.all.iter().filter(move |member| filter(member.role));
         members.map(|member| member.node)
     }
 
@@ -189,14 +189,14 @@ impl Members {
             && self.is_majority(Role::is_new_voter, &agrees)
     }
 
-    /// Whether `agrees` accepts a majority of the members whose role `is_one` accepts.
+    /// Whether `agrees` accepts a majority of the members whose role `filter` accepts.
     pub(super) fn is_majority(
         &self,
-        is_one: fn(Role) -> bool,
+        filter: fn(Role) -> bool,
         agrees: impl Fn(NodeId) -> bool,
     ) -> bool {
-        let agreeing = self.nodes(is_one).filter(|node| agrees(*node));
-        agreeing.count() * 2 > self.nodes(is_one).count()
+        let agreeing = self.nodes(filter).filter(|node| agrees(*node));
+        agreeing.count() * 2 > self.nodes(filter).count()
     }
 
     /// Whether this configuration is well formed, as every configuration that a leader proposes is.

@@ -75,14 +75,14 @@ impl<M: StateMachine> Replica<M> {
         {
             return Ok(());
         }
-        let silent = next
+        let unavailable = next
             .nodes(Role::will_vote)
             .filter(|node| !is_available(*node));
-        let silent: Vec<String> = silent.map(|node| format!("node {node}")).collect();
+        let unavailable: Vec<String> = unavailable.map(|node| format!("node {node}")).collect();
         Err(Error::invalid(format!(
             "the remaining voters would have no majority without {}, which the leader cannot reach or which is far behind; first start, replace, or \
              remove such nodes",
-            silent.join(" and ")
+            unavailable.join(" and ")
         )))
     }
 

@@ -336,12 +336,12 @@ impl<M: StateMachine> Replica<M> {
             self.wait_queues.proposed(*id);
         }
         if let Err(waiter) = self.pending.push(&self.config, op, waiter) {
-            self.refuse_size(&waiter);
+            self.reject_too_large(&waiter);
         }
     }
 
     /// Rejects an operation that is too large for the log.
-    pub(super) fn refuse_size(&mut self, waiter: &ReplyTarget) {
+    pub(super) fn reject_too_large(&mut self, waiter: &ReplyTarget) {
         let error = Error::new(
             Code::TooLarge,
             format!(

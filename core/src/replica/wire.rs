@@ -276,7 +276,7 @@ pub(super) fn log_entry(entry: &Entry) -> LogEntry {
 
 /// Converts the configuration to raft's type.
 pub(super) fn conf_state_of(members: &Members) -> ConfState {
-    let nodes = |is_one: fn(Role) -> bool| members.nodes(is_one).map(|node| node.0).collect();
+    let nodes = |filter: fn(Role) -> bool| members.nodes(filter).map(|node| node.0).collect();
     ConfState {
         voters: nodes(Role::is_new_voter),
         voters_outgoing: if members.is_joint() {

@@ -28,7 +28,7 @@ const SCALER_PREFIX: &str = "/externalscaler.ExternalScaler/";
 #[derive(Clone, Debug)]
 pub struct Guard {
     hosts: Option<Hosts>,
-    refuse_pages: bool,
+    rejects_web_pages: bool,
     /// Whether any verified certificate may use the scaler. With a roles file, only those that it lists may.
     opens_scaler: bool,
     tokens: Option<Arc<Tokens>>,
@@ -40,7 +40,7 @@ pub struct Guard {
 #[derive(Clone, Debug)]
 pub(super) struct Identity {
     pub(super) principal: Principal,
-    /// Its roles. Without them, it may do everything.
+    /// The roles of the sender. `None` allows everything.
     pub(super) permissions: Option<Arc<Permissions>>,
     /// Names the credential that the request has used, for [`Guard::validator`].
     pub(super) credential: Option<Principal>,
@@ -73,7 +73,7 @@ impl Guard {
         };
         Ok(Self {
             hosts: Hosts::of(loopback, settings),
-            refuse_pages: loopback || !needs_token,
+            rejects_web_pages: loopback || !needs_token,
             // A gate would forward these paths to its leaf.
             opens_scaler: settings.pattern == Pattern::WorkQueue && roles.is_none(),
             tokens,
@@ -88,7 +88,7 @@ impl Guard {
         let loopback = address.ip().is_loopback();
         Self {
             hosts: Hosts::of(loopback, settings).filter(|_| loopback),
-            refuse_pages: loopback,
+            rejects_web_pages: loopback,
             opens_scaler: false,
             tokens: None,
             roles: None,
@@ -119,7 +119,7 @@ impl Guard {
         certified: Option<&Principal>,
     ) -> Result<Identity, Error> {
         self.check_host(uri, headers)?;
-        if self.refuse_pages && is_of_foreign_page(headers) {
+        if self.rejects_web_pages && is_from_foreign_page(headers) {
             return Err(Error::new(
                 Code::Forbidden,
                 "the request has an Origin or Sec-Fetch-Site header of a web page, but web pages may not use this \
@@ -273,7 +273,7 @@ impl Hosts {
 
 /// Whether a browser sends the request on behalf of a foreign web page. `Sec-Fetch-Site: none` stands for an address that the
 /// user has entered (<https://www.w3.org/TR/fetch-metadata/>).
-fn is_of_foreign_page(headers: &HeaderMap) -> bool {
+fn is_from_foreign_page(headers: &HeaderMap) -> bool {
     let mut sites = headers.get_all("sec-fetch-site").iter();
     headers.contains_key(ORIGIN) || sites.any(|site| site != "none" && site != "same-origin")
 }
@@ -287,11 +287,11 @@ fn host_of(authority: &str) -> Option<&str> {
             None => (authority, ""),
         },
     };
-    let port_good = port.is_empty()
+    let is_valid_port = port.is_empty()
         || port
             .strip_prefix(':')
             .is_some_and(|digits| digits.is_empty() || digits.parse::<u16>().is_ok());
-    (port_good && !host.is_empty() && !host.contains('@')).then_some(host)
+    (is_valid_port && !host.is_empty() && !host.contains('@')).then_some(host)
 }
 
 fn bearer(headers: &HeaderMap) -> Option<&[u8]> {

@@ -1,6 +1,6 @@
 //! Serves one listener: HTTP/1.1 and HTTP/2 on one port, with or without TLS, and with limits on every resource.
 //!
-//! hyper is used directly, because the limits matter: number and size of headers, streams and idle time. The limits on
+//! hyper is used directly, so that the number and size of headers, the streams and the idle time can be limited. The limits on
 //! connections are in `crate::connections`. A graceful shutdown closes the listener, finishes every request in flight and
 //! then closes its connection. `Server::abort` closes the remaining connections.
 

@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 use std::path::Path;
 
 /// A shorter token does not contain the 256 random bits that it should have.
-const TOKEN_CHARS_GOOD: usize = 32;
+const TOKEN_CHARS_RECOMMENDED: usize = 32;
 
 struct Token {
     digest: [u8; 32],
@@ -62,10 +62,10 @@ fn equal(a: &[u8; 32], b: &[u8; 32]) -> bool {
 fn token(line: &str) -> Token {
     let digest: [u8; 32] = Sha256::digest(line.as_bytes()).into();
     let name = format!("token:{}", hex(&digest[..4]));
-    if line.len() < TOKEN_CHARS_GOOD {
+    if line.len() < TOKEN_CHARS_RECOMMENDED {
         tracing::warn!(
             principal = name,
-            "the token has fewer than {TOKEN_CHARS_GOOD} characters and may be guessed; create one with `openssl rand -hex 32`"
+            "the token has fewer than {TOKEN_CHARS_RECOMMENDED} characters and may be guessed; create one with `openssl rand -hex 32`"
         );
     }
     Token {

@@ -96,7 +96,7 @@ impl CertificateAuthority {
     pub fn create(cluster: &Name) -> Result<Self, TlsError> {
         let key = KeyPair::generate().map_err(failed)?;
         let mut params = authority_params(cluster);
-        dated(&mut params, AUTHORITY_DAYS);
+        set_validity(&mut params, AUTHORITY_DAYS);
         let cert = params.self_signed(&key).map_err(failed)?.pem();
         Ok(Self {
             cluster: cluster.clone(),
@@ -204,11 +204,11 @@ impl CertificateAuthority {
     ) -> Result<Issued, TlsError> {
         let mut params = CertificateParams::default();
         params.subject_alt_names = names;
-        params.distinguished_name = distinguished(&format!("{} {common_name}", self.cluster));
+        params.distinguished_name = distinguished_name(&format!("{} {common_name}", self.cluster));
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = uses.to_vec();
         params.use_authority_key_identifier_extension = true;
-        dated(&mut params, days);
+        set_validity(&mut params, days);
         let key = KeyPair::generate().map_err(failed)?;
         let cert = params.signed_by(&key, &self.issuer).map_err(failed)?;
         Ok(Issued {
@@ -245,21 +245,21 @@ fn failed(error: impl std::fmt::Display) -> TlsError {
 /// loaded without parsing its certificate.
 pub(super) fn authority_params(cluster: &Name) -> CertificateParams {
     let mut params = CertificateParams::default();
-    params.distinguished_name = distinguished(&format!("{cluster} authority"));
+    params.distinguished_name = distinguished_name(&format!("{cluster} authority"));
     // The authority signs only end-entity certificates.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params
 }
 
-fn distinguished(common_name: &str) -> DistinguishedName {
+fn distinguished_name(common_name: &str) -> DistinguishedName {
     let mut name = DistinguishedName::new();
     name.push(DnType::OrganizationName, "Quorate");
     name.push(DnType::CommonName, common_name);
     name
 }
 
-fn dated(params: &mut CertificateParams, days: u32) {
+fn set_validity(params: &mut CertificateParams, days: u32) {
     let now = OffsetDateTime::now_utc();
     params.not_before = now - BACKDATED;
     params.not_after = now + Duration::days(i64::from(days));

@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 
-/// The limit on the backups that clients receive at the same time. Each keeps a snapshot on the disk.
+/// The limit on concurrent downloads of backups. Each keeps a snapshot on the disk.
 const CLIENTS_MAX: usize = 2;
 
 /// The timeout for the leader to confirm the index. It leaves a client enough time to try another node.

@@ -1,5 +1,5 @@
 //! Forwards the requests of all callers to one peer over one connection. A request counts as sent when it was passed to the
-//! connection. If the connection then breaks, its outcome is unknown, unless the peer has stopped in an orderly way.
+//! connection. If the connection then breaks, its outcome is unknown, unless the peer has shut down gracefully.
 
 use super::Peers;
 use super::forward_server::FAREWELL;

@@ -2,7 +2,7 @@
 //! that are ready at that time.
 //!
 //! A node that stops responds to all requests that it has read, and then sends [`FAREWELL`]. The peer thus knows the outcome of
-//! the requests that were still on their way.
+//! the requests that were still in flight.
 
 use super::link::{Link, Reader};
 use crate::codec::{self, CodecError};

@@ -37,7 +37,7 @@ use forward_client::ForwardClient;
 use futures::FutureExt as _;
 use hello::Dialer;
 use quorate_proto::peer::RaftMessage;
-use snapshots::SnapshotOrder;
+use snapshots::OutgoingSnapshot;
 use std::collections::BTreeMap;
 use std::sync::{Arc, RwLock, RwLockReadGuard};
 use std::time::Duration;
@@ -78,7 +78,7 @@ struct Peer {
     dialer: Dialer,
     forward: ForwardClient,
     messages: mpsc::Sender<RaftMessage>,
-    snapshots: mpsc::Sender<SnapshotOrder>,
+    snapshots: mpsc::Sender<OutgoingSnapshot>,
     /// Ends the tasks of the connections.
     _tasks: DropGuard,
 }
@@ -177,9 +177,9 @@ impl Peers {
         message: RaftMessage,
         meta: SnapshotMeta,
     ) -> bool {
-        let order = SnapshotOrder { message, meta };
+        let snapshot = OutgoingSnapshot { message, meta };
         self.peer(to)
-            .is_some_and(|peer| peer.snapshots.try_send(order).is_ok())
+            .is_some_and(|peer| peer.snapshots.try_send(snapshot).is_ok())
     }
 }
 

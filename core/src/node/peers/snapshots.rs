@@ -23,7 +23,7 @@ const SLICE_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// A snapshot that must be sent.
 #[derive(Debug)]
-pub(super) struct SnapshotOrder {
+pub(super) struct OutgoingSnapshot {
     pub(super) message: RaftMessage,
     pub(super) meta: SnapshotMeta,
 }
@@ -33,18 +33,18 @@ pub(super) async fn send<M: StateMachine, D: Disk>(
     shared: Arc<Shared<M>>,
     dialer: Dialer,
     disk: D,
-    mut orders: mpsc::Receiver<SnapshotOrder>,
+    mut queue: mpsc::Receiver<OutgoingSnapshot>,
 ) {
     let peer = dialer.peer;
-    let mut next = orders.recv().await;
-    while let Some(order) = next {
-        let sending = send_one(&dialer, order, disk.clone(), &shared.tasks);
+    let mut next = queue.recv().await;
+    while let Some(snapshot) = next {
+        let sending = send_one(&dialer, snapshot, disk.clone(), &shared.tasks);
         tokio::select! {
             biased;
-            // A newer order cancels the current transfer without a report. Raft requests another snapshot only after it has
+            // A newer snapshot cancels the current transfer without a report. Raft requests another snapshot only after it has
             // discarded the first one, for example in a new term, and would mistake the result of the first for that of the
             // second.
-            newer = orders.recv() => next = newer,
+            newer = queue.recv() => next = newer,
             result = sending => {
                 match &result {
                     Ok(slices) => tracing::info!(%peer, slices, "snapshot sent"),
@@ -52,7 +52,7 @@ pub(super) async fn send<M: StateMachine, D: Disk>(
                 }
                 let sent = Input::SnapshotSent { to: peer, ok: result.is_ok() };
                 shared.mailbox.push(DriverEvent::Input(sent));
-                next = orders.recv().await;
+                next = queue.recv().await;
             }
         }
     }
@@ -60,7 +60,7 @@ pub(super) async fn send<M: StateMachine, D: Disk>(
 
 async fn send_one<D: Disk>(
     dialer: &Dialer,
-    SnapshotOrder { message, meta }: SnapshotOrder,
+    OutgoingSnapshot { message, meta }: OutgoingSnapshot,
     disk: D,
     tasks: &TaskTracker,
 ) -> Result<u64, String> {

@@ -28,7 +28,7 @@ impl ClusterMember {
         self.state.as_deref() == Some("ready")
     }
 
-    /// Returns the class of its state, and its problem if it has one.
+    /// Returns the CSS class of its state, and its problem if it has one.
     fn condition(&self) -> (&'static str, Option<&str>) {
         match (&self.state, &self.problem) {
             (None, _) => ("dead", Some("does not respond")),
@@ -50,7 +50,7 @@ impl ClusterView {
         (self.leader.as_ref()).is_some_and(|leader| leader.node_id == member.node_id)
     }
 
-    /// Returns the class of its state, a heading, and the consequence.
+    /// Returns the CSS class of its state, a heading, and the consequence.
     fn summary(&self) -> (&'static str, String, String) {
         let voters = self.members.iter().filter(|member| member.is_voter());
         let all = voters.clone().count();

@@ -9,7 +9,7 @@ use crate::types::LogTime;
 /// A chart shows at least this number of minutes. It grows to an hour as samples arrive.
 const MINUTES_MIN: usize = 5;
 
-/// The form of a plot.
+/// The shape of a plot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
     /// An area, which lies on top of the earlier areas.
@@ -20,7 +20,7 @@ pub enum Shape {
     Bars,
 }
 
-/// A label, a class of the stylesheet, a form, and a value for each minute of the last hour.
+/// A label, a CSS class, a shape, and a value for each minute of the last hour.
 #[derive(Clone, Debug)]
 pub struct Plot(
     pub &'static str,

@@ -36,7 +36,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 /// The hints of a sampler end after this number of failed samples in a row, because their evidence is stale.
 const FAILURES_MAX: u32 = 3;
 
-/// The limit on the hints of one kind. A person reads no more.
+/// The limit on the hints of one kind. A longer list would not be read.
 const HINTS_MAX: usize = 50;
 
 /// An anomaly with its evidence.
@@ -46,7 +46,7 @@ pub struct Hint {
     pub kind: &'static str,
     /// The name for which a client needs the role reader. Empty if any name suffices.
     pub name: String,
-    /// The thing that behaves strangely, such as `queue emails`.
+    /// The object of the anomaly, such as `queue emails`.
     pub subject: String,
     /// A predicate that continues the subject, such as `is far slower than the other shards`.
     pub problem: String,

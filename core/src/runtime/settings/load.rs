@@ -76,7 +76,7 @@ impl Settings {
         variables: &[(&str, &str)],
     ) -> Result<Self, Vec<String>> {
         let mut problems = Vec::new();
-        let mut stronger = Given::new();
+        let mut overrides = Given::new();
         for (name, value) in variables {
             match DEFINITIONS.iter().find(|row| row.env == *name) {
                 // An empty variable counts as unset, because Compose passes an empty string for a variable that the user has left
@@ -84,23 +84,23 @@ impl Settings {
                 Some(_) if value.is_empty() => {}
                 Some(row) => {
                     let origin = Origin::Environment(row.env);
-                    stronger.insert(row.name, ((*value).to_owned(), origin));
+                    overrides.insert(row.name, ((*value).to_owned(), origin));
                 }
                 None if is_service_link(name) => {}
                 None => problems.push(unknown("environment variable", name, |row| row.env)),
             }
         }
         for (name, value) in flags {
-            stronger.insert(name, (value.clone(), Origin::Flag(name)));
+            overrides.insert(name, (value.clone(), Origin::Flag(name)));
         }
         let mut given: Given = DEFINITIONS
             .iter()
             .filter_map(|row| Some((row.name, (row.default.text(pattern)?, Origin::Default))))
             .collect();
-        if let Some((path, _)) = stronger.get("config") {
+        if let Some((path, _)) = overrides.get("config") {
             read_file(Path::new(path), &mut given, &mut problems);
         }
-        given.extend(stronger);
+        given.extend(overrides);
         let settings = Self::parse(pattern, given, &mut problems);
         match settings {
             Some(settings) if problems.is_empty() => {

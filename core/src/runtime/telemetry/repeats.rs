@@ -11,7 +11,7 @@ use tracing::{Level, Metadata};
 const LINES_MAX: u64 = 20;
 pub(super) const INTERVAL: Duration = Duration::from_secs(10);
 
-/// The targets whose lines are records of separate events, all of which people need.
+/// The targets without a limit, because each of their lines records a separate event.
 const UNLIMITED: [&str; 3] = ["audit", "access", "quorate::jobs"];
 
 /// The number of lines in this interval and the last suppressed one, by the address of their statement.
@@ -22,7 +22,7 @@ fn statements() -> MutexGuard<'static, Statements> {
     lock(&STATEMENTS)
 }
 
-/// Returns the line unless it is suppressed. Those who turn on `debug` or `trace` get all lines of these levels.
+/// Returns the line unless it is suppressed. Lines at the levels `debug` and `trace` are never suppressed.
 pub(super) fn admit(statement: &'static Metadata<'static>, line: Line) -> Option<Line> {
     if *statement.level() > Level::INFO || UNLIMITED.contains(&statement.target()) {
         return Some(line);

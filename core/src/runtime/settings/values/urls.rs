@@ -164,8 +164,8 @@ fn redact(url: &str) -> String {
         None => url.to_owned(),
         Some((before, host)) => {
             let scheme = before.split_once("://").map_or("", |(scheme, _)| scheme);
-            let joint = if scheme.is_empty() { "" } else { "://" };
-            format!("{scheme}{joint}…@{host}")
+            let separator = if scheme.is_empty() { "" } else { "://" };
+            format!("{scheme}{separator}…@{host}")
         }
     }
 }
