@@ -99,3 +99,8 @@ pub use quorate_core::{
     service::{ChangeRequest, NewMember},
     types::Principal,
 };
+
+/// Returns a duration in whole milliseconds. Saturates at `u64::MAX`.
+fn millis(duration: std::time::Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

@@ -171,9 +171,8 @@ impl Entry<'_> {
             (Settlement::Release, _) => "returned to the queue".to_owned(),
         };
         let how = on_one_line(&how);
-        let took = humantime::format_duration(Duration::from_millis(
-            u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX),
-        ));
+        let took_ms = crate::millis(self.began.elapsed());
+        let took = humantime::format_duration(Duration::from_millis(took_ms));
         if let Some(bars) = &self.display.bars {
             // The line stays above the bars. A closed terminal is no reason to fail.
             let _ = bars.println(format!("{} {how} after {took}", self.name));

@@ -78,11 +78,15 @@ fn new_jobs(jobs: &mut [NewJob]) -> Result<(), Error> {
     );
     at_most("jobs", jobs.len(), limits::JOBS_PER_ENQUEUE_MAX)?;
     each("jobs", jobs.iter_mut(), new_job)?;
-    let len: usize = jobs.iter().map(NewJob::bytes).sum();
+    list_bytes("jobs", jobs.iter().map(NewJob::bytes).sum())
+}
+
+/// Checks the total size of the jobs or items of one request.
+fn list_bytes(field: &str, len: usize) -> Result<(), Error> {
     ensure!(
         len <= ENQUEUE_BYTES_MAX,
         TooLarge,
-        "jobs: the list has {len} bytes, but the limit is {ENQUEUE_BYTES_MAX}; split it into several requests"
+        "{field}: the list has {len} bytes, but the limit is {ENQUEUE_BYTES_MAX}; split it into several requests"
     );
     Ok(())
 }
@@ -128,7 +132,7 @@ pub fn query(query: &Query) -> Result<(), Error> {
     }
     let page_size = query.page_size().unwrap_or(0);
     range("page_size", page_size, 0..=limits::PAGE_MAX.into())?;
-    wait_ms(u64::try_from(query.wait().as_millis()).unwrap_or(u64::MAX))
+    wait_ms(crate::millis(query.wait()))
 }
 
 /// Checks a heartbeat, and truncates the texts in its progress reports.

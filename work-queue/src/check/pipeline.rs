@@ -312,14 +312,5 @@ pub(crate) fn items(items: &mut [Item]) -> Result<(), Error> {
         blobs("inputs", &item.inputs)?;
         labels(&mut item.labels)
     })?;
-    let (len, max) = (
-        items.iter().map(Item::bytes).sum::<usize>(),
-        super::ENQUEUE_BYTES_MAX,
-    );
-    ensure!(
-        len <= max,
-        TooLarge,
-        "items: the list has {len} bytes, but the limit is {max}; split it into several requests"
-    );
-    Ok(())
+    super::list_bytes("items", items.iter().map(Item::bytes).sum())
 }

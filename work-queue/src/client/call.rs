@@ -1,10 +1,9 @@
 //! Sends one attempt of a call.
 
-use super::{Grpc, Servers};
+use super::{Grpc, Servers, message_of};
 use crate::machine::{Answer, Command, Query, Reply, unexpected_reply};
 use crate::methods::methods;
 use crate::wire::Wire as _;
-use quorate_core::client::failure;
 use quorate_core::error::Error;
 use quorate_core::machine::OpKey;
 use quorate_proto::queue as pb;
@@ -26,8 +25,8 @@ macro_rules! client {
         ) -> Result<Reply, Error> {
             macro_rules! send {
                 ($method:ident $message:expr) => {{
-                    let response = grpc.$method(servers.request($message, timeout, key)?).await;
-                    response.map_err(|status| failure(&status))?.into_inner().try_into()
+                    let request = servers.request($message, timeout, key)?;
+                    message_of(grpc.$method(request).await)?.try_into()
                 }};
             }
             match command {
@@ -51,8 +50,7 @@ macro_rules! client {
             match query {
                 $(Query::$kind { .. } => {
                     let request = servers.request(pb::$question::try_from(query)?, timeout, None)?;
-                    let response = grpc.$query(request).await;
-                    response.map_err(|status| failure(&status))?.into_inner().try_into()
+                    message_of(grpc.$query(request).await)?.try_into()
                 })*
                 Query::Owners { .. } => Err(unexpected_reply()),
             }

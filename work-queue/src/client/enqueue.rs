@@ -56,15 +56,14 @@ impl EnqueueStream {
     /// Sends a request once, without retries, and waits for its response.
     pub(super) async fn enqueue(&self, request: pb::EnqueueStreamRequest) -> Result<Reply, Error> {
         let (to, response) = oneshot::channel();
-        let gone = || {
-            Error::new(
-                Code::OutcomeUnknown,
-                "the client was closed; the job may or may not have been enqueued",
-            )
-        };
-        self.0.send((request, to)).await.map_err(|_| gone())?;
-        response.await.map_err(|_| gone())?
+        self.0.send((request, to)).await.map_err(|_| closed())?;
+        response.await.map_err(|_| closed())?
     }
+}
+
+fn closed() -> Error {
+    let detail = "the client was closed; the job may or may not have been enqueued";
+    Error::new(Code::OutcomeUnknown, detail)
 }
 
 /// Sends requests and dispatches responses until the stream breaks or the client switches to another server, such as the leader.
@@ -99,7 +98,7 @@ async fn exchange(
                     in_flight.entry(place).or_default().push(to);
                     next = Some(request);
                 }
-                None => return Error::new(Code::OutcomeUnknown, "the client was closed; the job may or may not have been enqueued"),
+                None => return closed(),
             },
             response = stream.next() => match response {
                 Ok(response) => {

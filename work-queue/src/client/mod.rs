@@ -24,7 +24,7 @@ use quorate_proto::queue as pb;
 use quorate_proto::queue::queues_client::QueuesClient;
 use std::sync::Arc;
 use std::time::Duration;
-use tonic::{Request, Status};
+use tonic::{Request, Response, Status};
 
 pub use quorate_core::client::Config;
 
@@ -58,6 +58,11 @@ impl StubFactory for Queues {
         let info = ClusterInfo::from_pb(grpc.get_info(request).await?.into_inner())?;
         Ok(info.leads().then_some(info.term))
     }
+}
+
+/// Returns the message of a response, or the error of the call.
+fn message_of<T>(response: Result<Response<T>, Status>) -> Result<T, Error> {
+    Ok(response.map_err(|status| failure(&status))?.into_inner())
 }
 
 /// A client. Cheap to clone. Clones share the connection and the sequence numbers.
@@ -96,7 +101,7 @@ impl Client {
         policy: RetryPolicy,
         key: Option<OpKey>,
     ) -> Result<Reply, Error> {
-        let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
+        let wait_ms = crate::millis(wait);
         let is_enqueue = matches!(command, Command::Enqueue { .. });
         let attempt = |grpc, limit| {
             let (command, key) = (command.clone(), key.clone());
@@ -169,8 +174,7 @@ impl QueueService for Client {
         let sent = async {
             let renewal: pb::HeartbeatRequest = renewal.into_pb();
             let request = servers.request(renewal, timeout, None)?;
-            let response = grpc.heartbeat(request).await;
-            Wire::from_pb(response.map_err(|status| failure(&status))?.into_inner())
+            Wire::from_pb(message_of(grpc.heartbeat(request).await)?)
         };
         let late = |_| {
             let detail = "the server did not respond to the heartbeat in time; send the next one";
@@ -197,9 +201,7 @@ impl QueueService for Client {
             };
             async move {
                 let request = self.servers.request(message, limit, None)?;
-                let response = grpc.open_stream(request).await;
-                let response = response.map_err(|status| failure(&status))?;
-                Ok(response.into_inner().stream)
+                Ok(message_of(grpc.open_stream(request).await)?.stream)
             }
         };
         self.servers
@@ -215,8 +217,7 @@ impl QueueService for Client {
         let timeout = RequestContext::default().timeout;
         let call = |mut grpc: Grpc, limit| async move {
             let request = self.servers.request(pb::GetInfoRequest {}, limit, None)?;
-            let response = grpc.get_info(request).await;
-            Wire::from_pb(response.map_err(|status| failure(&status))?.into_inner())
+            Wire::from_pb(message_of(grpc.get_info(request).await)?)
         };
         self.servers
             .call_with_retry(timeout, Duration::ZERO, RetryPolicy::Always, call)

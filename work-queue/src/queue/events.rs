@@ -12,9 +12,7 @@ use quorate_core::types::Name;
 use std::time::Duration;
 
 pub(super) fn wait_ms(wait: Duration) -> u64 {
-    u64::try_from(wait.as_millis())
-        .unwrap_or(u64::MAX)
-        .min(limits::WAIT_MS_MAX)
+    crate::millis(wait).min(limits::WAIT_MS_MAX)
 }
 
 impl Queue {

@@ -35,7 +35,7 @@ pub(super) fn encode<T: Serialize + ?Sized>(payload: &T) -> Result<NewJob, Error
 }
 
 fn from_now(time: Duration) -> LogTime {
-    LogTime(clock::wall_ms()).saturating_add_ms(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
+    LogTime(clock::wall_ms()).saturating_add_ms(crate::millis(time))
 }
 
 /// Splits jobs into requests that the cluster accepts. Each is atomic.
