@@ -9,7 +9,7 @@ use super::progress::parse::Parser;
 use super::progress::tail::Tail;
 use super::setup::Setup;
 use super::stage;
-use super::workdir::{AttemptDir, PROGRESS};
+use super::workdir::{AttemptDir, OUTPUT};
 use crate::blobs::{BlobError, Blobs};
 use crate::dir::blocking;
 use crate::machine::{Blob, Failure, Handover, Lease, Settlement, StageKind};
@@ -122,7 +122,7 @@ impl Attempt<'_> {
                 },
             };
             let blobs = self.setup.blobs.as_ref().map(Blobs::with_long_retries);
-            let stored = files::store_outputs(blobs.as_ref(), &dir.dir, &prefix);
+            let stored = files::store_folder(blobs.as_ref(), &dir.dir, OUTPUT, &prefix);
             let stored = self.transfer(stored).await;
             let mut outcome = stored.map_err(failed_step("cannot store the outputs"))?;
             if let Some(stdout) = process.result()
@@ -192,20 +192,16 @@ impl Attempt<'_> {
         files::fetch_inputs(blobs, &self.lease.inputs, &dir.dir)
             .await
             .map_err(cannot_start("cannot fetch the inputs"))?;
+        let children_from = blobs.filter(|_| self.setup.config.fetch_children);
         if let Some(batch) = self.lease.joins {
-            let fetch = blobs.filter(|_| self.setup.config.fetch_children);
-            files::write_manifest(&*self.queue.service(), batch, dir, fetch)
+            files::write_manifest(&*self.queue.service(), batch, dir, children_from)
                 .await
                 .map_err(cannot_start("cannot fetch the results of the batch"))?;
         }
-        if self
-            .lease
-            .stage
-            .as_ref()
-            .is_some_and(|stage| stage.kind.combines())
+        if let Some(stage) = &self.lease.stage
+            && stage.kind.combines()
         {
-            let fetch = blobs.filter(|_| self.setup.config.fetch_children);
-            stage::fetch_items(self.queue, self.lease, dir, fetch)
+            stage::fetch_items(self.queue, self.lease, dir, children_from)
                 .await
                 .map_err(cannot_start("cannot fetch the items"))?;
         }
@@ -226,7 +222,7 @@ impl Attempt<'_> {
         checkpoints: &mut Checkpoints,
     ) -> io::Result<Option<Exit>> {
         let total = self.setup.total_frames(&self.lease.payload);
-        let tail = Tail::new(&dir.dir, PROGRESS, Parser::with_total(total));
+        let tail = Tail::new(&dir.dir, Parser::with_total(total));
         let tail = Arc::new(Mutex::new(tail));
         let deadline = || self.context.run_until();
         let mut poll = tokio::time::interval(PROGRESS_EVERY);

@@ -172,7 +172,7 @@ pub(crate) async fn restore(data: &Bytes, dir: &Dir, blobs: Option<&Blobs>) -> R
 
 /// Restores a checkpoint in an empty directory without a blob store, for the fuzzer.
 #[doc(hidden)]
-pub async fn restore_in(data: &Bytes, dir: &Path) -> Result<(), String> {
+pub async fn restore_checkpoint(data: &Bytes, dir: &Path) -> Result<(), String> {
     let dir = Dir::open(dir).map_err(|error| error.to_string())?;
     let restored = restore(data, &dir, None).await;
     restored.map_err(|failure| failure.error.to_string())

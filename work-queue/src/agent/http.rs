@@ -229,9 +229,7 @@ fn complete(headers: &HeaderMap, body: Bytes) -> Completion {
     Completion {
         result_is_json: json && serde_json::from_slice::<serde::de::IgnoredAny>(&body).is_ok(),
         result: body,
-        outputs: Vec::new(),
-        log: None,
-        handover: None,
+        ..Completion::default()
     }
 }
 

@@ -53,8 +53,7 @@ mod stage;
 mod user;
 mod workdir;
 
-#[doc(hidden)]
-pub use checkpoint::restore_in as restore_checkpoint;
+pub use checkpoint::restore_checkpoint;
 pub use config::{Config, JobExecutor, StdoutUse};
 pub use display::DisplayMode;
 pub use error::StartError;

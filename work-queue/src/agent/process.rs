@@ -159,7 +159,7 @@ impl Log {
     async fn read(self, mut output: impl AsyncRead + Unpin, copy: Option<OutputCopy>) {
         let mut buffer = vec![0; 8 * 1024];
         while let Ok(read @ 1..) = output.read(&mut buffer).await {
-            let bytes = buffer.get(..read).unwrap_or_default();
+            let bytes = &buffer[..read];
             self.append(bytes);
             if let Some(copy) = &copy {
                 copy.send(bytes).await;
@@ -190,6 +190,6 @@ impl Log {
             .take(3)
             .take_while(|byte| (**byte & 0xC0) == 0x80)
             .count();
-        String::from_utf8_lossy(bytes.get(start..).unwrap_or_default()).into_owned()
+        String::from_utf8_lossy(&bytes[start..]).into_owned()
     }
 }

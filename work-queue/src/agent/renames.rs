@@ -9,7 +9,7 @@ use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::Mutex;
 
 /// Maximum number of names that wait in one directory, which bounds their memory while the next stage is full.
 const NAMES_MAX: usize = 1_000_000;
@@ -33,12 +33,8 @@ pub(super) struct Watch<'a> {
 }
 
 impl Renames {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        lock(&self.0)
-    }
-
     pub(super) fn watch(&self, dir: &Path) -> io::Result<Watch<'_>> {
-        let mut state = self.lock();
+        let mut state = lock(&self.0);
         let inotify = match state.inotify.take() {
             Some(inotify) => inotify,
             None => inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?,
@@ -50,7 +46,7 @@ impl Renames {
 
     /// Reads the events from the kernel, which keeps only 16,384 of them by default. Never blocks.
     pub(super) fn poll(&self) {
-        let State { inotify, names } = &mut *self.lock();
+        let State { inotify, names } = &mut *lock(&self.0);
         let Some(inotify) = inotify else { return };
         let mut buffer = [MaybeUninit::uninit(); 4096];
         let mut events = inotify::Reader::new(inotify, &mut buffer);
@@ -72,7 +68,7 @@ impl Watch<'_> {
     /// Returns the names since the last call.
     pub(super) fn take(&self) -> io::Result<Vec<Vec<u8>>> {
         self.renames.poll();
-        let mut state = self.renames.lock();
+        let mut state = lock(&self.renames.0);
         let names = state.names.get_mut(&self.id).and_then(Option::as_mut);
         names.map(std::mem::take).ok_or_else(|| {
             io::Error::other(
@@ -84,7 +80,7 @@ impl Watch<'_> {
 
 impl Drop for Watch<'_> {
     fn drop(&mut self) {
-        let mut state = self.renames.lock();
+        let mut state = lock(&self.renames.0);
         state.names.remove(&self.id);
         if let Some(inotify) = &state.inotify {
             // The watch has already ended if the directory was removed.

@@ -4,7 +4,7 @@ use super::Pipeline;
 use super::context::{Emitter, MakeHandler, StageContext, StageItem, handler};
 use super::dispatch::handover_to;
 use crate::machine::{PipelineSpec, Stage, StageKind};
-use crate::worker::{IntoJobError, JobError};
+use crate::worker::IntoJobError;
 use quorate_core::error::Error;
 use quorate_core::lock;
 use quorate_core::types::Name;
@@ -315,8 +315,7 @@ where
         let work = Arc::clone(&work);
         async move {
             let items = context.items().await?;
-            let result: Result<R, JobError> = work(items, context).await.map_err(E::into_job_error);
-            result
+            work(items, context).await.map_err(E::into_job_error)
         }
     })
 }

@@ -65,8 +65,7 @@ impl Queue {
             result,
             result_is_json: outputs.is_empty(),
             outputs,
-            log: None,
-            handover: None,
+            ..Completion::default()
         })
     }
 

@@ -9,7 +9,7 @@ pub use inputs::output_names;
 pub(super) use inputs::{fetch, fetch_inputs};
 pub(super) use local::{LocalFile, list, open, read};
 pub(super) use manifest::{ManifestBlob, manifest_blobs, write_manifest};
-pub(super) use outputs::{minified, prefix, result_of, store_folder, store_outputs};
+pub(super) use outputs::{minified, prefix, result_of, store_folder};
 
 use crate::blobs::{BlobError, disk_hint};
 use crate::machine::Failure;

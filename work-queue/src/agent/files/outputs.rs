@@ -2,7 +2,6 @@
 
 use super::io_failure;
 use super::local::{LocalFile, list, open, read, too_many};
-use crate::agent::workdir::OUTPUT;
 use crate::blobs::{BlobError, Blobs};
 use crate::dir::Dir;
 use crate::machine::{Completion, Failure, Lease, limits};
@@ -19,16 +18,7 @@ pub(crate) fn prefix(folder: &str, lease: &Lease) -> String {
     format!("{folder}/jobs/{}/{}", lease.job, lease.id.token())
 }
 
-/// Stores the output files of an attempt in the order of their names. The result is the content of `result.json`.
-pub(crate) async fn store_outputs(
-    blobs: Option<&Blobs>,
-    dir: &Dir,
-    prefix: &str,
-) -> Result<Completion, Failure> {
-    store_folder(blobs, dir, OUTPUT, prefix).await
-}
-
-/// Stores a folder like [`store_outputs`].
+/// Stores the files in a folder of an attempt in the order of their names. The result is the content of `result.json`.
 pub(crate) async fn store_folder(
     blobs: Option<&Blobs>,
     dir: &Dir,
@@ -103,6 +93,7 @@ pub(crate) fn minified(json: &[u8]) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::agent::workdir::OUTPUT;
 
     #[tokio::test]
     async fn outputs_go_under_the_prefix_of_their_attempt_and_result_json_becomes_the_result() {
@@ -114,16 +105,16 @@ mod tests {
         std::fs::write(out.join("b.bin"), "bb").unwrap();
         std::fs::write(out.join("sub/a\nb"), "a").unwrap();
         std::fs::write(out.join(RESULT), "{\"n\": 1}").unwrap();
-        let outcome = store_outputs(Some(&blobs), &attempt, "jobs/j1/7")
+        let outcome = store_folder(Some(&blobs), &attempt, OUTPUT, "jobs/j1/7")
             .await
             .unwrap();
         assert_eq!(&outcome.result[..], b"{\"n\":1}");
         let names: Vec<_> = outcome.outputs.iter().map(|b| b.uri.to_string()).collect();
         assert_eq!(names, ["jobs/j1/7/b.bin", "jobs/j1/7/sub/a\nb"]);
-        let none = store_outputs(None, &attempt, "x").await.unwrap_err();
+        let none = store_folder(None, &attempt, OUTPUT, "x").await.unwrap_err();
         assert!(none.error.contains("QUORATE_BLOBS"), "{none:?}");
         std::fs::write(out.join(RESULT), "{").unwrap();
-        let bad = store_outputs(Some(&blobs), &attempt, "x")
+        let bad = store_folder(Some(&blobs), &attempt, OUTPUT, "x")
             .await
             .unwrap_err();
         assert!(bad.error.contains("not JSON") && bad.retry, "{bad:?}");

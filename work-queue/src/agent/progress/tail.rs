@@ -1,6 +1,7 @@
 //! Follows a file to which a command appends lines, or which it overwrites.
 
 use super::parse::Parser;
+use crate::agent::workdir::PROGRESS;
 use crate::dir::Dir;
 use crate::machine::Progress;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
@@ -9,11 +10,10 @@ use std::os::unix::fs::FileExt as _;
 /// Maximum number of bytes to read at a time. If the file grew by more, only its end is read.
 const READ_BYTES_MAX: u64 = 256 * 1024;
 
-/// A file that is being followed.
+/// Follows the progress file in the directory of an attempt.
 #[derive(Debug)]
 pub(crate) struct Tail {
     dir: Dir,
-    name: &'static str,
     /// The end of the last complete line that was read.
     offset: u64,
     /// The last complete line that was read. If the file now contains something else in its place, it was overwritten.
@@ -22,10 +22,9 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
-    pub(crate) fn new(dir: &Dir, name: &'static str, parser: Parser) -> Self {
+    pub(crate) fn new(dir: &Dir, parser: Parser) -> Self {
         Self {
             dir: dir.clone(),
-            name,
             offset: 0,
             last_line: Vec::new(),
             parser,
@@ -34,7 +33,7 @@ impl Tail {
 
     /// Reads new lines and returns the last progress in them. Blocks while it reads the file.
     pub(crate) fn poll(&mut self) -> io::Result<Option<Progress>> {
-        let mut file = match self.dir.open_file(self.name) {
+        let mut file = match self.dir.open_file(PROGRESS) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             file => file?,
         };
@@ -73,11 +72,7 @@ mod tests {
     fn reads_complete_appended_lines_and_starts_over_when_the_file_is_overwritten() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("progress");
-        let mut tail = Tail::new(
-            &Dir::open(dir.path()).unwrap(),
-            "progress",
-            Parser::default(),
-        );
+        let mut tail = Tail::new(&Dir::open(dir.path()).unwrap(), Parser::default());
         assert_eq!(tail.poll().unwrap(), None, "no file yet");
         let mut file = std::fs::File::create(&path).unwrap();
         write!(file, "1/9\n2/9\n3/").unwrap();

@@ -91,7 +91,7 @@ impl Config {
             },
             endpoint,
             attempts_max: attempts_max.ok_or("AWS_MAX_ATTEMPTS must be a positive number")?,
-            credentials: credentials(&get, (bucket, &region), &http)?,
+            credentials: credentials(&get, bucket, &region, &http)?,
             region,
             http,
         })
@@ -142,7 +142,8 @@ fn client(bundle: Option<String>, endpoint: &str) -> Result<reqwest::Client, Str
 /// Chooses the source of the credentials: keys in variables, a file, or the role of the pod, the container or the host.
 fn credentials(
     get: Variables<'_>,
-    (bucket, region): (&str, &str),
+    bucket: &str,
+    region: &str,
     http: &reqwest::Client,
 ) -> Result<AwsCredentialProvider, String> {
     let (key, secret) = (get("AWS_ACCESS_KEY_ID"), get("AWS_SECRET_ACCESS_KEY"));

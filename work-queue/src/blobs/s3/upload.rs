@@ -107,8 +107,14 @@ pub(super) async fn write(
             Vec::new(),
         ),
     };
-    let mut discard =
-        Discard((!name.starts_with(OWN)).then(|| (bucket.clone(), name.to_owned(), id.clone())));
+    let abort_if_interrupted = scopeguard::guard((), |()| {
+        if !name.starts_with(OWN)
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let (bucket, name, id) = (bucket.clone(), name.to_owned(), id.clone());
+            runtime.spawn(async move { bucket.abort(&name, &id).await });
+        }
+    });
     let (mut in_flight, mut etags) = (VecDeque::new(), Vec::new());
     for number in 1.. {
         let is_end = part.bytes.is_empty();
@@ -156,7 +162,7 @@ pub(super) async fn write(
     xml.push_str("</CompleteMultipartUpload>");
     let request = bucket.request(Method::POST, name).query("uploadId", &id);
     let is_stored = publish(bucket, name, request.body(xml.into())).await?;
-    discard.0 = None;
+    scopeguard::ScopeGuard::into_inner(abort_if_interrupted);
     if !is_stored {
         // If this fails, the cleanup removes the upload.
         let _ = bucket.abort(name, &id).await;
@@ -200,11 +206,11 @@ async fn resumable(
         let entry = match uploads.try_next().await {
             // The permission to list uploads is optional for writers.
             Ok(None) | Err(BlobError::Rejected { .. }) => return Ok(None),
-            entry => entry?,
+            Ok(Some(entry)) => entry,
+            Err(error) => return Err(error),
         };
-        if let Some(id) = entry
-            .filter(|entry| entry.name == name)
-            .and_then(|entry| entry.upload)
+        if entry.name == name
+            && let Some(id) = entry.upload
         {
             let parts = list::parts(bucket, name, &id).await;
             let parts = parts.map_err(|fault| bucket.error(name, fault))?;
@@ -232,17 +238,4 @@ async fn send_part(
 /// Whether the ETag is the MD5 of the part. It never is in a bucket that encrypts with KMS, whose uploads therefore start again.
 fn has_etag(part: &Part, etag: &str) -> bool {
     etag.trim_matches('"') == hex(&Md5::digest(&part.bytes))
-}
-
-/// Discards an upload when it is dropped.
-struct Discard(Option<(Bucket, String, String)>);
-
-impl Drop for Discard {
-    fn drop(&mut self) {
-        if let (Some((bucket, name, id)), Ok(runtime)) =
-            (self.0.take(), tokio::runtime::Handle::try_current())
-        {
-            runtime.spawn(async move { bucket.abort(&name, &id).await });
-        }
-    }
 }
