@@ -365,7 +365,7 @@ impl Dir {
 /// that are not UTF-8 are left out.
 #[derive(Debug, Default)]
 pub(crate) struct Walk {
-    /// The open directories: the path, the remaining entries, and whether there was none so far.
+    /// The open directories: the path, the remaining entries, and whether to report the directory as empty.
     open: Vec<(String, fs::Dir, bool)>,
     skips_unreadable: bool,
 }

@@ -15,8 +15,8 @@ use std::sync::Arc;
 pub type QueueNode = Node<QueueStateMachine>;
 
 /// Sets the lease durations to 0 in a stored response that is returned to a retry. The age of the response is unknown, so the
-/// client must not trust its leases until it has renewed them.
-fn expire(reply: &mut Reply) {
+/// client must renew its leases before it treats them as valid.
+fn clear_lease_durations(reply: &mut Reply) {
     let leases = match reply {
         Reply::LeaseUpdated { lease_ms, .. } => {
             *lease_ms = 0;
@@ -71,7 +71,7 @@ impl QueueService for QueueNode {
             .await
             .map(|(mut reply, replayed)| {
                 if replayed {
-                    expire(&mut reply);
+                    clear_lease_durations(&mut reply);
                 }
                 reply
             })

@@ -79,19 +79,21 @@ impl Checkpoints {
         blobs: Option<&Blobs>,
         last: bool,
     ) -> Result<Option<Bytes>, Failure> {
-        let now = finished_files(&self.dir).await?;
-        let still = now == self.seen;
-        self.seen.clone_from(&now);
-        if now == self.saved || !(still || last) {
+        let current = finished_files(&self.dir).await?;
+        let is_stable = current == self.seen;
+        self.seen.clone_from(&current);
+        if current == self.saved || !(is_stable || last) {
             return Ok(None);
         }
-        if let Some((_, packed)) = self.unconfirmed.as_ref().filter(|(files, _)| *files == now) {
+        if let Some((files, packed)) = &self.unconfirmed
+            && *files == current
+        {
             return Ok(Some(packed.clone()));
         }
         self.number += 1;
         let prefix = format!("{}/{}", self.prefix, self.number);
-        let packed = self.pack(&now, blobs, &prefix).await?;
-        self.unconfirmed = Some((now, packed.clone()));
+        let packed = self.pack(&current, blobs, &prefix).await?;
+        self.unconfirmed = Some((current, packed.clone()));
         Ok(Some(packed))
     }
 

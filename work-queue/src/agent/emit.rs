@@ -22,7 +22,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// Interval at which the agent looks for new items.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of entries of the items directory, whose names the agent keeps in memory.
 const ENTRIES_MAX: usize = 1_000_000;
 /// Number of entries that are stored at the same time, which hides the latency of a bucket.
@@ -110,8 +110,9 @@ pub(super) struct Emitter<'a> {
     renamed: Watch<'a>,
     /// The entries that were emitted.
     names: BTreeSet<Vec<u8>>,
-    /// The number of bytes that were read from the emit file, if it exists, and its incomplete last line.
+    /// The number of bytes that were read from the emit file. `None` until the file exists.
     offset: Option<u64>,
+    /// The incomplete last line of the emit file.
     line: Vec<u8>,
     /// The last bytes before the offset.
     tail: Vec<u8>,
@@ -151,7 +152,7 @@ impl<'a> Emitter<'a> {
     /// output of the stage, which an empty emit file does too.
     pub(super) async fn run(mut self, succeeded: &CancellationToken) -> Result<bool, Failure> {
         loop {
-            let is_end = tokio::time::timeout(LOOK_EVERY, succeeded.cancelled())
+            let is_end = tokio::time::timeout(POLL_INTERVAL, succeeded.cancelled())
                 .await
                 .is_ok();
             let renamed = self.renamed.take().map_err(io_failure(ITEMS))?;

@@ -31,7 +31,7 @@ pub async fn run_stages(
     let stages = select(spec, names)?;
     config.provides = provides(spec, &stages, config.provides)?;
     config.provides = with_commands(config.provides, pipeline, &stages);
-    let board = Arc::new(ProgressDisplay::new(config.display));
+    let display = Arc::new(ProgressDisplay::new(config.display));
     let (mut dispatcher, mut queues) = (Dispatcher::new(pipeline), BTreeMap::new());
     for &stage in &stages {
         config.task = match &stage.http {
@@ -44,11 +44,11 @@ pub async fn run_stages(
                 JobExecutor::Command(argv)
             }
         };
-        let handler = JobHandler::new(queue, &config, Arc::clone(&board), &shutdown).await;
+        let handler = JobHandler::new(queue, &config, Arc::clone(&display), &shutdown).await;
         let handler =
             handler.map_err(|error| Error::invalid(format!("stage {}: {error}", stage.name)))?;
         queues.extend(stage.queue.iter().map(|name| (name, handler.queue.clone())));
-        let handler = Checked {
+        let handler = VersionCheck {
             handler,
             stage: stage.clone(),
             version: AtomicU64::new(0),
@@ -143,7 +143,7 @@ fn with_commands(provides: Resources, pipeline: &Name, stages: &[&Stage]) -> Res
     provides.labels(Stage::COMMANDS, commands.iter().map(String::as_str))
 }
 
-/// Fails if a stage in the cluster asks for other work than the stage of this worker does.
+/// Fails if the command of a stage in the cluster differs from that in the definition of this worker.
 fn compare(
     pipeline: &Name,
     stored: &Stage,
@@ -169,14 +169,14 @@ fn compare(
 }
 
 /// Runs a job only if its version of the pipeline has the command of this worker.
-struct Checked {
+struct VersionCheck {
     handler: JobHandler,
     stage: Stage,
     /// The last version that has passed the comparison.
     version: AtomicU64,
 }
 
-impl Checked {
+impl VersionCheck {
     async fn check(&self, lease: &Lease) -> Result<(), Error> {
         let is_new = |version| version != self.version.load(Ordering::Relaxed);
         if let Some(info) = lease.stage.as_ref().filter(|info| is_new(info.version)) {
@@ -207,7 +207,7 @@ impl Checked {
 }
 
 #[async_trait]
-impl Handler for Checked {
+impl Handler for VersionCheck {
     async fn handle(&self, lease: Lease, context: Context) -> Settlement {
         match self.check(&lease).await {
             Ok(()) => self.handler.handle(lease, context).await,

@@ -23,7 +23,7 @@ use quorate_core::types::{NUMBER_BITS, Name};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-/// Replaces the lease of a settlement that is denied, so that the outcomes of the others keep their places. It is a valid ID,
+/// Replaces the lease of a settlement that is denied, so that the outcomes of the others keep their indexes. It is a valid ID,
 /// but no lease has the number 0.
 const NO_LEASE: LeaseId = LeaseId(1 << NUMBER_BITS);
 
@@ -31,7 +31,7 @@ pub(super) struct Authorized {
     service: Arc<dyn QueueService>,
     /// The queues of jobs, batches and leases, and the clients of sessions.
     owners: Owners<ObjectId>,
-    /// Only a sidecar has them.
+    /// The clients of the streams that this process has opened. `None` unless it is a sidecar.
     streams: Option<StreamOwners>,
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Authorized {
 struct Checker<'a> {
     caller: &'a RequestContext,
     operation: &'static str,
-    /// The owners of those of its IDs that exist.
+    /// The owners of the IDs in the request. IDs that do not exist are absent.
     owners: HashMap<ObjectId, Arc<str>>,
     /// The blob that it reads or stores, for the audit log.
     blob: Option<&'a str>,
@@ -209,7 +209,7 @@ impl Authorized {
         checker.check(need)
     }
 
-    /// Looks up the IDs among these needs, as far as their check depends on their owners.
+    /// Returns a checker for these needs. Looks up the owner of each ID whose check depends on it.
     async fn checker<'a>(
         &self,
         caller: &'a RequestContext,
@@ -285,7 +285,7 @@ impl Authorized {
         Ok(owners)
     }
 
-    /// Checks a command. Returns the settlements that are denied, by their places, because they do not affect the others.
+    /// Checks a command. A denied settlement does not fail the command, and is returned with its index.
     async fn check_command(
         &self,
         caller: &RequestContext,
@@ -307,9 +307,9 @@ impl Authorized {
             jobs.iter()
                 .try_for_each(|job| checker.check_child(queue, job))?;
         }
-        let denied = settle.iter().enumerate().filter_map(|(place, settle)| {
+        let denied = settle.iter().enumerate().filter_map(|(index, settle)| {
             let checked = needs::of_settlement(settle).try_for_each(|need| checker.check(need));
-            Some((place, checked.err()?))
+            Some((index, checked.err()?))
         });
         Ok(denied.collect())
     }
@@ -328,8 +328,8 @@ impl Authorized {
         self.streams.iter().try_for_each(|it| it.check(caller))?;
         match &mut command {
             Command::Settle { settle, then } => {
-                for (place, _) in &denied {
-                    settle[*place].lease = NO_LEASE;
+                for (index, _) in &denied {
+                    settle[*index].lease = NO_LEASE;
                 }
                 if let Some(request) = then {
                     request.worker = qualified(caller, &request.worker);
@@ -351,8 +351,8 @@ impl Authorized {
             .audited(operation, role, objects.unwrap_or_default(), execute)
             .await?;
         if let Reply::Settled { outcomes, .. } = &mut reply {
-            for (place, error) in denied {
-                if let Some(outcome) = outcomes.get_mut(place) {
+            for (index, error) in denied {
+                if let Some(outcome) = outcomes.get_mut(index) {
                     *outcome = Err(error);
                 }
             }
@@ -454,7 +454,7 @@ impl Authorized {
         })
     }
 
-    /// Returns a worker that the caller may see. A client finds its own workers without the end of their names.
+    /// Returns a worker that the caller may see. A client can name its own workers without the suffix `@client`.
     async fn visible_worker(
         &self,
         caller: &RequestContext,

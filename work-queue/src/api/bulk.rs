@@ -22,8 +22,10 @@ pub(super) type Label = (Arc<str>, Arc<str>);
 pub(super) struct Selection {
     pub(super) state: State,
     pub(super) label: Option<Label>,
-    /// Only jobs after the first of these IDs, and up to the second.
-    pub(super) range: (Option<JobId>, Option<JobId>),
+    /// Only jobs after this one.
+    pub(super) after: Option<JobId>,
+    /// Only this job and earlier ones.
+    pub(super) through: Option<JobId>,
     pub(super) dry_run: bool,
 }
 
@@ -49,20 +51,22 @@ impl Api {
     ) -> Result<Cancelled, Error> {
         caller.require("cancel_jobs", Role::Operator, queue.into())?;
         ensure!(
-            caller.key.is_none() || selection.dry_run || selection.range.1.is_some(),
+            caller.key.is_none() || selection.dry_run || selection.through.is_some(),
             InvalidArgument,
             "Idempotency-Key: the response is not stored, so a repeated request would cancel later jobs; set through to the last_job_id of a dry run, or omit the key"
         );
         let dry_run = if selection.dry_run { ", dry run" } else { "" };
         let object = format!("{queue}, {}{dry_run}", selection.state);
         // The audit log has one line for all jobs. A key would store one response for each job.
-        let each = RequestContext {
+        let per_job = RequestContext {
             is_interactive: false,
             key: None,
             ..caller.clone()
         };
-        let cancel = self.cancel_selected(&each, queue, selection);
-        (caller.audited("cancel_jobs", Role::Operator, object, cancel)).await
+        let cancel = self.cancel_selected(&per_job, queue, selection);
+        caller
+            .audited("cancel_jobs", Role::Operator, object, cancel)
+            .await
     }
 
     async fn cancel_selected(
@@ -71,7 +75,7 @@ impl Api {
         queue: &Name,
         selection: Selection,
     ) -> Result<Cancelled, Error> {
-        let (state, (mut after, through)) = (selection.state, selection.range);
+        let (state, mut after, through) = (selection.state, selection.after, selection.through);
         ensure!(
             !matches!(state, State::Completed | State::Cancelled),
             InvalidArgument,
@@ -124,10 +128,10 @@ impl Api {
                     }
                 }
             };
-            let each = stream::iter(jobs)
+            let counts = stream::iter(jobs)
                 .map(cancel)
                 .buffer_unordered(IN_FLIGHT_MAX);
-            cancelled.count = each.try_collect::<Vec<u64>>().await?.iter().sum();
+            cancelled.count = counts.try_collect::<Vec<u64>>().await?.iter().sum();
         }
         Ok(cancelled)
     }

@@ -34,7 +34,7 @@ const PAGES_MAX: usize = 4;
 #[derive(Clone)]
 pub struct Api {
     service: Arc<dyn QueueService>,
-    /// The same service, for the check of blobs.
+    /// The same object as `service`. Its concrete type also checks access to blobs.
     authorized: Arc<Authorized>,
     blobs: Option<rest::BlobStore>,
     version: &'static str,
@@ -92,7 +92,7 @@ impl Api {
     }
 }
 
-/// Copies the W3C trace context of a request to those of its jobs that have none.
+/// Copies the W3C trace context of a request to each of its jobs that has none.
 fn trace(command: &mut Command, context: Option<&Arc<str>>) {
     let of_span = quorate_core::trace::Span::current()
         .traceparent()

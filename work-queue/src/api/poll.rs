@@ -114,7 +114,7 @@ impl Api {
             next.session = Some(session);
         }
         let caller = RequestContext {
-            key: caller.key.as_ref().and_then(second_step),
+            key: caller.key.as_ref().and_then(key_of_wait),
             ..caller.clone()
         };
         // The settlements are recorded. If the wait fails, the response contains no work.
@@ -144,13 +144,13 @@ impl Api {
             } else {
                 left.min(wait_max)
             };
-            let slice = RequestContext {
+            let short_poll = RequestContext {
                 wait,
                 timeout: RequestContext::default().timeout + wait,
                 ..caller.clone()
             };
             let command = Command::lease(request.clone());
-            let reply = self.service.execute(&slice, command);
+            let reply = self.service.execute(&short_poll, command);
             let reply = if wait > FIRST_WAIT {
                 caller.client_closed.run_until_cancelled(reply).await
             } else {
@@ -173,7 +173,7 @@ impl Api {
 
 /// Returns the deduplication key for the wait for work that follows the settlements of a request. It is derived from the
 /// request's idempotency key. A sequence number identifies only one operation, so the wait has no key in that case.
-fn second_step(key: &OpKey) -> Option<OpKey> {
+fn key_of_wait(key: &OpKey) -> Option<OpKey> {
     match key {
         OpKey::Idempotency { key, body } => Some(OpKey::Idempotency {
             key: key.rotate_left(1) ^ 1,

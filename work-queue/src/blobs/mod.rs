@@ -39,7 +39,7 @@ use tokio_util::io::ReaderStream;
 /// Number of bytes that are read, hashed and written at a time.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// The beginning of the names that Quorate chooses.
+/// The prefix of the blob names that Quorate generates.
 pub(crate) const OWN: &str = "quorate/";
 
 /// The file that [`Blobs::check_writable`] writes. The name is fixed, so a store that forbids deletions keeps only one such file.

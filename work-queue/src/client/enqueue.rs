@@ -17,7 +17,7 @@ use tokio::time::Instant;
 /// Maximum number of requests that wait for the connection.
 const WAITING_MAX: usize = 64;
 /// The client switches servers if the current one does not open the stream or respond to requests within this time.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Responder = oneshot::Sender<Result<Reply, Error>>;
 type Request = (pb::EnqueueStreamRequest, Responder);
@@ -32,31 +32,36 @@ pub(super) struct EnqueueStream(mpsc::Sender<Request>);
 
 impl EnqueueStream {
     pub(super) fn new(servers: &Arc<Servers>) -> Self {
-        let (to, mut requests) = mpsc::channel::<Request>(WAITING_MAX);
+        let (sender, mut requests) = mpsc::channel::<Request>(WAITING_MAX);
         let servers = Arc::clone(servers);
         quorate_core::background::spawn(async move {
-            while let Some((first, to)) = requests.recv().await {
+            while let Some((first, responder)) = requests.recv().await {
                 let mut in_flight = InFlight::new();
-                in_flight.insert((first.stream, first.number), vec![to]);
+                in_flight.insert((first.stream, first.number), vec![responder]);
                 let call = |mut grpc: Grpc, up| async move { grpc.enqueue_stream(up).await };
-                let opened = servers.stream(servers.current(), SILENCE_MAX, call).await;
+                let opened = servers
+                    .stream(servers.current(), RESPONSE_TIMEOUT, call)
+                    .await;
                 let error = match opened {
                     Ok(stream) => exchange(stream, first, &mut requests, &mut in_flight).await,
                     Err(error) => error,
                 };
-                for to in in_flight.into_values().flatten() {
+                for responder in in_flight.into_values().flatten() {
                     // The caller may have stopped waiting.
-                    let _ = to.send(Err(error.clone()));
+                    let _ = responder.send(Err(error.clone()));
                 }
             }
         });
-        Self(to)
+        Self(sender)
     }
 
     /// Sends a request once, without retries, and waits for its response.
     pub(super) async fn enqueue(&self, request: pb::EnqueueStreamRequest) -> Result<Reply, Error> {
-        let (to, response) = oneshot::channel();
-        self.0.send((request, to)).await.map_err(|_| closed())?;
+        let (responder, response) = oneshot::channel();
+        self.0
+            .send((request, responder))
+            .await
+            .map_err(|_| closed())?;
         response.await.map_err(|_| closed())?
     }
 }
@@ -79,7 +84,7 @@ async fn exchange(
     let mut last_response = Instant::now();
     let error = loop {
         if let Some(request) = next.take() {
-            let sent = tokio::time::timeout(SILENCE_MAX, up.send(request)).await;
+            let sent = tokio::time::timeout(RESPONSE_TIMEOUT, up.send(request)).await;
             if !matches!(sent, Ok(Ok(()))) {
                 break Error::new(Code::OutcomeUnknown, "the stream to the server broke");
             }
@@ -90,12 +95,12 @@ async fn exchange(
         }
         tokio::select! {
             request = requests.recv(), if !is_at_follower => match request {
-                Some((request, to)) => {
+                Some((request, responder)) => {
                     if in_flight.is_empty() {
                         last_response = Instant::now();
                     }
-                    let place = (request.stream, request.number);
-                    in_flight.entry(place).or_default().push(to);
+                    let key = (request.stream, request.number);
+                    in_flight.entry(key).or_default().push(responder);
                     next = Some(request);
                 }
                 None => return closed(),
@@ -103,20 +108,20 @@ async fn exchange(
             response = stream.next() => match response {
                 Ok(response) => {
                     last_response = Instant::now();
-                    let mut is_left = false;
+                    let mut has_switched = false;
                     for ack in response.acks {
                         // An error can make the client switch servers. For example, if this server knows no leader, another one
                         // may.
                         let result = acknowledge(ack, in_flight);
-                        is_left |= result.is_err_and(|error| stream.failed(&error));
+                        has_switched |= result.is_err_and(|error| stream.failed(&error));
                     }
-                    if is_left {
+                    if has_switched {
                         break Error::new(Code::OutcomeUnknown, "the client switched to another server");
                     }
                 }
                 Err(error) => break error,
             },
-            () = tokio::time::sleep_until(last_response + SILENCE_MAX), if !in_flight.is_empty() => {
+            () = tokio::time::sleep_until(last_response + RESPONSE_TIMEOUT), if !in_flight.is_empty() => {
                 break Error::new(Code::OutcomeUnknown, "the server does not respond");
             }
         }
@@ -135,9 +140,9 @@ fn acknowledge(ack: pb::EnqueueAck, in_flight: &mut InFlight) -> Result<Reply, E
         )),
     };
     let waiting = in_flight.remove(&(ack.stream, ack.number));
-    for to in waiting.into_iter().flatten() {
+    for responder in waiting.into_iter().flatten() {
         // The caller may have stopped waiting.
-        let _ = to.send(result.clone());
+        let _ = responder.send(result.clone());
     }
     result
 }

@@ -158,7 +158,7 @@ impl QueueService for Client {
     }
 
     async fn query(&self, caller: &RequestContext, query: Query) -> Result<Answer, Error> {
-        let attempt = |grpc, most| call::query(&self.servers, grpc, query.clone(), most);
+        let attempt = |grpc, limit| call::query(&self.servers, grpc, query.clone(), limit);
         let wait = query.wait();
         let timeout = caller.timeout.saturating_add(wait);
         self.servers
@@ -176,12 +176,12 @@ impl QueueService for Client {
             let request = servers.request(renewal, timeout, None)?;
             Wire::from_pb(message_of(grpc.heartbeat(request).await)?)
         };
-        let late = |_| {
+        let timed_out = |_| {
             let detail = "the server did not respond to the heartbeat in time; send the next one";
             Err(Error::new(Code::DeadlineExceeded, detail))
         };
         let result = tokio::time::timeout(timeout, sent).await;
-        let result = result.unwrap_or_else(late);
+        let result = result.unwrap_or_else(timed_out);
         if let Err(error) = &result {
             self.servers.mark_failed(server, error.code);
         }

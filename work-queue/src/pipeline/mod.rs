@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The interval at which [`Pipeline::results`] reads a run that changes all the time.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A pipeline that turns items of type `I` into results of type `O`. It works with any [`Queue`]: in memory, embedded or remote.
 ///
@@ -161,7 +161,7 @@ impl<I, O> Pipeline<I, O> {
                 let reason = queue.get(job).await?.dead_reason.to_string();
                 return Err(JobFailed::Dead { job, reason });
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             view = run
                 .next_change(&view, Duration::from_millis(crate::follow::POLL_MS))
                 .await?;

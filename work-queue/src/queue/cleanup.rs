@@ -57,7 +57,7 @@ pub(crate) async fn collect(
     blobs: &Blobs,
     dry_run: bool,
 ) -> Result<BlobUsage, Error> {
-    // The key of the caller cannot stand for several commands.
+    // An idempotency key identifies one command, but a cleanup sends several.
     let caller = &RequestContext {
         key: None,
         ..caller.clone()
@@ -132,7 +132,7 @@ impl Collector<'_> {
 
     /// Handles one page of the listing.
     async fn clean(&mut self, page: Vec<BlobEntry>) -> Result<(), Error> {
-        // The name of the folder of one file stands for all files that are deleted together.
+        // The files of a folder are deleted together, so the request names each folder once.
         let mut names = BTreeMap::new();
         for entry in &page {
             if let Some(folder) = Folder::of(&entry.name) {

@@ -1,4 +1,4 @@
-//! The rules for queues, jobs and workers that behave strangely.
+//! The rules that detect anomalies in queues, jobs and workers.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 use crate::api::worker_page;

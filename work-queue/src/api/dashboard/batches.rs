@@ -4,7 +4,7 @@ use super::{Paging, ROWS, by_state, class, optional, word};
 use crate::api::Api;
 use crate::machine::{BatchId, BatchView, ChildView, Command, Query};
 use askama::Template;
-use axum::extract::State as With;
+use axum::extract::State;
 use axum::response::Response;
 use quorate_core::access::Role;
 use quorate_core::error::Error;
@@ -26,7 +26,7 @@ struct List {
 }
 
 pub(super) async fn list(
-    With(api): With<Api>,
+    State(api): State<Api>,
     visit: Visit,
     Params(paging): Params<Paging>,
 ) -> Result<Response, Error> {
@@ -52,7 +52,7 @@ struct Page<'a> {
 }
 
 pub(super) async fn show(
-    With(api): With<Api>,
+    State(api): State<Api>,
     visit: Visit,
     Path(id): Path<BatchId>,
     Params(paging): Params<Paging>,
@@ -87,7 +87,7 @@ pub(super) async fn show(
 }
 
 pub(super) async fn cancel(
-    With(api): With<Api>,
+    State(api): State<Api>,
     visit: Visit,
     Path(batch): Path<BatchId>,
 ) -> Result<Response, Error> {

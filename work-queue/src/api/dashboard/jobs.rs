@@ -9,7 +9,7 @@ use crate::machine::{
     State,
 };
 use askama::Template;
-use axum::extract::State as With;
+use axum::extract;
 use axum::response::Response;
 use base64::Engine as _;
 use quorate_core::access::Role;
@@ -132,7 +132,7 @@ struct List<'a> {
 }
 
 pub(super) async fn list(
-    With(api): With<Api>,
+    extract::State(api): extract::State<Api>,
     visit: Visit,
     Path(name): Path<Name>,
     Params(filter): Params<Filter>,
@@ -199,7 +199,7 @@ impl Preview<'_> {
 }
 
 pub(super) async fn redrive(
-    With(api): With<Api>,
+    extract::State(api): extract::State<Api>,
     visit: Visit,
     Path(queue): Path<Name>,
     Form(filter): Form<Filter>,
@@ -248,7 +248,7 @@ pub(super) async fn redrive(
 }
 
 pub(super) async fn cancel(
-    With(api): With<Api>,
+    extract::State(api): extract::State<Api>,
     visit: Visit,
     Path(queue): Path<Name>,
     Form(filter): Form<Filter>,
@@ -258,10 +258,8 @@ pub(super) async fn cancel(
     let selection = Selection {
         state,
         label: filter.parsed_label()?,
-        range: (
-            optional("page_token", &filter.page_token)?,
-            optional("through", &filter.through)?,
-        ),
+        after: optional("page_token", &filter.page_token)?,
+        through: optional("through", &filter.through)?,
         dry_run: filter.dry_run,
     };
     let cancelled = api.cancel_jobs(&visit.caller, &queue, selection).await?;
@@ -387,7 +385,7 @@ impl Page<'_> {
     }
 }
 
-/// Returns the class and the name of the outcome of an attempt.
+/// Returns the CSS class and the name of the outcome of an attempt.
 fn outcome(attempt: &Attempt) -> (&'static str, String) {
     let class = match attempt.outcome {
         None => return ("leased", "running".to_owned()),
@@ -406,7 +404,7 @@ fn dependency_page(id: &DependencyId) -> String {
 }
 
 pub(super) async fn show(
-    With(api): With<Api>,
+    extract::State(api): extract::State<Api>,
     visit: Visit,
     Path(id): Path<JobId>,
 ) -> Result<Response, Error> {
@@ -433,7 +431,7 @@ pub(super) async fn show(
 }
 
 pub(super) async fn act(
-    With(api): With<Api>,
+    extract::State(api): extract::State<Api>,
     visit: Visit,
     Path((job, action)): Path<(JobId, String)>,
 ) -> Result<Response, Error> {

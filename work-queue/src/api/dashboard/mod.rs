@@ -84,7 +84,7 @@ fn optional<T: FromStr<Err: Display>>(field: &str, text: &str) -> Result<Option<
     value.map_err(|error| Error::invalid(format!("{field}: {error}")))
 }
 
-/// Returns a text for use in a URL.
+/// Percent-encodes a text for use in a URL.
 fn encoded(text: &str) -> String {
     utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
 }
@@ -94,7 +94,7 @@ pub(crate) fn worker_page(name: &str) -> String {
     format!("/ui/worker?name={}", encoded(name))
 }
 
-/// Returns the counts in the order of the pages.
+/// Returns the counts in the order in which the pages show them.
 fn by_state(counts: &Counts) -> [(State, u64); 7] {
     [
         (State::Ready, counts.ready),
@@ -113,7 +113,7 @@ fn word(value: &impl serde::Serialize) -> String {
     name.trim_matches('"').replace('_', " ")
 }
 
-/// Returns the class of the state of a batch, run or stage.
+/// Returns the CSS class for the state of a batch, run or stage.
 fn class(state: &impl serde::Serialize) -> &'static str {
     match &*word(state) {
         "running" | "joining" => "leased",

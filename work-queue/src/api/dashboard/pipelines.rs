@@ -5,7 +5,7 @@ use crate::api::Api;
 use crate::graph::Layout;
 use crate::machine::{Answer, Command, JobId, PipelineView, Query, RunId, RunView, StageState};
 use askama::Template;
-use axum::extract::State as With;
+use axum::extract::State;
 use axum::response::Response;
 use quorate_core::access::Role;
 use quorate_core::error::Error;
@@ -104,7 +104,7 @@ struct List {
 }
 
 pub(super) async fn list(
-    With(api): With<Api>,
+    State(api): State<Api>,
     visit: Visit,
     Params(paging): Params<Paging>,
 ) -> Result<Response, Error> {
@@ -125,7 +125,7 @@ struct Page {
 }
 
 pub(super) async fn show(
-    With(api): With<Api>,
+    State(api): State<Api>,
     visit: Visit,
     Path(name): Path<Name>,
     Params(paging): Params<Paging>,
@@ -172,7 +172,7 @@ struct RunPage<'a> {
 }
 
 pub(super) async fn show_run(
-    With(api): With<Api>,
+    State(api): State<Api>,
     visit: Visit,
     Path((name, id)): Path<(Name, RunId)>,
 ) -> Result<Response, Error> {
@@ -217,7 +217,7 @@ pub(super) async fn show_run(
 }
 
 pub(super) async fn act(
-    With(api): With<Api>,
+    State(api): State<Api>,
     visit: Visit,
     Path((pipeline, run, action)): Path<(Name, RunId, String)>,
 ) -> Result<Response, Error> {

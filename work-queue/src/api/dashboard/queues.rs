@@ -6,7 +6,7 @@ use super::{Paging, ROWS, no_such_action, optional, word, worker_page};
 use crate::api::Api;
 use crate::machine::{Command, Query, QueueView, Rule, State, WorkerQueue, WorkerView};
 use askama::Template;
-use axum::extract::State as With;
+use axum::extract;
 use axum::response::Response;
 use quorate_core::access::Role;
 use quorate_core::error::Error;
@@ -136,7 +136,10 @@ struct Overview<'a> {
     cluster: Html,
 }
 
-pub(super) async fn overview(With(api): With<Api>, visit: Visit) -> Result<Response, Error> {
+pub(super) async fn overview(
+    extract::State(api): extract::State<Api>,
+    visit: Visit,
+) -> Result<Response, Error> {
     let (table, cluster) = futures::join!(api.queue_table(&visit, None), visit.cluster_summary());
     let (mut table, next) = table?;
     let mut queues = std::mem::take(&mut table.queues);
@@ -174,7 +177,7 @@ struct List {
 }
 
 pub(super) async fn list(
-    With(api): With<Api>,
+    extract::State(api): extract::State<Api>,
     visit: Visit,
     Params(paging): Params<Paging>,
 ) -> Result<Response, Error> {
@@ -248,7 +251,7 @@ impl Page<'_> {
 }
 
 pub(super) async fn show(
-    With(api): With<Api>,
+    extract::State(api): extract::State<Api>,
     visit: Visit,
     Path(name): Path<Name>,
 ) -> Result<Response, Error> {
@@ -318,7 +321,7 @@ pub(super) struct Confirmation {
 }
 
 pub(super) async fn act(
-    With(api): With<Api>,
+    extract::State(api): extract::State<Api>,
     visit: Visit,
     Path((name, action)): Path<(Name, String)>,
     Form(form): Form<Confirmation>,

@@ -4,7 +4,7 @@ use super::{ROWS, encoded, no_such_action, optional, worker_page};
 use crate::api::Api;
 use crate::machine::{Command, Query, WorkerQueue, WorkerState, WorkerView};
 use askama::Template;
-use axum::extract::State as With;
+use axum::extract::State;
 use axum::response::Response;
 use quorate_core::access::Role;
 use quorate_core::error::Error;
@@ -15,7 +15,7 @@ use quorate_core::types::Name;
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// Returns the class and the name of the state of a worker in a queue.
+/// Returns the CSS class and the name of the state of a worker in a queue.
 pub(super) fn state(worker: &WorkerView, record: &WorkerQueue) -> (&'static str, &'static str) {
     match record.state {
         WorkerState::Quarantined => ("dead", "quarantined"),
@@ -45,7 +45,7 @@ struct List<'a> {
 }
 
 pub(super) async fn list(
-    With(api): With<Api>,
+    State(api): State<Api>,
     visit: Visit,
     Params(filter): Params<Filter>,
 ) -> Result<Response, Error> {
@@ -97,7 +97,7 @@ pub(super) struct Named {
 }
 
 pub(super) async fn show(
-    With(api): With<Api>,
+    State(api): State<Api>,
     visit: Visit,
     Params(Named { name }): Params<Named>,
 ) -> Result<Response, Error> {
@@ -123,7 +123,7 @@ pub(super) struct InQueue {
 }
 
 pub(super) async fn act(
-    With(api): With<Api>,
+    State(api): State<Api>,
     visit: Visit,
     Path(action): Path<String>,
     Form(InQueue { name, queue }): Form<InQueue>,

@@ -39,7 +39,7 @@ pub(super) fn stream(
         .scan((), move |(), request| {
             ready(request.map_err(|error| ended.set(error)).ok())
         })
-        .map(move |(request, counted)| {
+        .map(move |(request, permit)| {
             let (api, caller, context) = (api.clone(), caller.clone(), context.clone());
             async move {
                 let (number, stream) = (request.number, request.stream);
@@ -47,7 +47,7 @@ pub(super) fn stream(
                     Ok(enqueued) => pb::enqueue_ack::Result::Enqueued(enqueued),
                     Err(error) => pb::enqueue_ack::Result::Error(error.into_pb()),
                 };
-                drop(counted);
+                drop(permit);
                 pb::EnqueueAck {
                     number,
                     stream,

@@ -64,8 +64,8 @@ fn requests<T: prost::Message + Items + 'static>(
             return Ok(None);
         };
         let bytes = message.encoded_len() + message.items() * ITEM_BYTES;
-        let counted = budget.admit(bytes).await?;
-        Ok(Some(((message, counted), (messages, drain, budget))))
+        let permit = budget.admit(bytes).await?;
+        Ok(Some(((message, permit), (messages, drain, budget))))
     });
     requests.boxed()
 }

@@ -102,7 +102,7 @@ impl Trigger {
         }
     }
 
-    /// Waits until the queue is no longer as active or inactive as it was. Returns false if the server stops first.
+    /// Waits until an active queue becomes inactive, or the reverse. Returns false if the server stops first.
     async fn changes_from(&self, was_active: bool) -> Result<bool, Error> {
         loop {
             tokio::select! {

@@ -1,7 +1,7 @@
 //! The bodies and query strings of requests.
 
 use super::instant::Instant;
-use super::json::{Base64, shown};
+use super::json::{Base64, to_fields};
 use crate::api::bulk::Selection;
 use crate::check::within;
 use crate::machine::{
@@ -21,7 +21,7 @@ use utoipa::{IntoParams, ToSchema};
 
 /// Returns bytes that a caller sent as JSON or in base64, and whether they are JSON. JSON keeps the text of the caller,
 /// so that it is returned byte for byte.
-pub(super) fn given(
+pub(super) fn read_bytes(
     field: &str,
     json: Option<Box<RawValue>>,
     base64: Option<Base64>,
@@ -138,7 +138,7 @@ macro_rules! jobs {
                     (None, Some(_)) => bail!(InvalidArgument, "batch: the field is missing; set it to the ID of the batch, or leave out index"),
                     (batch, index) => batch.zip(index),
                 };
-                let (payload, payload_is_json) = given("payload", self.payload, self.payload_base64)?;
+                let (payload, payload_is_json) = read_bytes("payload", self.payload, self.payload_base64)?;
                 let rules = JobRules {
                     deadline: self.deadline.map(|instant| instant.0),
                     dedupe: self.dedupe,
@@ -192,7 +192,7 @@ jobs! {
 /// Responses show a job with the same fields with which it is enqueued.
 impl From<NewJob> for JobIn {
     fn from(job: NewJob) -> Self {
-        let (payload, payload_base64) = shown(Some(job.payload), job.payload_is_json);
+        let (payload, payload_base64) = to_fields(Some(job.payload), job.payload_is_json);
         let (batch, index) = job.batch.unzip();
         let rules = *job.rules.unwrap_or_default();
         let sharing = job.sharing.map(Arc::unwrap_or_clone).unwrap_or_default();
@@ -483,7 +483,7 @@ impl Redrive {
         Ok(Command::Redrive {
             queue,
             redrive,
-            after: start(self.page_token)?,
+            after: page_start(self.page_token)?,
         })
     }
 }
@@ -493,7 +493,8 @@ impl CancelJobs {
         Ok(Selection {
             state: self.state.unwrap_or(State::Ready),
             label: self.label.as_deref().map(label).transpose()?,
-            range: (start(self.page_token)?, self.through),
+            after: page_start(self.page_token)?,
+            through: self.through,
             dry_run: self.dry_run,
         })
     }
@@ -578,7 +579,7 @@ settlements! {
     } |value| {
         let (result, result_is_json) = match (value.result, value.result_base64) {
             (None, None) => Default::default(),
-            (json, base64) => given("result", json, base64)?,
+            (json, base64) => read_bytes("result", json, base64)?,
         };
         let handover = Handover { drop: value.drop, routes: value.routes }.boxed();
         Settlement::Complete(Completion { result, result_is_json, outputs: value.outputs, log: value.log.map(Box::new), handover })
@@ -681,7 +682,7 @@ queries! {
 }
 
 /// Parses a page token. An empty token selects the first page.
-pub(super) fn start<T>(page_token: String) -> Result<Option<T>, Error>
+pub(super) fn page_start<T>(page_token: String) -> Result<Option<T>, Error>
 where
     Option<T>: Wire<String>,
 {
@@ -705,7 +706,7 @@ impl JobsQuery {
             queue,
             state: self.state,
             label: self.label.as_deref().map(label).transpose()?,
-            after: start::<JobId>(self.page_token)?,
+            after: page_start::<JobId>(self.page_token)?,
             limit: self.page_size,
         })
     }

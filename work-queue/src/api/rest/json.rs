@@ -47,7 +47,7 @@ pub(super) type JsonOrBase64 = (Option<Box<RawValue>>, Option<Base64>);
 
 /// Returns bytes as a pair of fields. `json` states whether the bytes are supposed to be JSON text. They are returned in base64
 /// if they are not valid JSON, or if they have white space around the value, which would be lost in a JSON document.
-pub(super) fn shown(bytes: Option<Bytes>, json: bool) -> JsonOrBase64 {
+pub(super) fn to_fields(bytes: Option<Bytes>, json: bool) -> JsonOrBase64 {
     let Some(bytes) = bytes else {
         return (None, None);
     };
@@ -215,7 +215,7 @@ shows! {
         /// The last attempts, oldest first.
         attempts: Vec<Attempt> = all(view.attempts),
         progress: Option<Progress>,
-        #[serde(flatten)] result: JobResult = shown(view.result, view.result_is_json).into(),
+        #[serde(flatten)] result: JobResult = to_fields(view.result, view.result_is_json).into(),
         /// The output files. If this container has a blob store, each `uri` is a `file:` or `s3:` URL.
         outputs: Vec<Blob>,
         /// Each rule that holds the job back. Empty if it is running or final.
@@ -306,13 +306,13 @@ shows! {
         /// Higher than the token of every earlier lease of the job. A protected resource rejects every token below the
         /// highest that it has seen.
         fencing_token: u64 = lease.id.token().0,
-        #[serde(flatten)] payload: Payload = shown(Some(lease.payload), lease.payload_is_json).into(),
+        #[serde(flatten)] payload: Payload = to_fields(Some(lease.payload), lease.payload_is_json).into(),
         inputs: Vec<Blob>,
         /// How long the lease is valid unless it is renewed, counted from before the request was sent. 0 in a stored
         /// response to a retry with the same key: the lease may have expired, and a heartbeat returns its state.
         deadline_ms: u64 = lease.lease_ms,
         #[schema(value_type = BTreeMap<String, String>)] labels: BTreeMap<Arc<str>, Arc<str>> = lease.labels.into_iter().collect(),
-        #[serde(flatten)] checkpoint: LastCheckpoint = shown(lease.checkpoint, true).into(),
+        #[serde(flatten)] checkpoint: LastCheckpoint = to_fields(lease.checkpoint, true).into(),
         #[schema(value_type = Option<String>)] traceparent: Option<Arc<str>>,
         /// For a child of a batch: the batch.
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -326,29 +326,29 @@ shows! {
     }
 
     /// The payload of a job.
-    Payload of JsonOrBase64: |shown| {
+    Payload of JsonOrBase64: |fields| {
         /// The payload, if it is JSON.
         #[serde(skip_serializing_if = "Option::is_none")]
-        #[schema(value_type = Option<Value>)] payload: Option<Box<RawValue>> = shown.0,
+        #[schema(value_type = Option<Value>)] payload: Option<Box<RawValue>> = fields.0,
         /// The payload, if it is not JSON.
-        #[serde(skip_serializing_if = "Option::is_none")] payload_base64: Option<Base64> = shown.1,
+        #[serde(skip_serializing_if = "Option::is_none")] payload_base64: Option<Base64> = fields.1,
     }
 
     /// The result of a job.
-    JobResult of JsonOrBase64: |shown| {
+    JobResult of JsonOrBase64: |fields| {
         /// The result, if it is JSON.
         #[serde(skip_serializing_if = "Option::is_none")]
-        #[schema(value_type = Option<Value>)] result: Option<Box<RawValue>> = shown.0,
+        #[schema(value_type = Option<Value>)] result: Option<Box<RawValue>> = fields.0,
         /// The result, if it is not JSON.
-        #[serde(skip_serializing_if = "Option::is_none")] result_base64: Option<Base64> = shown.1,
+        #[serde(skip_serializing_if = "Option::is_none")] result_base64: Option<Base64> = fields.1,
     }
 
     /// The last checkpoint of an earlier attempt.
-    LastCheckpoint of JsonOrBase64: |shown| {
+    LastCheckpoint of JsonOrBase64: |fields| {
         /// The checkpoint, if it is JSON; null when there is none.
-        #[schema(value_type = Option<Value>)] checkpoint: Option<Box<RawValue>> = shown.0,
+        #[schema(value_type = Option<Value>)] checkpoint: Option<Box<RawValue>> = fields.0,
         /// The checkpoint, if it is not JSON.
-        #[serde(skip_serializing_if = "Option::is_none")] checkpoint_base64: Option<Base64> = shown.1,
+        #[serde(skip_serializing_if = "Option::is_none")] checkpoint_base64: Option<Base64> = fields.1,
     }
 
     /// A batch.
@@ -381,7 +381,7 @@ shows! {
         state: State,
         /// Number of attempts so far.
         attempts: u32,
-        #[serde(flatten)] result: JobResult = shown(child.result, child.result_is_json).into(),
+        #[serde(flatten)] result: JobResult = to_fields(child.result, child.result_is_json).into(),
         /// The output files. If this container has a blob store, each `uri` is a `file:` or `s3:` URL.
         outputs: Vec<Blob>,
     }
@@ -424,7 +424,7 @@ shows! {
         stage: Name,
         /// Identifies the item within the stage. Items are ordered by their paths.
         path: Vec<u32>,
-        #[serde(flatten)] payload: Payload = shown(Some(view.item.payload), view.item.payload_is_json).into(),
+        #[serde(flatten)] payload: Payload = to_fields(Some(view.item.payload), view.item.payload_is_json).into(),
         /// The files. If this container has a blob store, each `uri` is a URL.
         inputs: Vec<Blob> = view.item.inputs,
         #[schema(value_type = BTreeMap<String, String>)] labels: BTreeMap<Arc<str>, Arc<str>> = view.item.labels.into_iter().collect(),
@@ -516,7 +516,7 @@ mod tests {
     #[test]
     fn bytes_are_shown_as_json_only_if_a_document_carries_them_unchanged() {
         let as_json = |bytes: &[u8], json| {
-            let (text, base64) = shown(Some(Bytes::copy_from_slice(bytes)), json);
+            let (text, base64) = to_fields(Some(Bytes::copy_from_slice(bytes)), json);
             assert_ne!(text.is_some(), base64.is_some());
             text.is_some_and(|text| text.get().as_bytes() == bytes)
         };

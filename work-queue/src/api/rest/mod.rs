@@ -92,13 +92,13 @@ fn openapi() -> OpenApi {
     }
     openapi.merge(quorate_core::runtime::cluster::ApiDoc::openapi());
     openapi.merge(quorate_core::runtime::monitor::ApiDoc::openapi());
-    open_parts(openapi.components.get_or_insert_default());
+    inline_schemas(openapi.components.get_or_insert_default());
     openapi
 }
 
 /// Inlines each schema that an `allOf` refers to, without its `additionalProperties`. A part that forbids additional properties
 /// would reject the properties of the other parts, so that no value could match the `allOf`.
-fn open_parts(components: &mut Components) {
+fn inline_schemas(components: &mut Components) {
     let schemas = components.schemas.clone();
     for (name, schema) in &mut components.schemas {
         // Utoipa copies the schema of the items into the schema of each page. This replaces the copy with a reference.

@@ -1,6 +1,6 @@
 //! The bodies of requests about pipelines.
 
-use super::bodies::{ItemIn, StartRun, given};
+use super::bodies::{ItemIn, StartRun, read_bytes};
 use crate::check::within;
 use crate::machine::{Command, Item, NewRun, PipelineSpec};
 use axum::extract::{FromRequest, Request};
@@ -21,9 +21,9 @@ impl<S: Send + Sync> FromRequest<S> for Definition<PipelineSpec> {
     type Rejection = Error;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Error> {
-        let given = header(request.headers(), "content-type")?.unwrap_or_default();
-        let given = given.split(';').next().unwrap_or_default();
-        let read = match &*given.trim().to_ascii_lowercase() {
+        let content_type = header(request.headers(), "content-type")?.unwrap_or_default();
+        let content_type = content_type.split(';').next().unwrap_or_default();
+        let read = match &*content_type.trim().to_ascii_lowercase() {
             TOML => PipelineSpec::from_toml,
             YAML | "application/x-yaml" | "text/yaml" => PipelineSpec::from_yaml,
             _ => {
@@ -52,7 +52,7 @@ pub(super) fn items(items: Vec<ItemIn>) -> Result<Vec<Item>, Error> {
     let read = |(index, item): (usize, ItemIn)| {
         let (payload, payload_is_json) = match (item.payload, item.payload_base64) {
             (None, None) if !item.inputs.is_empty() => Default::default(),
-            (json, base64) => given("payload", json, base64)
+            (json, base64) => read_bytes("payload", json, base64)
                 .map_err(|e| within(format_args!("items[{index}]"), e))?,
         };
         Ok(Item {

@@ -78,7 +78,7 @@ routes! {
     "queues" {
         /// Lists queues by name.
         get "/v1/queues" list_queues [page: PageQuery] -> 200 Page<Queue>: |call|
-            call.show(Query::Queues { after: start(page.page_token)?, limit: page.page_size }, Answer::queues).await;
+            call.show(Query::Queues { after: page_start(page.page_token)?, limit: page.page_size }, Answer::queues).await;
         /// Returns a queue with its settings, its counts by state, and the age of its oldest ready job.
         get "/v1/queues/{queue}" get_queue (queue: Name) -> 200 Queue: |call|
             call.show(Query::Queue { queue }, Answer::queue).await;
@@ -172,7 +172,7 @@ routes! {
             call.progress(lease, body).await;
         /// Stores the state of an attempt for the next one.
         post "/v1/leases/{lease}/checkpoint" checkpoint (lease: LeaseId) {body: Json<Checkpoint>} -> 200 Kept: |call| {
-            let (data, _) = given("data", body.data, body.data_base64)?;
+            let (data, _) = read_bytes("data", body.data, body.data_base64)?;
             let command = Command::Checkpoint { lease, session: body.session, number: 0, data };
             kept(call.execute(command).await?.kept()?.0, None)
         };
@@ -186,7 +186,7 @@ routes! {
     "workers" {
         /// Lists workers by name.
         get "/v1/workers" list_workers [page: WorkersQuery] -> 200 Page<Worker>: |call|
-            call.show(Query::Workers { after: start(page.page_token)?, limit: page.page_size, queue: page.queue }, Answer::workers).await;
+            call.show(Query::Workers { after: page_start(page.page_token)?, limit: page.page_size, queue: page.queue }, Answer::workers).await;
         /// Returns a worker with its resources, jobs, outcomes and quarantines.
         get "/v1/workers/{worker}" get_worker (worker: String) -> 200 Worker: |call|
             call.show(Query::Worker { worker: worker.into() }, Answer::worker).await;
@@ -213,7 +213,7 @@ routes! {
         };
         /// Lists batches in the order of their IDs.
         get "/v1/batches" list_batches [page: PageQuery] -> 200 Page<Batch>: |call|
-            call.show(Query::Batches { after: start(page.page_token)?, limit: page.page_size }, Answer::batches).await;
+            call.show(Query::Batches { after: page_start(page.page_token)?, limit: page.page_size }, Answer::batches).await;
         /// Returns a batch with its state, counts and estimated remaining time.
         get "/v1/batches/{batch}" get_batch (batch: BatchId) [query: WaitQuery] -> 200 Batch: |call|
             call.show(Query::WaitBatch { batch, counts: None, wait_ms: query.wait_ms }, Answer::batch).await;
@@ -227,14 +227,14 @@ routes! {
             call.change(Command::CancelBatch { batch }, Query::Batch { batch }, Answer::batch).await;
         /// Lists the jobs of a batch by index, with their results. A join job reads this manifest.
         get "/v1/batches/{batch}/results" batch_results (batch: BatchId) [page: PageQuery] -> 200 Page<BatchResult>: |call| {
-            let from = start(page.page_token)?;
+            let from = page_start(page.page_token)?;
             call.show(Query::BatchResults { batch, from, limit: page.page_size }, Answer::results).await
         };
     }
     "pipelines" {
         /// Lists pipelines by name.
         get "/v1/pipelines" list_pipelines [page: PageQuery] -> 200 Page<Pipeline>: |call|
-            call.show(Query::Pipelines { after: start(page.page_token)?, limit: page.page_size }, Answer::pipelines).await;
+            call.show(Query::Pipelines { after: page_start(page.page_token)?, limit: page.page_size }, Answer::pipelines).await;
         /// Returns the definition of a pipeline.
         get "/v1/pipelines/{pipeline}" get_pipeline (pipeline: Name) [query: VersionQuery] -> 200 Pipeline: |call|
             call.show(Query::Pipeline { pipeline, version: query.version }, Answer::pipeline).await;
@@ -257,7 +257,7 @@ routes! {
         };
         /// Lists the runs of a pipeline, oldest first.
         get "/v1/pipelines/{pipeline}/runs" list_runs (pipeline: Name) [page: PageQuery] -> 200 Page<Run>: |call|
-            call.show(Query::Runs { pipeline, after: start(page.page_token)?, limit: page.page_size }, Answer::runs).await;
+            call.show(Query::Runs { pipeline, after: page_start(page.page_token)?, limit: page.page_size }, Answer::runs).await;
         /// Returns a run with the state, the counts and the estimated remaining time of each stage.
         get "/v1/pipelines/{pipeline}/runs/{run}" get_run (pipeline: Name, run: RunId) [query: WaitQuery] -> 200 Run: |call|
             call.show(Query::Run { pipeline, run, revision: None, wait_ms: query.wait_ms }, Answer::run).await;
@@ -275,10 +275,10 @@ routes! {
             call.change(Command::RetryRun { pipeline: pipeline.clone(), run }, Query::run(pipeline, run), Answer::run).await;
         /// Lists the items that have left the last stages of a run, by stage and in order.
         get "/v1/pipelines/{pipeline}/runs/{run}/results" run_results (pipeline: Name, run: RunId) [page: PageQuery] -> 200 Page<RunItem>: |call|
-            call.show(Query::RunResults { pipeline, run, from: start(page.page_token)?, limit: page.page_size }, Answer::items).await;
+            call.show(Query::RunResults { pipeline, run, from: page_start(page.page_token)?, limit: page.page_size }, Answer::items).await;
         /// Lists the items that a job of a join or reduce stage combines, in order.
         get "/v1/jobs/{job}/items" job_items (job: JobId) [page: PageQuery] -> 200 Page<RunItem>: |call|
-            call.show(Query::JobItems { job, from: start(page.page_token)?, limit: page.page_size }, Answer::items).await;
+            call.show(Query::JobItems { job, from: page_start(page.page_token)?, limit: page.page_size }, Answer::items).await;
         /// Passes items of a running job to the next stages. Its result is then not an item.
         post "/v1/leases/{lease}/emit" emit (lease: LeaseId) {body: Json<Emit>} -> 200 Emitted: |call|
             call.reply(Command::Emit { lease, session: body.session, first: body.first, items: items(body.items)? }, Reply::count).await;
@@ -297,7 +297,7 @@ routes! {
     "schedules" {
         /// Lists schedules by name.
         get "/v1/schedules" list_schedules [page: PageQuery] -> 200 Page<Schedule>: |call|
-            call.show(Query::Schedules { after: start(page.page_token)?, limit: page.page_size }, Answer::schedules).await;
+            call.show(Query::Schedules { after: page_start(page.page_token)?, limit: page.page_size }, Answer::schedules).await;
         /// Returns a schedule with its next and last ticks.
         get "/v1/schedules/{schedule}" get_schedule (schedule: Name) -> 200 Schedule: |call|
             call.show(Query::Schedule { name: schedule }, Answer::schedule).await;

@@ -38,7 +38,7 @@ type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 pub(super) struct Config {
     /// `s3://bucket/prefix/`.
     pub(super) location: String,
-    /// The beginning of all keys. It is empty or ends with a slash.
+    /// The prefix of all keys. It is empty or ends with a slash.
     pub(super) prefix: String,
     /// The HTTP URL of the bucket, without a slash at its end.
     pub(super) endpoint: String,

@@ -23,7 +23,7 @@ use tokio::sync::Semaphore;
 
 /// The time after its first failure for which a request is retried.
 const RETRY_FOR: Duration = Duration::from_secs(20);
-/// The same for results, whose job would have to run again.
+/// The retry time for storing results. If that fails, their job must run again.
 const LONG_RETRY_FOR: Duration = Duration::from_secs(15 * 60);
 
 #[derive(Clone)]
