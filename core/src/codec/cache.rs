@@ -1,4 +1,4 @@
-//! Decodes a struct that many values repeat only once. A hit costs a hash and a comparison, and no allocation.
+//! Avoids decoding a struct again when many values contain the same one. A hit costs a hash and a comparison, and no allocation.
 
 use crate::hash;
 use serde::de::{Deserialize, Deserializer, Error as _, SeqAccess, Visitor};

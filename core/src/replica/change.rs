@@ -1,4 +1,7 @@
 //! An operator's request to change the members, and its validation.
+//!
+//! The *ID* of a member identifies it in Raft, and is never reused. Its *number* is the node ID in its settings, which stays the
+//! same when the node is replaced. The module `members` describes the roles and the steps of a change.
 
 use super::members::{MEMBERS_MAX, Member, Members, Role};
 use crate::error::{Code, Error};
@@ -6,8 +9,8 @@ use crate::standalone::PEERS;
 use crate::types::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// The step by which the ID of a new member is raised if it is or was in use, so that a replaced node 2 returns as node 102. A
-/// step of 1 would take an ID that a node added later needs.
+/// The step between the IDs that the leader tries for a new member, starting at its number. A replaced node 2 thus returns with
+/// the ID 102. With a step of 1, it could get the ID 4, and a later node with the number 4 would need a different ID.
 const ID_STEP: u64 = 100;
 
 /// A change of one or several members.
@@ -81,8 +84,8 @@ impl Members {
         Ok(next)
     }
 
-    /// Returns the members to which a change applies. Only the removal of joining members can interrupt another change. The
-    /// other joining members then remain as learners.
+    /// Returns the members to which a change applies. Only the removal of joining members can interrupt another change, and
+    /// cancels it. The other joining members then remain learners, and the voters that were to be removed remain voters.
     fn without_change_in_progress(&self, change: &Change) -> Result<Self, Error> {
         let is_joining = |node: &NodeId| self.has_role(*node, |role| role == Role::Joining);
         let cancels = change.add.is_empty()

@@ -26,9 +26,10 @@ use tokio::sync::watch;
 pub(super) enum LeadershipStatus {
     /// The leadership continues.
     Leading,
-    /// The leader is asked to finish within this time and to confirm. Its lease is still renewed.
+    /// The leader is asked to finish its work within this time, and to report that it has stopped. Its lease is still renewed.
     Draining(Duration),
-    /// The lease can no longer be renewed. It ends when it expires, or when the holder confirms.
+    /// The lease can no longer be renewed, and is already invalid in this process. The cluster ends the leadership when the
+    /// lease expires there, or when the holder reports that it has stopped.
     Revoked,
     /// The leadership has ended.
     Over,
@@ -130,7 +131,7 @@ impl LeadershipLease {
         self.confirmed.fetch_max(revision, Ordering::AcqRel);
     }
 
-    /// Counts this leadership, and reports whether it is valid until it ends.
+    /// Counts this leadership in the metrics. Until the lease ends, a task updates the gauge that shows whether it is valid.
     pub(super) fn measure(self: Arc<Self>) {
         let election = || self.election.to_string();
         metrics::counter!("quorate_election_elected_total", "election" => election()).increment(1);
@@ -163,7 +164,8 @@ impl LeadershipLease {
         }
     }
 
-    /// Returns whether the leadership was given up, revoked or lost. Such a lease never becomes valid again.
+    /// Returns whether the leadership was given up, revoked or lost. Such a lease never becomes valid again. A lease that has
+    /// only passed its deadline is not over, because a later renewal can make it valid again.
     pub(crate) fn is_over(&self) -> bool {
         self.status.borrow().is_final()
     }

@@ -158,9 +158,9 @@ impl QueueStateMachine {
             self.take_turn(queue, priority, keys);
         }
         self.count_attempt(queue, is_copy);
-        // Wake the waiting workers, because this grant can give them work in two ways. A worker that had failed this job and
-        // was not allowed to retry it (`must_leave_to_others`) can now take the next one. Also, an ordinary attempt adds to the
-        // budget for speculative copies (`count_attempt`).
+        // Wake the waiting workers, because this grant can give them work in two ways. A worker that had failed this job may
+        // have received nothing while the job was next in line (`must_leave_to_others`), and can now take the job after it. Also,
+        // an ordinary attempt adds to the budget for speculative copies (`count_attempt`).
         let settings = &self.queue(queue).settings;
         if settings.quarantine.is_some() || settings.speculation.is_some() {
             self.emit_ready(ctx, queue);
@@ -191,7 +191,7 @@ impl QueueStateMachine {
         }
     }
 
-    /// Changes a live lease.
+    /// Changes a live lease. A lease is *live* until it ends, even if it has been revoked.
     fn change_grant(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -214,6 +214,7 @@ impl QueueStateMachine {
 
     /// Restarts a lease with the longer of `lease_ms` and its current duration. The stored duration must not shrink, because the
     /// holder may rely on the old one until it gets the response, and a new leader starts its timer with the stored one.
+    /// The response contains only the requested `lease_ms`. The lease of a cancelled job is not extended.
     pub(super) fn extend(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -277,7 +278,8 @@ impl QueueStateMachine {
         })
     }
 
-    /// Ends the leases that the leader reports as expired. Skips a lease that has ended or was extended in the meantime.
+    /// Ends the leases that the leader reports as expired. Each is paired with the number of its extensions that the leader has
+    /// seen. Skips a lease that has ended or was extended in the meantime.
     pub(super) fn expire_leases(
         &mut self,
         ctx: &mut Ctx<'_>,
