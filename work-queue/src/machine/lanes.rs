@@ -22,6 +22,9 @@ pub(super) type Rank = (LogTime, JobId);
 /// The deadline in the rank of a job for which none applies.
 pub(super) const NEVER: LogTime = LogTime(u64::MAX);
 
+/// Maximum number of lanes of a class that are examined to find one that a limit holds back.
+const LANES_SAMPLED_MAX: usize = 100;
+
 /// A job that competes: its priority, the turn of its flow, and its rank. The lowest one comes first.
 pub(super) type Candidate = (u8, u64, Rank);
 
@@ -368,11 +371,16 @@ impl Lanes {
         (class.ready, lane.map_or(0, |lane| lane.jobs.len() as u64))
     }
 
-    /// Returns a ready job of each class.
+    /// Returns a ready job of each class. It prefers one that waits while other jobs of its concurrency key run.
     pub(super) fn samples(&self) -> impl Iterator<Item = JobId> {
-        let first =
-            |class: &RequirementClass| Some(class.lanes.first_key_value()?.1.jobs.first()?.0);
-        self.classes.values().filter_map(first)
+        self.classes.values().filter_map(|class| {
+            let is_running = |key| self.live_leases(key) > 0;
+            let mut lanes = class.lanes.values().take(LANES_SAMPLED_MAX);
+            let held =
+                lanes.find(|lane| lane.head.is_none() && lane.concurrency.is_some_and(is_running));
+            let lane = held.or_else(|| class.lanes.values().next())?;
+            Some(lane.jobs.first()?.0)
+        })
     }
 
     /// Returns the number of resources and labels in all classes.

@@ -158,6 +158,18 @@ fn jobs_that_cannot_start_cost_a_request_no_steps_and_do_not_hide_later_ones() {
 }
 
 #[test]
+fn a_queue_names_a_key_at_its_limit_although_another_key_is_free() {
+    let of = |key| keyed(|job| job.concurrency_key = Some(text(key)));
+    for (full, free) in [("a", "b"), ("b", "a")] {
+        let mut rig = Rig::with(|settings| settings.concurrency.per_key = Some(1));
+        rig.enqueue(vec![of(full), of(full), of(free)]);
+        rig.lease_one();
+        let reason = format!("concurrency key {full:?} has 1 lease, and its limit is 1");
+        assert_eq!(details(&rig.queue().waiting), [reason]);
+    }
+}
+
+#[test]
 fn a_quantity_of_zero_is_not_reported_as_a_missing_resource() {
     let mut rig = Rig::new();
     let ids = rig.enqueue([0, 1].map(|n| keyed(|job| job.requires = gpus(n))).into());
