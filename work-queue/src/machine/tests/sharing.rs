@@ -193,6 +193,23 @@ fn a_cancelled_job_keeps_its_slot_until_its_lease_has_ended() {
 }
 
 #[test]
+fn limits_hold_after_the_restore_of_a_backup() {
+    let mut rig = Rig::with(|settings| {
+        settings.concurrency.max = Some(2);
+        (settings.rate.per_second, settings.rate.burst) = (Some(0.001), Some(5));
+    });
+    rig.enqueue(vec![job("a"); 9]);
+    assert_eq!(rig.lease(None, 9).1.len(), 2);
+    // Each restore ends the leases and frees their slots, but does not fill the bucket.
+    for (token, leases) in [(1 << 40, 2), (1 << 41, 1)] {
+        rig.token = FencingToken(token);
+        rig.entry(QueueStateMachine::end_sessions);
+        rig.machine = rig.restored(100);
+        assert_eq!(rig.lease(None, 9).1.len(), leases);
+    }
+}
+
+#[test]
 fn a_rate_allows_its_burst_and_then_wakes_the_workers_for_each_token() {
     let mut rig = Rig::with(|settings| {
         (settings.rate.per_second, settings.rate.burst) = (Some(0.4), Some(3));
