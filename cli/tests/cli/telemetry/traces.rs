@@ -320,6 +320,22 @@ fn campaigns_and_handovers_have_spans() {
 }
 
 #[test]
+fn requests_without_credentials_have_no_span() {
+    let (collector, token) = (Collector::start(), tempfile::NamedTempFile::new().unwrap());
+    let secret = "secret".repeat(8);
+    std::fs::write(&token, &secret).unwrap();
+    let more = [("QUORATE_TOKEN_FILE", token.path().to_str().unwrap())];
+    let root = Process::start(ROOT, &with(collector.variables("grpc"), &more));
+    for request in ["GET /v1/info", "GET /ui", "POST /ui/sign-in"] {
+        assert_eq!(root.send(request, TRACED, &Value::Null).0, 401);
+    }
+    let headers = format!("authorization: Bearer {secret}\r\n");
+    root.ok("GET /v1/fanouts", &headers, &Value::Null);
+    collector.span("GET /v1/fanouts", None);
+    assert_eq!(collector.spans().len(), 1);
+}
+
+#[test]
 fn the_sampler_decides_and_sigterm_exports_the_last_spans() {
     for protocol in PROTOCOLS {
         // A busy host can miss the limit on the time of the last export.

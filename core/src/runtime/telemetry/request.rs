@@ -69,6 +69,10 @@ impl RequestObserver {
     /// Starts the span. Requests without valid credentials have none, because they could fill the collector.
     pub(in crate::runtime) fn admitted<B>(&mut self, request: &Request<B>) {
         self.principal = request.extensions().get().cloned();
+        // The dashboard admits such requests, to respond with the form to sign in.
+        if self.principal.is_none() {
+            return;
+        }
         if self.traceparent.is_none() && PERIODIC.iter().any(|end| self.path.ends_with(end)) {
             return;
         }
