@@ -152,6 +152,9 @@ fn objects(command: &Command) -> String {
         Command::QuarantineWorker { worker, .. } | Command::ReleaseWorker { worker, .. } => {
             Some(&**worker)
         }
+        Command::FeedRun { pipeline, run, .. }
+        | Command::CancelRun { pipeline, run }
+        | Command::RetryRun { pipeline, run } => return format!("{pipeline}, run {run}"),
         Command::Settle { settle, .. } if !settle.is_empty() => {
             return Vec::from_iter(settle.iter().map(|it| it.lease.to_string())).join(", ");
         }

@@ -181,6 +181,8 @@ async fn each_page_and_action_needs_the_role_of_its_request_in_rest() {
     assert!(preview.text.contains("its whole run"), "{preview:?}");
     leader(&election, "a").await;
     compare(&queue, &[QUEUE, CLUSTER].concat(), &names).await;
+    let run = fill("a-p, run {run}", &names);
+    assert!(is_audited(&queue, &["cancel_run", &run]));
     compare(&election, &[ELECTION, CLUSTER].concat(), &names).await;
     compare(&root, FANOUT, &names).await;
 }
