@@ -5,7 +5,7 @@ use super::leader_state::QueueLeaderState;
 use super::rows::{Batch, ExecutionState, Job, QueueId};
 use super::store::QueueStateMachine;
 use super::types::{
-    Answer, BatchId, BatchView, ChildView, JobId, JobView, ObjectId, Query, QueueView,
+    Answer, BatchId, BatchState, BatchView, ChildView, JobId, JobView, ObjectId, Query, QueueView,
     ScheduleView, State, WorkerView, limits,
 };
 use quorate_core::error::Error;
@@ -353,11 +353,13 @@ impl QueueStateMachine {
     }
 }
 
-/// Estimates the time until all children are final, at the rate so far. Returns `None` before the first child is final.
+/// Estimates the time until all children are final, at the rate so far. Returns `None` before the first child is final, and
+/// while the batch is held.
 fn eta_ms(batch: &Batch, now: LogTime) -> Option<u64> {
     let done = batch.final_children();
     let total = batch.expected.map_or(batch.children(), u64::from);
-    if batch.finished.is_some() || done == 0 || done >= total {
+    let is_held = batch.state == BatchState::Held;
+    if batch.finished.is_some() || is_held || done == 0 || done >= total {
         return None;
     }
     let elapsed = u128::from(now.saturating_ms_since(batch.created));

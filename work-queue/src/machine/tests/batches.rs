@@ -310,6 +310,15 @@ fn the_time_left_follows_from_the_rate_so_far() {
     let lease = rig.lease_one();
     rig.settle(lease.id, complete("x")).unwrap();
     assert_eq!(rig.batch(batch).eta_ms, Some(3_000));
+
+    seal(&mut rig, batch, 4).unwrap();
+    for _ in 0..2 {
+        let lease = rig.lease_one();
+        rig.settle(lease.id, complete("x")).unwrap();
+    }
+    dead(&mut rig);
+    let view = rig.batch(batch);
+    assert_eq!((view.state, view.eta_ms), (BatchState::Held, None));
 }
 
 #[test]
