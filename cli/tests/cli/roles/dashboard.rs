@@ -300,6 +300,18 @@ async fn forms_need_a_session_its_csrf_token_and_the_own_origin() {
 }
 
 #[tokio::test]
+async fn a_search_ignores_spaces_and_reports_that_nothing_matches() {
+    let [election, root] = ["leader-election", "scatter-gather"].map(Api::server);
+    leader(&election, "a").await;
+    for api in [&election, &root] {
+        let found = api.get("a-reader", "/ui/find?q=a-1+").await;
+        assert_eq!(found.status, 303, "{found:?}");
+    }
+    let page = election.get("a-reader", "/ui?prefix=a-2").await;
+    assert!(page.text.contains("No election matches"), "{page:?}");
+}
+
+#[tokio::test]
 async fn a_gate_has_no_dashboard_and_protects_that_path_of_its_leaf() {
     let gate = Api::start(&[
         "sidecar",

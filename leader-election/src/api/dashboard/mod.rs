@@ -126,8 +126,9 @@ async fn list(
 async fn find(
     State(api): State<Api>,
     visit: Visit,
-    Parameters(query): Parameters<ListQuery>,
+    Parameters(mut query): Parameters<ListQuery>,
 ) -> Result<Redirect, Error> {
+    query.prefix = query.prefix.trim().to_owned();
     let prefix = Name::new(&query.prefix).map_err(|error| Error::invalid(error.to_string()))?;
     Ok(Redirect::to(
         &match &api.page(&visit, &query).await?.items[..] {

@@ -134,11 +134,12 @@ async fn list(State(api): State<Api>, visit: Visit) -> Response {
 
 #[derive(Deserialize)]
 struct Find {
-    q: Name,
+    q: String,
 }
 
-async fn find(Query(Find { q }): Query<Find>) -> Redirect {
-    Redirect::to(&format!("/ui/fanouts/{q}"))
+async fn find(Query(Find { q }): Query<Find>) -> Result<Redirect, Error> {
+    let name = Name::new(q.trim()).map_err(|error| Error::invalid(error.to_string()))?;
+    Ok(Redirect::to(&format!("/ui/fanouts/{name}")))
 }
 
 #[derive(Template)]
