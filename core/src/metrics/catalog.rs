@@ -189,7 +189,7 @@ areas! {
         Gauge, "quorate_raft_voters" [] "Voters of the cluster, as this replica knows them." "None. Compare it with the ready replicas.";
         Gauge, "quorate_raft_commit_index" [] "Last log entry that this replica knows to be committed." "None.";
         Gauge, "quorate_raft_applied_index" [] "Last log entry that this replica has applied." "If it stays behind the commit index, give the replica more CPU or a faster disk.";
-        Gauge, "quorate_raft_peer_lag_entries" [PEER] "Committed entries that a member has not stored. Only the leader reports it." "Check that the member runs, and check its disk and network.";
+        Gauge, "quorate_raft_peer_lag_entries" [PEER] "Committed entries that a member has not stored. Only the leader reports it. A new leader counts all entries until the member responds." "Check that the member runs, and check its disk and network.";
         Gauge, "quorate_raft_peer_lag_seconds" [PEER] "Time since the commit of the oldest entry that a member has not stored. Only the leader reports it." "Check that the member runs, and check its disk and network.";
         Histogram(ENTRY_BYTES), "quorate_raft_entry_bytes" [] "Size of the applied log entries." "Move large payloads to the blob store.";
         Histogram(ENTRY_OPERATIONS), "quorate_raft_entry_operations" [] "Operations in each applied log entry, which is the size of a batch." "None. Batches grow with the load and the sync latency.";
@@ -219,7 +219,7 @@ areas! {
         Gauge, "quorate_scatter_budget_tokens" [FANOUT, listed("budget", &["hedge", "retry"])] "Hedges or retries that can be sent at once." "At 0, too many calls are slow or fail. Repair or add leaves.";
         Gauge, "quorate_scatter_budget_ratio" [FANOUT, listed("budget", &["hedge", "retry"])] "Configured hedges or retries for each call." "None.";
         Gauge, "quorate_scatter_replica_health" [FANOUT, SHARD, REPLICA, listed("health", &["healthy", "failing", "ejected"])] "1 for the current health of a replica." "Failing or ejected: read the log of that leaf.";
-        Gauge, "quorate_scatter_replica_latency_seconds" [FANOUT, SHARD, REPLICA, listed("statistic", &["average", "p50", "p95", "p99", "late_after"])] "Recent latency of a replica. The average includes penalties for failures, and a call is hedged after `late_after`. Percentiles are absent until there are enough calls." "One replica: check its host. All replicas of a shard: split the shard, or add replicas.";
+        Gauge, "quorate_scatter_replica_latency_seconds" [FANOUT, SHARD, REPLICA, listed("statistic", &["average", "p50", "p95", "p99", "late_after"])] "Recent latency of a replica. The average includes penalties for failures, and falls toward zero without calls. A call is hedged after `late_after`. Percentiles are absent until there are enough calls." "One replica: check its host. All replicas of a shard: split the shard, or add replicas.";
         Gauge, "quorate_scatter_replica_calls_in_flight" [FANOUT, SHARD, REPLICA] "Calls in flight to a replica." "Add replicas to the shard.";
         Gauge, "quorate_scatter_replica_connections" [FANOUT, SHARD, REPLICA] "Open connections to the host of a replica." "Use HTTP/2 or gRPC for the leaves.";
         Gauge, "quorate_scatter_replica_consecutive_failures" [FANOUT, SHARD, REPLICA] "Failures of a replica since its last success." "Read the log of that leaf.";
