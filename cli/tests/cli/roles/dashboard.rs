@@ -188,6 +188,55 @@ async fn each_page_and_action_needs_the_role_of_its_request_in_rest() {
 }
 
 #[tokio::test]
+async fn dead_letters_are_redriven_from_the_queue_to_which_they_have_moved() {
+    let api = Api::server("work-queue");
+    for (request, body) in [
+        ("PUT /v1/queues/a-1", json!({"dead_letter": "a-2"})),
+        ("POST /v1/queues/a-1/jobs", json!({"payload": 1})),
+    ] {
+        api.rest("a-admin", request, body).await.json();
+    }
+    let leased = api
+        .rest(
+            "a-admin",
+            "POST /v1/queues/a-1/leases",
+            json!({"worker": "host"}),
+        )
+        .await;
+    let fail = format!("POST /v1/leases/{}/fail", leased.get("/leases/0/lease_id"));
+    api.rest("a-admin", &fail, json!({"error": "e", "retry": false}))
+        .await
+        .json();
+
+    let user = Browser::sign_in(&api, "a-admin").await;
+    let page = user.get("/ui/queues/a-1").await.text;
+    assert!(!page.contains("href=\"#redrive\""), "{page}");
+    assert!(page.contains("/ui/queues/a-2#redrive"), "{page}");
+    assert!(page.contains("now 0 jobs"), "{page}");
+    let page = user.get("/ui/queues/a-1/jobs?state=dead").await.text;
+    assert!(!page.contains("/redrive"), "{page}");
+    for path in ["/ui/queues/a-2", "/ui/queues/a-2/jobs?state=ready"] {
+        let page = user.get(path).await.text;
+        assert!(page.contains(r#"name="to""#), "{page}");
+    }
+
+    let redrive = "/ui/queues/a-2/redrive";
+    let preview = user
+        .submit(redrive, "state=ready&to=a-1&dry_run=true")
+        .await;
+    for expected in [
+        "Redrive 1 job?",
+        r#"name="state" value="ready""#,
+        r#"name="to" value="a-1""#,
+    ] {
+        assert!(preview.text.contains(expected), "{preview:?}");
+    }
+    user.submit(redrive, "state=ready&to=a-1&max=1").await;
+    let queue = api.get("a-admin", "/v1/queues/a-1").await.json();
+    assert_eq!(queue["counts"]["ready"], 1);
+}
+
+#[tokio::test]
 async fn forms_need_a_session_its_csrf_token_and_the_own_origin() {
     let api = Api::server("work-queue");
     queue_objects(&api, "a").await;

@@ -85,6 +85,7 @@ pub(super) struct Filter {
     error_contains: String,
     max: String,
     rate: String,
+    to: String,
     /// The last job that the preview has selected.
     through: String,
     /// Requests another preview, which begins after this job.
@@ -131,6 +132,12 @@ struct List<'a> {
     can_cancel: bool,
 }
 
+impl List<'_> {
+    fn is_dead(&self) -> bool {
+        self.state == State::Dead
+    }
+}
+
 pub(super) async fn list(
     extract::State(api): extract::State<Api>,
     visit: Visit,
@@ -151,6 +158,7 @@ pub(super) async fn list(
     let (jobs, next) = api.query(&visit.caller, query).await?.jobs()?;
     let label = &filter.label;
     let can_act = visit.may(Role::Operator, name.as_str()) && (!jobs.is_empty() || next.is_some());
+    let have_all_moved = next.is_none() && jobs.iter().all(|job| job.moved_to.is_some());
     let page = List {
         visit: &visit,
         queue: &name,
@@ -163,7 +171,9 @@ pub(super) async fn list(
             jobs,
         }),
         next: next.map(|next| format!("{}&page_token={next}", filter.path(&name, state))),
-        can_redrive: can_act && state == State::Dead,
+        can_redrive: can_act
+            && !have_all_moved
+            && matches!(state, State::Dead | State::Ready | State::Delayed),
         can_cancel: can_act && !matches!(state, State::Completed | State::Cancelled),
     };
     let json = [format!("/v1/queues/{name}/jobs?state={state}")];
@@ -206,7 +216,11 @@ pub(super) async fn redrive(
 ) -> Result<Response, Error> {
     let filter = filter.continued();
     let rate = optional("rate", &filter.rate)?;
+    let state = filter.state.unwrap_or(State::Dead);
+    let to: Option<Name> = optional("to", &filter.to)?;
     let redrive = Redrive {
+        state: Some(state),
+        to: to.clone(),
         label: filter.parsed_label()?,
         error_contains: Some(&*filter.error_contains)
             .filter(|it| !it.is_empty())
@@ -223,7 +237,10 @@ pub(super) async fn redrive(
     };
     let (count, next) = api.execute(&visit.caller, command).await?.redriven()?;
     if !filter.dry_run {
-        let outcome = format!("Returned {} to the queue.", count.of("dead job"));
+        let outcome = match to {
+            Some(to) => format!("Moved {} to the queue {to}.", count.of("job")),
+            None => format!("Returned {} to the queue.", count.of("dead job")),
+        };
         return Ok(visit.done(outcome, &format!("/ui/queues/{queue}")));
     }
     let when = match rate {
@@ -233,15 +250,21 @@ pub(super) async fn redrive(
         ),
         None => "at once".to_owned(),
     };
+    let effect = match to {
+        Some(to) => format!(
+            "They move to the queue {to}, and get new IDs. They become ready {when}, unless they are delayed."
+        ),
+        None => format!("They become ready {when}, and their counts of failures are reset."),
+    };
     let preview = Preview {
         visit: &visit,
         queue: &queue,
         action: "Redrive",
         filter: &filter,
-        state: State::Dead,
+        state,
         count,
         next,
-        effect: format!("They become ready {when}, and their counts of failures are reset."),
+        effect,
         limit: ("max", count.to_string()),
     };
     Ok(preview.page())
