@@ -237,6 +237,22 @@ async fn dead_letters_are_redriven_from_the_queue_to_which_they_have_moved() {
 }
 
 #[tokio::test]
+async fn a_draining_queue_can_be_paused_and_resumed() {
+    let api = Api::server("work-queue");
+    queue_objects(&api, "a").await;
+    let user = Browser::sign_in(&api, "a-operator").await;
+    user.submit("/ui/queues/a-1/drain", "").await;
+    let page = user.get("/ui/queues/a-1").await.text;
+    for expected in [
+        "is draining",
+        "/ui/queues/a-1/pause",
+        "/ui/queues/a-1/resume",
+    ] {
+        assert!(page.contains(expected), "{expected}: {page}");
+    }
+}
+
+#[tokio::test]
 async fn forms_need_a_session_its_csrf_token_and_the_own_origin() {
     let api = Api::server("work-queue");
     queue_objects(&api, "a").await;
