@@ -77,7 +77,8 @@ pub use pipeline::{Emitter, Flow, Pipeline, PipelineWorkers, StageContext, Stage
 #[doc(hidden)]
 pub use queue::requests;
 pub use queue::{
-    Batch, BatchBuilder, Enqueued, JobBuilder, JobFailed, JobFilter, Producer, Queue, Receipt, Run,
+    Batch, BatchBuilder, CancelledJobs, Enqueued, JobBuilder, JobFailed, JobFilter, JobSelection,
+    Producer, Queue, Receipt, Run,
 };
 pub use worker::{
     CancellationToken, Context, Dead, Fail, Handler, IntoJobError, Job, JobError, Retry,

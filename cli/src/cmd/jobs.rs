@@ -44,7 +44,9 @@ enum Command {
     #[command(after_help = "Example:\n  quorate jobs get j10000000000000007")]
     Get(JobIds),
     /// Cancel jobs; a running job is asked to stop within a quarter of its lease
-    #[command(after_help = "Example:\n  quorate jobs cancel j10000000000000007")]
+    #[command(
+        after_help = "Example:\n  quorate jobs cancel j10000000000000007\n\n`quorate queue cancel` cancels the jobs that match a filter."
+    )]
     Cancel(JobIds),
     /// Make dead or delayed jobs ready now, and count their attempts from 0
     #[command(after_help = "Example:\n  quorate jobs retry j10000000000000007")]

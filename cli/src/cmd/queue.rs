@@ -6,14 +6,14 @@ use crate::errors::Outcome;
 use crate::output::Output;
 use crate::parse;
 use crate::progress::{print_events, watch_queue};
-use crate::view::{List, Redriven};
+use crate::view::{Cancelled, List, Redriven};
 use clap::{Args, Subcommand};
 use quorate_core::error::{Code, Error};
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::text;
 use quorate_core::types::Name;
-use quorate_work_queue::Queue as Client;
 use quorate_work_queue::machine::{Order, Position, Redrive, Settings, State};
+use quorate_work_queue::{JobSelection, Queue as Client};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,6 +57,11 @@ enum Command {
     /// Cancel all waiting jobs
     #[command(after_help = "Example:\n  quorate queue purge transcode --yes")]
     Purge(Confirmed),
+    /// Cancel the jobs that match a filter
+    #[command(
+        after_help = "Example:\n  quorate queue cancel transcode --state delayed --label customer=acme --dry-run"
+    )]
+    Cancel(CancelOptions),
     /// Reject new jobs until no job waits or runs
     #[command(after_help = "Example:\n  quorate queue drain transcode --watch")]
     Drain {
@@ -98,6 +103,21 @@ struct Confirmed {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
+}
+
+#[derive(Debug, Args)]
+struct CancelOptions {
+    #[command(flatten)]
+    confirmed: Confirmed,
+    /// Only jobs in this state
+    #[arg(long, default_value = "ready", value_parser = parse::choice::<State>(&["ready", "delayed", "blocked", "leased", "dead"]))]
+    state: State,
+    /// Only jobs with this label
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::label)]
+    label: Option<(Arc<str>, Arc<str>)>,
+    /// Only count the jobs
+    #[arg(long)]
+    dry_run: bool,
 }
 
 #[derive(Debug, Args)]
@@ -219,6 +239,10 @@ impl Queue {
                 output.note(format!("cancelled {}", text::count(count, "job")));
                 queue
             }
+            Command::Cancel(options) => {
+                let cancelled = options.apply(client, output).await?;
+                return output.print(&cancelled);
+            }
             Command::Drain { one, watch } => {
                 client.drain(&one.queue).await?;
                 if watch {
@@ -247,6 +271,30 @@ impl Queue {
         };
         let view = client.inspect(&queue).await;
         output.print(&view.map_err(Error::after_execution)?)
+    }
+}
+
+impl CancelOptions {
+    /// Counts the jobs first. Jobs that are enqueued after that are not cancelled.
+    async fn apply(self, client: &Client, output: Output) -> Outcome<Cancelled> {
+        let (Confirmed { queue, yes }, dry_run) = (self.confirmed, self.dry_run);
+        let mut selection = JobSelection::default();
+        selection.state = self.state;
+        selection.label = self.label;
+        selection.dry_run = true;
+        let preview = client.cancel_jobs(&queue, selection.clone()).await?;
+        if preview.has_runs {
+            output.note("Jobs of pipelines are among the jobs, and each cancels its whole run.");
+        }
+        let mut count = preview.count;
+        if !dry_run && count > 0 {
+            let question = format!("Cancel {} of {queue}?", text::count(count, "job"));
+            confirm(output, yes, &question)?;
+            selection.through = preview.last;
+            selection.dry_run = false;
+            count = client.cancel_jobs(&queue, selection).await?.count;
+        }
+        Ok(Cancelled { count, dry_run })
     }
 }
 

@@ -19,7 +19,7 @@ pub(crate) use blobs::{Cleanup, QUOTA_PROBLEM, QUOTA_REMEDY};
 pub(crate) use cluster::{ClusterDocument, LevelDocument, MembersDocument, NodeRow};
 pub(crate) use job::title;
 pub(crate) use pipeline::{nodes, run_line, stage_table};
-pub(crate) use queue::Redriven;
+pub(crate) use queue::{Cancelled, Redriven};
 pub(crate) use reason::{Reason, details};
 
 use crate::output::{Document, Render};

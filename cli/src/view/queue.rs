@@ -139,6 +139,30 @@ impl Item for QueueView {
     }
 }
 
+/// The outcome of cancelling the jobs that match a filter.
+pub(crate) struct Cancelled {
+    pub(crate) count: u64,
+    pub(crate) dry_run: bool,
+}
+
+impl Document for Cancelled {
+    fn document(&self) -> impl Serialize {
+        serde_json::json!({ "count": self.count })
+    }
+}
+
+impl Render for Cancelled {
+    fn table(&self) -> Table {
+        let action = match self.dry_run {
+            true => "would be cancelled",
+            false => "cancelled",
+        };
+        let mut table = Table::fields();
+        table.row([&format!("{} {action}", count(self.count, "job"))]);
+        table
+    }
+}
+
 /// The outcome of a redrive.
 pub(crate) struct Redriven {
     pub(crate) count: u64,

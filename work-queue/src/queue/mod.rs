@@ -3,6 +3,7 @@
 
 mod admin;
 mod batch;
+pub(crate) mod bulk;
 pub(crate) mod cleanup;
 mod events;
 pub(crate) mod files;
@@ -15,6 +16,7 @@ mod schedules;
 
 pub use admin::JobFilter;
 pub use batch::{Batch, BatchBuilder};
+pub use bulk::{CancelledJobs, JobSelection};
 pub use jobs::{Enqueued, JobBuilder, requests};
 pub(crate) use large::is_value;
 pub use pipelines::Run;

@@ -59,3 +59,20 @@ fn an_operator_pauses_redrives_purges_and_deletes() {
     dev.ends(0, &["queue", "delete", "q", "--yes"]);
     dev.ends(1, &["queue", "get", "q"]);
 }
+
+#[test]
+fn an_operator_cancels_the_jobs_that_match_a_filter() {
+    let dev = Dev::start();
+    for label in ["team=a", "team=b", "team=a"] {
+        dev.json(&["submit", "q", "x", "--label", label]);
+    }
+    let cancel = |flag| dev.json(&["queue", "cancel", "q", "--label", "team=a", flag]);
+    let ready = || dev.json(&["queue", "get", "q"])["counts"]["ready"].clone();
+    assert_eq!(cancel("--dry-run")["count"], json!(2));
+    let asked = text(&dev.ends(2, &["queue", "cancel", "q"]).stderr);
+    assert!(asked.contains("Cancel 3 jobs of q?"), "{asked}");
+    assert_eq!(ready(), json!(3));
+    assert_eq!(cancel("--yes")["count"], json!(2));
+    assert_eq!(cancel("--yes")["count"], json!(0));
+    assert_eq!(ready(), json!(1));
+}

@@ -1,8 +1,8 @@
 //! The list of jobs with its bulk actions, and the page of a job.
 
 use super::{ROWS, by_state, encoded, no_such_action, optional, word, worker_page};
+use crate::JobSelection;
 use crate::api::Api;
-use crate::api::bulk::{Label, Selection};
 use crate::api::rest::label;
 use crate::machine::{
     Attempt, AttemptOutcome, Command, DependencyId, JobId, JobView, Query, QueueView, Redrive,
@@ -26,6 +26,9 @@ use std::sync::Arc;
 
 /// The limit on the characters of labels or of an error in a row.
 const CELL_CHARS_MAX: usize = 120;
+
+/// The key and the value of a label.
+type Label = (Arc<str>, Arc<str>);
 
 fn shortened(text: &str) -> String {
     let mut short = on_one_line(text);
@@ -278,7 +281,7 @@ pub(super) async fn cancel(
 ) -> Result<Response, Error> {
     let filter = filter.continued();
     let state = filter.state.unwrap_or(State::Ready);
-    let selection = Selection {
+    let selection = JobSelection {
         state,
         label: filter.parsed_label()?,
         after: optional("page_token", &filter.page_token)?,

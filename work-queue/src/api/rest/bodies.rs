@@ -2,7 +2,7 @@
 
 use super::instant::Instant;
 use super::json::{Base64, to_fields};
-use crate::api::bulk::Selection;
+use crate::JobSelection;
 use crate::check::within;
 use crate::machine::{
     BatchId, Blob, Command, Completion, Dedupe, Dependency, Failure, Handover, JobId, JobRules,
@@ -489,8 +489,8 @@ impl Redrive {
 }
 
 impl CancelJobs {
-    pub(super) fn into_selection(self) -> Result<Selection, Error> {
-        Ok(Selection {
+    pub(super) fn into_selection(self) -> Result<JobSelection, Error> {
+        Ok(JobSelection {
             state: self.state.unwrap_or(State::Ready),
             label: self.label.as_deref().map(label).transpose()?,
             after: page_start(self.page_token)?,

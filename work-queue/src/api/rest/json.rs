@@ -186,7 +186,7 @@ shows! {
     }
 
     /// The outcome of cancelling the jobs that match a filter.
-    pub(super) CancelledJobs of crate::api::bulk::Cancelled: |cancelled| {
+    pub(super) CancelledJobs of crate::CancelledJobs: |cancelled| {
         /// Number of affected jobs.
         count: u64,
         /// The last job that has matched.
