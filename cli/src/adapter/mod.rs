@@ -7,6 +7,7 @@
 mod convert;
 mod fetch;
 mod logs;
+mod open_metrics;
 mod probe;
 
 pub(crate) use logs::Logs;
@@ -19,8 +20,8 @@ use axum::{Json, Router};
 use convert::config::{self, Config};
 use convert::statsd::Registry;
 use futures::future::join_all;
-use http::StatusCode;
-use http::header::CONTENT_TYPE;
+use http::header::{ACCEPT, CONTENT_TYPE, VARY};
+use http::{HeaderMap, StatusCode};
 use probe::{Probe, Purpose};
 use quorate_core::lock;
 use quorate_core::metrics::{Format, Scrape};
@@ -160,7 +161,7 @@ async fn health(State(adapters): State<Arc<Adapters>>) -> impl IntoResponse {
 }
 
 /// Returns the metrics of the application, and the status of each source at the time of that reading.
-async fn metrics(State(adapters): State<Arc<Adapters>>) -> impl IntoResponse {
+async fn metrics(State(adapters): State<Arc<Adapters>>, headers: HeaderMap) -> impl IntoResponse {
     let probes = Vec::from_iter(adapters.health.iter().chain(&adapters.pages));
     let readings = join_all(probes.iter().map(|probe| probe.read())).await;
     let (mut text, mut up, mut skipped) = (String::new(), Vec::new(), Vec::new());
@@ -189,6 +190,16 @@ async fn metrics(State(adapters): State<Arc<Adapters>>) -> impl IntoResponse {
             scrape.add("quorate_adapter_skipped_total", &labels, count as f64);
         }
     }
-    text.push_str(&scrape.render(Format::Prometheus));
-    ([(CONTENT_TYPE, Format::Prometheus.content_type())], text)
+    let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok());
+    let mut format = Format::Prometheus;
+    if Format::negotiate(accept.unwrap_or_default()) == Format::OpenMetrics
+        && let Some(converted) = open_metrics::from_prometheus(&text)
+    {
+        (format, text) = (Format::OpenMetrics, converted);
+    }
+    text.push_str(&scrape.render(format));
+    (
+        [(CONTENT_TYPE, format.content_type()), (VARY, "accept")],
+        text,
+    )
 }

@@ -7,8 +7,8 @@ use quorate_core::runtime::healthcheck;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::fs::{self, File};
-use std::io::{BufRead as _, BufReader};
-use std::net::{SocketAddr, UdpSocket};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
@@ -354,4 +354,27 @@ fn a_configuration_that_cannot_work_prevents_the_start() {
         assert_eq!(output.status.code(), Some(code), "{args:?}");
         assert!(text(&output.stderr).contains(expected), "{output:?}");
     }
+}
+
+#[test]
+fn the_metrics_of_the_application_are_in_open_metrics_on_request() {
+    let config = "[status.a]\nfile = 'status'\nmetrics.orders_total.pointer = '/orders'";
+    let mut adapted = Adapted::new(config);
+    adapted.write("status", r#"{"orders":3}"#);
+    adapted.start(&["adapt"]);
+    adapted.metrics_with("# TYPE orders_total counter");
+
+    let request = "GET /app/metrics HTTP/1.0\r\nhost: localhost\r\naccept: application/openmetrics-text\r\n\r\n";
+    let (mut stream, mut response) = (TcpStream::connect(adapted.ops).unwrap(), String::new());
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    stream.write_all(request.as_bytes()).unwrap();
+    stream.read_to_string(&mut response).unwrap();
+    for expected in [
+        "content-type: application/openmetrics-text",
+        "# TYPE orders counter\norders_total 3\n",
+        "# TYPE quorate_adapter_skipped counter\n",
+    ] {
+        assert!(response.contains(expected), "{expected}: {response}");
+    }
+    assert!(response.ends_with("# EOF\n"), "{response}");
 }
