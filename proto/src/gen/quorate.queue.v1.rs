@@ -644,6 +644,37 @@ pub struct CancelJobRequest {
     #[prost(fixed64, tag = "1")]
     pub job: u64,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelJobsRequest {
+    #[prost(string, tag = "1")]
+    pub queue: ::prost::alloc::string::String,
+    /// Ready, which is the default, delayed, blocked, leased or dead.
+    #[prost(enumeration = "JobState", tag = "2")]
+    pub state: i32,
+    /// Only jobs with this label.
+    #[prost(message, optional, tag = "3")]
+    pub label: ::core::option::Option<Label>,
+    /// Only this job and earlier ones. With the `last_job_id` of a dry run, later jobs are not cancelled.
+    #[prost(fixed64, optional, tag = "4")]
+    pub through: ::core::option::Option<u64>,
+    /// Only counts the jobs.
+    #[prost(bool, tag = "5")]
+    pub dry_run: bool,
+    /// Continues an earlier request.
+    #[prost(string, tag = "6")]
+    pub page_token: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelJobsResponse {
+    #[prost(uint64, tag = "1")]
+    pub count: u64,
+    /// The last job that has matched.
+    #[prost(fixed64, optional, tag = "2")]
+    pub last_job_id: ::core::option::Option<u64>,
+    /// Empty if all jobs were examined.
+    #[prost(string, tag = "3")]
+    pub next_page_token: ::prost::alloc::string::String,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RetryJobRequest {
     #[prost(fixed64, tag = "1")]
@@ -3171,6 +3202,32 @@ pub mod queues_client {
                 .insert(GrpcMethod::new("quorate.queue.v1.Queues", "CancelJob"));
             self.inner.unary(req, path, codec).await
         }
+        /// Cancels up to 10,000 jobs that match a filter, one after the other. A job that changes its state meanwhile is
+        /// cancelled too, unless it is completed. The response is not stored, so an idempotency key requires `through`.
+        pub async fn cancel_jobs(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CancelJobsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CancelJobsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/CancelJobs",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "CancelJobs"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Makes a dead or delayed job ready now and resets its attempts.
         pub async fn retry_job(
             &mut self,
@@ -4073,6 +4130,15 @@ pub mod queues_server {
             &self,
             request: tonic::Request<super::CancelJobRequest>,
         ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
+        /// Cancels up to 10,000 jobs that match a filter, one after the other. A job that changes its state meanwhile is
+        /// cancelled too, unless it is completed. The response is not stored, so an idempotency key requires `through`.
+        async fn cancel_jobs(
+            &self,
+            request: tonic::Request<super::CancelJobsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CancelJobsResponse>,
+            tonic::Status,
+        >;
         /// Makes a dead or delayed job ready now and resets its attempts.
         async fn retry_job(
             &self,
@@ -5597,6 +5663,49 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CancelJobSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/CancelJobs" => {
+                    #[allow(non_camel_case_types)]
+                    struct CancelJobsSvc<T: Queues>(pub Arc<T>);
+                    impl<T: Queues> tonic::server::UnaryService<super::CancelJobsRequest>
+                    for CancelJobsSvc<T> {
+                        type Response = super::CancelJobsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CancelJobsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::cancel_jobs(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CancelJobsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

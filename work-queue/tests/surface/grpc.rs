@@ -31,6 +31,30 @@ async fn a_lease_request_over_grpc_waits_for_a_job() {
     assert_eq!(enqueued["jobs"][0]["id"], job);
 }
 
+/// Proves that `CancelJobs`, which the Rust client does not use, cancels only the jobs of its dry run.
+#[tokio::test]
+async fn a_cancellation_by_filter_over_grpc_spares_later_jobs() {
+    let container = Container::start(false).await;
+    let mut grpc = container.grpc();
+    let request = |dry_run, through| pb::CancelJobsRequest {
+        queue: "q".into(),
+        dry_run,
+        through,
+        ..Default::default()
+    };
+    enqueue_one(&container.http()).await;
+    let preview = grpc.cancel_jobs(request(true, None)).await;
+    let preview = preview.unwrap().into_inner();
+    assert_eq!(preview.count, 1);
+    enqueue_one(&container.http()).await;
+    let cancelled = grpc.cancel_jobs(request(false, preview.last_job_id)).await;
+    assert_eq!(cancelled.unwrap().into_inner(), preview);
+    let rest = grpc.cancel_jobs(request(true, None)).await;
+    let rest = rest.unwrap().into_inner();
+    assert_eq!(rest.count, 1);
+    assert_ne!(rest.last_job_id, preview.last_job_id);
+}
+
 /// Proves that gRPC returns the same error codes and names the wrong field.
 #[tokio::test]
 async fn errors_have_a_code_and_name_the_field() {

@@ -1,9 +1,12 @@
 //! The calls of `quorate.queue.v1.Queues`.
 
 use super::{Answers, enqueue, requests};
+use crate::JobSelection;
 use crate::api::{Api, trace};
 use crate::check::within;
-use crate::machine::{Answer, Command, LeaseRequest, Query, Renewal, Reply, unexpected_reply};
+use crate::machine::{
+    Answer, Command, LeaseRequest, Query, Renewal, Reply, State, unexpected_reply,
+};
 use crate::methods::methods;
 use crate::service::RequestContext;
 use crate::wire::{Wire, read};
@@ -12,6 +15,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use prost::Message;
 use quorate_core::error::Error;
 use quorate_core::runtime::api::{grpc_caller, grpc_mutation, header};
+use quorate_core::types::Name;
 use quorate_proto::queue as pb;
 use quorate_proto::queue::queues_server;
 use std::sync::Arc;
@@ -58,6 +62,19 @@ fn lease_request(message: pb::LeaseRequest) -> Result<(LeaseRequest, u64), Error
     Ok((LeaseRequest { max, ..request }, wait_ms))
 }
 
+/// Reads a request to cancel jobs: their queue and their filters.
+fn job_selection(message: pb::CancelJobsRequest) -> Result<(Name, JobSelection), Error> {
+    let state: Option<State> = read("state", message.state)?;
+    let selection = JobSelection {
+        state: state.unwrap_or(State::Ready),
+        label: read("label", message.label)?,
+        after: read("page_token", message.page_token)?,
+        through: read("through", message.through)?,
+        dry_run: message.dry_run,
+    };
+    Ok((read("queue", message.queue)?, selection))
+}
+
 macro_rules! server {
     (
         commands { $($command:ident $request:ident $response:ident = $c:ident $of:tt $calls:tt;)* }
@@ -93,6 +110,17 @@ macro_rules! server {
                 let queue = read("queue", request.into_inner().queue)?;
                 let stream = self.0.service.open_stream(&caller, queue).await?;
                 Ok(Response::new(pb::OpenStreamResponse { stream }))
+            }
+
+            async fn cancel_jobs(&self, request: Request<pb::CancelJobsRequest>) -> Answered<pb::CancelJobsResponse> {
+                let caller = grpc_mutation(&request, "cancel_jobs")?;
+                let (queue, selection) = job_selection(request.into_inner())?;
+                let cancelled = self.0.cancel_jobs(&caller, &queue, selection).await?;
+                Ok(Response::new(pb::CancelJobsResponse {
+                    count: cancelled.count,
+                    last_job_id: cancelled.last.into_pb(),
+                    next_page_token: cancelled.next.into_pb(),
+                }))
             }
 
             async fn lease(&self, request: Request<pb::LeaseRequest>) -> Answered<pb::LeaseResponse> {
