@@ -8,7 +8,7 @@ use quorate_core::error::Error;
 pub(crate) const POLL_MS: u64 = 5_000;
 
 /// Returns the events after a position. `ask` executes a query. The stream ends after an error, and after the last event of a
-/// job that is completed or cancelled.
+/// job that is completed, cancelled or moved to another queue.
 ///
 /// # Errors
 /// Fails if the first query fails, for example because the subject does not exist.

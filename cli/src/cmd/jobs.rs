@@ -67,7 +67,7 @@ Existing files are not replaced. The command fails if a job is not completed, af
         /// The job
         job: JobId,
     },
-    /// Print each change of the state of a job, until it is completed or cancelled
+    /// Print each change of the state of a job, until it is completed, cancelled or moved to another queue
     #[command(after_help = "Example:\n  quorate jobs events j10000000000000007 -o json")]
     Events {
         /// The job

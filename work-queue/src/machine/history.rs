@@ -220,8 +220,10 @@ impl QueueStateMachine {
                 })
                 .collect()
         });
-        let has_ended =
-            job.is_some_and(|(_, job)| matches!(job.state, State::Completed | State::Cancelled));
+        // A dead job can be retried, unless it has moved to a dead-letter queue.
+        let has_ended = job.is_some_and(|(_, job)| {
+            matches!(job.state, State::Completed | State::Cancelled) || job.moved_to().is_some()
+        });
         let rest = events.get(max - 1).map(|last| last.position);
         Ok((events, rest.or((!has_ended).then_some(now))))
     }

@@ -29,7 +29,7 @@ impl Queue {
     }
 
     /// Like [`Queue::events`], but for one job. Without a position, the stream begins with the present state. It ends when the
-    /// job is completed or cancelled.
+    /// job is completed, cancelled or moved to another queue.
     pub async fn job_events(
         &self,
         job: JobId,

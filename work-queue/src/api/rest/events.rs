@@ -67,7 +67,7 @@ pub(super) async fn queue_events(
 /// Returns the changes of a job as server-sent events.
 ///
 /// Without `Last-Event-ID`, and after an event `reset`, the first event `job` contains the present state. The stream ends when
-/// the job is completed or cancelled.
+/// the job is completed, cancelled or moved to another queue.
 #[utoipa::path(get, path = "/v1/jobs/{job}/events", tag = "jobs", params(EventsQuery),
     responses((status = 200, content_type = "text/event-stream", body = ServerSentEvent),
         (status = 204, description = "No event follows this ID.")))]

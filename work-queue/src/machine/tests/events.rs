@@ -158,3 +158,33 @@ fn a_position_of_a_deleted_queue_causes_a_reset_in_its_successor() {
     rig.enqueue(vec![job("b")]);
     assert_eq!(events(&rig, &subject, Some(before)).0, [EventKind::Reset]);
 }
+
+#[test]
+fn the_events_of_a_dead_job_end_only_if_it_has_moved() {
+    for dead_letter in [None, Some(name("letters"))] {
+        let (mut rig, moves) = (Rig::new(), dead_letter.is_some());
+        let settings = Settings {
+            dead_letter,
+            ..Settings::default()
+        };
+        rig.run(Command::Configure {
+            queue: name("q"),
+            settings: settings.into(),
+        })
+        .unwrap();
+        let job = rig.enqueue(vec![job("a")])[0];
+        let lease = rig.lease_one();
+        let (_, leased) = events(&rig, &Subject::Job(job), None);
+        rig.settle(lease.id, Settlement::Fail(Failure::dead("no disk")))
+            .unwrap();
+        for after in [None, Some(leased)] {
+            let query = Query::Events {
+                subject: Subject::Job(job),
+                after,
+                wait_ms: 0,
+            };
+            let (last, next) = rig.ask(query).and_then(Answer::events).unwrap();
+            assert_eq!((last.len(), next.is_none()), (1, moves));
+        }
+    }
+}
