@@ -33,7 +33,7 @@ pub(super) struct ScheduleRow {
     schedule: Schedule,
     /// Changes whenever the row changes, so that a `Tick` that was computed from an older row has no effect.
     version: u64,
-    /// All ticks up to this time are handled.
+    /// All ticks up to this time are handled. While the schedule is paused, this is the beginning of the pause.
     after: LogTime,
     timer: Timer,
     last: Vec<Tick>,
@@ -115,10 +115,12 @@ impl QueueStateMachine {
         );
         self.queue_or_new(&schedule.queue)?;
         let old = self.unlink_schedule(&name);
-        // An application may store its schedules again at each start. This must not drop a tick that is due.
+        // An application may store its schedules again at each start. This must not drop a tick that is due, or change the
+        // beginning of a pause.
         let continues = |old: &&ScheduleRow| {
             let old = &old.schedule;
-            !old.paused && old.cron == schedule.cron && old.timezone == schedule.timezone
+            let has_same_ticks = old.cron == schedule.cron && old.timezone == schedule.timezone;
+            old.paused == schedule.paused && (old.paused || has_same_ticks)
         };
         let row = ScheduleRow {
             version: 0,

@@ -142,3 +142,24 @@ fn a_tick_for_which_there_is_no_memory_runs_later() {
     rig.tick();
     assert_eq!(rig.queue().counts.ready, 1);
 }
+
+#[test]
+fn a_paused_schedule_waits_since_it_was_first_paused() {
+    let mut rig = Rig::new();
+    rig.run(put("@daily", "UTC")).unwrap();
+    rig.pass(5_000);
+    let paused_at = rig.now;
+    for cron in ["@daily", "@daily", "@hourly"] {
+        let schedule = Schedule {
+            paused: true,
+            ..Schedule::new(cron, name("q"), job("x"))
+        };
+        rig.run(Command::PutSchedule {
+            name: name("s"),
+            schedule: Box::new(schedule),
+        })
+        .unwrap();
+        rig.pass(5_000);
+        assert_eq!(view(&rig).waiting[0].since, paused_at);
+    }
+}
