@@ -3,15 +3,33 @@
 //! A job that moves to another queue gets a new ID there, because an ID contains a hash of its queue's name. The old row remains
 //! for its retention, with its attempts and the new ID. Jobs of a batch or run never move, because it needs them.
 
+use super::keys::Keys;
 use super::planted::{self, Bug};
 use super::rows::{Job, JobLinks, QueueId};
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{JobId, NewJob, Origin, Redrive, Reply, State, limits};
 use quorate_core::error::Error;
+use quorate_core::text;
 use quorate_core::types::{LogTime, Name};
+use std::sync::Arc;
 
 fn can_move(job: &Job) -> bool {
     job.batch().is_none() && job.joins().is_none() && job.stage().is_none()
+}
+
+/// Returns what a job keeps when it moves: everything but its delay, dedupe key, deadline and dependencies.
+fn copy_of(job: &Job) -> NewJob {
+    NewJob {
+        not_before: None,
+        dedupe_key: None,
+        rules: None,
+        ..job.as_enqueued()
+    }
+}
+
+/// Returns the size that a job has after a move.
+fn moved_bytes(job: &Job) -> u64 {
+    (copy_of(job).bytes() + job.last_error().map_or(0, |error| error.len())) as u64
 }
 
 /// Whether a job passes the filters of a redrive.
@@ -66,7 +84,7 @@ impl QueueStateMachine {
         }
     }
 
-    /// Enqueues a copy of a job in another queue, without its dedupe key, deadline and dependencies. Returns the ID of the copy.
+    /// Enqueues a copy of a job in another queue. Returns the ID of the copy.
     fn enqueue_copy(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -82,9 +100,7 @@ impl QueueStateMachine {
         };
         let copy = NewJob {
             not_before,
-            dedupe_key: None,
-            rules: None,
-            ..job.as_enqueued()
+            ..copy_of(job)
         };
         let death = job.death().or_else(|| job.links()?.origin_death);
         let links = JobLinks {
@@ -122,6 +138,7 @@ impl QueueStateMachine {
         let now_us = now.0.saturating_mul(1_000);
         let mut paced_us = after.map_or(now_us, |_| self.queue(queue).paced_us.max(now_us));
         let (mut count, mut last, mut next) = (0, after, None);
+        let mut counted = Vec::new();
         for (examined, id) in ids.into_iter().enumerate() {
             if examined == scan || redrive.max == Some(count) {
                 next = last;
@@ -138,7 +155,8 @@ impl QueueStateMachine {
                 self.can_retry(id)
             };
             if is_eligible && is_selected(redrive, job, now) {
-                match to.map_or(Ok(()), |to| self.check_job(to, job.keys(), job.bytes())) {
+                let bytes = moved_bytes(job);
+                match to.map_or(Ok(()), |to| self.check_job(to, job.keys(), bytes)) {
                     Err(error) if count == 0 => return Err(error),
                     // This request returns the jobs so far. The next request fails with this error.
                     Err(_) => {
@@ -146,6 +164,9 @@ impl QueueStateMachine {
                         break;
                     }
                     Ok(()) => count += 1,
+                }
+                if redrive.dry_run {
+                    counted.push((job.keys().cloned(), bytes));
                 }
                 if !redrive.dry_run || planted::is_active(Bug::DryRunMoves) {
                     let from = Some(LogTime(paced_us / 1_000)).filter(|from| *from > now);
@@ -160,8 +181,34 @@ impl QueueStateMachine {
         }
         if !redrive.dry_run {
             self.queue_mut(queue).paced_us = paced_us;
+        } else if let Some(to) = to {
+            self.check_all_fit(to, &counted)?;
         }
         Ok(Reply::Redriven(count.into(), next))
+    }
+
+    /// Fails if a queue has no room for all jobs that a dry run has counted, which are given by their keys and sizes. A dry run
+    /// cannot stop at the quota like a real one, because its next request would find the same room again.
+    fn check_all_fit(&self, to: QueueId, jobs: &[(Option<Arc<Keys>>, u64)]) -> Result<(), Error> {
+        let fit = |count: &usize| {
+            let first = &jobs[..*count];
+            let bytes: u64 = first.iter().map(|(_, bytes)| bytes).sum();
+            let keyed = first
+                .iter()
+                .filter_map(|(keys, bytes)| Some((keys.as_deref()?, *bytes)));
+            self.check_not_full(to, *count as u64, bytes).is_ok()
+                && self.check_quotas(to, keyed).is_ok()
+        };
+        let fitting = Vec::from_iter(1..=jobs.len()).partition_point(fit);
+        ensure!(
+            fitting == jobs.len(),
+            OverQuota,
+            "only {} of {} would move, because queue {} would reach a quota; wait for its workers, or raise its limits",
+            fitting,
+            text::count(jobs.len() as u64, "job"),
+            self.queue(to).name
+        );
+        Ok(())
     }
 
     fn redrive_one(

@@ -207,6 +207,39 @@ fn a_dead_letter_without_an_error_of_a_worker_names_the_cause_of_its_death() {
 }
 
 #[test]
+fn a_dry_run_reports_how_many_jobs_the_quotas_of_the_target_admit() {
+    let quotas: [fn(&mut Settings); 3] = [
+        |settings| settings.max_jobs = 2,
+        |settings| settings.max_bytes = 2_500,
+        |settings| settings.max_jobs_per_key = Some(2),
+    ];
+    for quota in quotas {
+        let (mut rig, mut settings) = (Rig::new(), Settings::default());
+        quota(&mut settings);
+        configure(&mut rig, "target", settings).unwrap();
+        let mut large = job(&"x".repeat(1_000));
+        large.sharing_mut().fairness_key = Some(text("key"));
+        rig.enqueue(vec![large; 5]);
+        let mut run = |dry_run, max| {
+            let options = Redrive {
+                state: Some(State::Ready),
+                to: Some(name("target")),
+                max,
+                dry_run,
+                ..Redrive::default()
+            };
+            let reply = rig.run(redrive(options, None));
+            reply.and_then(Reply::redriven).map(|(count, _)| count)
+        };
+        let error = run(true, None).unwrap_err();
+        assert_eq!(error.code, Code::OverQuota);
+        assert!(error.detail.starts_with("only 2 of 5 jobs"), "{error}");
+        assert_eq!(run(true, Some(2)), Ok(2));
+        assert_eq!(run(false, None), Ok(2));
+    }
+}
+
+#[test]
 fn the_pace_of_a_redrive_continues_in_its_next_request() {
     let mut rig = Rig::new();
     let ids = rig.enqueue(vec![job("a"); 4]);

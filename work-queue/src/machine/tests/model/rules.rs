@@ -241,6 +241,7 @@ impl Naive {
             .collect();
         ids.sort();
         ids.truncate(redrive.max.map_or(usize::MAX, |max| max as usize));
+        let mut counted = Vec::new();
         for (count, id) in (0..).zip(&ids) {
             let new = self.job(*id).unwrap().new.clone();
             if let Some(Err(code)) = to.map(|to| self.check_room(to, &[&new])) {
@@ -251,7 +252,11 @@ impl Naive {
                     .rate
                     .map_or(0, |rate| count * 1_000 / u64::from(rate));
             match to {
-                _ if redrive.dry_run => {}
+                Some(to) if redrive.dry_run => {
+                    counted.push(new);
+                    self.check_room(to, &Vec::from_iter(&counted))?;
+                }
+                None if redrive.dry_run => {}
                 None => self.requeue(*id, from),
                 Some(to) => {
                     let job = self.job(*id).unwrap();
