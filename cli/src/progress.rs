@@ -9,7 +9,7 @@ use quorate_core::error::{Error, Kind};
 use quorate_core::output::Destination;
 use quorate_core::text::{on_one_line, printable};
 use quorate_work_queue::machine::{
-    BatchState, BatchView, Counts, JobId, JobView, QueueEvent, QueueView, State,
+    BatchState, BatchView, Counts, JobId, JobView, QueueEvent, QueueView, Rule, State,
 };
 use quorate_work_queue::{Batch, Queue};
 use std::cell::RefCell;
@@ -280,14 +280,23 @@ pub(crate) async fn watch_queue(
             units: (done, done + left),
             message: format!("{leased} running, {dead} dead"),
             screen: String::new(),
-            waiting: details(&view.waiting),
+            waiting: obstacles(&view),
             notice: String::new(),
             succeeded: (left == 0 || until_drained && !view.draining).then_some(dead == 0),
             view,
         })
     };
-    let change = |view: &QueueView| (view.counts, view.waiting.is_empty());
+    let change = |view: &QueueView| (view.counts, obstacles(view).is_empty());
     watch(output, format!("queue {name}"), get, change).await
+}
+
+/// Returns why a queue waits. While jobs run, it is normal that others wait for a worker, a delay or a dependency.
+fn obstacles(view: &QueueView) -> String {
+    let mut waiting = view.waiting.clone();
+    if view.counts.leased > 0 {
+        waiting.retain(|it| !matches!(it.rule, Rule::NoWorker | Rule::Delayed | Rule::Dependency));
+    }
+    details(&waiting)
 }
 
 /// Prints events until their stream ends.

@@ -24,6 +24,9 @@ const WORKERS_MAX: usize = 1_000;
 /// Maximum number of distinct sets of requirements for which the reasons of a queue examine a sample job.
 const SAMPLES_MAX: usize = 3;
 
+/// Maximum number of running jobs that are searched for the oldest attempt of a queue.
+const RUNNING_MAX: usize = 100;
+
 /// The beginning of the reason for jobs whose requirements no worker meets.
 pub(crate) const NO_PROVIDER: &str = "no worker provides";
 
@@ -312,7 +315,24 @@ impl QueueStateMachine {
         )
     }
 
-    /// Returns the limits that hold ready jobs of a queue back, and the reasons if no job runs although jobs wait.
+    /// Describes how long the oldest attempt of a queue has run. Returns `None` if no job runs.
+    fn oldest_attempt(&self, id: QueueId, now: LogTime) -> Option<String> {
+        let index = self.index(id);
+        let running = index.in_state(State::Leased, 0).take(RUNNING_MAX);
+        let attempts = running.map(|id| self.job(id)).flat_map(|job| {
+            job.grants()
+                .filter_map(move |grant| job.attempt(grant.lease))
+        });
+        let started = attempts.map(|attempt| attempt.started).min()?;
+        let is_exact = index.counts.leased <= RUNNING_MAX as u64;
+        let at_least = if is_exact { "" } else { "at least " };
+        Some(format!(
+            "the oldest attempt has run for {at_least}{}",
+            between(started, now)
+        ))
+    }
+
+    /// Returns the rules that hold the ready jobs of a queue back or, if none is ready, its delayed and blocked jobs.
     pub(super) fn queue_waiting(&self, id: QueueId, now: LogTime) -> Vec<Waiting> {
         let (queue, index) = (self.queue(id), self.index(id));
         let counts = index.counts;
@@ -336,15 +356,17 @@ impl QueueStateMachine {
                 }
             }
         }
-        if counts.leased > 0 || (counts.ready > 0 && unhindered.is_none()) {
+        if counts.ready > 0 && unhindered.is_none() {
             return reasons;
         }
         if let Some(ready) = unhindered {
             let held: u64 = reasons.iter().map(|it| it.jobs).sum();
-            reasons.extend((!queue.paused).then(|| Waiting {
-                jobs: counts.ready.saturating_sub(held).max(1),
-                ..no_worker(queue, 0, self.job(ready).at, now)
-            }));
+            let mut reason = no_worker(queue, counts.leased, self.job(ready).at, now);
+            reason.jobs = counts.ready.saturating_sub(held).max(1);
+            if let Some(oldest) = self.oldest_attempt(id, now) {
+                reason.detail = format!("{}; {oldest}", reason.detail);
+            }
+            reasons.extend((!queue.paused).then_some(reason));
             return reasons;
         }
         if let Some((at, job)) = index.next_delayed() {

@@ -121,7 +121,9 @@ pub(super) fn examine(observed: &Observed, history: &mut History) -> Vec<Hint> {
 fn stuck(queue: &QueueView, now: LogTime) -> Option<Hint> {
     let reason = queue.waiting.iter().find(|it| {
         let has_no_worker = match it.rule {
-            Rule::NoWorker | Rule::Quarantine => true,
+            // Otherwise, the workers are busy.
+            Rule::NoWorker => queue.counts.leased == 0,
+            Rule::Quarantine => true,
             // Otherwise, other jobs use the resources.
             Rule::Resources => it.detail.starts_with(NO_PROVIDER),
             _ => false,
@@ -448,6 +450,8 @@ mod tests {
                 };
                 let reasons = rows.iter().filter(|row| !row.text("rule").is_empty());
                 let mut observed = healthy(0);
+                // The recordings have the rule `no_worker` only while no job runs.
+                observed.queues[0].counts.leased = 0;
                 observed.queues[0].paused = rows[0].number("paused") == 1;
                 observed.queues[0].waiting = reasons.map(reason).collect();
                 examine(&observed, history)
@@ -487,9 +491,9 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_is_stuck_without_a_worker_but_not_if_it_is_paused_or_limited() {
+    fn a_queue_is_stuck_without_a_worker_but_not_if_it_is_paused_busy_or_limited() {
         let wait = |rule, detail: &'static str, paused| {
-            move |_, it: &mut Observed| {
+            move |_: u64, it: &mut Observed| {
                 let (detail, since) = (detail.to_owned(), LogTime(0));
                 it.queues[0].waiting = vec![Waiting {
                     rule,
@@ -510,7 +514,11 @@ mod tests {
             hints[6],
             ["queue q has been stuck for 1 min, with 7 ready jobs. No worker provides gpu=1."]
         );
-        never_finds(wait(Rule::NoWorker, "", true));
+        never_finds(|step, it| {
+            wait(Rule::NoWorker, "", true)(step, it);
+            it.queues[0].counts.leased = 0;
+        });
+        never_finds(wait(Rule::NoWorker, "the workers are busy", false));
         never_finds(wait(Rule::Rate, "", false));
     }
 

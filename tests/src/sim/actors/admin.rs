@@ -242,9 +242,9 @@ impl Expected {
             }
             Answer::Queue(queue) => {
                 let applies = |rule| (0..NEW.len()).any(|index| self.rules(index).contains(&rule));
-                let is_stuck = self.lease.is_none() && states.clone().any(State::is_waiting);
+                let has_waiting = states.clone().any(State::is_waiting);
                 let is_right = queue.waiting.iter().all(|it| applies(it.rule))
-                    && !(is_stuck && queue.waiting.is_empty());
+                    && !(has_waiting && queue.waiting.is_empty());
                 (!is_right).then_some("P22")
             }
             _ => None,

@@ -223,7 +223,7 @@ impl Page<'_> {
         self.queue.counts.leased == 0 && (self.queue.counts.ready > 0 || self.queue.paused)
     }
 
-    /// Returns the waiting jobs by rule. While other jobs run, the queue reports delayed and blocked jobs only as counts.
+    /// Returns the waiting jobs by rule. While other jobs are ready, the queue reports delayed and blocked jobs only as counts.
     fn reasons(&self) -> Vec<Reason> {
         let (counts, waiting) = (self.queue.counts, &self.queue.waiting);
         let mut reasons = Vec::from_iter(waiting.iter().map(|it| Reason {

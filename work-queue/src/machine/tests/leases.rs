@@ -503,7 +503,10 @@ fn a_queue_has_the_reason_why_none_of_its_jobs_runs() {
     );
     rig.run(Command::Resume { queue: name("q") }).unwrap();
     let lease = rig.lease_one();
-    assert_eq!(rig.queue().waiting, []);
+    assert_eq!(
+        details(&rig.queue().waiting),
+        ["1 delayed job; the next one is ready in 1m 30s"]
+    );
     rig.settle(lease.id, complete("x")).unwrap();
     assert_eq!(
         details(&rig.queue().waiting),
@@ -514,6 +517,27 @@ fn a_queue_has_the_reason_why_none_of_its_jobs_runs() {
         details(&rig.queue().waiting),
         ["the next worker of queue q has not requested work yet"]
     );
+}
+
+#[test]
+fn a_queue_with_busy_workers_has_the_age_of_its_oldest_attempt() {
+    let mut rig = Rig::new();
+    rig.enqueue(vec![job("a"), job("b")]);
+    let first = rig.lease_one();
+    rig.pass(2_000);
+    rig.lease_one();
+    assert_eq!(rig.queue().waiting, []);
+    rig.pass(3_000);
+    // The older job gets the newer attempt.
+    rig.settle(first.id, fail("x")).unwrap();
+    rig.lease_one();
+    rig.enqueue(vec![job("c")]);
+    let waiting = rig.queue().waiting;
+    assert_eq!(
+        details(&waiting),
+        ["the workers of queue q are busy with 2 jobs; the oldest attempt has run for 3s"]
+    );
+    assert_eq!((waiting[0].rule, waiting[0].jobs), (Rule::NoWorker, 1));
 }
 
 #[test]

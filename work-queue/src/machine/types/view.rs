@@ -86,7 +86,7 @@ pub enum Rule {
     Dependency,
     /// Other ready jobs come first.
     Position,
-    /// No worker requests work.
+    /// No worker requests work, or all are busy.
     NoWorker,
     /// The job is dead, and its batch or run waits for a retry or a skip.
     Batch,

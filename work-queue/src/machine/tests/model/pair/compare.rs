@@ -68,7 +68,7 @@ impl Pair {
                 [c.completed, c.dead, c.cancelled],
                 [State::Completed, State::Dead, State::Cancelled].map(count)
             );
-            assert!(c.waiting() == 0 || c.leased > 0 || !view.waiting.is_empty());
+            assert!(c.waiting() == 0 || !view.waiting.is_empty());
             let page = Query::Jobs {
                 queue: queue_name(number),
                 state: None,
