@@ -221,6 +221,27 @@ tests:
             exp_annotations:
               summary: "No job of queue q starts"
               description: "Run `quorate why q`."
+  # The jobs die at their deadlines before they are old.
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_queue_oldest_job_age_seconds{job="bad",queue="q",state="ready"}', values: 30x60 }
+      - { series: 'quorate_queue_jobs{job="bad",queue="q",state="ready"}', values: 6x60 }
+      - { series: 'quorate_queue_jobs{job="good",queue="new",state="ready"}', values: _x27 6x30 }
+      - { series: 'quorate_queue_jobs{job="good",queue="busy",state="ready"}', values: 6x60 }
+      - { series: 'quorate_queue_jobs{job="bad",queue="q",state="leased"}', values: 0x60 }
+      - { series: 'quorate_queue_jobs{job="good",queue="new",state="leased"}', values: _x27 0x30 }
+      - { series: 'quorate_queue_jobs{job="good",queue="busy",state="leased"}', values: 1x60 }
+      - { series: 'quorate_queue_leases_total{job="bad",queue="q"}', values: 0x60 }
+      - { series: 'quorate_queue_leases_total{job="good",queue="new"}', values: _x27 0x30 }
+      - { series: 'quorate_queue_leases_total{job="good",queue="busy"}', values: 7x60 }
+    alert_rule_test:
+      - alertname: QuorateQueueStuck
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: bad, queue: q }
+            exp_annotations:
+              summary: "No job of queue q starts"
+              description: "Run `quorate why q`."
   - interval: 1m
     input_series:
       - { series: 'quorate_queue_oldest_job_age_seconds{job="bad",queue="q",state="ready"}', values: 1000x60 }

@@ -112,8 +112,15 @@ groups:
   - name: quorate-work-queue
     rules:
       - alert: QuorateQueueStuck
+        # Jobs with short deadlines never become old, so it also counts if some job was ready all the time.
         expr: |
-          max by (job, queue) (quorate_queue_oldest_job_age_seconds{state="ready"}) > 5 * 60
+          (
+            max by (job, queue) (quorate_queue_oldest_job_age_seconds{state="ready"}) > 5 * 60
+            or (
+              min by (job, queue) (min_over_time(quorate_queue_jobs{state="ready"}[5m])) > 0
+              and max by (job, queue) (quorate_queue_jobs{state="ready"} offset 5m) > 0
+            )
+          )
           and sum by (job, queue) (increase(quorate_queue_leases_total[5m])) == 0
           and max by (job, queue) (quorate_queue_jobs{state="leased"}) == 0
           unless max by (job, queue) (quorate_queue_waiting{reason=~"paused|rate"}) == 1

@@ -2,7 +2,7 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 use crate::api::worker_page;
-use crate::machine::{Flow, NO_PROVIDER, QueueView, Rule, WorkerJob, WorkerView};
+use crate::machine::{Flow, NO_PROVIDER, QueueView, Rule, Waiting, WorkerJob, WorkerView};
 use quorate_core::runtime::dashboard::{Number as _, sentence};
 use quorate_core::runtime::monitor::{
     Hint, History, MINUTE_MS, MINUTES, Sample, Series, SeriesKey, last, median,
@@ -48,8 +48,47 @@ pub(super) struct Observed {
     pub(super) flows: BTreeMap<Name, Flow>,
 }
 
-/// Records the queues and workers, and returns the hints about them.
-pub(super) fn examine(observed: &Observed, history: &mut History) -> Vec<Hint> {
+/// A period in which each sample of a queue has had ready jobs without a worker. It can be longer than any job has waited, because
+/// jobs die at their deadlines.
+pub(super) struct Unserved {
+    /// The reason in the last sample. Its `since` is the beginning of the period.
+    reason: Waiting,
+    /// The number of attempts that had ended at the last sample.
+    attempts: u64,
+}
+
+impl Unserved {
+    /// Returns the present period of a queue, which may continue that of the previous sample.
+    fn of(queue: &QueueView, flow: &Flow, previous: Option<&Self>) -> Option<Self> {
+        let reasons = queue.waiting.iter().filter(|it| match it.rule {
+            _ if queue.paused => false,
+            // Otherwise, the workers are busy.
+            Rule::NoWorker => queue.counts.leased == 0,
+            Rule::Quarantine => true,
+            // Otherwise, other jobs use the resources.
+            Rule::Resources => it.detail.starts_with(NO_PROVIDER),
+            _ => false,
+        });
+        let mut reason = reasons.min_by_key(|it| it.since)?.clone();
+        let attempts = flow.completed + flow.failed;
+        // An attempt between two samples shows that there is a worker, but not that it provides the missing resources.
+        if let Some(previous) = previous
+            && previous.reason.rule == reason.rule
+            && (previous.attempts == attempts || reason.rule == Rule::Resources)
+        {
+            reason.since = reason.since.min(previous.reason.since);
+        }
+        Some(Self { reason, attempts })
+    }
+}
+
+/// Records the queues and workers, and returns the hints about them. `unserved` is kept from one sample to the next.
+pub(super) fn examine(
+    observed: &Observed,
+    history: &mut History,
+    unserved: &mut BTreeMap<Name, Unserved>,
+) -> Vec<Hint> {
+    let previous = std::mem::take(unserved);
     let (mut workers, mut oldest) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
     for worker in &observed.workers {
         // Workers that have stopped must not use up the limit on series.
@@ -97,9 +136,10 @@ pub(super) fn examine(observed: &Observed, history: &mut History) -> Vec<Hint> {
         else {
             continue;
         };
-        let of_queue = [stuck(queue, now), growing(queue, &series)]
-            .into_iter()
-            .flatten();
+        let period = Unserved::of(queue, flow, previous.get(name));
+        let of_period = period.as_ref().and_then(|it| stuck(&it.reason, now));
+        unserved.extend(period.map(|it| (name.clone(), it)));
+        let of_queue = [of_period, growing(queue, &series)].into_iter().flatten();
         let of_queue = of_queue.map(|hint| Hint {
             subject: format!("queue {name}"),
             page: format!("/ui/queues/{name}"),
@@ -118,19 +158,8 @@ pub(super) fn examine(observed: &Observed, history: &mut History) -> Vec<Hint> {
     hints
 }
 
-fn stuck(queue: &QueueView, now: LogTime) -> Option<Hint> {
-    let reason = queue.waiting.iter().find(|it| {
-        let has_no_worker = match it.rule {
-            // Otherwise, the workers are busy.
-            Rule::NoWorker => queue.counts.leased == 0,
-            Rule::Quarantine => true,
-            // Otherwise, other jobs use the resources.
-            Rule::Resources => it.detail.starts_with(NO_PROVIDER),
-            _ => false,
-        };
-        has_no_worker && !queue.paused && now.saturating_ms_since(it.since) >= STUCK_MS
-    })?;
-    let waited_ms = now.saturating_ms_since(reason.since);
+fn stuck(reason: &Waiting, now: LogTime) -> Option<Hint> {
+    let waited_ms = Some(now.saturating_ms_since(reason.since)).filter(|ms| *ms >= STUCK_MS)?;
     let (cause, _advice) = reason
         .detail
         .rsplit_once("; ")
@@ -297,7 +326,7 @@ fn unusual_workers(workers: &[Arc<Series>]) -> Vec<Hint> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::{Counts, JobId, LeaseId, Settings, Waiting, WorkerQueue, WorkerState};
+    use crate::machine::{Counts, JobId, LeaseId, Settings, WorkerQueue, WorkerState};
     use quorate_core::runtime::monitor::recording::{self, Row};
     use std::collections::BTreeSet;
 
@@ -361,12 +390,12 @@ mod tests {
 
     /// Returns the hints after each sample of ten minutes in which `change` has altered the healthy queue.
     fn replay(change: impl Fn(u64, &mut Observed)) -> Vec<Vec<String>> {
-        let mut history = History::default();
+        let (mut history, mut unserved) = (History::default(), BTreeMap::new());
         let sample = |step| {
             let mut observed = healthy(step);
             change(step, &mut observed);
             history.advance(LogTime(step * 10_000));
-            let hints = examine(&observed, &mut history);
+            let hints = examine(&observed, &mut history, &mut unserved);
             assert!(
                 hints
                     .iter()
@@ -392,7 +421,7 @@ mod tests {
 
     /// Returns the hints for samples that were taken from a real server every ten seconds.
     fn recorded(samples: &str) -> BTreeSet<String> {
-        let mut found = BTreeSet::new();
+        let (mut found, mut unserved) = (BTreeSet::new(), BTreeMap::new());
         recording::replay(samples, |rows, history| {
             let (row, mut observed) = (&rows[0], healthy(0));
             observed.queues[0].counts.ready = row.number("ready");
@@ -409,7 +438,7 @@ mod tests {
                 (record.completed, record.failed) = (completed, failed);
                 worker.jobs[0].started = LogTime(history.now().0.saturating_sub(oldest_ms));
             }
-            let hints = examine(&observed, history);
+            let hints = examine(&observed, history, &mut unserved);
             found.extend(hints.iter().map(|it| format!("{} {}", it.kind, it.subject)));
             hints
         });
@@ -441,6 +470,7 @@ mod tests {
     #[test]
     fn a_real_queue_is_stuck_only_while_no_worker_can_run_its_jobs() {
         let found = |samples: &str| {
+            let mut unserved = BTreeMap::new();
             recording::replay(samples, |rows, history| {
                 let reason = |row: &Row<'_>| Waiting {
                     rule: serde_json::from_value(row.text("rule").into()).unwrap(),
@@ -454,7 +484,7 @@ mod tests {
                 observed.queues[0].counts.leased = 0;
                 observed.queues[0].paused = rows[0].number("paused") == 1;
                 observed.queues[0].waiting = reasons.map(reason).collect();
-                examine(&observed, history)
+                examine(&observed, history, &mut unserved)
             })
         };
         assert_eq!(found(include_str!("recorded/waiting-healthy.csv")), [""; 0]);
@@ -520,6 +550,37 @@ mod tests {
         });
         never_finds(wait(Rule::NoWorker, "the workers are busy", false));
         never_finds(wait(Rule::Rate, "", false));
+    }
+
+    #[test]
+    fn a_queue_is_stuck_even_if_each_job_dies_before_it_has_waited_for_a_minute() {
+        let wait = |rule, step: u64, it: &mut Observed| {
+            it.queues[0].counts.leased = 0;
+            it.queues[0].waiting = vec![Waiting {
+                rule,
+                detail: format!("{NO_PROVIDER} gpu=1"),
+                since: LogTime(step.saturating_sub(2) * 10_000),
+                jobs: 6,
+            }];
+        };
+        let idle = |step: u64, it: &mut Observed| {
+            wait(Rule::NoWorker, step, it);
+            it.flows.values_mut().for_each(|flow| flow.completed = 0);
+        };
+        for hints in [
+            replay(idle),
+            replay(|step, it| wait(Rule::Resources, step, it)),
+        ] {
+            assert!(hints[5].is_empty());
+            assert!(hints[6][0].starts_with("queue q has been stuck for 1 min,"));
+        }
+        // A worker completes jobs between the samples.
+        never_finds(|step, it| wait(Rule::NoWorker, step, it));
+        // The queue is sometimes empty.
+        never_finds(|step, it| {
+            idle(step, it);
+            it.queues[0].waiting.retain(|_| !step.is_multiple_of(4));
+        });
     }
 
     #[test]

@@ -8,6 +8,7 @@ use crate::service::{QueueService, RequestContext};
 use quorate_core::error::Error;
 use quorate_core::runtime::monitor::Sampler;
 use quorate_core::runtime::{Failure, StartContext, StartedService};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -50,10 +51,11 @@ async fn start(
         tokio::spawn(starting.drain.clone().run_until_cancelled_owned(cleanup));
     }
     let sampled = node.clone();
+    let mut unserved = BTreeMap::new();
     let sampler = Sampler::new(
         hints::KINDS,
         move || sample(sampled.clone()),
-        hints::examine,
+        move |observed: &Observed, history| hints::examine(observed, history, &mut unserved),
     );
     service.dashboard = service.dashboard.map(|it| it.with_sampler(sampler));
     Ok(service.with_cluster(node))

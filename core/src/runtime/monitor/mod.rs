@@ -78,7 +78,7 @@ impl Sampler {
     pub fn new<T: Send + 'static, F: Future<Output = Result<T, Error>> + Send + 'static>(
         kinds: &'static [&'static str],
         sample: impl Fn() -> F + Send + 'static,
-        examine: fn(&T, &mut History) -> Vec<Hint>,
+        mut examine: impl FnMut(&T, &mut History) -> Vec<Hint> + Send + 'static,
     ) -> Self {
         Self(Box::new(move |monitor| {
             Box::pin(async move {
