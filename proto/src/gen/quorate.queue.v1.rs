@@ -1311,7 +1311,8 @@ pub struct ListEventsRequest {
 pub struct ListEventsResponse {
     #[prost(message, repeated, tag = "1")]
     pub items: ::prost::alloc::vec::Vec<Event>,
-    /// The `after` of the next request. Empty after the last event of a job that is completed or cancelled.
+    /// The `after` of the next request. Empty after the last event of a job that is completed, cancelled or moved to
+    /// another queue.
     #[prost(string, tag = "2")]
     pub position: ::prost::alloc::string::String,
 }
@@ -3434,7 +3435,7 @@ pub mod queues_client {
             self.inner.unary(req, path, codec).await
         }
         /// Returns the changes of the state of a job, or of all jobs of a queue, without gaps. The stream of a job begins with its
-        /// present state unless `after` is set, and ends when the job is completed or cancelled.
+        /// present state unless `after` is set, and ends when the job is completed, cancelled or moved to another queue.
         pub async fn watch_events(
             &mut self,
             request: impl tonic::IntoRequest<super::WatchEventsRequest>,
@@ -4198,7 +4199,7 @@ pub mod queues_server {
             + std::marker::Send
             + 'static;
         /// Returns the changes of the state of a job, or of all jobs of a queue, without gaps. The stream of a job begins with its
-        /// present state unless `after` is set, and ends when the job is completed or cancelled.
+        /// present state unless `after` is set, and ends when the job is completed, cancelled or moved to another queue.
         async fn watch_events(
             &self,
             request: tonic::Request<super::WatchEventsRequest>,
