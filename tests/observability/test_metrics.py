@@ -55,7 +55,8 @@ class Metrics(unittest.TestCase):
         for alert in ['QueueStuck",queue="thumbnails', 'ShardSlow",shard="south', 'ElectionFlaps",election="scheduler']:
             wait_for(alert, lambda: world.query(f'ALERTS{{alertstate="firing",alertname="Quorate{alert}"}}'))
         for cause in [
-            'quorate_queue_waiting{queue="thumbnails",reason="no_worker"} == 1',
+            'quorate_queue_waiting{queue="thumbnails",reason="no_worker"} == 1'
+            ' and on (queue) quorate_queue_jobs{state="leased"} == 0',
             'quorate_election_losses_total{election="scheduler",cause="expired"} > 0',
             'quorate_election_renewal_margin_min_seconds{election="scheduler"} < 0.4',
             'quorate_election_renewal_margin_min_seconds{election="planner"} > 1',
@@ -126,6 +127,9 @@ class Metrics(unittest.TestCase):
         metrics = server.metrics()
         self.assertEqual({series: metrics[f"quorate_queue_{series}"] for series in expected}, expected)
         self.assertGreaterEqual(metrics['quorate_queue_oldest_job_age_seconds{queue="a",state="ready"}'], 0.4)
+        # Busy workers have the same reason as missing ones.
+        lease()
+        self.assertEqual(server.metrics()['quorate_queue_waiting{queue="a",reason="no_worker"}'], 1)
         for queue in "bc":
             post(f"queues/{queue}/jobs", {"payload": 1})
         metrics = server.metrics()
