@@ -339,7 +339,7 @@ messages! {
         not_before = not_before_ms
     }
     Counts = Counts { ready delayed leased completed dead cancelled blocked }
-    QueueView = Queue { name settings paused counts bytes oldest_age_ms waiting draining }
+    QueueView = Queue { name settings paused counts bytes oldest_age_ms waiting draining held_dead }
     Waiting = Waiting { rule detail jobs, since = since_ms }
     JobRules = JobRules { dedupe depends_on, deadline = deadline_ms }
     Sharing = Sharing { concurrency_key fairness_key weight requires idempotent }

@@ -202,6 +202,9 @@ pub struct Queue {
     pub waiting: ::prost::alloc::vec::Vec<Waiting>,
     #[prost(bool, tag = "8")]
     pub draining: bool,
+    /// Dead jobs that count towards `max_jobs`. `counts.dead` also includes those that have moved to another queue.
+    #[prost(uint64, tag = "9")]
+    pub held_dead: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConfigureQueueRequest {

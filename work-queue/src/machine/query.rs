@@ -247,6 +247,7 @@ impl QueueStateMachine {
             oldest_age_ms: self.oldest_age_ms(index, now),
             waiting: self.queue_waiting(id, now),
             draining: row.draining,
+            held_dead: index.held_dead(),
         }
     }
 

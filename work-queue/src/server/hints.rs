@@ -198,10 +198,7 @@ fn growing(queue: &QueueView, series: &Series) -> Option<Hint> {
             .map(|rate| rate.whole())
     };
     let (enqueued, completed) = (rate("enqueued")?, rate("completed")?);
-    let (held, settings) = (
-        queue.counts.unfinished() + queue.counts.dead,
-        &queue.settings,
-    );
+    let (held, settings) = (queue.counts.unfinished() + queue.held_dead, &queue.settings);
     let by_bytes =
         settings.max_bytes.saturating_sub(queue.bytes) / (queue.bytes / held.max(1)).max(1);
     let room = settings.max_jobs.saturating_sub(held).min(by_bytes);
@@ -374,6 +371,7 @@ mod tests {
             oldest_age_ms: 0,
             waiting: Vec::new(),
             draining: false,
+            held_dead: 0,
         };
         let flow = Flow {
             enqueued: 18 * step,
@@ -518,6 +516,14 @@ mod tests {
             it.queues[0].bytes = it.queues[0].settings.max_bytes / 2;
         });
         assert!(large.contains("in about 9 min"), "{large}");
+        let with_dead = |held_dead| {
+            finds(|step, it| {
+                grow(step, it);
+                (it.queues[0].counts.dead, it.queues[0].held_dead) = (5_000, held_dead);
+            })
+        };
+        assert_eq!(with_dead(0), finds(grow), "moved jobs use no quota");
+        assert_ne!(with_dead(5_000), finds(grow));
     }
 
     #[test]

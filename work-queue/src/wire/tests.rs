@@ -463,8 +463,8 @@ prop_compose! {
 
 prop_compose! {
     fn queue_view()(name in name(), settings in settings(), (paused, draining) in any::<(bool, bool)>(),
-        counts in counts(), (bytes, oldest_age_ms) in any::<(u64, u64)>(), waiting in waiting()) -> QueueView {
-        QueueView { name, settings, paused, counts, bytes, oldest_age_ms, waiting, draining }
+        counts in counts(), (bytes, oldest_age_ms, held_dead) in any::<(u64, u64, u64)>(), waiting in waiting()) -> QueueView {
+        QueueView { name, settings, paused, counts, bytes, oldest_age_ms, waiting, draining, held_dead }
     }
 }
 

@@ -211,14 +211,6 @@ struct Reason {
 }
 
 impl Page<'_> {
-    /// Estimates the number of dead jobs that have not moved. The counts of a queue include those that have.
-    fn kept_dead(&self) -> u64 {
-        match self.queue.settings.dead_letter {
-            Some(_) => 0,
-            None => self.queue.counts.dead,
-        }
-    }
-
     fn is_idle(&self) -> bool {
         self.queue.counts.leased == 0 && (self.queue.counts.ready > 0 || self.queue.paused)
     }

@@ -103,6 +103,8 @@ shows! {
         draining: bool,
         #[serde(flatten)] settings: Settings,
         counts: Counts,
+        /// Dead jobs that count towards `max_jobs`. `counts.dead` also includes those that have moved to another queue.
+        held_dead: u64,
         /// Size of the jobs that count towards `max_bytes`.
         bytes: u64,
         /// Age of the oldest ready job; 0 if there is none.

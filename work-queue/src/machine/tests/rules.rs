@@ -149,6 +149,7 @@ fn dead_letters_cannot_return_and_stay_if_their_queue_is_full() {
     let origin = rig.view(rig.view(moved).moved_to.unwrap()).origin.unwrap();
     assert_eq!((origin.job, &*origin.error), (moved, "no disk"));
     assert_eq!(rig.view(stays).moved_to, None);
+    assert_eq!((rig.queue().counts.dead, rig.queue().held_dead), (2, 1));
     let to = |queue| {
         redrive(
             Redrive {

@@ -322,6 +322,8 @@ pub struct QueueView {
     pub waiting: Vec<Waiting>,
     /// Whether the queue rejects new jobs until it is empty.
     pub draining: bool,
+    /// The number of dead jobs that count towards `max_jobs`. `counts.dead` also includes those that have moved to another queue.
+    pub held_dead: u64,
 }
 
 /// State of a batch.

@@ -69,6 +69,7 @@ pub(super) struct QueueIn {
     pub(super) counts: CountsIn,
     pub(super) bytes: u64,
     pub(super) oldest_age_ms: u64,
+    held_dead: u64,
     waiting: Vec<WaitingIn>,
 }
 
@@ -106,6 +107,7 @@ impl From<QueueIn> for QueueView {
             oldest_age_ms: queue.oldest_age_ms,
             waiting: waiting(queue.waiting),
             draining: queue.draining,
+            held_dead: queue.held_dead,
         })
     }
 }
