@@ -371,15 +371,15 @@ impl Lanes {
         (class.ready, lane.map_or(0, |lane| lane.jobs.len() as u64))
     }
 
-    /// Returns a ready job of each class. It prefers one that waits while other jobs of its concurrency key run.
-    pub(super) fn samples(&self) -> impl Iterator<Item = JobId> {
+    /// Returns two ready jobs of each class, which may be the same: preferably one that the limit or the rate of its concurrency key
+    /// holds back, and the first one that competes, if there is any.
+    pub(super) fn samples(&self) -> impl Iterator<Item = (JobId, Option<JobId>)> {
         self.classes.values().filter_map(|class| {
-            let is_running = |key| self.live_leases(key) > 0;
             let mut lanes = class.lanes.values().take(LANES_SAMPLED_MAX);
-            let held =
-                lanes.find(|lane| lane.head.is_none() && lane.concurrency.is_some_and(is_running));
-            let lane = held.or_else(|| class.lanes.values().next())?;
-            Some(lane.jobs.first()?.0)
+            let held = lanes.find(|lane| lane.head.is_none());
+            let held = held.and_then(|lane| Some(lane.jobs.first()?.0));
+            let first = class.heads.first(0).map(|(_, _, (_, id))| id);
+            Some((held.or(first)?, first))
         })
     }
 

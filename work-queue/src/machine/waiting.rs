@@ -338,14 +338,21 @@ impl QueueStateMachine {
         let counts = index.counts;
         let mut reasons = Vec::from_iter(paused(queue).filter(|_| counts.waiting() > 0));
         reasons.iter_mut().for_each(|it| it.jobs = counts.waiting());
-        let plain = index.first_plain(0).map(|(_, id)| id);
+        let plain = index.first_plain(0).map(|(_, id)| (id, None));
         let mut unhindered = None;
-        for ready in plain
+        for (ready, first) in plain
             .into_iter()
             .chain(index.lanes.samples().take(SAMPLES_MAX))
         {
             let obstacles = self.obstacles_of(self.job(ready), now, WORKERS_MAX);
             unhindered = unhindered.or(obstacles.is_empty().then_some(ready));
+            // If no job runs, a key that has reached its rate must not hide that the other keys have no worker.
+            if unhindered.is_none() && counts.leased == 0 {
+                unhindered = first.filter(|id| {
+                    self.obstacles_of(self.job(*id), now, WORKERS_MAX)
+                        .is_empty()
+                });
+            }
             for obstacle in obstacles {
                 match reasons
                     .iter_mut()

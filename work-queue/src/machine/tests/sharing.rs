@@ -170,6 +170,21 @@ fn a_queue_names_a_key_at_its_limit_although_another_key_is_free() {
 }
 
 #[test]
+fn a_queue_names_a_key_that_only_its_rate_holds_back_and_the_missing_worker_of_another_key() {
+    let of = |key| keyed(|job| job.concurrency_key = Some(text(key)));
+    for (held, free) in [("a", "b"), ("b", "a")] {
+        let mut rig = Rig::with(|settings| {
+            let rate = &mut settings.rate.per_key;
+            (rate.per_second, rate.burst) = (Some(0.4), Some(1));
+        });
+        rig.enqueue(vec![of(held), of(held), of(free)]);
+        rig.work("w", complete("done"));
+        let rules = Vec::from_iter(rig.queue().waiting.iter().map(|it| it.rule));
+        assert_eq!(rules, [Rule::Rate, Rule::NoWorker]);
+    }
+}
+
+#[test]
 fn a_quantity_of_zero_is_not_reported_as_a_missing_resource() {
     let mut rig = Rig::new();
     let ids = rig.enqueue([0, 1].map(|n| keyed(|job| job.requires = gpus(n))).into());
