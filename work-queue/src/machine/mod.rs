@@ -70,7 +70,7 @@ pub use statistics::{Activity, Backlog, Flow, QueueStatistics, Statistics};
 pub use store::QueueStateMachine;
 pub use types::*;
 #[cfg(feature = "server")]
-pub(crate) use waiting::NO_PROVIDER;
+pub(crate) use waiting::{IS_QUARANTINED, NO_PROVIDER};
 
 use crate::methods::methods;
 use quorate_core::codec::CodecError;

@@ -100,6 +100,23 @@ impl QueueStateMachine {
         )
     }
 
+    /// Returns a known worker as if it requested work with these resources.
+    pub(super) fn known_requester<'a>(
+        &'a self,
+        queue: QueueId,
+        name: &'a Arc<str>,
+        provides: &'a Resources,
+    ) -> Requester<'a> {
+        let usage = self.usage(name);
+        Requester {
+            name,
+            provides,
+            used: &usage.quantities,
+            health: self.health(name, queue),
+            running: usage.running(queue),
+        }
+    }
+
     pub(super) fn health(&self, name: &Arc<str>, queue: QueueId) -> Health {
         let record = self
             .workers

@@ -30,6 +30,9 @@ const RUNNING_MAX: usize = 100;
 /// The beginning of the reason for jobs whose requirements no worker meets.
 pub(crate) const NO_PROVIDER: &str = "no worker provides";
 
+/// The words in the reason for jobs whose workers are all quarantined. The other reasons of that rule apply to a single worker.
+pub(crate) const IS_QUARANTINED: &str = "is quarantined";
+
 /// Formats the time between two instants. It is rounded down to whole seconds unless it is less than a second.
 fn between(from: LogTime, to: LogTime) -> String {
     let ms = to.saturating_ms_since(from);
@@ -140,7 +143,9 @@ impl QueueStateMachine {
                 self.turns_ahead(job, ahead_max)
                     .map(|detail| reason(Rule::Fairness, detail)),
             );
-            let obstacles = self.obstacles_of(job, now, WORKERS_MAX.min(ahead_max));
+            let workers_max = WORKERS_MAX.min(ahead_max);
+            reasons.extend(self.restricted_worker(job, now, workers_max));
+            let obstacles = self.obstacles_of(job, now, workers_max);
             // Requests for work that find nothing are not written to the log. If an obstacle holds the job back, workers may
             // therefore be waiting although the state does not show it.
             if !queue.paused && obstacles.is_empty() && !planted::is_active(Bug::ReasonMissing) {
@@ -273,7 +278,7 @@ impl QueueStateMachine {
             Some((name, record)) => (
                 Rule::Quarantine,
                 format!(
-                    "worker {name} is quarantined, because {}; release it, or start another one",
+                    "worker {name} {IS_QUARANTINED}, because {}; release it, or start another one",
                     record.reason()
                 ),
                 record.since,
@@ -292,6 +297,43 @@ impl QueueStateMachine {
             jobs,
             detail,
             since,
+        })
+    }
+
+    /// Returns the reason if a worker that provides the resources of a ready job may not lease it, because it is on probation or
+    /// suspect. Other workers may lease the job. The workers are examined only if the queue has at most `workers_max`.
+    fn restricted_worker(&self, job: &Job, now: LogTime, workers_max: usize) -> Option<Waiting> {
+        let names = &self.index(job.queue).workers;
+        if names.len() > workers_max {
+            return None;
+        }
+        let detail = names.iter().find_map(|name| {
+            let worker = self.workers.get(name)?;
+            let record = worker.queues.get(&job.queue)?;
+            if record.state == WorkerState::Quarantined
+                || !worker.provides.cover(&job.sharing().requires, &BTreeMap::new())
+            {
+                return None;
+            }
+            let requester = self.known_requester(job.queue, name, &worker.provides);
+            if !requester.may_start() {
+                return Some(format!(
+                    "worker {name} is on probation, and runs one job at a time until it completes one"
+                ));
+            }
+            let until = record.suspect_until?;
+            self.must_leave_to_others(job, &requester).then(|| {
+                format!(
+                    "worker {name} has failed repeatedly, and leaves a job that it has just failed to other workers for up to {}",
+                    between(now, until)
+                )
+            })
+        })?;
+        Some(Waiting {
+            rule: Rule::Quarantine,
+            detail,
+            since: job.at.min(now),
+            jobs: 0,
         })
     }
 
@@ -368,6 +410,8 @@ impl QueueStateMachine {
         }
         if let Some(ready) = unhindered {
             let held: u64 = reasons.iter().map(|it| it.jobs).sum();
+            let restricted = self.restricted_worker(self.job(ready), now, WORKERS_MAX);
+            reasons.extend(restricted.map(|it| Waiting { jobs: 1, ..it }));
             let mut reason = no_worker(queue, counts.leased, self.job(ready).at, now);
             reason.jobs = counts.ready.saturating_sub(held).max(1);
             if let Some(oldest) = self.oldest_attempt(id, now) {

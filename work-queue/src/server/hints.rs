@@ -2,7 +2,9 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 use crate::api::worker_page;
-use crate::machine::{Flow, NO_PROVIDER, QueueView, Rule, Waiting, WorkerJob, WorkerView};
+use crate::machine::{
+    Flow, IS_QUARANTINED, NO_PROVIDER, QueueView, Rule, Waiting, WorkerJob, WorkerView,
+};
 use quorate_core::runtime::dashboard::{Number as _, sentence};
 use quorate_core::runtime::monitor::{
     Hint, History, MINUTE_MS, MINUTES, Sample, Series, SeriesKey, last, median,
@@ -64,7 +66,8 @@ impl Unserved {
             _ if queue.paused => false,
             // Otherwise, the workers are busy.
             Rule::NoWorker => queue.counts.leased == 0,
-            Rule::Quarantine => true,
+            // Otherwise, a worker is on probation or suspect while jobs run.
+            Rule::Quarantine => it.detail.contains(IS_QUARANTINED),
             // Otherwise, other jobs use the resources.
             Rule::Resources => it.detail.starts_with(NO_PROVIDER),
             _ => false,
@@ -556,6 +559,7 @@ mod tests {
         });
         never_finds(wait(Rule::NoWorker, "the workers are busy", false));
         never_finds(wait(Rule::Rate, "", false));
+        never_finds(wait(Rule::Quarantine, "worker a is on probation", false));
     }
 
     #[test]

@@ -344,6 +344,9 @@ fn a_worker_that_fails_what_others_complete_is_quarantined_and_returns_through_p
         (leases.len(), rig.record("bad").state),
         (1, WorkerState::Probation)
     );
+    let reason = "worker bad is on probation, and runs one job at a time until it completes one";
+    assert_eq!(rig.view(ids[8]).waiting[1].detail, reason);
+    assert_eq!(rig.queue().waiting[0].detail, reason);
     rig.settle(leases[0].id, complete("repaired")).unwrap();
     assert_eq!(
         (
@@ -367,11 +370,16 @@ fn jobs_that_fail_everywhere_quarantine_nobody() {
 #[test]
 fn a_worker_that_fails_at_once_cannot_use_up_the_attempts_while_the_others_are_busy() {
     let mut rig = Rig::with(|settings| settings.quarantine = Some(Quarantine::default()));
-    rig.enqueue(vec![job("a"); 2]);
+    let ids = rig.enqueue(vec![job("a"); 2]);
     rig.take("good", Resources::new(), 1);
     (0..3).for_each(|_| rig.work("bad", fail("broken")));
     assert_eq!(rig.take("bad", Resources::new(), 1), []);
+    let reason = "worker bad has failed repeatedly, and leaves a job that it has just failed to other workers for up to 1m";
+    let busy = "the workers of queue q are busy with 1 job";
+    assert_eq!(details(&rig.view(ids[1]).waiting), [reason, busy]);
+    assert_eq!(rig.queue().waiting[0].detail, reason);
     assert_eq!(rig.wait(), 60_000);
+    assert_eq!(details(&rig.view(ids[1]).waiting), [busy]);
     assert_eq!(rig.take("bad", Resources::new(), 1).len(), 1);
 }
 

@@ -118,6 +118,27 @@ impl Naive {
         }
     }
 
+    /// Whether probation or a series of failures keeps a worker that provides the resources of a job from leasing it.
+    pub(super) fn has_restricted_worker(&self, job: &ModelJob) -> bool {
+        let required = gpus(&job.new.sharing().requires);
+        let mut workers = self.queues[&job.queue].shares.workers.iter();
+        workers.any(|(&worker, record)| {
+            let running = |is_own| {
+                self.running().any(|(other, one)| {
+                    other.queue == job.queue && (one.worker == worker) == is_own
+                })
+            };
+            let has_failed = job
+                .tries
+                .last()
+                .is_some_and(|last| last.worker == worker && is_fault(last));
+            let leaves = self.now < record.suspect_until && running(false) && has_failed;
+            record.state != WorkerState::Quarantined
+                && required <= gpus(&resources(worker))
+                && (leaves || (record.state == WorkerState::Probation && running(true)))
+        })
+    }
+
     /// Returns the ready jobs that compete with a job for its workers: they have the same priority and requirements, and are
     /// neither held back by a limit nor behind a job with their concurrency key.
     pub(super) fn rivals(&self, job: &ModelJob) -> Vec<&ModelJob> {

@@ -98,10 +98,11 @@ impl Pair {
                         (names(Rule::Concurrency), names(Rule::Rate)),
                         self.model.is_limited(job)
                     );
-                    let lacks = [Rule::Resources, Rule::Quarantine].into_iter();
+                    let lacks = self.model.lacks_worker(job);
+                    assert_eq!(names(Rule::Resources), lacks == Some(Rule::Resources));
                     assert_eq!(
-                        Vec::from_iter(lacks.filter(|rule| names(*rule))),
-                        Vec::from_iter(self.model.lacks_worker(job))
+                        names(Rule::Quarantine),
+                        lacks == Some(Rule::Quarantine) || self.model.has_restricted_worker(job)
                     );
                     self.compare_turns(&page, job, row.settings.fairness);
                 }
