@@ -215,6 +215,13 @@ async fn dead_letters_are_redriven_from_the_queue_to_which_they_have_moved() {
     assert!(page.contains("now 0 jobs"), "{page}");
     let page = user.get("/ui/queues/a-1/jobs?state=dead").await.text;
     assert!(!page.contains("/redrive"), "{page}");
+    // The job remains moved without the setting.
+    api.rest("a-admin", "PUT /v1/queues/a-1", json!({}))
+        .await
+        .json();
+    let page = user.get("/ui/queues/a-1").await.text;
+    assert!(!page.contains("href=\"#redrive\""), "{page}");
+    assert!(page.contains("now 0 jobs"), "{page}");
     for path in ["/ui/queues/a-2", "/ui/queues/a-2/jobs?state=ready"] {
         let page = user.get(path).await.text;
         assert!(page.contains(r#"name="to""#), "{page}");
