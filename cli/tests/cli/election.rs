@@ -156,6 +156,26 @@ fn a_command_runs_while_leading_and_its_exit_code_is_passed_on() {
 }
 
 #[test]
+fn changes_of_leadership_are_logged_without_a_terminal() {
+    let dev = start();
+    let log = dev.path("exec.log");
+    let mut exec = command(&dev, &["exec", "e", "--", "sleep", "1000"]);
+    exec.env("RUST_LOG", "info")
+        .stderr(std::fs::File::create(&log).unwrap());
+    let _exec = Exec(exec.spawn().unwrap());
+    let wait_for_lines = |message: &str, count: usize| {
+        wait_for(message, || {
+            let lines = std::fs::read_to_string(&log).unwrap();
+            (lines.matches(message).count() >= count).then_some(())
+        });
+    };
+    wait_for_lines("elected", 1);
+    ends(&dev, 0, &["revoke", "e", "--reason", "test"]);
+    wait_for_lines("leadership was lost", 1);
+    wait_for_lines("elected", 2);
+}
+
+#[test]
 fn a_process_that_is_stopped_passes_on_the_exit_code_of_its_command() {
     let dev = start();
     let started = dev.path("started");

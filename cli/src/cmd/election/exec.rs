@@ -4,7 +4,6 @@
 
 use crate::connect;
 use crate::errors::{Exit, Failure, Outcome};
-use crate::output::Output;
 use crate::parse;
 use crate::runtime::cannot_start;
 use clap::Args;
@@ -76,7 +75,7 @@ enum ExecOutcome {
 }
 
 impl Exec {
-    pub(super) fn run(self, client: &ClientFlags, output: Output) -> Outcome {
+    pub(super) fn run(self, client: &ClientFlags) -> Outcome {
         if self.kill_grace * 3 >= self.ttl {
             return Err(Failure::usage(
                 "--kill-grace must be less than a third of --ttl, so that the command ends before the lease",
@@ -88,7 +87,7 @@ impl Exec {
                 "--kill-grace plus 200ms must be at most 60% of --ttl, or the command would be stopped before each renewal",
             ));
         }
-        // Logging is set up so that the user sees why a campaign waits.
+        // Logging is set up so that the user sees each change of leadership, and why a campaign waits.
         let settings = Settings::load(Pattern::LeaderElection, &client.values)?;
         telemetry::init(&settings, Destination::Stderr, "quorate-election-exec")?;
         supervisor::adopt_orphans().map_err(|error| cannot_start(&error))?;
@@ -103,7 +102,7 @@ impl Exec {
             if let Some(id) = &self.candidate {
                 election = election.candidate(id.as_str())?;
             }
-            let ended = self.campaign(&election, &shutdown, output).await;
+            let ended = self.campaign(&election, &shutdown).await;
             election.shutdown().await;
             ended
         })?;
@@ -119,19 +118,14 @@ impl Exec {
     }
 
     /// Campaigns and runs the command while leading, until the command exits by itself.
-    async fn campaign(
-        &self,
-        election: &Election,
-        shutdown: &Shutdown,
-        output: Output,
-    ) -> Outcome<ExecOutcome> {
+    async fn campaign(&self, election: &Election, shutdown: &Shutdown) -> Outcome<ExecOutcome> {
         // A campaign waits during an outage, so a wrong address must be detected first.
         tokio::select! {
             state = election.get(self.election.as_str()) => drop(state?),
             () = shutdown.wait() => return Ok(ExecOutcome::Shutdown),
         }
         loop {
-            output.status(format!("campaigning for {}", self.election));
+            tracing::info!(election = %self.election, "campaigning");
             let campaign = election
                 .campaign(self.election.as_str())
                 .priority(self.priority)
@@ -140,12 +134,12 @@ impl Exec {
                 guard = campaign.into_future() => guard?,
                 () = shutdown.wait() => return Ok(ExecOutcome::Shutdown),
             };
-            output.status(format!(
-                "leading {} as {} with token {}",
-                self.election,
-                guard.candidate(),
-                guard.token()
-            ));
+            tracing::info!(
+                election = %self.election,
+                candidate = %guard.candidate(),
+                fencing_token = %guard.token(),
+                "elected; starting the command"
+            );
             let ended = self.lead(&guard, shutdown).await?;
             match ended {
                 ExecOutcome::Exited(_) | ExecOutcome::Shutdown => {
@@ -153,10 +147,15 @@ impl Exec {
                     let _ = guard.resign().await;
                     return Ok(ended);
                 }
-                ExecOutcome::Transferred => guard.hand_over().await,
-                ExecOutcome::Lost => drop(guard),
+                ExecOutcome::Transferred => {
+                    tracing::info!(election = %self.election, "leadership is being transferred; the command has ended");
+                    guard.hand_over().await;
+                }
+                ExecOutcome::Lost => {
+                    tracing::warn!(election = %self.election, "leadership was lost; the command has ended");
+                    drop(guard);
+                }
             }
-            output.status(format!("lost the leadership of {}", self.election));
             if self.once {
                 return Ok(ExecOutcome::Lost);
             }

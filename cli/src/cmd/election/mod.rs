@@ -42,7 +42,7 @@ impl Election {
             Command::Check(args) => block_on(async { args.run(&client()?, output).await }),
             Command::Revoke(args) => block_on(async { args.run(&client()?, output).await }),
             Command::Transfer(args) => block_on(async { args.run(&client()?, output).await }),
-            Command::Exec(args) => args.run(&self.client, output),
+            Command::Exec(args) => args.run(&self.client),
         }
     }
 }
