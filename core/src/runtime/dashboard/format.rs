@@ -153,9 +153,15 @@ impl Instant for LogTime {
     }
 }
 
-/// Returns a message of the API as a sentence, with a capital letter and a period.
+/// Returns a message of the API as a sentence, with a capital letter and a period. An identifier at its start, such as
+/// `drain_ms` or `client:ro`, is not capitalized.
 pub fn sentence(text: &str) -> String {
-    let mut letters = text.trim_end_matches('.').chars();
+    let text = text.trim_end_matches('.');
+    let first_word = text.split(' ').next().unwrap_or_default();
+    if first_word.contains(['_', ':', '.', '/', '@']) {
+        return format!("{text}.");
+    }
+    let mut letters = text.chars();
     let first = String::from_iter(letters.next().into_iter().flat_map(char::to_uppercase));
     format!("{first}{}.", letters.as_str())
 }
@@ -173,5 +179,17 @@ mod tests {
         let sizes = [0_u64, 1_536, 8 << 30].map(|it| it.size());
         assert_eq!(sizes, ["0 B", "1.5 KiB", "8 GiB"]);
         assert_eq!(99_999_u64.share_of(100_000_u64), "99.9%");
+    }
+
+    #[test]
+    fn a_sentence_does_not_capitalize_an_identifier() {
+        for (message, expected) in [
+            ("fan-out a_1 is unknown", "Fan-out a_1 is unknown."),
+            ("client:ro lacks the role", "client:ro lacks the role."),
+            ("drain_ms is too large.", "drain_ms is too large."),
+            ("max: invalid digit", "max: invalid digit."),
+        ] {
+            assert_eq!(sentence(message), expected);
+        }
     }
 }
