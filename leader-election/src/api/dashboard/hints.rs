@@ -44,9 +44,9 @@ pub(super) fn examine(recent: &Leaderships, _: &mut History) -> Vec<Hint> {
                 WINDOW_MS.duration()
             ),
             detail: format!(
-                "A leadership typically lasted {}. In {} cases, {}.",
+                "A leadership typically lasted {}. In {}, {}.",
                 lasted_ms.duration(),
-                count(cause),
+                count(cause).of("case"),
                 super::explain(cause)
             ),
             remedy: match cause {
