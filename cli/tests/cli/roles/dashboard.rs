@@ -359,6 +359,11 @@ async fn forms_need_a_session_its_csrf_token_and_the_own_origin() {
     }
 
     assert_eq!(other.submit("/ui/sign-out", "").await.status, 303);
+    for operation in ["sign_in", "sign_out"] {
+        until(operation, || {
+            is_audited(&api, &["client:a-admin", operation, "allowed"])
+        });
+    }
     assert_eq!(
         (other.get("/ui").await.status, user.get("/ui").await.status),
         (401, 200)

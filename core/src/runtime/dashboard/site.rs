@@ -280,7 +280,12 @@ impl Site {
         }
         if parts.uri.path() == "/ui/sign-out" {
             let cookie = session::cookie(&parts.headers, host(&parts.uri, &parts.headers));
-            self.sessions.close(cookie.unwrap_or_default());
+            let close = async {
+                self.sessions.close(cookie.unwrap_or_default());
+                Ok(())
+            };
+            let caller = &visit.caller;
+            caller.audited("sign_out", Role::Reader, "", close).await?;
             return Ok(self.set_cookie(&parts, "", Duration::ZERO, "/ui"));
         }
         Ok(self.page(parts, visit, body).await)
