@@ -389,6 +389,28 @@ async fn a_search_ignores_spaces_and_reports_that_nothing_matches() {
 }
 
 #[tokio::test]
+async fn a_search_finds_pipelines_and_their_runs() {
+    let api = Api::server("work-queue");
+    let call = async |request: &str, body: Value| api.rest("all-admin", request, body).await;
+    let stages = json!({"stages": [{"name": "only"}]});
+    call("PUT /v1/pipelines/a-p", stages).await.json();
+    let items = json!({"items": [{"payload": 1}]});
+    let run = call("POST /v1/pipelines/a-p/runs", items).await.get("/id");
+    let run_page = format!("/ui/pipelines/a-p/runs/{run}");
+    for (text, page) in [
+        ("a-p", "/ui/pipelines/a-p"),
+        ("a-p--only", "/ui/queues/a-p--only"),
+        (run.as_str(), run_page.as_str()),
+    ] {
+        let request = format!("GET /ui/find?q={text}");
+        let found = api.open("a-reader", &request, &[], Default::default());
+        assert_eq!(found.await.headers()["location"], page);
+    }
+    let hidden = api.get("b-admin", &format!("/ui/find?q={run}")).await;
+    assert_eq!(hidden.status, 404, "{hidden:?}");
+}
+
+#[tokio::test]
 async fn a_gate_has_no_dashboard_and_protects_that_path_of_its_leaf() {
     let gate = Api::start(&[
         "sidecar",

@@ -9,13 +9,14 @@ mod queues;
 mod workers;
 
 use super::Api;
-use crate::machine::{BatchId, Counts, JobId, State};
-use axum::Router;
+use crate::machine::{BatchId, Counts, JobId, Query, RunId, State};
 use axum::response::Redirect;
 use axum::routing::{get, post};
+use axum::{Router, extract};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use quorate_core::access::Role;
 use quorate_core::error::Error;
-use quorate_core::runtime::dashboard::Dashboard;
+use quorate_core::runtime::dashboard::{Dashboard, Visit};
 use quorate_core::runtime::extract::Query as Params;
 use quorate_core::types::Name;
 use serde::Deserialize;
@@ -65,7 +66,7 @@ impl Api {
         Dashboard::new(
             routes.with_state(self.clone()),
             &sections,
-            "a queue, job or batch",
+            "a name or an ID",
         )
     }
 }
@@ -134,20 +135,42 @@ struct Find {
     q: String,
 }
 
-async fn find(Params(Find { q }): Params<Find>) -> Result<Redirect, Error> {
+async fn find(
+    extract::State(api): extract::State<Api>,
+    visit: Visit,
+    Params(Find { q }): Params<Find>,
+) -> Result<Redirect, Error> {
     let text = q.trim();
-    let path = match (
-        text.parse::<JobId>(),
-        text.parse::<BatchId>(),
-        Name::new(text),
-    ) {
-        (Ok(job), ..) => format!("/ui/jobs/{job}"),
-        (_, Ok(batch), _) => format!("/ui/batches/{batch}"),
-        (.., Ok(queue)) => format!("/ui/queues/{queue}"),
-        _ => bail!(
-            InvalidArgument,
-            "enter the name of a queue, or the ID of a job or batch"
-        ),
+    let path = if let Ok(job) = text.parse::<JobId>() {
+        format!("/ui/jobs/{job}")
+    } else if let Ok(batch) = text.parse::<BatchId>() {
+        format!("/ui/batches/{batch}")
+    } else if let Ok(run) = text.parse::<RunId>() {
+        let pipeline = pipelines::of_run(&api, &visit, run).await?;
+        format!("/ui/pipelines/{pipeline}/runs/{run}")
+    } else if let Ok(name) = Name::new(text) {
+        match is_only_a_pipeline(&api, &visit, &name).await {
+            true => format!("/ui/pipelines/{name}"),
+            false => format!("/ui/queues/{name}"),
+        }
+    } else {
+        return Err(Error::invalid(
+            "enter the name of a queue or pipeline, or the ID of a job, batch or run",
+        ));
     };
     Ok(Redirect::to(&path))
+}
+
+/// Whether the user can read a pipeline with this name, but no queue. Errors are left to the page that the search opens.
+async fn is_only_a_pipeline(api: &Api, visit: &Visit, name: &Name) -> bool {
+    let pipeline = Query::Pipeline {
+        pipeline: name.clone(),
+        version: None,
+    };
+    let queue = Query::Queue {
+        queue: name.clone(),
+    };
+    visit.may(Role::Reader, name.as_str())
+        && api.query(&visit.caller, pipeline).await.is_ok()
+        && api.query(&visit.caller, queue).await.is_err()
 }

@@ -8,10 +8,10 @@ use askama::Template;
 use axum::extract::State;
 use axum::response::Response;
 use quorate_core::access::Role;
-use quorate_core::error::Error;
+use quorate_core::error::{Code, Error};
 use quorate_core::runtime::dashboard::{Html, Instant as _, Number as _, Visit};
 use quorate_core::runtime::extract::{Path, Query as Params};
-use quorate_core::types::Name;
+use quorate_core::types::{Name, Slot};
 
 /// The size of a box in the graph, and the distance from one box to the next, in pixels.
 const WIDTH: usize = 160;
@@ -155,6 +155,32 @@ pub(super) async fn show(
             next,
         },
     ))
+}
+
+/// Returns the pipeline of a run, among those that the user may read. A run has the slot of its pipeline.
+pub(super) async fn of_run(api: &Api, visit: &Visit, run: RunId) -> Result<Name, Error> {
+    let mut after = None;
+    loop {
+        let query = Query::Pipelines { after, limit: ROWS };
+        let (pipelines, next) = api.query(&visit.caller, query).await?.pipelines()?;
+        for PipelineView { name, .. } in pipelines {
+            if Slot::of(&name) != Slot::of_id(run.0) {
+                continue;
+            }
+            let query = Query::run(name.clone(), run);
+            match api.query(&visit.caller, query).await {
+                Ok(_) => return Ok(name),
+                Err(error) if error.code == Code::NotFound => {}
+                Err(error) => return Err(error),
+            }
+        }
+        if next.is_none() {
+            return Err(Error::not_found(format!(
+                "no pipeline that you may read has the run {run}"
+            )));
+        }
+        after = next;
+    }
 }
 
 #[derive(Template)]
