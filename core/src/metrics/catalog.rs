@@ -189,7 +189,7 @@ areas! {
         Gauge, "quorate_raft_voters" [] "Voters of the cluster, as this replica knows them." "None. Compare it with the ready replicas.";
         Gauge, "quorate_raft_commit_index" [] "Last log entry that this replica knows to be committed." "None.";
         Gauge, "quorate_raft_applied_index" [] "Last log entry that this replica has applied." "If it stays behind the commit index, give the replica more CPU or a faster disk.";
-        Gauge, "quorate_raft_peer_lag_entries" [PEER] "Committed entries that a member has not stored. Only the leader reports it. A new leader counts all entries until the member responds." "Check that the member runs, and check its disk and network.";
+        Gauge, "quorate_raft_peer_lag_entries" [PEER] "Committed entries that a member has not stored. Only the leader reports it. A new leader omits a member that does not respond." "Check that the member runs, and check its disk and network.";
         Gauge, "quorate_raft_peer_lag_seconds" [PEER] "Time since the commit of the oldest entry that a member has not stored. Only the leader reports it." "Check that the member runs, and check its disk and network.";
         Histogram(ENTRY_BYTES), "quorate_raft_entry_bytes" [] "Size of the applied log entries." "Move large payloads to the blob store.";
         Histogram(ENTRY_OPERATIONS), "quorate_raft_entry_operations" [] "Operations in each applied log entry, which is the size of a batch." "None. Batches grow with the load and the sync latency.";

@@ -58,7 +58,10 @@ impl<M: StateMachine> Replica<M> {
         let peers = self.leader_term.iter().flat_map(|_| self.progress(now));
         for peer in peers.filter(|peer| peer.node != self.config.node) {
             let (id, entries) = (peer.node.to_string(), commit.saturating_sub(peer.matched.0));
-            scrape.add("quorate_raft_peer_lag_entries", &[&id], entries as f64);
+            // A new leader does not know the log of a member that has not responded.
+            if peer.matched.0 > 0 || self.is_active(peer.node, now) {
+                scrape.add("quorate_raft_peer_lag_entries", &[&id], entries as f64);
+            }
             scrape.add(
                 "quorate_raft_peer_lag_seconds",
                 &[&id],

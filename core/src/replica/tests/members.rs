@@ -3,6 +3,7 @@
 use super::cluster::{Cluster, Outcome, client, name};
 use super::counter::Command;
 use crate::error::Code;
+use crate::metrics::Format;
 use crate::replica::{Change, Input, Member, Members, Request, Role};
 use crate::types::NodeId;
 use std::time::Duration;
@@ -259,6 +260,27 @@ fn a_leader_with_the_slowest_disk_hands_over_once_and_then_delays_no_command() {
         "{progress:?}"
     );
     assert_eq!(cluster.leader(), Some(leader));
+}
+
+#[test]
+fn a_new_leader_reports_the_lag_of_a_dead_member_only_as_a_time() {
+    let mut cluster = Cluster::new(3, 7);
+    let dead = cluster.elect();
+    cluster.add(5);
+    cluster.kill(dead);
+    cluster.run(5_000);
+    let leader = cluster.elect();
+    let replica = cluster.nodes[leader].replica.as_ref().unwrap();
+    let scrape = replica.metrics(cluster.clock(leader));
+    let text = scrape.render(Format::Prometheus);
+    let has_lag = |unit: &str, node: usize| {
+        let peer = id(node);
+        text.contains(&format!("quorate_raft_peer_lag_{unit}{{peer=\"{peer}\"}}"))
+    };
+    let follower = 3 - dead - leader;
+    assert!(has_lag("entries", follower), "{text}");
+    assert!(!has_lag("entries", dead), "{text}");
+    assert!(has_lag("seconds", dead), "{text}");
 }
 
 #[test]
