@@ -66,7 +66,9 @@ pub(super) fn encode(write: &LogWrite, out: &mut Vec<u8>) {
         added: crate::next_level::Added::at(write.snapshot.as_ref().map_or(0, |meta| meta.level)),
     };
     codec::encode_into(&head, out);
-    out.reserve(write.entries.iter().map(|entry| entry.data.len()).sum());
+    // Without room for the byte that ends a frame, sealing it would copy all its entries again.
+    let data: usize = write.entries.iter().map(|entry| entry.data.len()).sum();
+    out.reserve(data + 1);
     for entry in &write.entries {
         out.extend_from_slice(&entry.data);
     }
