@@ -90,9 +90,9 @@ impl<T> Page<T> {
         };
         let len = self.entries.len();
         if len == self.entries.capacity() {
-            // Growth by half leaves less unused room than the doubling of a `Vec`.
+            // By itself, the list would start with room for four entries, and could grow beyond a page.
             self.entries
-                .reserve_exact(len.div_ceil(2).clamp(1, PAGE_LEN as usize - len));
+                .reserve_exact(len.clamp(1, PAGE_LEN as usize - len));
         }
         match position == len {
             true => self.entries.push_back(entry),
