@@ -55,8 +55,6 @@ pub(super) struct History {
     ring: VecDeque<Change>,
     /// The revision of the state from which this replica started.
     start: u64,
-    /// The last revision that the ring has dropped, or `start`.
-    dropped: u64,
     /// The last revision of each queue that has changed since `start`.
     last: BTreeMap<QueueId, u64>,
     /// The revision before the last log entry.
@@ -70,7 +68,6 @@ impl History {
     pub(super) fn after(revision: u64) -> Self {
         Self {
             start: revision,
-            dropped: revision,
             ..Self::default()
         }
     }
@@ -92,7 +89,7 @@ impl History {
         if self.ring.is_empty() {
             self.ring.reserve_exact(limits::EVENTS_KEPT_MAX);
         } else if self.ring.len() == limits::EVENTS_KEPT_MAX {
-            self.dropped = self.ring.pop_front().map_or(0, |change| change.revision);
+            self.ring.drain(..1);
         }
         self.ring.push_back(Change {
             revision: *revision,
@@ -162,7 +159,15 @@ impl History {
         let events = Vec::from_iter(changes.by_ref().take(max).map(Change::event));
         let stored = (events.len() + changes.count()) as u64;
         let are_all = is_counted && seen + stored == u64::from(job.changes);
-        (revision >= self.dropped || are_all).then_some(events)
+        (self.has_all_after(revision) || are_all).then_some(events)
+    }
+
+    /// Whether the ring certainly contains all changes after a revision.
+    fn has_all_after(&self, revision: u64) -> bool {
+        match self.ring.len() == limits::EVENTS_KEPT_MAX {
+            true => revision + 1 >= self.ring[0].revision,
+            false => revision >= self.start,
+        }
     }
 }
 
