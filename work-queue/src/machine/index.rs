@@ -317,6 +317,11 @@ impl QueueIndex {
         self.evictable.iter().map(Timeline::len).sum::<usize>() as u64
     }
 
+    /// Returns the completed jobs in `evictable`, oldest first.
+    pub(super) fn evictable_completed(&self) -> impl Iterator<Item = JobId> {
+        self.evictable[0].iter().map(|(_, id)| *id)
+    }
+
     /// Returns the number of dead jobs that count towards `max_jobs`, because they have not moved.
     pub(super) fn held_dead(&self) -> u64 {
         self.counts.dead - self.evictable[1].len() as u64

@@ -99,6 +99,10 @@ impl QueueStateMachine {
                 revoking: None,
                 checkpoint: 0,
             };
+            if leases.is_empty() {
+                let ready = usize::try_from(self.index(queue).counts.ready).unwrap_or(max);
+                leases.reserve_exact(max.min(ready));
+            }
             self.grant(ctx, id, grant);
             leases.push(self.view(id, grant.lease, lease_ms));
         }

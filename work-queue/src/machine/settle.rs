@@ -23,6 +23,9 @@ use super::types::{
 use crate::check::settlement as check_settlement;
 use quorate_core::error::Error;
 
+/// The number of settlements in a command from which their jobs are read in advance.
+const PRELOADED_MIN: usize = 8;
+
 /// How a lease ends.
 pub(super) enum LeaseEnd {
     /// Its holder settled it.
@@ -38,6 +41,7 @@ impl QueueStateMachine {
         settle: Vec<Settle>,
         then: Option<&LeaseRequest>,
     ) -> Result<Reply, Error> {
+        self.preload(&settle);
         self.check_handovers(&settle)?;
         // The command is atomic: if the request for work is rejected, nothing is settled.
         let admitted = then.map(|request| self.admit(ctx, request)).transpose()?;
@@ -48,6 +52,29 @@ impl QueueStateMachine {
             (admitted.1, leases)
         });
         Ok(Reply::Settled { outcomes, leased })
+    }
+
+    /// Reads the jobs that these settlements will change or evict, which only affects the speed. Few of them are in the processor's
+    /// cache. In a short loop, it waits for many of them at the same time instead of one after the other.
+    fn preload(&self, settle: &[Settle]) {
+        if settle.len() < PRELOADED_MIN {
+            return;
+        }
+        let ids = settle.iter().filter_map(|it| self.leases.get(&it.lease));
+        let mut jobs = Vec::with_capacity(2 * settle.len());
+        jobs.extend(ids.map(|id| self.job(*id)));
+        if let Some(index) = jobs.first().map(|job| self.index(job.queue))
+            && index.evictable_jobs() >= self.capacity.kept_jobs
+        {
+            let oldest = index.evictable_completed().take(settle.len());
+            jobs.extend(oldest.map(|id| self.job(id)));
+        }
+        for job in jobs {
+            let ended = job.stored_attempts().last().map(|attempt| attempt.ended);
+            let grant = job.execution.as_ref().map(|it| it.grant.is_some());
+            let outputs = job.completion().map(|done| done.outputs.len());
+            std::hint::black_box((job.state, job.payload.len(), ended, grant, outputs));
+        }
     }
 
     fn settle_one(&mut self, ctx: &mut Ctx<'_>, settle: Settle) -> Settled {
