@@ -19,12 +19,13 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
-/// The default margin is the validity of a lease divided by this number, within the limits below.
+/// The *margin* is the time by which [`Guard::run`] stops the work before the lease expires. By default, it is the validity of
+/// the lease divided by this number, within the limits below.
 const MARGIN_PART: u32 = 20;
 const MARGIN_MIN: Duration = Duration::from_millis(10);
 const MARGIN_MAX: Duration = Duration::from_millis(500);
 
-/// The leadership of one election, from the first renewal of its lease until its end.
+/// The leadership of one election. A campaign returns the guard when this process is elected and its lease is valid.
 ///
 /// Run what depends on leadership in [`Guard::run`], which stops it before another candidate can be elected, and send the
 /// fencing token with everything that it writes. Dropping the guard gives up leadership, and the process is no longer a
@@ -138,7 +139,7 @@ impl Guard {
 
     /// Runs `work` as long as this process leads, and returns its result.
     ///
-    /// If the lease is about to expire, `work` is dropped the [margin](super::Campaign::margin) before the expiry. The clock is
+    /// `work` is dropped when the remaining validity of the lease falls to the [margin](super::Campaign::margin). The clock is
     /// read before each poll, so this also holds if the whole process was paused. When a transfer is requested, `work` is
     /// dropped at once, and the transfer is confirmed. Dropping `work` stops neither the tasks that it has spawned nor a
     /// computation without an `await`. Check [`Guard::is_leader`] in such code, and protect its writes with the fencing token.
@@ -254,7 +255,8 @@ impl Guard {
         match reason {
             LostReason::HandedOver | LostReason::Revoked => drop(self.acknowledge().await),
             LostReason::Expired => {
-                // The process stays a candidate for the rest of the margin, in which the work may still be ending.
+                // Dropping the candidacy lets the cluster elect a successor at once. This must wait for the rest of the margin,
+                // because what the dropped work has started may still be ending.
                 let left = self
                     .lease
                     .until()
@@ -322,7 +324,8 @@ impl Guard {
         }
     }
 
-    /// Ends the lease. Returns the time until which the application of a sidecar may rely on it.
+    /// Ends the lease in this process. Returns the time until which the application of a sidecar may still act as the leader,
+    /// because of the responses that the sidecar has already sent to it.
     #[cfg(feature = "server")]
     pub(crate) fn end(&self) -> MonoInstant {
         self.lease.end(LeadershipStatus::Over);
