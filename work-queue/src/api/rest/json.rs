@@ -109,7 +109,7 @@ shows! {
         bytes: u64,
         /// Age of the oldest ready job; 0 if there is none.
         oldest_age_ms: u64,
-        /// The limits that hold ready jobs back, and the reasons if no job runs although jobs wait.
+        /// The rules that hold the ready jobs back or, if none is ready, the delayed and blocked jobs.
         waiting: Vec<Waiting> = all(queue.waiting),
     }
 

@@ -318,7 +318,7 @@ pub struct QueueView {
     pub bytes: u64,
     /// Age of the oldest ready job.
     pub oldest_age_ms: u64,
-    /// The limits that hold ready jobs back, and the reasons if no job runs although jobs wait.
+    /// The rules that hold the ready jobs back or, if none is ready, the delayed and blocked jobs.
     pub waiting: Vec<Waiting>,
     /// Whether the queue rejects new jobs until it is empty.
     pub draining: bool,
