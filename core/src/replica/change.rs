@@ -84,8 +84,9 @@ impl Members {
         Ok(next)
     }
 
-    /// Returns the members to which a change applies. Only the removal of joining members can interrupt another change, and
-    /// cancels it. The other joining members then remain learners, and the voters that were to be removed remain voters.
+    /// Returns the members to which a change applies. While another change is in progress, this fails unless `change` only removes
+    /// joining members. Such a removal cancels the other change: the other joining members remain learners, and the voters that were
+    /// to be removed remain voters.
     fn without_change_in_progress(&self, change: &Change) -> Result<Self, Error> {
         let is_joining = |node: &NodeId| self.has_role(*node, |role| role == Role::Joining);
         let cancels = change.add.is_empty()

@@ -23,8 +23,8 @@ pub(super) struct Election {
     pub(super) changed: u64,
     /// The current leadership. It is in an `Arc`, because the stored changes of the election share it.
     pub(super) leader: Option<Arc<Leadership>>,
-    /// The end of the *lock delay*, a configurable pause after a leadership has expired or was revoked. No leader is elected
-    /// before this time.
+    /// The end of the *lock delay*, a configurable pause after the lease of a leadership has expired, whether or not it was
+    /// revoked before. No leader is elected before this time.
     pub(super) locked_until: Option<LogTime>,
     /// The candidate that a transfer named. If there is a lock delay, this candidate is elected when the delay ends, provided
     /// that it is still a candidate.

@@ -197,7 +197,7 @@ pub struct Queue {
     /// Age of the oldest ready job.
     #[prost(uint64, tag = "6")]
     pub oldest_age_ms: u64,
-    /// The limits that hold ready jobs back, and the reasons if no job runs although jobs wait.
+    /// The rules that hold the ready jobs back or, if none is ready, the delayed and blocked jobs.
     #[prost(message, repeated, tag = "7")]
     pub waiting: ::prost::alloc::vec::Vec<Waiting>,
     #[prost(bool, tag = "8")]

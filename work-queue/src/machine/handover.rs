@@ -212,7 +212,8 @@ impl QueueStateMachine {
         self.steps_left = self.steps_left.saturating_sub(steps.count());
     }
 
-    /// Fails if the log entry has used up its budget, and one of these jobs is completed and would hand over an item.
+    /// Fails if the log entry has used up its budget, and one of these settlements would complete a job of a pipeline.
+    /// The error asks the caller to retry, because the next entry has a new budget.
     pub(super) fn check_handovers(&mut self, settle: &[Settle]) -> Result<(), Error> {
         let hands_over = |it: &Settle| {
             matches!(it.settlement, Settlement::Complete(_))
@@ -226,14 +227,14 @@ impl QueueStateMachine {
 
     /// Fails unless the queues accept all jobs of a plan. `emitter` is the queue of the running job that emits the items.
     ///
-    /// The job's own queue may have no room until the job ends, and a queue that is being drained may be waiting for the job.
-    /// Rejecting its items for either reason could deadlock.
+    /// Emitted items have two exemptions, without which the job could deadlock. The limits of its own queue do not apply, because
+    /// that queue may have no room until the job ends. A draining queue accepts them, because it may be waiting for the job.
     pub(super) fn check_plan(
         &mut self,
         plan: &Plan<'_>,
         emitter: Option<QueueId>,
     ) -> Result<(), Error> {
-        // A plan takes time even if it is rejected.
+        // The check takes time even if it fails. The execution is charged separately.
         self.charge(plan);
         let mut added = BTreeMap::<&Name, Vec<(Option<Arc<Keys>>, u64)>>::new();
         for (stage, effect) in &plan.effects {
