@@ -144,14 +144,18 @@ pub(crate) async fn execute(node: &Node<Sums>, command: Command) -> i64 {
         .0
 }
 
+/// Returns an address on which a server can listen. A connection leaves its port in the state TIME_WAIT for a minute, during which
+/// Linux does not choose it for another socket.
+pub(crate) fn free_address() -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let _client = std::net::TcpStream::connect(address).unwrap();
+    drop(listener.accept().unwrap());
+    address
+}
+
 pub(crate) fn free_addresses(count: u64) -> BTreeMap<NodeId, SocketAddr> {
-    let held: Vec<TcpListener> = (0..count)
-        .map(|_| TcpListener::bind("127.0.0.1:0").unwrap())
-        .collect();
-    (1..)
-        .map(NodeId)
-        .zip(held.iter().map(|listener| listener.local_addr().unwrap()))
-        .collect()
+    (1..=count).map(|id| (NodeId(id), free_address())).collect()
 }
 
 pub(crate) fn config(dir: &Path, addresses: &BTreeMap<NodeId, SocketAddr>, node: NodeId) -> Config {

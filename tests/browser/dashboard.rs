@@ -9,9 +9,6 @@ use support::{Browser, Server, TRACE_ID, leaf};
 const HOSTILE: &str =
     r#""'></title></pre></svg><img id=injected src=x onerror=alert(1)><script>alert(1)</script>"#;
 
-/// The key Enter in WebDriver.
-const ENTER: &str = "\u{e007}";
-
 /// Checks that the open page shows a text and contains no injected element. The browser with the script also checks that it fits
 /// a narrow screen, has two themes, and causes no error.
 async fn check(browser: &Browser, name: &str, text: &str) {
@@ -137,7 +134,7 @@ async fn use_the_work_queue(browser: &Browser) {
 
     browser.click("#jobs .head a", "All ready jobs").await;
     browser
-        .enter("#filter [name=label]", &format!("team=b{ENTER}"))
+        .submit("#filter [name=label]", "team=b", "with team=b")
         .await;
     check(browser, "jobs", "All ready jobs with team=b").await;
     browser.click("#cancel button", "Cancel 2 jobs?").await;
@@ -146,13 +143,9 @@ async fn use_the_work_queue(browser: &Browser) {
     assert_eq!((counts("ready"), counts("dead")), (json!(7), json!(1)));
 
     browser
-        .enter(
-            "[type=search]",
-            &format!("{}{ENTER}", id(&leases[0]["job_id"])),
-        )
+        .submit("[type=search]", id(&leases[0]["job_id"]), HOSTILE)
         .await;
     check(browser, "job", "Log of attempt 1").await;
-    browser.sees(HOSTILE).await;
     let trace = browser.evaluate("document.querySelector('#facts [rel]').href");
     assert_eq!(trace.await, format!("https://traces.example/{TRACE_ID}"));
     browser.click("#retry button", "Why it waits").await;
@@ -251,7 +244,7 @@ async fn use_the_elections(browser: &Browser) {
     browser.click("#hints a", "Lease expires in").await;
     check(browser, "election", &token).await;
     browser.sees("the session was closed").await;
-    browser.click("[name=to]", "app-2").await;
+    browser.choose("[name=to]").await;
     browser
         .click(
             "#candidates button",
@@ -318,23 +311,15 @@ async fn a_user_signs_in_and_out_and_an_open_page_ends_with_its_session() {
     let server = Server::quorate("work-queue", TOKEN, &[]);
     browser.open(&server, "/ui/cluster").await;
     browser
-        .enter("[name=token]", &format!("wrong{ENTER}"))
+        .submit("[name=token]", "wrong", "The token was rejected.")
         .await;
-    browser.sees("The token was rejected.").await;
-    browser
-        .enter("[name=token]", &format!("{TOKEN}{ENTER}"))
-        .await;
-    browser.sees("Snapshots").await;
+    browser.submit("[name=token]", TOKEN, "Snapshots").await;
     assert_eq!(browser.evaluate("document.cookie").await, "");
 
     // The session on another port is separate. It may expire before the browser has shown a page.
     let brief = Server::quorate("work-queue", TOKEN, &["--dashboard-session-ms", "3000"]);
     browser.open(&brief, "/ui").await;
-    browser.enter("[name=token]", TOKEN).await;
-    browser
-        .evaluate("document.querySelector('h1').remove()")
-        .await;
-    browser.click("button", "Sign in to").await;
+    browser.submit("[name=token]", TOKEN, "Sign in to").await;
 
     browser.open(&server, "/ui").await;
     browser.click(".foot button", "Sign in to").await;

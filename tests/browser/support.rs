@@ -17,9 +17,14 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 /// The trace to which all requests belong.
 pub const TRACE_ID: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 
+/// Returns an address on which a server can listen. A connection leaves its port in the state TIME_WAIT for a minute, during which
+/// Linux does not choose it for another socket.
 fn free_address() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap().to_string()
+    let address = listener.local_addr().unwrap();
+    let _client = TcpStream::connect(address).unwrap();
+    drop(listener.accept().unwrap());
+    address.to_string()
 }
 
 /// Reads the first line and the body of an HTTP message that has a `Content-Length`, or no body.
@@ -136,7 +141,7 @@ impl Server {
             .process_group(0)
             .spawn()
             .unwrap();
-        let (server, end) = (
+        let (mut server, end) = (
             Self {
                 address,
                 process,
@@ -145,6 +150,7 @@ impl Server {
             Instant::now() + TIMEOUT,
         );
         while send(probe.0, probe.1, "").is_none_or(|(status, _)| status != 200) {
+            assert_eq!(server.process.try_wait().unwrap(), None, "{command:?}");
             assert!(Instant::now() < end, "{command:?} is not ready");
             std::thread::sleep(Duration::from_millis(20));
         }
@@ -317,11 +323,31 @@ impl Browser {
         .await;
     }
 
-    /// Clicks an element, and waits for a text.
+    /// Waits until an action has replaced the page with one that shows a text. An earlier reload would cancel the navigation.
+    async fn navigate(&self, action: impl Future<Output = ()>, text: &str) {
+        self.evaluate("document.isOld = true").await;
+        action.await;
+        let is_new = async || self.evaluate("!document.isOld").await == true;
+        self.until("a new page", is_new).await;
+        self.sees(text).await;
+    }
+
+    /// Clicks a link or a button, and waits for a text on the next page.
     pub async fn click(&self, selector: &str, text: &str) {
+        self.navigate(self.choose(selector), text).await;
+    }
+
+    /// Types into a field, presses Enter, and waits for a text on the next page.
+    pub async fn submit(&self, selector: &str, value: &str, text: &str) {
+        const ENTER: char = '\u{e007}';
+        let keys = format!("{value}{ENTER}");
+        self.navigate(self.enter(selector, &keys), text).await;
+    }
+
+    /// Clicks an element, and does not wait for the effect.
+    pub async fn choose(&self, selector: &str) {
         let click = async || self.driver.find(By::Css(selector)).await?.click().await;
         self.until(selector, async || click().await.is_ok()).await;
-        self.sees(text).await;
     }
 
     pub async fn enter(&self, selector: &str, text: &str) {

@@ -2,6 +2,7 @@
 //!
 //! The child process is this test program with the ignored test [`child`].
 
+use crate::node::free_address;
 use crate::runtime::harness::{HANG, get_from, ready, settings};
 use quorate_core::output::{self, Destination};
 use quorate_core::runtime::{
@@ -82,13 +83,6 @@ fn child() {
     output::exit(i32::from(exit.code()));
 }
 
-fn free_port() -> SocketAddr {
-    std::net::TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap()
-}
-
 fn spawn(ops: SocketAddr, mode: &str) -> Child {
     Command::new(std::env::current_exe().unwrap())
         .args([
@@ -130,7 +124,7 @@ fn signal(child: &Child, signal: Signal) {
 fn sigterm_drains_and_exits_0_with_its_log_on_stdout() {
     // The exit code after SIGTERM is 0, stdout contains JSON lines, and the health check reports the state before and
     // after the signal.
-    let ops = free_port();
+    let ops = free_address();
     let child = spawn(ops, STOPS);
     wait_ready(ops);
     signal(&child, Signal::TERM);
@@ -155,7 +149,7 @@ fn sigterm_drains_and_exits_0_with_its_log_on_stdout() {
 fn a_log_reader_that_has_stopped_does_not_stop_the_process() {
     // The process becomes ready although nobody reads its log. Later, the reader receives complete lines, and the number of
     // those that were dropped.
-    let ops = free_port();
+    let ops = free_address();
     let mut child = spawn(ops, LOGS_MUCH);
     wait_ready(ops);
     let mut log = lines(child.stdout.take().unwrap());
@@ -167,7 +161,7 @@ fn a_log_reader_that_has_stopped_does_not_stop_the_process() {
 
 #[test]
 fn repeated_lines_are_suppressed_and_counted_except_in_the_audit_log() {
-    let ops = free_port();
+    let ops = free_address();
     let child = spawn(ops, REPEATS);
     wait_ready(ops);
     signal(&child, Signal::TERM);
@@ -190,7 +184,7 @@ fn repeated_lines_are_suppressed_and_counted_except_in_the_audit_log() {
 #[test]
 fn the_log_contains_the_reason_of_a_panic() {
     // The reason is written before the process ends, after all earlier lines.
-    let output = spawn(free_port(), PANICS).wait_with_output().unwrap();
+    let output = spawn(free_address(), PANICS).wait_with_output().unwrap();
     assert!(lines(&output.stdout[..]).any(|line| line["message"] == "panic: on purpose"));
 }
 
@@ -198,7 +192,7 @@ fn the_log_contains_the_reason_of_a_panic() {
 fn a_second_signal_exits_at_once() {
     // A service that does not stop delays the exit only until the second signal (exit code 75), long before the end of
     // the grace period.
-    let ops = free_port();
+    let ops = free_address();
     let child = spawn(ops, HANGS);
     wait_ready(ops);
     signal(&child, Signal::TERM);
