@@ -137,6 +137,7 @@ async fn use_the_work_queue(browser: &Browser) {
         .submit("#filter [name=label]", "team=b", "with team=b")
         .await;
     check(browser, "jobs", "All ready jobs with team=b").await;
+    browser.sees("/jobs?state=ready&label=team%3Db").await;
     browser.click("#cancel button", "Cancel 2 jobs?").await;
     enqueue(1, "b");
     browser.click("#confirm button", "Cancelled 2 jobs.").await;

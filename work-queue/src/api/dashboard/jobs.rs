@@ -179,8 +179,11 @@ pub(super) async fn list(
             && matches!(state, State::Dead | State::Ready | State::Delayed),
         can_cancel: can_act && !matches!(state, State::Completed | State::Cancelled),
     };
-    let json = [format!("/v1/queues/{name}/jobs?state={state}")];
-    Ok(visit.page(&format!("Jobs of {name}"), "Queues", &json, &page))
+    let mut json = format!("/v1/queues/{name}/jobs?state={state}");
+    if !label.is_empty() {
+        json = format!("{json}&label={}", encoded(label));
+    }
+    Ok(visit.page(&format!("Jobs of {name}"), "Queues", &[json], &page))
 }
 
 /// The effect of a bulk action, above the button that executes it.
