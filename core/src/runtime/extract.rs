@@ -146,6 +146,15 @@ pub fn json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
                 Error::invalid(format!("{path}: {error}"))
             }
             (serde_json::error::Category::Data, None) => Error::invalid(error.to_string()),
+            // serde_json reports a value of the wrong type for an enum as a syntax error.
+            (_, Some(path))
+                if error.to_string().starts_with("expected value")
+                    && serde_json::from_slice::<serde::de::IgnoredAny>(bytes).is_ok() =>
+            {
+                Error::invalid(format!(
+                    "{path}: invalid type, expected one of the choices that /openapi.json lists"
+                ))
+            }
             _ => Error::invalid(format!("the body is not JSON: {error}")),
         }
     })
@@ -301,6 +310,17 @@ mod tests {
         assert!(refusal(r#"{"jobs":[{"priority":1,"priority":2}]}"#).contains("duplicate field"));
         assert!(refusal(r#"{"jobs":"#).contains("not JSON"));
         assert!(refusal("").contains("empty"));
+    }
+
+    #[test]
+    fn a_wrong_type_for_an_enum_is_not_a_syntax_error() {
+        type Choices = std::collections::BTreeMap<String, Result<u8, u8>>;
+        let detail = |text: &str| json::<Choices>(text.as_bytes()).unwrap_err().detail;
+        for value in ["true", "null", "1", "[]", "{}", r#"{"Ok":1,"Err":2}"#] {
+            let detail = detail(&format!(r#"{{"order":{value}}}"#));
+            assert!(detail.starts_with("order"), "{value}: {detail}");
+        }
+        assert!(detail(r#"{"order":fifo}"#).contains("not JSON"));
     }
 
     #[test]
