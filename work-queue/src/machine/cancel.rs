@@ -9,11 +9,18 @@ use quorate_core::error::Error;
 
 impl QueueStateMachine {
     pub(super) fn cancel_job(&mut self, ctx: &mut Ctx<'_>, id: JobId) -> Result<Reply, Error> {
+        let job = self.existing_job(id)?;
         ensure!(
-            self.existing_job(id)?.state != State::Completed,
+            job.state != State::Completed,
             AlreadySettled,
             "job {id} is completed; there is nothing to cancel"
         );
+        if let Some(moved) = job.moved_to() {
+            bail!(
+                AlreadySettled,
+                "job {id} has moved to another queue as {moved}; cancel that job instead"
+            );
+        }
         self.cancel(ctx, id);
         Ok(Reply::Done)
     }

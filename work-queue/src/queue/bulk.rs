@@ -135,7 +135,7 @@ where
         let cancel = |job| async move {
             match execute(Command::CancelJob { job }).await {
                 Ok(_) => Ok(1),
-                // The job has been completed in the meantime.
+                // The job has been completed or has moved in the meantime.
                 Err(error) if matches!(error.code, Code::AlreadySettled | Code::NotFound) => Ok(0),
                 Err(error) => {
                     let detail = format!(

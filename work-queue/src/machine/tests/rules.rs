@@ -149,6 +149,8 @@ fn dead_letters_cannot_return_and_stay_if_their_queue_is_full() {
     let origin = rig.view(rig.view(moved).moved_to.unwrap()).origin.unwrap();
     assert_eq!((origin.job, &*origin.error), (moved, "no disk"));
     assert_eq!(rig.view(stays).moved_to, None);
+    let cancel = Command::CancelJob { job: moved };
+    assert_eq!(code(rig.run(cancel)), Code::AlreadySettled);
     assert_eq!((rig.queue().counts.dead, rig.queue().held_dead), (2, 1));
     let to = |queue| {
         redrive(

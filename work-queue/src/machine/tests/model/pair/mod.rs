@@ -474,9 +474,9 @@ impl Pair {
             return;
         };
         let got = self.done(Command::CancelJob { job });
-        let expected = match self.model.job(job).map(|job| job.state) {
+        let expected = match self.model.job(job).map(|job| (job.state, job.has_moved)) {
             None => Err(Code::NotFound),
-            Some(State::Completed) => Err(Code::AlreadySettled),
+            Some((State::Completed, _) | (_, true)) => Err(Code::AlreadySettled),
             Some(_) => {
                 self.model.cancel(job);
                 Ok(())
