@@ -75,6 +75,10 @@ impl Reason {
             _ if job.dead_reason.is_empty() => word(job.state),
             _ => format!("dead: {}", job.dead_reason),
         };
+        if job.cancel_requested && !job.state.is_final() {
+            state
+                .push_str("; it is cancelled, and ends when its worker stops or its lease expires");
+        }
         state.extend(
             job.moved_to
                 .map(|moved| format!("; moved to another queue as {moved}")),

@@ -1,7 +1,7 @@
 //! Tests the commands that show, watch and explain jobs.
 
 use crate::chain::wait;
-use crate::support::{Dev, TIMEOUT, text};
+use crate::support::{Dev, TIMEOUT, send, text};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use std::time::{Duration, Instant};
@@ -148,6 +148,22 @@ fn why_explains_dependencies_and_schedules() {
     dev.ends(1, &["jobs", "watch", &second]);
     assert_eq!(dev.json(&["queue", "get", "q"])["draining"], json!(false));
     assert!(text(&dev.ends(0, &["jobs", "events", &first]).stdout).contains("cancelled"));
+}
+
+#[test]
+fn why_explains_a_cancelled_job_that_still_runs() {
+    let dev = Dev::start();
+    dev.json(&["submit", "q", "a"]);
+    let request = br#"{"worker": "w", "lease_ms": 600000}"#;
+    send(dev.address, "POST /v1/queues/q/leases", "", request);
+    let list = dev.json(&["jobs", "list", "q"]);
+    let id = list["items"][0]["id"].as_str().unwrap();
+    dev.json(&["jobs", "cancel", id]);
+    let why = text(&dev.ends(0, &["why", id]).stdout);
+    assert!(
+        why.contains("running on w") && why.contains("it is cancelled"),
+        "{why}"
+    );
 }
 
 #[test]
