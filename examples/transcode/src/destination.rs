@@ -59,7 +59,12 @@ impl Destination {
         }
         place.path = target(&std::path::absolute(output)?);
         if !is_directory {
-            check(source, &std::path::absolute(output)?, extensions)?;
+            check(
+                source,
+                &std::path::absolute(output)?,
+                extensions,
+                "--output",
+            )?;
         } else if source.parent() == Some(&place.path) {
             bail!(
                 "{} contains the source film; name another directory with --output",
@@ -112,7 +117,7 @@ impl Destination {
         }
         // The directory of the film may not exist yet.
         if !self.is_directory || file.parent() != Some(&self.path) || self.path.exists() {
-            check(source, &file, &["html", "htm"])?;
+            check(source, &file, &["html", "htm"], "--report")?;
         }
         Ok(file)
     }
@@ -184,8 +189,13 @@ impl Destination {
 }
 
 /// Checks that a file with one of these extensions can be written to `output`, and that this does not replace the source.
-/// Both paths are absolute.
-pub fn check(source: &Path, output: &Path, extensions: &[&str]) -> anyhow::Result<()> {
+/// Both paths are absolute. Errors name `option`, an option or a command, as the way to choose another file.
+pub fn check(
+    source: &Path,
+    output: &Path,
+    extensions: &[&str],
+    option: &str,
+) -> anyhow::Result<()> {
     let shown = output.display();
     let source_data = fs::metadata(source).ok();
     let output_data = match fs::metadata(output) {
@@ -197,24 +207,24 @@ pub fn check(source: &Path, output: &Path, extensions: &[&str]) -> anyhow::Resul
     let same_file =
         source_data.is_some() && source_data.as_ref().map(file) == output_data.as_ref().map(file);
     if source == output || same_file {
-        bail!("{shown} is the source film; name another file with --output");
+        bail!("{shown} is the source film; name another file with {option}");
     }
     match output_data {
         Some(data) if data.is_dir() => bail!(
-            "{shown} is a directory; name a file in it: --output {}",
+            "{shown} is a directory; name a file in it: {option} {}",
             output.join("film").with_extension(extensions[0]).display()
         ),
         Some(data) if !data.is_file() => {
-            bail!("{shown} is not a regular file; name another one with --output")
+            bail!("{shown} is not a regular file; name another one with {option}")
         }
         Some(data) if data.permissions().readonly() => {
-            bail!("{shown} is write-protected; name another file with --output")
+            bail!("{shown} is write-protected; name another file with {option}")
         }
         _ => {}
     }
     if output.extension().is_some() && !has_extension(output, extensions) {
         bail!(
-            "the result will be an {} file; name it accordingly: --output {}",
+            "the result will be an {} file; name it accordingly: {option} {}",
             extensions[0].to_uppercase(),
             output.with_extension(extensions[0]).display()
         );
@@ -309,12 +319,16 @@ mod tests {
             ("/dev/null", "is not a regular file"),
             (&long, "cannot write"),
         ] {
-            let error = check(&source, &path(output), &["mp4", "m4v"]).expect_err(output);
-            assert!(format!("{error:#}").contains(reason), "{output}: {error:#}");
+            let error = check(&source, &path(output), &["mp4", "m4v"], "--to").expect_err(output);
+            let error = format!("{error:#}");
+            assert!(
+                error.contains(reason) && !error.contains("--output"),
+                "{output}: {error}"
+            );
         }
         fs::write(path("old.M4V"), "old").unwrap();
         for output in ["new.mp4", "old.M4V", "dir/new", "100% d.mp4"] {
-            check(&source, &path(output), &["mp4", "m4v"]).expect(output);
+            check(&source, &path(output), &["mp4", "m4v"], "--to").expect(output);
         }
         assert_eq!(fs::read(&source).unwrap(), b"film");
     }

@@ -100,7 +100,12 @@ fn execute(command: Command) -> anyhow::Result<ExitCode> {
             if output.exists() {
                 bail!("{} exists; name a new file", output.display());
             }
-            destination::check(Path::new(""), &output, &["mp4", "m4v"])?;
+            destination::check(
+                Path::new(""),
+                &output,
+                &["mp4", "m4v"],
+                "transcode test-film",
+            )?;
             test_film::make(tools, seconds, &output)?;
             Ok(Verdict::Passed)
         }),

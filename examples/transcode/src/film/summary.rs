@@ -54,7 +54,7 @@ impl Summary {
             let seen = match missed {
                 0 => format!("all {all} chunks meet {target}; {again} were encoded again"),
                 _ => format!(
-                    "{missed} of {all} chunks miss {target}; raise the bit rate or lower the target"
+                    "{missed} of {all} chunks miss {target}; lower the target, or allow more bits with --crf or --ladder"
                 ),
             };
             Check {
