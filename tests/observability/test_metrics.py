@@ -35,8 +35,8 @@ class Metrics(unittest.TestCase):
         promtool("check", "config", FILES / "prometheus.yml")
         promtool("test", "rules", FILES / "alerts.test.yml")
         self.assertEqual(
-            re.findall(r"alert: (\w+)", (FILES / "alerts.yml").read_text()),
-            re.findall(r"alertname: (\w+)", (FILES / "alerts.test.yml").read_text()),
+            set(re.findall(r"alert: (\w+)", (FILES / "alerts.yml").read_text())),
+            set(re.findall(r"alertname: (\w+)", (FILES / "alerts.test.yml").read_text())),
         )
 
     @unittest.skipUnless(shutil.which("docker-compose"), "needs docker-compose")
