@@ -359,6 +359,23 @@ mod tests {
         }
     }
 
+    #[test]
+    fn the_errors_of_a_report_name_its_option() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().join(name);
+        fs::create_dir(path("folder.html")).unwrap();
+        let place = Destination {
+            path: path("film.mp4"),
+            is_directory: false,
+            bucket: None,
+        };
+        for name in ["report.txt", "folder.html", "source.html"] {
+            let checked = place.check_report(&path("source.html"), &path(name));
+            let error = checked.expect_err(name).to_string();
+            assert!(error.contains("--report"), "{name}: {error}");
+        }
+    }
+
     #[tokio::test]
     async fn a_symbolic_link_is_kept() {
         let dir = tempfile::tempdir().unwrap();
