@@ -1,7 +1,7 @@
 //! A corpus of small films with unusual times, coding, pictures, streams and names. Each gives the right result or the right
 //! error.
 
-use super::{SHORT, make, settings_with, show, split_with, tools};
+use crate::fixture::{SHORT, make, settings_with, show, split_with, tools};
 use std::path::{Path, PathBuf};
 use transcode::ffmpeg::Failure;
 use transcode::film::{segments, verify};

@@ -35,7 +35,7 @@ impl Drop for Leaf {
 
 impl Scene {
     fn new() -> Option<Self> {
-        super::tools()?;
+        crate::fixture::tools()?;
         let dir = tempfile::tempdir().unwrap();
         let scene = Self { dir };
         fs::create_dir(scene.path("films")).unwrap();

@@ -1,6 +1,6 @@
 //! Ladders, codecs, quality, tracks and packages.
 
-use super::{PICTURE, SHORT, Work, failed, make, settings_with, show, split_with, tools};
+use crate::fixture::{PICTURE, SHORT, Work, failed, make, settings_with, show, split_with, tools};
 use std::fs;
 use std::path::{Path, PathBuf};
 use transcode::film::{encode, test_film, verify};

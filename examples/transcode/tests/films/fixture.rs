@@ -1,0 +1,201 @@
+//! Creates films, and runs the steps of the pipeline on them without a queue.
+
+use clap::{Args as _, FromArgMatches as _};
+use std::cell::RefCell;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use transcode::ffmpeg::{Failure, Tools};
+use transcode::film::encode::{self, Encoded};
+use transcode::film::plan::Plan;
+use transcode::film::recipe::Recipe;
+use transcode::film::settings::Settings;
+use transcode::film::verify::{self, Check};
+use transcode::film::{extras, join, plan_film, split};
+
+pub(crate) const PICTURE: &str = "-f lavfi -i testsrc2=s=160x96:r=25:d=3";
+pub(crate) const SOUND: &str = "-f lavfi -i sine=frequency=440:sample_rate=48000:duration=3";
+pub(crate) const SHORT: &str = "-f lavfi -i testsrc2=s=160x96:r=25:d=0.4";
+
+pub(crate) fn tools() -> Option<Tools> {
+    let tools = Tools::locate();
+    if let Err(reason) = &tools {
+        eprintln!("skipped: {reason}");
+    }
+    tools.ok()
+}
+
+/// Returns fast settings with these further options.
+pub(crate) fn settings_with(options: &str) -> Settings {
+    let command = Settings::augment_args(clap::Command::new("run")).args_override_self(true);
+    let args = format!("run --preset superfast --chunk-seconds 1 {options}");
+    Settings::from_arg_matches(&command.get_matches_from(args.split_whitespace())).unwrap()
+}
+
+/// Creates a film with these ffmpeg arguments. Returns false if this ffmpeg does not have the encoder.
+pub(crate) fn make(args: &str, output: &Path) -> bool {
+    Command::new("ffmpeg")
+        .args(["-v", "error", "-nostdin", "-y"])
+        .args(args.split_whitespace())
+        .arg(output)
+        .status()
+        .unwrap()
+        .success()
+}
+
+/// Returns what ffprobe prints for these entries.
+pub(crate) fn show(film: &Path, entries: &str) -> String {
+    let output = Command::new("ffprobe")
+        .args([
+            "-v",
+            "error",
+            "-of",
+            "default=nk=1:nw=1",
+            "-show_entries",
+            entries,
+        ])
+        // ffprobe reads the path of a playlist as a URL.
+        .current_dir(film.parent().unwrap())
+        .arg(film.file_name().unwrap())
+        .output()
+        .unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    text.lines().collect::<Vec<_>>().join(" ")
+}
+
+/// A film that is split.
+pub(crate) struct Work {
+    pub(crate) tools: Tools,
+    pub(crate) plan: Plan,
+    pub(crate) recipe: Recipe,
+    source: PathBuf,
+    pub(crate) dir: tempfile::TempDir,
+    pub(crate) pieces: split::Pieces,
+    /// The results of the encoded chunks.
+    pub(crate) encoded: RefCell<Vec<Vec<Encoded>>>,
+}
+
+pub(crate) fn split_film(tools: &Tools, source: &Path) -> Result<Work, Failure> {
+    split_with(tools, source, settings_with("--accept-damage"))
+}
+
+#[allow(clippy::needless_pass_by_value, reason = "shorter calls")]
+pub(crate) fn split_with(
+    tools: &Tools,
+    source: &Path,
+    settings: Settings,
+) -> Result<Work, Failure> {
+    // ffmpeg would read a part of this name as a pattern, a query or a quote.
+    let dir = tempfile::Builder::new()
+        .prefix("100%d ?#'\n")
+        .tempdir()
+        .unwrap();
+    let mut plan = plan_film(tools, source, &settings)?;
+    if plan.from_packets {
+        let decoding = Settings {
+            accept_damage: true,
+            ..settings.clone()
+        };
+        let mut decoded = plan_film(tools, source, &decoding).unwrap();
+        assert!(!decoded.from_packets);
+        decoded.from_packets = true;
+        assert_eq!(
+            plan, decoded,
+            "the packets and the frames give the same plan"
+        );
+    }
+    let recipe = Recipe::new(&plan, &settings)?;
+    let pieces = split::split(tools, source, &mut plan, &dir.path().join("pieces"))?;
+    Ok(Work {
+        tools: tools.clone(),
+        plan,
+        recipe,
+        source: source.to_owned(),
+        dir,
+        pieces,
+        encoded: RefCell::default(),
+    })
+}
+
+impl Work {
+    fn new_dir(&self, name: &str) -> PathBuf {
+        let dir = self.dir.path().join(name);
+        std::fs::create_dir_all(&dir).unwrap();
+        dir
+    }
+
+    /// Encodes a chunk, and returns the directory of its renditions.
+    pub(crate) fn encode(&self, index: usize) -> Result<PathBuf, Failure> {
+        let dir = self.new_dir(&format!("chunk-{index}"));
+        let (chunk, input) = (&self.plan.chunks[index], &self.pieces.chunks[index]);
+        let encoded = encode::chunk(&self.tools, &self.recipe, chunk, input, &dir)?;
+        self.encoded.borrow_mut().push(encoded);
+        Ok(dir)
+    }
+
+    /// Joins these chunks and compares the film with the source.
+    pub(crate) fn join(
+        &self,
+        chunks: &[PathBuf],
+        accept_damage: bool,
+    ) -> Result<Vec<Check>, Failure> {
+        let (tools, package) = (&self.tools, self.recipe.settings.package());
+        let mut parts = join::Parts::default();
+        for rendition in &self.recipe.renditions {
+            let files = chunks.iter().map(|dir| encode::part(dir, rendition));
+            parts.renditions.push(files.collect());
+        }
+        for input in &self.pieces.audio {
+            parts.audio.push(input.with_extension("m4a"));
+            encode::audio(tools, 160, input, &input.with_extension("m4a"))?;
+        }
+        for file in extras::extract(tools, &self.source, &self.plan, package, self.dir.path())? {
+            let name = file.file_name().unwrap().to_str().unwrap().to_owned();
+            parts.extras.push((name, file));
+        }
+        let dir = self.new_dir("film");
+        join::join(tools, &self.plan, &self.recipe, &parts, &dir)?;
+        self.verify(accept_damage)
+    }
+
+    pub(crate) fn verify(&self, accept_damage: bool) -> Result<Vec<Check>, Failure> {
+        let (film, tracks) = (self.film(), &self.recipe.settings.tracks);
+        Ok(verify::verify(&self.tools, &self.source, &film, tracks, accept_damage)?.checks)
+    }
+
+    pub(crate) fn finish(&self, accept_damage: bool) -> Result<Vec<Check>, Failure> {
+        let parts = (0..self.plan.chunks.len())
+            .map(|index| self.encode(index))
+            .collect::<Result<Vec<_>, _>>()?;
+        self.join(&parts, accept_damage)
+    }
+
+    /// Returns the file or the directory of the result.
+    pub(crate) fn film(&self) -> PathBuf {
+        let (dir, settings) = (self.dir.path().join("film"), &self.recipe.settings);
+        let file = dir.join(self.recipe.renditions[0].name());
+        match settings.is_directory() {
+            true => dir,
+            false => file.with_extension(settings.package().extension()),
+        }
+    }
+}
+
+/// Transcodes the film that `args` create. All checks must pass.
+pub(crate) fn transcode(args: &str, name: &str) -> Option<Work> {
+    let tools = tools()?;
+    let dir = tempfile::tempdir().unwrap();
+    let source = dir.path().join(name);
+    if !make(args, &source) {
+        eprintln!("skipped: this ffmpeg cannot make {name}");
+        return None;
+    }
+    let work = split_with(&tools, &source, settings_with("")).unwrap();
+    let checks = work.finish(false).unwrap();
+    assert!(verify::all_passed(&checks), "{name}: {checks:#?}");
+    Some(work)
+}
+
+pub(crate) fn failed(checks: &[Check]) -> Vec<&str> {
+    let failed = checks.iter().filter(|check| check.passed == Some(false));
+    failed.map(|check| check.name).collect()
+}
