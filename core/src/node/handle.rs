@@ -108,7 +108,7 @@ impl<M: StateMachine> Node<M> {
     ///
     /// A command that finds nothing to return waits for up to `wait`. The response may take another `timeout` after that. Until
     /// then, the node retries commands that were not executed. It retries commands with an unknown outcome only if their origin
-    /// has an idempotency key.
+    /// has an idempotency key or a sequence number.
     ///
     /// # Errors
     /// The error of the state machine, `no_quorum` (not executed), `outcome_unknown` or `over_quota`.

@@ -1,7 +1,8 @@
 //! An operator's request to change the members, and its validation.
 //!
-//! The *ID* of a member identifies it in Raft, and is never reused. Its *number* is the node ID in its settings, which stays the
-//! same when the node is replaced. The module `members` describes the roles and the steps of a change.
+//! The *ID* of a member (`Member::node`) is its Raft ID, and is never reused. Its *number* (`Member::number`) is the node ID in
+//! its settings, which stays the same when the node is replaced. The module `members` describes the roles and the steps of a
+//! change.
 
 use super::members::{MEMBERS_MAX, Member, Members, Role};
 use crate::error::{Code, Error};
@@ -9,8 +10,9 @@ use crate::standalone::PEERS;
 use crate::types::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// The step between the IDs that the leader tries for a new member, starting at its number. A replaced node 2 thus returns with
-/// the ID 102. With a step of 1, it could get the ID 4, and a later node with the number 4 would need a different ID.
+/// The step between the IDs that the leader tries for a new member, starting at its number. In a cluster of the nodes 1 to 3,
+/// a replaced node 2 thus returns with the ID 102. With a step of 1, it would get the next free ID, 4, and a later node with the
+/// number 4 could not have its number as its ID.
 const ID_STEP: u64 = 100;
 
 /// A change of one or several members.
@@ -30,7 +32,7 @@ pub struct Change {
 }
 
 impl Member {
-    /// Checks that this member has an address, at which a new member can reach it.
+    /// Fails if `address`, at which a new member would reach this member, is empty.
     pub(crate) fn check_address(&self, address: &str) -> Result<(), Error> {
         if !address.is_empty() {
             return Ok(());

@@ -69,8 +69,9 @@ impl Election {
         self.settings.clone().unwrap_or_default()
     }
 
-    /// Returns the sort key of a candidate. The preferred candidate has the lowest key, followed by those with higher
-    /// priorities. In a tie, the one that has joined earlier wins, because `candidates` is in that order. A candidate is
+    /// Returns the sort key of a candidate. The lowest key wins: first the preferred candidate, then the others from the
+    /// highest priority to the lowest.
+    /// In a tie, the one that has joined earlier wins, because `candidates` is in that order. A candidate is
     /// *passed over* after it has resigned or an operator has ended its leadership. Until it campaigns again or a leader is
     /// elected, it does not win by rank, even if it is the only candidate.
     pub(super) fn rank(&self, candidate: &Candidate) -> (bool, bool, Reverse<u32>) {

@@ -218,7 +218,8 @@ impl QueueStateMachine {
 
     /// Restarts a lease with the longer of `lease_ms` and its current duration. The stored duration must not shrink, because the
     /// holder may rely on the old one until it gets the response, and a new leader starts its timer with the stored one.
-    /// The response contains only the requested `lease_ms`. The lease of a cancelled job is not extended.
+    /// The response states the requested `lease_ms`, even if the stored duration is longer. The lease of a cancelled job is not
+    /// extended.
     pub(super) fn extend(
         &mut self,
         ctx: &mut Ctx<'_>,
