@@ -24,7 +24,6 @@ const WAITING_MAX: usize = 65_536;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct QueuePosition {
     key: Name,
-    class: u64,
     number: u64,
 }
 
@@ -124,7 +123,6 @@ impl<C> WaitQueues<C> {
             waiting_op.id,
             QueuePosition {
                 key: key.clone(),
-                class,
                 number,
             },
         );
@@ -163,7 +161,7 @@ impl<C> WaitQueues<C> {
             let (mut from, mut idle) = (0, BTreeSet::new());
             while queue.woken < queue.burst
                 && idle.len() < queue.classes.len()
-                && let Some((&number, &(class, _))) = queue
+                && let Some((&number, _)) = queue
                     .waiting
                     .range(from..)
                     .find(|(_, (class, _))| !idle.contains(class))
@@ -184,7 +182,6 @@ impl<C> WaitQueues<C> {
                     waiting_op,
                     QueuePosition {
                         key: key.clone(),
-                        class,
                         number,
                     },
                 );
@@ -207,18 +204,15 @@ impl<C> WaitQueues<C> {
         self.remove_if_empty(&place.key);
     }
 
-    /// Records that a proposed operation has found nothing. Its queue becomes inactive unless other classes wait, and the
-    /// next time only one operation is proposed. Returns whether the caller still waits.
+    /// Records that a proposed operation has found nothing. Its queue is examined again, because the operation may have left
+    /// its class, and the next time only one operation is proposed. Returns whether the caller still waits.
     pub(super) fn found_nothing(&mut self, id: RequestId, place: Option<&QueuePosition>) -> bool {
         let gone = self.take_in_flight(id);
         if let Some(place) = place {
             if let Some(queue) = self.queues.get_mut(&place.key) {
                 queue.woken = queue.woken.saturating_sub(1);
                 queue.burst = 1;
-                match queue.classes.keys().any(|class| *class != place.class) {
-                    true => self.active.insert(place.key.clone()),
-                    false => self.active.remove(&place.key),
-                };
+                self.active.insert(place.key.clone());
             }
             self.remove_if_empty(&place.key);
         }
@@ -353,19 +347,28 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_that_finds_nothing_returns_to_its_position_and_its_key_becomes_inactive() {
+    fn an_operation_that_finds_nothing_returns_to_its_position_and_the_next_one_is_examined() {
         let key = Name::new("q").unwrap();
         let mut wait_queues = WaitQueues::default();
         (1..=3).for_each(|id| wait_queues.add(key.clone().into(), waiting_op(id, 100), None));
         wait_queues.wake(key.clone());
         let (id, place) = woken(&mut wait_queues).remove(0);
         assert!(wait_queues.found_nothing(id, Some(&place)));
-        wait_queues.add(key.clone().into(), waiting_op(id.0, 100), Some(place));
-        assert!(woken(&mut wait_queues).is_empty());
-        wait_queues.wake(key);
+        let changed = WaitKey {
+            object: key,
+            class: 7,
+        };
+        wait_queues.add(changed.clone(), waiting_op(id.0, 100), Some(place));
+        let mut next = Vec::new();
+        wait_queues.take_woken(
+            |id| (*id == 1).then(|| changed.clone()),
+            |waiting_op, place| next.push((waiting_op.id, place)),
+        );
+        assert_eq!(ids(&next), [2]);
+        wait_queues.found(next[0].0, Some(&next[0].1));
         assert_eq!(
             ids(&woken(&mut wait_queues)),
-            vec![1],
+            vec![1, 3],
             "it keeps its position"
         );
     }
