@@ -237,12 +237,20 @@ pub trait StateMachine: Sized + Send + 'static {
 
     /// Returns the key to wait for if this command would find nothing now, for example a lease request on an empty
     /// queue. A waiting command is not logged. By default, no command waits.
+    ///
+    /// Whether there is a key is replicated behavior, because every replica checks it again before it applies a command that
+    /// may wait. Only the leader uses the value of the key.
     fn wait_key(&self, _: &Self::Command) -> Option<WaitKey> {
         None
     }
 
     /// Returns the object, if any, whose waiting commands may find something after this event.
     fn signaled_object(_: &Self::Event) -> Option<Name> {
+        None
+    }
+
+    /// Returns the [`WaitKey::class`], if any, whose waiting commands may find something after this event, whatever their objects.
+    fn signaled_class(_: &Self::Event) -> Option<u64> {
         None
     }
 

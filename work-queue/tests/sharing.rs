@@ -120,3 +120,23 @@ async fn waiting_workers_receive_the_jobs_that_they_can_run_when_the_rate_allows
     let worker = queue.worker("gpu").await.unwrap();
     assert_eq!((worker.provides, worker.queues[0].completed), (gpu(), 4));
 }
+
+#[tokio::test]
+async fn the_first_long_poll_of_a_worker_receives_a_job_when_another_queue_frees_its_resources() {
+    let (_queue, address) = serve(CancellationToken::new()).await;
+    let http = Http::new(address);
+    let jobs = json!({ "jobs": [{ "payload": 1, "requires": { "gpu": 1 } }] });
+    for path in ["/v1/queues/a/jobs", "/v1/queues/b/jobs"] {
+        http.post(path, &jobs).await.ok();
+    }
+    let request = json!({ "worker": "w", "provides": { "gpu": 1 }, "wait_ms": 10_000 });
+    let leased = http.post("/v1/queues/a/leases", &request).await.ok();
+    let lease = leased["leases"][0]["lease_id"].as_str().unwrap();
+    let complete = async {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        let path = format!("/v1/leases/{lease}/complete");
+        http.post(&path, &json!({})).await.ok()
+    };
+    let (polled, _) = tokio::join!(http.post("/v1/queues/b/leases", &request), complete);
+    assert_eq!(polled.ok()["leases"].as_array().unwrap().len(), 1);
+}

@@ -118,6 +118,9 @@ impl<M: StateMachine> Replica<M> {
             if let Some(object) = M::signaled_object(event) {
                 self.wait_queues.wake(object);
             }
+            if let Some(class) = M::signaled_class(event) {
+                self.wait_queues.wake_class(class);
+            }
         }
     }
 

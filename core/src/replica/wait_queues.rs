@@ -4,9 +4,9 @@
 //! There is one wait queue for each *object*, such as a queue of jobs, and its operations are served in order of arrival.
 //! Operations that accept the same things form a *class*. If one of them would find nothing, the rest of its class is skipped.
 //!
-//! An event for the object makes its queue *active*. The leader then proposes the first operation that would find something. As
-//! long as all proposed operations find something, it proposes twice as many the next time. An operation that finds nothing
-//! when it is applied returns to its old position.
+//! An event for the object, or for a class in its queue, makes the queue *active*. The leader then proposes the first operation
+//! that would find something. As long as all proposed operations find something, it proposes twice as many the next time. An
+//! operation that finds nothing when it is applied returns to its old position.
 
 use super::request::RequestId;
 use crate::machine::{Op, WaitKey};
@@ -81,6 +81,8 @@ pub(super) struct WaitQueues<C> {
     places: BTreeMap<RequestId, QueuePosition>,
     deadlines: BTreeSet<(MonoInstant, RequestId)>,
     active: BTreeSet<Name>,
+    /// The classes whose queues become active in the next `take_woken`, which finds them in one pass.
+    woken_classes: BTreeSet<u64>,
     /// The requests whose operations are in flight, and whether their callers have disconnected since then.
     in_flight: BTreeMap<RequestId, bool>,
     last_number: u64,
@@ -93,6 +95,7 @@ impl<C> Default for WaitQueues<C> {
             places: BTreeMap::new(),
             deadlines: BTreeSet::new(),
             active: BTreeSet::new(),
+            woken_classes: BTreeSet::new(),
             in_flight: BTreeMap::new(),
             last_number: 0,
         }
@@ -140,6 +143,11 @@ impl<C> WaitQueues<C> {
         }
     }
 
+    /// Marks all queues in which a class waits as active, because its operations may now find something.
+    pub(super) fn wake_class(&mut self, class: u64) {
+        self.woken_classes.insert(class);
+    }
+
     /// Passes the operations that must be proposed now to `take`, in order. `wait_key` returns a key if an operation would
     /// still find nothing. A queue becomes inactive if none of its classes would find anything.
     pub(super) fn take_woken(
@@ -147,7 +155,15 @@ impl<C> WaitQueues<C> {
         mut wait_key: impl FnMut(&C) -> Option<WaitKey>,
         mut take: impl FnMut(WaitingOp<C>, QueuePosition),
     ) {
-        let active = std::mem::take(&mut self.active);
+        let mut active = std::mem::take(&mut self.active);
+        let classes = std::mem::take(&mut self.woken_classes);
+        if !classes.is_empty() {
+            for (key, queue) in &self.queues {
+                if queue.classes.keys().any(|class| classes.contains(class)) {
+                    active.insert(key.clone());
+                }
+            }
+        }
         for key in active {
             let Some(queue) = self.queues.get_mut(&key) else {
                 continue;
@@ -392,6 +408,17 @@ mod tests {
         };
         wait_queues.take_woken(wait_key, |waiting_op, _| woken.push(waiting_op.id.0));
         assert_eq!((examined, woken), (vec![1, 3, 4], vec![4]));
+    }
+
+    #[test]
+    fn a_class_is_woken_in_all_queues_in_which_it_waits() {
+        let mut wait_queues = WaitQueues::default();
+        for (id, object, class) in [(1, "a", 7), (2, "b", 8), (3, "c", 7)] {
+            let object = Name::new(object).unwrap();
+            wait_queues.add(WaitKey { object, class }, waiting_op(id, 100), None);
+        }
+        wait_queues.wake_class(7);
+        assert_eq!(ids(&woken(&mut wait_queues)), [1, 3]);
     }
 
     #[test]

@@ -298,7 +298,7 @@ impl LeaderState<QueueStateMachine> for QueueLeaderState {
             Event::Schedule(name) => {
                 self.schedules.insert(name.clone());
             }
-            Event::Ready { .. } => {}
+            Event::Ready { .. } | Event::ResourcesFreed(_) => {}
         }
     }
 

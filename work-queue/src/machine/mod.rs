@@ -196,6 +196,13 @@ impl StateMachine for QueueStateMachine {
         }
     }
 
+    fn signaled_class(event: &Event) -> Option<u64> {
+        match event {
+            Event::ResourcesFreed(worker) => Some(requester::worker_class(worker)),
+            _ => None,
+        }
+    }
+
     fn wait_timeout_reply(command: &Command) -> Reply {
         let session = asks_for_work_only(command).and_then(|request| request.session);
         Reply::Settled {

@@ -74,10 +74,15 @@ impl<'a> Requester<'a> {
     pub(super) fn wait_class(&self, allows_copies: bool) -> u64 {
         match !self.health.is_good() || !self.used.is_empty() || (allows_copies && self.running > 0)
         {
-            true => hash::of_text(self.name.bytes()),
+            true => worker_class(self.name),
             false => self.provides.fingerprint(),
         }
     }
+}
+
+/// Returns the class of waiting requests that belongs to one worker. It contains all requests that wait for its resources.
+pub(super) fn worker_class(name: &str) -> u64 {
+    hash::of_text(name.bytes())
 }
 
 impl QueueStateMachine {

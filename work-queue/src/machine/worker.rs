@@ -4,7 +4,9 @@ use super::advance::Alarm;
 use super::quarantine::WorkerRecord;
 use super::rows::{PAIR_MEMORY, QueueId};
 use super::store::{Ctx, QueueStateMachine};
-use super::types::{LeaseId, Resource, Resources, SessionId, WorkerJob, WorkerState, WorkerView};
+use super::types::{
+    Event, LeaseId, Resource, Resources, SessionId, WorkerJob, WorkerState, WorkerView,
+};
 use quorate_core::error::Error;
 use quorate_core::types::LogTime;
 use serde::{Deserialize, Serialize};
@@ -16,10 +18,6 @@ const RETENTION_MS: u64 = 3_600_000;
 
 /// The approximate memory of a worker, in addition to its texts and records.
 const WORKER_MEMORY: usize = 1024;
-
-/// Maximum number of queues that are woken when resources of a worker become free. Its requests to further queues find the free
-/// resources when the worker repeats them.
-const QUEUES_WOKEN_MAX: usize = 16;
 
 /// Maximum number of leases in the view of a worker.
 const JOBS_SHOWN_MAX: usize = 100;
@@ -214,7 +212,7 @@ impl QueueStateMachine {
         }
     }
 
-    /// Wakes a queue in which a lease has ended, and the queues of a worker whose resources have become free.
+    /// Wakes a queue in which a lease has ended, and the requests of a worker whose resources have become free.
     pub(super) fn wake_after_lease(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -223,10 +221,9 @@ impl QueueStateMachine {
     ) {
         let woken = (queue, freed);
         if self.woken.as_ref() != Some(&woken) {
-            let worker = woken.1.as_ref().and_then(|name| self.workers.get(name));
-            let others = worker.into_iter().flat_map(|row| row.queues.keys());
-            for queue in others.take(QUEUES_WOKEN_MAX).chain([&queue]) {
-                self.emit_ready(ctx, *queue);
+            self.emit_ready(ctx, queue);
+            if let Some(worker) = &woken.1 {
+                ctx.events.push(Event::ResourcesFreed(worker.clone()));
             }
             self.woken = Some(woken);
         }

@@ -294,7 +294,7 @@ fn the_limit_on_requirements_applies_to_the_first_jobs_of_a_queue() {
 }
 
 #[test]
-fn a_resource_that_becomes_free_wakes_the_other_queues_of_its_worker() {
+fn a_resource_that_becomes_free_wakes_the_first_request_of_its_worker_to_another_queue() {
     let mut rig = Rig::new();
     let jobs = vec![keyed(|job| job.requires = gpus(1))];
     rig.enqueue(jobs.clone());
@@ -310,8 +310,13 @@ fn a_resource_that_becomes_free_wakes_the_other_queues_of_its_worker() {
         ..request(None, 1)
     });
     let lease = rig.run(other).unwrap().leased().unwrap().1[0].id;
-    assert_eq!(rig.take("w", gpus(1), 1), []);
-    assert!(rig.wakes(|rig| _ = rig.settle(lease, complete("done"))));
+    let key = rig.machine.wait_key(&asks("w", gpus(1), 1)).unwrap();
+    rig.settle(lease, complete("done")).unwrap();
+    let signaled = rig
+        .events
+        .iter()
+        .find_map(QueueStateMachine::signaled_class);
+    assert_eq!(signaled, Some(key.class));
     assert_eq!(rig.take("w", gpus(1), 1).len(), 1);
 }
 

@@ -2,12 +2,15 @@
 
 use super::ids::{LeaseId, SessionId};
 use quorate_core::types::Name;
+use std::sync::Arc;
 
 /// An effect of an applied log entry. It wakes waiting requests or updates the volatile state of the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// A worker of the queue may now find a job.
     Ready { queue: Name },
+    /// Resources of this worker have become free, so it may now find a job in any queue.
+    ResourcesFreed(Arc<str>),
     /// The lease was granted, extended, revoked or ended.
     Lease(LeaseId),
     /// The session was opened or closed.
