@@ -124,11 +124,15 @@ impl QueueStateMachine {
 
     /// Checks that the join job fits into its queue, which reserves room for it until it is enqueued.
     fn check_join(&self, name: &Name, queue: QueueId, job: &NewJob) -> Result<(), Error> {
-        let max = self.queue(queue).settings.max_bytes;
+        let (bytes, max) = (job.bytes() as u64, self.queue(queue).settings.max_bytes);
+        let advice = match bytes > max {
+            true => super::check::shrink_advice(1),
+            false => "wait for its workers",
+        };
         ensure!(
-            self.index(queue).held_bytes + job.bytes() as u64 <= max,
+            self.index(queue).held_bytes + bytes <= max,
             OverQuota,
-            "queue {name} has no space for the join job, because its limit is {max} bytes; wait for its workers, or raise max_bytes"
+            "queue {name} has no space for the join job, because its limit is {max} bytes; raise max_bytes, or {advice}"
         );
         // Only the requirements are checked. The quota of the fairness key may have room again when the join job is enqueued.
         let sharing = Sharing {

@@ -220,8 +220,8 @@ impl QueueStateMachine {
             ensure!(
                 new <= max,
                 TooLarge,
-                "the request adds {new} {what}, but the limit of queue {name} is {max}; raise max_{what}, split the request, or \
-                 store large payloads as blobs"
+                "queue {name} cannot take {new} {what}, because its limit is {max}; raise max_{what}, or {}",
+                super::check::shrink_advice(new_jobs)
             );
             let (needed, dead) = (held + new, index.held_dead());
             if needed > max {

@@ -357,7 +357,8 @@ impl QueueStateMachine {
                 ensure!(
                     new <= max,
                     TooLarge,
-                    "the request adds {new} {what} for fairness key {key:?}, but the limit of queue {name} is {max}; split the request, or raise max_{what}_per_key"
+                    "queue {name} cannot take {new} {what} for fairness key {key:?}, because its limit is {max}; raise max_{what}_per_key, or {}",
+                    super::check::shrink_advice(added[0])
                 );
                 let needed = held[place] + new;
                 if needed > max && !planted::is_active(Bug::QuotaIgnored) {

@@ -28,6 +28,26 @@ fn all_jobs_of_a_request_are_added_or_none() {
 }
 
 #[test]
+fn the_advice_for_jobs_that_never_fit_depends_on_their_number() {
+    for (max_bytes, max_bytes_per_key) in [(1, None), (1_000, Some(1))] {
+        let mut rig = Rig::new();
+        let settings = Box::new(Settings {
+            max_bytes,
+            max_bytes_per_key,
+            ..Settings::default()
+        });
+        let queue = name("q");
+        rig.run(Command::Configure { queue, settings }).unwrap();
+        let mut large = job("large");
+        large.sharing_mut().fairness_key = Some(text("k"));
+        for (jobs, advice) in [(1, "as blobs"), (2, "fewer jobs at a time")] {
+            let error = enqueue(&mut rig, vec![large.clone(); jobs]).unwrap_err();
+            assert!(error.detail.ends_with(advice), "{error}");
+        }
+    }
+}
+
+#[test]
 fn a_full_queue_rejects_new_jobs_with_a_retry_hint_and_still_finds_duplicates() {
     let mut rig = Rig::new();
     let settings = Settings {

@@ -93,6 +93,35 @@ fn a_tick_has_no_effect_twice_or_after_its_schedule_has_changed() {
 }
 
 #[test]
+fn the_advice_for_a_job_that_never_fits_applies_to_a_schedule_and_to_a_join() {
+    let mut rig = Rig::new();
+    let settings = Box::new(Settings {
+        max_bytes: 1,
+        ..Settings::default()
+    });
+    let queue = name("q");
+    rig.run(Command::Configure { queue, settings }).unwrap();
+    rig.run(Command::PutSchedule {
+        name: name("s"),
+        schedule: Box::new(Schedule::new("* * * * * *", name("q"), job("large"))),
+    })
+    .unwrap();
+    rig.pass(1_000);
+    rig.tick();
+    let advice = "; raise max_bytes, or store large payloads as blobs";
+    let reason = view(&rig).waiting.remove(0).detail;
+    assert!(reason.ends_with(advice), "{reason}");
+    let created = rig.run(Command::CreateBatch {
+        queue: name("q"),
+        join: Some((name("q"), job("large"))),
+        on_dead: OnDead::Hold,
+        key: None,
+    });
+    let error = created.unwrap_err();
+    assert!(error.detail.ends_with(advice), "{error}");
+}
+
+#[test]
 fn a_tick_waits_while_its_queue_is_draining() {
     let mut rig = Rig::new();
     rig.run(put("* * * * * *", "UTC")).unwrap();
