@@ -141,20 +141,14 @@ pub fn json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
         if bytes.is_empty() {
             return Error::invalid("the body is empty; send a JSON object");
         }
+        // Syntax errors take precedence, because the decoder reports some of those in an enum as a wrong type.
+        let syntax_error = serde_json::from_slice::<serde::de::IgnoredAny>(bytes).err();
+        let error = syntax_error.unwrap_or(error);
         match (error.classify(), json_decoder::error_path::<T>(bytes)) {
             (serde_json::error::Category::Data, Some(path)) => {
                 Error::invalid(format!("{path}: {error}"))
             }
             (serde_json::error::Category::Data, None) => Error::invalid(error.to_string()),
-            // serde_json reports a value of the wrong type for an enum as a syntax error.
-            (_, Some(path))
-                if error.to_string().starts_with("expected value")
-                    && serde_json::from_slice::<serde::de::IgnoredAny>(bytes).is_ok() =>
-            {
-                Error::invalid(format!(
-                    "{path}: invalid type, expected one of the choices that /openapi.json lists"
-                ))
-            }
             _ => Error::invalid(format!("the body is not JSON: {error}")),
         }
     })
@@ -313,12 +307,13 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_type_for_an_enum_is_not_a_syntax_error() {
+    fn the_error_for_an_enum_of_the_wrong_type_lists_the_choices() {
         type Choices = std::collections::BTreeMap<String, Result<u8, u8>>;
         let detail = |text: &str| json::<Choices>(text.as_bytes()).unwrap_err().detail;
         for value in ["true", "null", "1", "[]", "{}", r#"{"Ok":1,"Err":2}"#] {
             let detail = detail(&format!(r#"{{"order":{value}}}"#));
             assert!(detail.starts_with("order"), "{value}: {detail}");
+            assert!(detail.contains("one of `Ok`, `Err`"), "{value}: {detail}");
         }
         assert!(detail(r#"{"order":fifo}"#).contains("not JSON"));
     }

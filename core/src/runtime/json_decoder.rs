@@ -77,7 +77,27 @@ impl<'de, T: Deserializer<'de>> Deserializer<'de> for Measured<'_, T> {
         deserialize_identifier() deserialize_ignored_any() deserialize_tuple(len: usize)
         deserialize_unit_struct(name: &'static str) deserialize_newtype_struct(name: &'static str)
         deserialize_tuple_struct(name: &'static str, len: usize)
-        deserialize_enum(name: &'static str, variants: Names)
+    }
+
+    /// Lists the choices if the value has the wrong type. `serde_json` reports that like a missing value, as a syntax error.
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        variants: Names,
+        visitor: V,
+    ) -> Result<V::Value, T::Error> {
+        match self
+            .0
+            .deserialize_enum(name, variants, Measured(visitor, self.1))
+        {
+            Err(error) if error.to_string().starts_with("expected value") => {
+                let choices = variants.join("`, `");
+                Err(de::Error::custom(format!(
+                    "invalid type, expected one of `{choices}`"
+                )))
+            }
+            result => result,
+        }
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
