@@ -49,7 +49,7 @@ impl Budget {
     }
 
     /// Awaits an answer for a stream, and charges its size, which the function `bytes` computes. This happens in a separate task,
-    /// because nothing polls a stream whose client does not read.
+    /// because nothing polls a stream whose client does not read. The answer would then occupy memory without being charged.
     ///
     /// # Errors
     /// The error of `answer`.
@@ -67,7 +67,8 @@ impl Budget {
             let charge = budget.charge(bytes(&answer));
             Ok((answer, charge))
         });
-        // The first poll sends the request. Tasks start in any order, which would reorder the requests of one stream.
+        // The first poll sends the request. It happens here, because tasks start in any order, which would reorder the requests
+        // of one stream.
         if let Poll::Ready(fetched) = futures::poll!(&mut fetch) {
             return fetched;
         }

@@ -420,7 +420,7 @@ pub(crate) struct Buffer {
 }
 
 impl Buffer {
-    /// The initial size of a buffer, plus half of the other memory of a stream.
+    /// The initial size of a buffer, plus half of the other memory of a stream, which has two buffers.
     const BYTES_MIN: usize = 10 << 10;
 
     pub(crate) fn new(connection: &Arc<Connection>) -> Self {

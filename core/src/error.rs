@@ -222,7 +222,7 @@ impl Error {
     ///
     /// After such an attempt, the stored error replaces every later error that would wrongly suggest that the operation was not
     /// executed. These are all retryable errors, and the rejections that happen before the server looks for a stored response,
-    /// for example because a token or the client stream has expired.
+    /// for example because the credential or the client stream has expired.
     #[must_use]
     pub fn after(self, unknown: &mut Option<Self>) -> Self {
         let implies_not_executed = match self.outcome {

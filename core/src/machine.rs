@@ -1,10 +1,9 @@
 //! The interface between a replicated state machine and the replica that drives it.
 //!
 //! A [`StateMachine`] contains all logic of a pattern and is a pure function of the log. It uses no clock, randomness, I/O,
-//! async code or hash-ordered iteration, so every replica that applies the same entries reaches the same state.
-//! [`LeaderState`] is the state that only the leader has and may lose at any time, such as expiry timers of leases and
-//! coalesced progress. A timer must never end a lease early. Losing the timers is safe, because a new leader restarts each of
-//! them with the full duration of its lease.
+//! async code or hash-ordered iteration, so every replica that applies the same entries reaches the same state. [`LeaderState`]
+//! is the state that only the leader has and may lose at any time, such as the expiry timers of leases. A timer must never end
+//! a lease early. Losing the timers is safe, because a new leader restarts each of them with the full duration of its lease.
 //!
 //! A *group* is one Raft group: a replicated log and the replicas that apply it. Each group has one counter, from which all its
 //! fencing tokens and IDs come. An *operation* is a command together with its origin, and one log entry can contain many
@@ -122,8 +121,8 @@ pub enum Growth {
 pub struct WaitKey {
     /// The object, for example a queue.
     pub object: Name,
-    /// Operations of one class accept the same things, such as the same jobs. An operation that finds nothing holds back only
-    /// the later operations of its own class.
+    /// Operations have the same class if they would accept the same things, like lease requests that match the same jobs. An
+    /// operation that finds nothing holds back only the later operations of its own class.
     pub class: u64,
 }
 
@@ -196,8 +195,8 @@ pub trait StateMachine: Sized + Send + 'static {
     /// current log time if there is not enough memory for the command.
     fn postpone(_: &mut Self::Command, _: LogTime) {}
 
-    /// Returns a command that removes some of the data that is stored only for inspection. The leader proposes it when
-    /// memory runs low.
+    /// Returns a command that removes some of the data that is stored only for inspection, such as finished jobs. The leader
+    /// proposes it when memory runs low.
     fn release_memory(&self, _: LogTime) -> Option<Self::Command> {
         None
     }
@@ -333,6 +332,6 @@ pub trait LeaderState<M: StateMachine>: Send + 'static {
     /// Returns the time at which [`LeaderState::take_due_commands`] next has commands.
     fn next_due(&self) -> Option<MonoInstant>;
 
-    /// Passes the time before each query, for answers that contain the time left on a timer.
+    /// Receives the current time. It is called before each query, for answers that contain the time left on a timer.
     fn query_received(&mut self, _now: MonoInstant) {}
 }

@@ -69,7 +69,7 @@ pub fn extends_answers(level: u16) -> bool {
 pub struct Added(pub u64);
 
 impl Added {
-    /// Returns a value at the next level, and zero at earlier levels.
+    /// Returns 1 at the next level, and 0 at earlier levels.
     pub fn at(level: u16) -> Self {
         Self(u64::from(level >= LEVEL))
     }
@@ -91,7 +91,7 @@ impl Row {
         }
     }
 
-    /// Stores a mark and returns the previous one.
+    /// Stores the value of a `Mark` command, which the next level adds, and returns the previous value.
     pub fn mark(&mut self, mark: Added) -> u64 {
         std::mem::replace(&mut self.mark, mark).0
     }

@@ -194,6 +194,7 @@ pub struct Supervised {
     reports: FramedRead<OwnedReadHalf, LinesCodec>,
     /// The supervisor kills the command when this closes.
     control: Option<OwnedWriteHalf>,
+    /// The process group of the command. The supervisor, `pid`, is not in it.
     group: Option<Pid>,
     exit: Option<Exit>,
     /// The last deadline that was sent to the supervisor. Initially, this is the start time.
@@ -349,8 +350,8 @@ impl Drop for Supervised {
         if self.exit.is_some() {
             return;
         }
-        // Resuming the supervisor is unreliable, because the command can pause it again. If this process can clean up the
-        // orphans, it kills the supervisor instead.
+        // The command may have paused its supervisor. Resuming the supervisor is unreliable, because the command can pause it
+        // again. If this process can clean up the orphans, it kills the supervisor instead.
         if adopts_orphans {
             let _ = self.supervisor.start_kill();
         }
@@ -502,7 +503,8 @@ fn supervise(mut deadline: MonoInstant, command: &mut std::process::Command) -> 
             Err(RecvTimeoutError::Disconnected) => return Err(Errno::CHILD.into()),
         }
     };
-    // Processes that the command has started end with it. The group ID stays in use until the command is reaped.
+    // Processes that the command has started end with it. They are killed before the command is reaped, because an unrelated
+    // process can reuse the group ID after that.
     kill();
     child.wait()?;
     end_children(children);

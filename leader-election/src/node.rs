@@ -52,8 +52,9 @@ pub struct ElectionNode {
     _feeder: Arc<AbortOnDropHandle<()>>,
 }
 
-/// The limits on the states of elections and on the pages that a server fetches at the same time. Each of them can contain a
-/// thousand candidates. The limits are separate, so that a session never waits for thousands of observers that reconnect.
+/// The limits on the large answers that a server fetches at the same time. Such an answer is the state of an election or a page
+/// of a list, and can contain a thousand candidates. The limits are separate, so that a session never waits for thousands of
+/// observers that reconnect.
 #[derive(Debug)]
 struct Limits {
     queries: FetchLimit,
@@ -79,7 +80,7 @@ impl Limits {
         timeout: Duration,
     ) -> Result<Answer, Error> {
         let (limit, answers) = match query {
-            // These answers are small. The last query is the probe of an observer.
+            // These answers are small, so they need no permit. Observers probe the cluster with a page of one election.
             Query::Check { .. }
             | Query::Owners { .. }
             | Query::LeaderOwner { .. }
@@ -221,7 +222,7 @@ impl ElectionService for ElectionNode {
 /// that it has missed.
 #[derive(Debug, Default)]
 struct Hub {
-    /// Each channel has the size of the largest change that it may contain.
+    /// The channel of each election, and the size in bytes of the largest change that was sent since it was last empty.
     channels: HashMap<Name, (broadcast::Sender<Arc<Change>>, usize)>,
     is_isolated: bool,
 }

@@ -307,7 +307,8 @@ answers! {
     SessionView = Session;
 }
 
-/// Declares the requests: how the server reads each, and the function by which a client sends one.
+/// Declares the requests: how the server reads each, and the function by which a client sends one. A line has the form
+/// `method(Message) = Variant { fields }`. A line that begins with `+` is a handwritten match arm of that function.
 macro_rules! requests {
     (
         fn $send:ident($call:ident, $request:ident) -> $response:ident;

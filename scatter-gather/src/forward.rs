@@ -79,7 +79,8 @@ pub(crate) fn is_forwarded(method: &Method) -> bool {
     *method != Method::TRACE && *method != Method::CONNECT
 }
 
-/// How often a path is decoded to find where it leads. No chain of servers decodes it more often.
+/// The number of times that the `%XX` escapes of a path are decoded to find where it leads. Each server in a chain may decode
+/// them once, and no chain is assumed to be longer.
 #[cfg(any(test, feature = "server"))]
 const DECODINGS: usize = 4;
 

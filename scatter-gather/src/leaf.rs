@@ -89,7 +89,7 @@ impl LeafAnswer {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LeafError {
-    /// The leaf is overloaded. Hedging stops.
+    /// The leaf is overloaded. The root sends no more hedges for this request.
     #[error("the leaf is overloaded")]
     Busy,
     /// The leaf failed, and another replica may succeed. Contains a description.

@@ -12,13 +12,13 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 use tracing::{Level, field};
 
-/// The limit on the logged denials of one client and kind in a second, so that they do not displace other lines.
+/// The limit on the denials that one `Denials` lets into the log in a second, so that they do not displace other lines.
 const DENIALS_PER_SECOND_MAX: u32 = 10;
 
 /// The limit on the length of an object. Clients choose the names of workers and blobs.
 const OBJECT_CHARS_MAX: usize = 400;
 
-/// The denials of callers that have no entry in the roles file.
+/// The limit that all callers without permissions from the roles file share, such as those whose authentication has failed.
 static UNLISTED: Denials = Denials::new();
 
 /// Limits the rate of lines about denials.

@@ -117,9 +117,9 @@ impl fmt::Display for Scope<'_> {
 #[derive(Debug)]
 pub struct Permissions {
     grants: Vec<(Role, NamePattern)>,
-    /// Each client has its own limit, so that it cannot hide the denials of others.
+    /// Limits the rate of audit lines about denials. Each client has its own limit, so that it cannot hide the denials of others.
     denials: audit::Denials,
-    /// Requests that need `operator` or `admin` have their own limit, so that harmless ones cannot hide them.
+    /// A separate limit for requests that need `operator` or `admin`, so that harmless denials cannot hide these.
     operator_denials: audit::Denials,
 }
 

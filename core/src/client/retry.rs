@@ -12,7 +12,8 @@ const ATTEMPT_MAX: Duration = Duration::from_secs(2);
 
 impl<A: StubFactory + 'static> Servers<A> {
     /// Calls the current server until the call succeeds, is rejected, or `timeout` expires. `call` receives the time limit of the
-    /// attempt. `wait` is the duration of a long poll, which is added to the limit of each attempt.
+    /// attempt, which is at most the time that is left. With `RetryPolicy::Always`, it is also at most two seconds plus `wait`,
+    /// the duration of a long poll.
     ///
     /// # Errors
     /// The last failure, or an earlier one that leaves the outcome unknown.

@@ -5,7 +5,8 @@ use serde::de::{Deserialize, Deserializer, Error as _, SeqAccess, Visitor};
 use std::fmt;
 use std::sync::Arc;
 
-/// The name by which the reader recognizes a cached struct. It then passes two elements: the bytes of the frame, and the frame.
+/// The name by which the reader recognizes a cached struct. The reader then offers the struct's frame twice: first as bytes, to
+/// look it up, and then to decode or skip it.
 pub(super) const CACHED: &str = "quorate::cached";
 
 /// The number of entries, and the size of the largest encoding in one. Together, they limit the cache to a few megabytes.
@@ -15,7 +16,8 @@ const BYTES_MAX: usize = 128;
 /// An encoding and its value.
 type Entry<T> = (Box<[u8]>, Arc<T>);
 
-/// Recently decoded values of a struct, by the hash of their encoding. The results do not depend on its content.
+/// Recently decoded values of a struct, by the hash of their encoding. Decoding returns the same value whether or not the cache
+/// contains it.
 #[derive(Debug)]
 pub struct DecodeCache<T>(Vec<Option<Entry<T>>>);
 

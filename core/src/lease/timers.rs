@@ -28,6 +28,7 @@ pub struct LeaseTimers<K> {
 struct Timer {
     params: LeaseParams,
     end: MonoInstant,
+    /// The number of renewals that were received, and are neither confirmed nor abandoned yet.
     pending: u32,
     end_proposed: bool,
 }
@@ -48,8 +49,8 @@ impl<K> Default for LeaseTimers<K> {
 }
 
 impl<K: Hash + Ord + Copy> LeaseTimers<K> {
-    /// Starts the timer of `key` at `now`, or restarts it with new parameters. A restart never shortens the timer, and
-    /// withdraws the mark that the end of the lease is proposed.
+    /// Starts the timer of `key` at `now`, or restarts it with new parameters. A restart never shortens the timer. After it,
+    /// the end of the lease no longer counts as proposed.
     pub fn start(&mut self, key: K, params: LeaseParams, now: MonoInstant) {
         let end = now + params.expiry_timeout();
         let restarted = self.change(key, |timer| {

@@ -27,7 +27,7 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// Makes the creation, renaming and removal of files durable.
     fn sync_dir(&self) -> io::Result<()>;
 
-    /// Whether the free space is down to the reserve for the writes that a replica needs to stay available.
+    /// Whether only a small reserve of free space is left. The reserve is for the writes that keep a replica available.
     fn is_nearly_full(&self) -> bool {
         false
     }

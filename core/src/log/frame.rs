@@ -43,7 +43,7 @@ pub(super) struct Place {
     pub(super) key: DiskId,
     /// The number of the file, if there are several of its kind.
     pub(super) file: u64,
-    /// The number of the frame, starting with 1.
+    /// The number of the frame, starting with 1. In the log, the numbers continue from one segment to the next.
     pub(super) number: u64,
 }
 

@@ -72,7 +72,7 @@ impl RealDisk {
     }
 
     /// Moves the files of the log to the directory `old`, and replaces them with those in `new`. The old identity file is moved
-    /// first and the new one last, so that no node starts after an interruption.
+    /// first and the new one last, so that an interruption leaves files without an identity, from which no node starts.
     pub(crate) fn replace_files(&self, new: &Path, old: &Path) -> Result<(), LogError> {
         let move_files = |from: &Path, to: &Path| -> io::Result<()> {
             let mut files = list(from)?;
@@ -116,7 +116,7 @@ fn create(dir: &Path, mut sync: impl FnMut(&Path) -> io::Result<()>) -> io::Resu
     let device = dir.metadata()?.dev();
     for parent in dir.ancestors().skip(1) {
         if parent.metadata()?.dev() != device {
-            // The previous directory is the root of a volume.
+            // This parent is outside the volume of the data directory, so this process has not created a directory in it.
             break;
         }
         match sync(parent) {

@@ -1,6 +1,6 @@
 //! The contents of the log's frames.
 //!
-//! The first frame of a segment contains a [`Base`]. Every other frame contains all writes of one sync, which are
+//! The first frame of a segment contains a [`Base`]. Each later frame contains writes that were synced together, and that are
 //! recovered together or not at all. A write consists of a [`Head`] and the data of its entries.
 
 use super::contents::Group;

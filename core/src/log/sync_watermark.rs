@@ -31,7 +31,8 @@ pub(super) struct SyncWatermark {
     pub(super) end: u64,
 }
 
-/// Returns the place of the frame that contains the watermark with this number. Its file number is 0, which no segment has.
+/// Returns the place of the frame in which a watermark is stored. `number` counts the writes of watermarks, not the frames of
+/// the log. The file number is 0, which no segment has.
 fn place(disk: DiskId, number: u64) -> Place {
     Place {
         key: disk,

@@ -33,8 +33,8 @@ pub const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
 /// fdatasync. The frame is recovered as a whole or not at all. Every frame is synced before the next one is written, so
 /// that only the last frame can be torn.
 ///
-/// After any failure except [`LogError::Full`] the log rejects all writes. After a failed fdatasync the system may have
-/// dropped the data, and would report success the next time (Rebello et al., "Can Applications Recover from fsync
+/// After any failure of `sync` except [`LogError::Full`], the log rejects all writes. After a failed fdatasync the system may
+/// have dropped the data, and would report success the next time (Rebello et al., "Can Applications Recover from fsync
 /// Failures?", 2020). The process must restart and recover the log.
 #[derive(Debug)]
 pub struct Log<D: Disk> {
@@ -52,7 +52,8 @@ pub struct Log<D: Disk> {
     seq: u64,
     /// The frames that wait for the next sync, which adds their headers. All except the last one are full.
     waiting: VecDeque<Frame>,
-    /// Whether a synced write made older files unnecessary.
+    /// Whether older files may have become unnecessary, because a synced write has recorded a snapshot or a new segment has
+    /// started.
     frees: bool,
     /// Whether a write has set `clears_suspect_tail`, and the file `doubt`, which marks a suspect log tail, must still be
     /// removed.
@@ -158,8 +159,8 @@ impl<D: Disk> Log<D> {
                 break;
             };
             match self.write_frame(frame) {
-                // The removal of unnecessary files frees space. Files that only a waiting write makes unnecessary must
-                // stay, because the log on disk still needs them.
+                // The removal of unnecessary files frees space. It is not safe while a waiting write records a snapshot,
+                // because `free` would rely on that snapshot and remove files that the log on disk still needs.
                 Err(LogError::Full { .. })
                     if self.frees && !self.waiting.iter().any(|frame| frame.frees) =>
                 {

@@ -87,6 +87,7 @@ pub(super) async fn bootstrap(
     }
 }
 
+/// Decides what follows from the responses of one round. `fresh` is the cluster ID to use if this node creates an empty cluster.
 fn evaluate(
     me: &ClusterMembership,
     config: &Config,

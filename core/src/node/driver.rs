@@ -118,8 +118,8 @@ impl<M: StateMachine> Driver<M> {
                 tokio::task::yield_now().await;
                 continue;
             }
-            // A timer that fires too early is not reset, because an unnecessary turn costs less than resetting it after each
-            // turn.
+            // A timer that would fire before `wake` is not reset, because an unnecessary turn costs less than resetting the timer
+            // after each turn.
             if timer.is_elapsed() || timer_at <= now.mono || wake < timer_at {
                 let idle = wake.saturating_duration_since(now.mono);
                 timer.as_mut().reset(Instant::now() + idle);
@@ -306,7 +306,7 @@ fn reason(status: &Status) -> &'static str {
     }
 }
 
-/// Returns the number of client operations that the leader executed.
+/// Returns the number of client operations that the leader executed. Retries that received a stored reply do not count.
 fn count_operations<M: StateMachine>(outputs: &[Output<M>]) -> u64 {
     let executed = outputs.iter().filter(|output| {
         matches!(

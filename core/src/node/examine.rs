@@ -28,6 +28,7 @@ pub(super) struct Examiner {
     /// Locked while the host is examined, so that a disk that does not respond blocks only one thread.
     host: Arc<Mutex<HostSettings>>,
     peers: BTreeMap<NodeId, String>,
+    /// Whether this node would create a cluster of one node if its data directory were empty.
     starts_alone: bool,
     /// The time and the size in milliseconds of the last step of the wall clock.
     step: watch::Sender<(MonoInstant, i64)>,

@@ -151,7 +151,8 @@ impl<M: StateMachine> Node<M> {
         }
     }
 
-    /// Renews leases without writing to the log. The caller reads its clock before the call.
+    /// Renews leases without writing to the log. The holder must read its clock before the call, and measure the renewed lease
+    /// from that time.
     ///
     /// # Errors
     /// The error of the state machine, `no_quorum`, `deadline_exceeded` or `over_quota`.
@@ -267,7 +268,8 @@ impl<M: StateMachine> Node<M> {
                 || (error.code == Code::OutcomeUnknown && request.is_idempotent());
             let error = match request {
                 Request::Execute(_) => error.after(&mut unknown),
-                // Only commands report an unknown outcome here. Other requests get their own timeout error.
+                // Forwarding reports a missing response as the unknown outcome of a command. Other requests get their own
+                // timeout error instead.
                 _ if error.code == Code::OutcomeUnknown => request.timeout_error(),
                 _ => error,
             };

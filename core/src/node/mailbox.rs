@@ -26,6 +26,7 @@ struct Inner<T> {
     /// Whether the receiver has work to do. If so, it has been woken, or its next wait returns at once.
     is_due: bool,
     /// Whether the receiver cannot use the items from [`Mailbox::collect`] yet, in which case they do not wake it.
+    /// The driver collects commands in this way while the previous log entry is not committed.
     is_collecting: bool,
     closed: bool,
     /// The receiver, if it is a task.

@@ -11,6 +11,9 @@
 //!
 //! Every node accepts every request. A follower forwards it to the leader, and retries it as long as it was not
 //! executed.
+//!
+//! A node has a *number*, which is in its settings and its certificate, and an *ID*, which identifies it as a member. Both have
+//! the type `NodeId`. They are usually equal, but a node that replaces a member can reuse its number, and never its ID.
 
 pub mod backup;
 mod bootstrap;

@@ -85,7 +85,8 @@ impl<M: StateMachine> Node<M> {
         self.transfer_leadership().await;
         let shared = &self.shared;
         shared.stop();
-        // An interrupted bootstrap can still use the data directory and start the threads.
+        // The tasks must end before the threads are joined, because an interrupted bootstrap can still use the data directory and
+        // start the threads.
         shared.tasks.close();
         if timeout(TASKS_MAX, shared.tasks.wait()).await.is_err() {
             tracing::warn!("some connections of peers or disk operations have not ended");
@@ -279,6 +280,7 @@ fn open<D: Disk>(
         Some(identity) => identity,
         None => Identity::format(&disk, node, DiskId(rand::random()))?,
     };
+    // Only a restore stores the name of the state machine before the directory belongs to a cluster.
     let is_restored = identity.cluster.is_none() && !identity.machine.is_empty();
     identity.claim(machine)?;
     let (log, recovered) = Log::open(disk.clone(), &identity, log::SEGMENT_BYTES)?;

@@ -25,7 +25,7 @@ pub struct NodeStatus {
     pub state: NodeState,
     /// The cluster, after its bootstrap.
     pub cluster: Option<ClusterId>,
-    /// The ID of this node, or its number until it is a member.
+    /// The ID of this node in the cluster. Until it is a member, this is the number in its settings.
     pub node: NodeId,
     /// The status of its replica.
     pub replica: Status,

@@ -31,7 +31,7 @@ impl<M: StateMachine> Replica<M> {
         })
     }
 
-    /// Processes the state hash in a checked message.
+    /// Processes the state hash in a message that has passed `wire::check`.
     pub(super) fn compare_hash(&mut self, from: NodeId, kind: MessageType, message: &RaftMessage) {
         let Some(StateHash { index, hash }) = message.state_hash else {
             return;

@@ -78,6 +78,7 @@ pub(super) struct Stream {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredAnswer {
+    /// The hash of the body of the request that used the idempotency key.
     body: u128,
     principal: Principal,
     at: LogTime,
@@ -149,7 +150,9 @@ pub(super) struct Dedupe {
     answers: Table<(u64, u64), Answer>,
     keys: Table<u128, StoredAnswer>,
     // The following fields are derived from the tables.
+    /// All streams, by the time of their last use.
     idle: BTreeSet<(LogTime, u64)>,
+    /// All idempotency keys, by the time of their first use.
     aging: BTreeSet<(LogTime, u128)>,
     of_stream: BTreeMap<u64, Usage>,
     /// The expired streams whose responses are not all removed.

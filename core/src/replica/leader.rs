@@ -65,6 +65,7 @@ impl<M: StateMachine> Replica<M> {
     /// Creates the leader state after the entry that opened this term is applied.
     pub(super) fn begin_leader_term(&mut self, now: ClockReading, term: u64) {
         let mut leader_state = M::LeaderState::new(&self.state.machine, self.clock.reading());
+        // Renewals may have arrived since the election, when there was no leader state to record them.
         for read in self.reads.waiting() {
             if let Read::Renew {
                 renewal, receipt, ..
@@ -246,6 +247,7 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
+    /// Returns the state hash for the header of the next entry, if it is time to log one.
     fn next_state_hash(
         &self,
         leader_term: &mut LeaderTerm<M>,

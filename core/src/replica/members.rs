@@ -70,7 +70,8 @@ impl Role {
         matches!(self, Self::Voter | Self::Retiring | Self::Outgoing)
     }
 
-    /// Whether the member counts among the new voters.
+    /// Whether the member counts among the new voters. A retiring member does, because it is a full voter until the joint
+    /// configuration begins.
     pub fn is_new_voter(self) -> bool {
         matches!(self, Self::Voter | Self::Retiring | Self::Incoming)
     }

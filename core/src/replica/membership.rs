@@ -66,6 +66,7 @@ impl<M: StateMachine> Replica<M> {
                 "node {node} has not caught up with the leader; promote it when `quorate cluster status` shows it as ready"
             )));
         }
+        // A node that this change adds counts as available. `may_step` later waits until it has caught up.
         let is_available = |node| self.members.get(node).is_none() || self.is_available(node, now);
         if change
             .remove

@@ -14,9 +14,10 @@ const STATE_SHARE: u64 = 3;
 
 /// The size of the state, in eighths of the limit, from which the leader removes data that is stored only for inspection.
 ///
-/// At the following thresholds, also in eighths, the leader rejects more and more kinds of commands. Work that has begun can
-/// therefore be completed, which frees memory. Its results may take the state above the limit, so a node accepts a snapshot
-/// whose state needs up to twelve eighths.
+/// At the following thresholds, also in eighths, the leader rejects more and more kinds of commands. Commands that complete
+/// work are rejected last, so that work that has begun can end and free memory. Their results may take the state above the
+/// limit. A node therefore accepts a snapshot whose state needs up to half of its memory, which is twelve eighths on the
+/// smallest node.
 const RELEASE: u64 = 5;
 /// The threshold for commands that add data.
 const REJECT_NEW: u64 = 6;
@@ -86,7 +87,8 @@ impl<M: StateMachine> Replica<M> {
         Err(Error::new(Code::OverQuota, detail).retry_after_ms(RETRY_AFTER_MS))
     }
 
-    /// Removes data that is stored only for inspection before new data must be rejected.
+    /// Proposes the removal of data that is stored only for inspection, if memory is low. This begins before the leader has to
+    /// reject new data.
     pub(super) fn release_memory(&mut self, now: ClockReading) {
         let is_low = self.state_bytes() >= self.state_bytes_max() / 8 * RELEASE;
         let (index, time) = (self.state.index, self.log_time(now));

@@ -140,8 +140,8 @@ pub enum Output<M: StateMachine> {
     /// The newest known members, at the start and after each change. If this node is not among them, it was removed, and
     /// the replica stops. Requests in flight then receive no response.
     Members(Members),
-    /// A fatal error: the state of this replica differs from that of a majority, or its log contradicts what it has
-    /// acknowledged. The process must log this and stop. No output follows.
+    /// A fatal error. For example, the state of this replica differs from that of a majority, its log contradicts what it has
+    /// acknowledged, or it cannot read an entry. The process must log this and stop. No output follows.
     Fatal(String),
 }
 

@@ -18,7 +18,7 @@ const WRITE_TIMES: usize = 16;
 /// The actions that follow when the write of one turn is durable.
 #[derive(Debug, Default)]
 pub(super) struct AfterPersist {
-    /// The number of raft's ready state, which is then reported as persisted.
+    /// The sequence number of the `raft::Ready` that is then reported to raft as persisted.
     pub(super) ready: Option<u64>,
     pub(super) messages: Vec<Message>,
     /// The index of an installed snapshot from the leader, on which the log is then based.

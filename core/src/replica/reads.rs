@@ -46,6 +46,7 @@ impl<M: StateMachine> Read<M> {
 #[derive(Debug)]
 struct ReadIndexRound<M: StateMachine> {
     context: Vec<u8>,
+    /// The tick at which the round started.
     begun: u64,
     reads: Vec<Read<M>>,
 }
@@ -57,6 +58,7 @@ pub(super) struct Reads<M: StateMachine> {
     counter: u64,
     next: Vec<Read<M>>,
     round: Option<ReadIndexRound<M>>,
+    /// The reads of each confirmed round, with the index that must be applied before they are answered.
     confirmed: VecDeque<(u64, Vec<Read<M>>)>,
     len: usize,
 }

@@ -73,6 +73,7 @@ pub struct Replica<M: StateMachine> {
     pub(super) reports: PeerReports,
     /// The machine level whose activation this leader has proposed, or zero.
     pub(super) pending_level: u16,
+    /// The number of elections that this replica has started. It varies the election timeout from one attempt to the next.
     pub(super) campaigns: u64,
     pub(super) ticks: u64,
     /// The term of the last known leader, and the commit index in its first message. A follower reports that it can serve only
@@ -97,6 +98,7 @@ pub struct Replica<M: StateMachine> {
     pub(super) entry_bytes: Distribution,
     pub(super) entry_operations: Distribution,
     pub(super) out: Vec<Output<M>>,
+    /// A buffer that is reused for the outcomes of each entry. It is empty between entries.
     pub(super) outcomes: Vec<Outcome<M>>,
     /// Committed entries that are applied before raft's next ready state is processed.
     pub(super) unapplied: Vec<raft::eraftpb::Entry>,

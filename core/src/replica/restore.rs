@@ -70,8 +70,8 @@ impl<M: StateMachine> RestoredState<M> {
     ///
     /// The counter of fencing tokens and IDs is raised by as many numbers as the old cluster could have issued since `taken`,
     /// and at least to the initial value of a cluster that is created now. Log time does not change, because it must not depend
-    /// on one clock. The first leader moves it forward, so that delays and windows end when they would have ended in the old
-    /// cluster.
+    /// on one clock. The first leader moves it forward, so that delays, such as those of jobs, end when they would have ended
+    /// in the old cluster.
     pub(crate) fn begin_cluster(
         &mut self,
         cluster: ClusterId,

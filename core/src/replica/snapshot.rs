@@ -253,7 +253,8 @@ impl<M: StateMachine> Replica<M> {
             needed_bytes_max: self.config.catch_up_bytes_max(),
         };
         self.raw.mut_store().compact(meta.clone(), keep);
-        // Raft's newest commit index is unsuitable, because it may include entries whose write has not started yet.
+        // The commit index of this write is raised only as far as the snapshot. Raft's newest commit index is unsuitable,
+        // because it may include entries whose write has not started yet.
         self.written.commit = self.written.commit.max(meta.index);
         let write = LogWrite {
             hard_state: Some(self.written),

@@ -103,8 +103,7 @@ impl<M: StateMachine> Replica<M> {
         self.ticks += 1;
         self.fail_unresolved(now, 0);
         if self.is_leader() {
-            // A report of lost entries may have come from a damaged heartbeat. A leader receives no later heartbeat that could
-            // clear the report.
+            // A damaged heartbeat may have set `loss_reports`. A leader receives no later heartbeat that could clear it.
             self.loss_reports = None;
             self.record_commit_time(now);
         } else if self.must_not_campaign() {
@@ -313,7 +312,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Returns an error for a request that this replica cannot accept now.
+    /// Returns an error for a request that this replica cannot accept now. May change the request (see `prepare_activation` and
+    /// `check_memory`).
     fn check_request(&mut self, request: &mut Request<M>) -> Result<(), Error> {
         if !self.is_leader() && !matches!(request, Request::Snapshot(_)) {
             return Err(self.no_quorum());
@@ -369,7 +369,8 @@ impl<M: StateMachine> Replica<M> {
                 }
                 self.check_memory(&mut op.command)
             }
-            // Only the memory limit for retries applies, because a client must open a stream before it can remove data.
+            // Of the memory limits, only the one for retries applies, because a client must open a stream before it can remove
+            // data.
             Request::Control { .. } => {
                 self.check_log_space()?;
                 self.check_memory_for_retries()

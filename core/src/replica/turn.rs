@@ -172,6 +172,7 @@ impl<M: StateMachine> Replica<M> {
             {
                 Some(meta) => Some(meta.clone()),
                 None => {
+                    // A newer snapshot has replaced the one that raft wants to send.
                     return self
                         .raw
                         .report_snapshot(to.0, raft::SnapshotStatus::Failure);

@@ -174,6 +174,7 @@ impl<C> WaitQueues<C> {
                 self.active.insert(key);
                 continue;
             }
+            // `idle` collects the classes that would find nothing.
             let (mut from, mut idle) = (0, BTreeSet::new());
             while queue.woken < queue.burst
                 && idle.len() < queue.classes.len()

@@ -11,7 +11,8 @@ use crate::machine::{LeaderState as _, StateMachine};
 use crate::types::{ClockReading, MonoInstant};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The limit on waiting queries. It leaves most of a node's capacity for requests in flight to commands.
+/// The limit on waiting queries. A node also limits all its requests in flight, and most of that capacity must remain for
+/// commands.
 const WATCHES_MAX: usize = 16_384;
 
 /// The waiting queries of a leader.

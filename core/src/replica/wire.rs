@@ -98,6 +98,7 @@ pub(super) fn check(
     }
     match kind {
         MessageType::MsgAppend => check_append(m)?,
+        // The commit index in a heartbeat is never higher than the last index that its receiver has acknowledged.
         MessageType::MsgHeartbeat if m.term >= view.term && m.commit > view.last => {
             return Err(Refusal::Fatal(format!(
                 "the leader of term {} relies on entry {}, which this node acknowledged, but the log of this node ends at {}: \
@@ -293,6 +294,7 @@ pub(super) fn conf_state_of(members: &Members) -> ConfState {
 /// Returns the changes that lead raft from one configuration to the next one.
 pub(super) fn conf_changes(old: &Members, new: &Members) -> Vec<ConfChangeV2> {
     let is_forgotten = planted::is_active(Bug::JointForgotten);
+    // For raft, an empty change ends the joint configuration.
     let leave_joint = ConfChangeV2::default();
     if old.is_joint() {
         return Vec::from_iter((!is_forgotten).then_some(leave_joint));

@@ -51,7 +51,7 @@ pub fn charge_request(bytes: usize) -> Result<(), Error> {
     charged.unwrap_or(Ok(()))
 }
 
-/// Whether the caller runs before the response to its request exists. The messages of a stream arrive after that.
+/// Whether this task is handling a request whose response does not exist yet. The messages of a stream arrive after that.
 pub(super) fn is_before_response() -> bool {
     REQUEST.try_with(|_| ()).is_ok()
 }

@@ -55,6 +55,7 @@ struct Messages {
     body: Body,
     uri: Uri,
     memory: Charge,
+    /// Counts the buffer of the decoder once the response has begun, when a stream keeps that buffer between its messages.
     buffer: Buffer,
     sizes: MessageSizes,
 }
@@ -161,7 +162,8 @@ impl ResponseBody {
     fn count(&mut self, frame: NextFrame) -> NextFrame {
         self.waiting = frame.is_pending().then(|| self.connection.begin_request());
         if let Some((buffer, last)) = &mut self.buffer {
-            // The buffer of a unary response ends with its only message, which counts below.
+            // A frame counts toward the buffer only when the body turns out to continue after it. The buffer of a unary response
+            // is freed with its only message, which `hold` counts below.
             match &frame {
                 Poll::Pending => buffer.grow(*last),
                 Poll::Ready(Some(Ok(frame))) if frame.is_data() => {

@@ -261,7 +261,8 @@ where
             () = shutdown.wait() => break Ok(()),
             changed = service.status.changed() => if changed.is_err() {
                 let last = service.status.borrow();
-                // A node that cannot join its cluster needs an operator.
+                // A node without a cluster ID has failed to join its cluster. That needs an operator, so the exit code is that of
+                // a configuration error.
                 if !last.ready && last.node_id != 0 && last.cluster_id.is_empty() {
                     break Err(Failure::config(last.reason.clone()));
                 }

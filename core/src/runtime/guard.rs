@@ -66,7 +66,8 @@ impl Guard {
         let roles = roles.map(|path| RolesFile::open(path, settings.token_file.as_deref()));
         let roles = roles.transpose()?.map(Arc::new);
         let loopback = address.ip().is_loopback();
-        // A browser presents its certificate for any page, but sends no token by itself.
+        // Web pages must be rejected unless each request needs a token. A browser never adds a token by itself, but it presents
+        // its client certificate on behalf of any page.
         let needs_token = match roles {
             Some(_) => settings.tls_ca.is_none(),
             None => tokens.is_some(),
@@ -74,7 +75,7 @@ impl Guard {
         Ok(Self {
             hosts: Hosts::of(loopback, settings),
             rejects_web_pages: loopback || !needs_token,
-            // A gate would forward these paths to its leaf.
+            // Only the work queue has a scaler. A gate of scatter/gather would forward these paths to its leaf without a token.
             opens_scaler: settings.pattern == Pattern::WorkQueue && roles.is_none(),
             tokens,
             roles,
@@ -186,7 +187,8 @@ impl Guard {
                 || !self.roles.as_ref().is_some_and(|it| it.has_listed(hash)))
     }
 
-    /// Returns the owner of a token. One that has had roles never gets the rights of the token file.
+    /// Returns the owner of a token. A token that the roles file has listed since the start is not accepted from the token file,
+    /// whose tokens may do everything.
     pub(super) fn owner_of(&self, token: &[u8]) -> Option<Identity> {
         self.listed(|| token_hash(token)).or_else(|| {
             let principal = self.tokens.as_ref()?.principal(token)?;

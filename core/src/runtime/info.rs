@@ -31,12 +31,12 @@ pub(super) struct ContainerState {
     pub(super) phase: Phase,
     /// The state that the service reports.
     pub(super) status: ClusterInfo,
-    /// The value of the header `quorate-leader`, which each response needs.
+    /// The value of the response header `quorate-leader`. It is stored so that it is not formatted for each response.
     pub(super) leader_hint: Option<HeaderValue>,
 }
 
 impl ContainerState {
-    /// Stores the state that the service reports. Only a replica that knows the leader has a hint.
+    /// Stores the state that the service reports. `leader_hint` is set only in a replica that knows the leader.
     pub(super) fn set_status(&mut self, status: ClusterInfo) {
         let node = status.node_id;
         let leader = status.leader.filter(|_| node != 0);

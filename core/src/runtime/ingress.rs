@@ -118,7 +118,8 @@ impl Ingress {
         if let Some(connection) = request.extensions().get::<Arc<Connection>>() {
             match &identity.credential {
                 Some(credential) => connection.authorize_token(credential),
-                // A health check does not authorize the connection, because anyone can send one.
+                // Only an authorized connection may stay open (see `crate::connections`). A health check does not authorize it,
+                // because anyone can send one.
                 None if self.guard.requires_credentials() => {}
                 None => connection.authorize(),
             }

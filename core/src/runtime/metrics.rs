@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 /// A scrape waits this long for the values of the service, and then responds without them.
 const COLLECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// After each collection, the next one waits this many times its duration, up to `PAUSE_MAX`. The ops listener needs no
+/// The pause after a collection is its duration multiplied by this factor, up to `PAUSE_MAX`. The ops listener needs no
 /// credentials, and a flood of scrapes must not keep a replica from its work.
 const PAUSE_FACTOR: u32 = 9;
 const PAUSE_MAX: Duration = Duration::from_millis(250);
@@ -68,8 +68,8 @@ impl Metrics {
         })
     }
 
-    /// Sets the function that reads the values of the service for each scrape. Its argument is the limit on the objects that
-    /// have their own series. Only the first call has an effect.
+    /// Sets the function that reads the values of the service for each scrape. Its argument is the limit on the objects, such as
+    /// queues or elections, that have their own series. Only the first call has an effect.
     pub fn collect_with<F>(&self, collect: impl Fn(usize) -> F + Send + Sync + 'static)
     where
         F: Future<Output = Scrape> + Send + 'static,
@@ -88,7 +88,8 @@ impl Metrics {
         scrape.add("quorate_metrics_incomplete", &[], is_incomplete.into());
         recorder.collect(&mut scrape);
         collect_process(&mut scrape);
-        // Zeros in place of the values of the service would look like a reset of its counters.
+        // `declare` adds the missing series as zeros. If the values of the service are missing, that would look like a reset of
+        // its counters.
         if !is_incomplete {
             let (pattern, role) = self.process;
             let is_own = |process: &&str| process.split(' ').all(|it| it == pattern || it == role);
@@ -108,7 +109,7 @@ impl Metrics {
         let mut next = self.next.lock().await;
         sleep_until(*next).await;
         let begin = Instant::now();
-        // This pause applies if the client disconnects, although the service may already be working for it.
+        // If the client disconnects, this future is dropped while the service may still be collecting. This pause then applies.
         *next = begin + PAUSE_MAX;
         let scrape = collect(self.objects_max).await;
         *next = Instant::now() + (begin.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);

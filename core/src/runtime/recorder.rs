@@ -1,7 +1,8 @@
 //! The recorder behind the macros of the crate `metrics`. Each process has one, and the ops listener renders it.
 //!
-//! The catalog supplies the descriptions and the buckets, and says which labels name objects. The first objects get their own
-//! series, and later ones share one. Names that the catalog lacks, such as those of an application, are recorded as they are.
+//! The catalog supplies the descriptions and the buckets, and says which labels name *objects*, such as queues or elections. The
+//! first objects get their own series, and later ones share one. Names that the catalog lacks, such as those of an application,
+//! are recorded as they are.
 
 use crate::ignore_poison;
 use crate::metrics::catalog::{self, Kind, Values};

@@ -22,7 +22,8 @@ use tower::{Service as _, service_fn};
 /// request.
 pub(super) fn measure(router: Router) -> Router {
     let layer = layer_fn(|mut route: Route| {
-        // axum clones the service for each request, so an `Arc` would cost atomic operations. Routers are built only at the start.
+        // axum clones the service for each request, so an `Arc` would cost atomic operations. The leak is bounded, because
+        // routers are built only at the start.
         let all: &'static RouteSeries = Box::leak(Box::<RouteSeries>::default());
         service_fn(move |request: Request| {
             name_span(&request);
@@ -31,7 +32,7 @@ pub(super) fn measure(router: Router) -> Router {
             response.inspect_ok(move |response| all.record(&started, response))
         })
     });
-    // Without a state, axum would create the layer of a plain handler again for each request.
+    // Without `with_state`, axum would create the layer of a plain handler again for each request.
     router.layer(layer).with_state(())
 }
 

@@ -112,7 +112,7 @@ impl Roles {
 
     /// Checks that no client's token is also in the token file. Removing the client would give that token all rights.
     fn check_no_shared_token(&self, token_file: &Path) -> Result<(), Failure> {
-        // The reader of the token file reports its mistakes, which must not prevent a change of the roles.
+        // Mistakes in the token file must not prevent a change of the roles. `Tokens` reports them.
         let hashes = token_file_hashes(token_file).unwrap_or_default();
         match hashes.iter().find_map(|hash| self.client_of(hash)) {
             None => Ok(()),
@@ -182,7 +182,7 @@ impl Roles {
                 mistakes.push((name.span(), mistake.to_owned()));
             }
         }
-        // A file is empty for a moment while it is overwritten.
+        // A file is empty for a moment while it is overwritten. Accepting it then would lock out all clients.
         if roles.credentials.is_empty() && mistakes.is_empty() {
             let mistake = "there is no client with `tokens` or `certificates`; add one";
             mistakes.push((0..0, mistake.to_owned()));

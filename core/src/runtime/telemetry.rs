@@ -62,7 +62,8 @@ pub fn init(settings: &Settings, destination: Destination, service: &str) -> Res
         batch::flush();
         repeats::report(writer);
     }));
-    // These variables are often set for all containers of a cluster. A value that is meant for another one must not stop this one.
+    // The `OTEL_*` variables are often set for all containers of a cluster. A value that is meant for another program must not
+    // stop this process, so an error is only logged.
     #[cfg(feature = "otlp")]
     if let Err(error) = otlp::start(service) {
         tracing::error!(error, "this process exports no traces");

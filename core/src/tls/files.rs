@@ -13,7 +13,7 @@ use std::time::Duration;
 /// The limit on the size of a file, which allows several hundred certificates.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// A certificate expires soon if less than this time is left, or less than a quarter of its validity.
+/// A certificate expires soon if the time that is left is less than both this time and a quarter of its validity.
 const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 
 /// The PEM files for one kind of connection. They are reloaded on change. The default value names no file.

@@ -123,8 +123,9 @@ impl Api {
         // The validity is computed last, because it decreases until the response is sent.
         let held =
             candidate.and_then(|candidate| sessions.promise_validity(&(election, candidate)));
-        // The state may contain a loss that the lease does not reflect yet. REST shows the token of the state, so the
-        // application would otherwise lead with the token of its successor.
+        // The state that was just read may show that the leadership was lost, although the local lease is still valid. The lease
+        // is then ignored. REST returns the token in that state, so the application would otherwise lead with the token of its
+        // successor.
         let held = held.filter(|(token, _)| {
             answer.view.as_ref().is_none_or(|view| {
                 let current = view.leader.as_ref().map(|leader| leader.token);

@@ -1,7 +1,8 @@
 //! The service behind REST and gRPC. It checks the roles of the caller, and writes to the audit log.
 //!
-//! A session belongs to no election, and its ID can be guessed. A candidate for some names may therefore use only the sessions
-//! that its own client has opened. A session that does not exist is never passed on, because it may exist when the command is
+//! A session belongs to no election, and its ID can be guessed. A client that has the role `candidate` only for some elections
+//! may therefore use only the sessions that it has opened itself, as their *owner*. If it names a session that does not exist,
+//! that session is not passed on to the service either, because another client may have opened it by the time the command is
 //! applied.
 
 use crate::check;
@@ -21,7 +22,7 @@ pub(super) struct Authorized {
     service: Arc<dyn ElectionService>,
     /// A sidecar cannot look up sessions, and knows only those that it has returned itself.
     is_sidecar: bool,
-    /// The principals of sessions.
+    /// A cache of the owner of each session.
     owners: Owners<SessionId>,
     streams: StreamOwners,
 }
@@ -49,8 +50,8 @@ fn needs(command: &Command) -> (&'static str, Role, Option<SessionId>) {
     }
 }
 
-/// The error for a session of another client. A candidate that gets this code opens another session, also after the name of
-/// its client has changed.
+/// The error for a session of another client. Its code is `session_expired`, which makes a candidate open another session. A
+/// candidate therefore also recovers after its client was renamed in the roles file.
 fn not_own(session: SessionId) -> Error {
     let detail = format!(
         "session {session} has ended or belongs to another client; stop acting as leader, open a new session and campaign again"
@@ -238,7 +239,8 @@ impl Authorized {
                     page_size
                 };
                 let fetch = |page_token: Option<Name>| {
-                    // The probe of an observer must stay small, so that it does not wait for large queries.
+                    // Observers probe the cluster by listing one election (`ClusterProbe`). That query must keep its page size,
+                    // because a node lets only such a page bypass its limit on large queries.
                     let is_probe = len == 1 && page_token.is_none();
                     let query = Query::Elections {
                         page_token,

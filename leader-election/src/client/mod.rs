@@ -1,9 +1,9 @@
 //! The client of a cluster: [`ElectionService`] over gRPC.
 //!
-//! The client has the addresses of several servers, and uses one that responds. Every node forwards requests to the Raft
-//! leader. A command that gets no response is retried, so a duplicate of it may arrive at any later time. Such a duplicate has
-//! no effect: some commands name the leadership, candidacy or session that they end, and the others have a sequence number
-//! (module `numbered`). The observations of all elections share one gRPC stream (module `watch`).
+//! The client has the addresses of several servers, and uses one that responds. Every node forwards requests to the Raft leader.
+//! A command that gets no response is retried, so a duplicate of it may arrive at any later time. Such a duplicate is harmless:
+//! some commands name the leadership, candidacy or session that they end, a second session expires unused, and the other commands
+//! have a sequence number (module `numbered`). The observations of all elections share one gRPC stream (module `watch`).
 
 mod watch;
 

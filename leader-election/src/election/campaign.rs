@@ -22,9 +22,9 @@ use tracing::Instrument as _;
 /// [`Campaign::timeout`] limits this time. If the future is dropped, the process leaves the election.
 ///
 /// **No two guards have the same fencing token.** A second campaign for the same election, on the same handle or on a clone,
-/// waits as long as the first one leads. Drop the first [`Guard`] to let it continue, unless [`Guard::run`] has returned
-/// [`Lost`](super::Lost). A campaign also waits while another process uses its [candidate ID](Election::candidate), for example
-/// an earlier run of this program whose session has not expired yet.
+/// waits as long as the first one leads. It continues when the first [`Guard`] is dropped, or after its [`Guard::run`] has
+/// returned [`Lost`](super::Lost). A campaign also waits while another process uses its [candidate ID](Election::candidate), for
+/// example an earlier run of this program whose session has not expired yet.
 ///
 /// # Errors
 /// The campaign fails only if a retry is useless: an argument or a credential is invalid, the handle is `stopped`, or the
@@ -65,8 +65,8 @@ impl Campaign {
         self
     }
 
-    /// Sets how long before the end of the lease [`Guard::run`] stops the work. The work must end within this time after it
-    /// is dropped. Default: a twentieth of the lease.
+    /// Sets how long before the end of the lease [`Guard::run`] stops the work. The work must end within this time after it is
+    /// dropped. The margin is at most half of the lease. Default: a twentieth of the lease, but from 10 to 500 ms.
     pub fn margin(mut self, margin: Duration) -> Self {
         self.margin = Some(margin);
         self

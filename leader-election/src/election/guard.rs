@@ -128,8 +128,8 @@ impl Guard {
             .saturating_duration_since(clock::boottime())
     }
 
-    /// Returns when the lease expires if it is not renewed, as a reading of CLOCK_BOOTTIME, which all processes of a host
-    /// share. 0 if this process does not lead.
+    /// Returns when the lease expires if it is not renewed, as a reading of CLOCK_BOOTTIME, which all processes of a host share.
+    /// If this process does not lead, that time is 0 or has passed.
     pub fn valid_until(&self) -> MonoInstant {
         if self.stopped.load(Ordering::Acquire) {
             return MonoInstant(0);

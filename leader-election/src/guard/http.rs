@@ -52,6 +52,7 @@ pub struct FenceLayer {
 struct Fence {
     /// The highest token. Each request holds the read lock while it runs. Raising the token takes the write lock.
     highest: Arc<RwLock<FencingToken>>,
+    /// The file that stores the highest token. `None` if the token is only in memory.
     kept: Option<SharedFile>,
 }
 

@@ -1,4 +1,5 @@
-//! Guards check the fencing token at the *protected resource*.
+//! Guards check the fencing token at the *protected resource*, which is the data that a leader writes. They are distinct from the
+//! type `Guard`, which represents a leadership of this process.
 //!
 //! An election alone cannot keep an old leader from writing. A process may be paused for a minute between "I lead" and its
 //! write. When it continues, another process leads, and the write is still sent (Kleppmann, "How to do distributed locking",

@@ -230,7 +230,8 @@ impl ElectionStateMachine {
         Ok(self.change(ctx, election, |row, step| row.end(step, cause, None)))
     }
 
-    /// Executes `Leave`. If `candidacy` is not the current candidacy, nothing changes.
+    /// Executes `Leave`. If `candidacy` is the number of another candidacy than the current one, nothing changes. If it is
+    /// `None`, the session also leaves for good: it can never campaign here again with this candidate ID.
     fn leave(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -249,8 +250,8 @@ impl ElectionStateMachine {
         let key = (election.clone(), candidate.clone());
         let holder = present.map(|present| present.session);
         if candidacy.is_none() {
-            // The exclusion is recorded even if the command is rejected below, because a late duplicate must not end a later
-            // candidacy.
+            // The session leaves for good even if the command is rejected below. Otherwise, it could campaign again, and a late
+            // duplicate of this command would end that candidacy.
             self.leave_for_good(session, &key, holder == Some(session))?;
         }
         self.existing_election(election)?;

@@ -30,7 +30,7 @@ pub struct ElectionLeaderState {
     /// The time of the query that is being answered.
     queried: MonoInstant,
     timers: LeaseTimers<u64>,
-    /// The margins of the sessions that have been renewed in this term, for metrics.
+    /// For each session that has been renewed in this term, the validity that it had left at its renewals. Only metrics use it.
     pub(super) margins: BTreeMap<SessionId, Margin>,
 }
 
@@ -121,7 +121,7 @@ impl LeaderState<ElectionStateMachine> for ElectionLeaderState {
                 renewed.ended.push(session);
                 continue;
             };
-            // The holder stops trusting its lease before the timer ends.
+            // The holder stops trusting its lease before the timer ends, so that difference does not count as validity.
             let unused = row.terms.expiry_timeout() - row.terms.holder_validity();
             let left = end
                 .saturating_duration_since(receipt)

@@ -180,7 +180,8 @@ impl ElectionStateMachine {
     ) -> History {
         let last = self.header.revision;
         // If the history does not contain `after`, that revision is too old, belongs to another cluster, or was undone by a
-        // restore. The caller then receives the full state.
+        // restore. The caller then receives the full state. The exception is `header.start`, which precedes the first change. It
+        // counts as known until the history is full and may have dropped that change.
         let is_known = |after: &u64| match *after == self.header.start {
             true => self.history.len() < self.bounds.history,
             false => self.history.get(after).is_some(),

@@ -34,9 +34,9 @@ impl ElectionStateMachine {
         Ok(OpenedSession { session, terms })
     }
 
-    /// Ends sessions with all their candidacies, and revoked leaderships whose expiry timers have fired. All
-    /// candidacies end before another leader is elected, so that no session that is about to end takes over. Numbers
-    /// that have already ended are skipped.
+    /// Ends sessions with all their candidacies, and revoked leaderships. Each of `numbers` is a session ID or a fencing token,
+    /// and those that have already ended are skipped. All candidacies end before another leader is elected, so that no session
+    /// that is about to end takes over.
     pub(super) fn end(&mut self, ctx: &mut Ctx<'_>, numbers: &[u64], cause: Cause) -> Reply {
         let mut touched = BTreeSet::new();
         let mut ended = false;

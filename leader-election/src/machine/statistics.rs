@@ -1,4 +1,4 @@
-//! The numbers of the elections, for metrics. They are not replicated, and snapshots do not contain them.
+//! The statistics of the elections, for metrics. They are not replicated, and snapshots do not contain them.
 //!
 //! Each replica counts the events of the entries that it has proposed as the Raft leader. Only the Raft leader reports the
 //! current state.
@@ -18,7 +18,8 @@ const COUNTED_MAX: usize = 10_000;
 /// and again.
 const REMOVED_KEPT_MS: u64 = 900_000;
 
-/// The margin of a session is the smallest one in the current and the previous period of this length.
+/// The *margin* of a renewal is the validity that its session had left when it arrived. The metrics show the smallest margin in
+/// the current and the previous period of this length.
 const MARGIN_PERIOD: Duration = Duration::from_secs(30);
 
 /// The events of an election that this replica has counted.
@@ -123,7 +124,7 @@ impl Occupancy {
     }
 }
 
-/// The numbers of one election, or of all elections together.
+/// The statistics of one election, or of all elections together.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ElectionStatistics {
@@ -135,19 +136,19 @@ pub struct ElectionStatistics {
     pub occupancy: Option<Occupancy>,
 }
 
-/// The numbers of a replica.
+/// The statistics of a replica.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Statistics {
-    /// The numbers of the elections.
+    /// The statistics of the elections.
     pub elections: Vec<ElectionStatistics>,
     /// The name, the current number and the limit of each kind of object. Empty unless this replica is the Raft leader.
     pub capacity: Vec<(&'static str, usize, usize)>,
 }
 
 impl ElectionStateMachine {
-    /// Returns the numbers of each election, or their totals if there are more than `elections_max`. `leading` has the state of
-    /// the Raft leader and the log time, if this replica is that leader.
+    /// Returns the statistics of each election, or their totals if there are more than `elections_max`. `leading` has the state
+    /// of the Raft leader and the log time, if this replica is that leader.
     pub fn statistics(
         &self,
         leading: Option<(&ElectionLeaderState, LogTime)>,

@@ -218,8 +218,8 @@ impl ElectionStateMachine {
         }
     }
 
-    /// Gives all elections a revision above those of the old cluster, after a restore. The history starts again, because it lacks
-    /// the changes after the backup.
+    /// Gives all elections a revision above those of the old cluster, after a backup was restored. The history starts again,
+    /// because it lacks the changes after the backup.
     pub(super) fn restart_history(&mut self, ctx: &mut Ctx<'_>) {
         let revision = ctx.next_token().0;
         (self.header.revision, self.header.start) = (revision, revision);

@@ -111,8 +111,8 @@ impl ClusterProbe {
         loop {
             sleep(PROBE_EVERY).await;
             let sent = clock::boottime();
-            // Any response to a linearizable query will do. Without a prefix, the server would search for an election that
-            // this client may read.
+            // Any response to a linearizable query will do. The prefix keeps the query cheap. Without it, a server with a roles
+            // file would page through the elections until it finds one that this client may read.
             let query = Query::Elections {
                 page_token: None,
                 prefix: "quorate.probe".into(),

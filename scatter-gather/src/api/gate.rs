@@ -81,7 +81,7 @@ async fn pass(State(shared): State<Shared>, request: Request) -> Response {
     let grpc = problem::is_grpc(request.headers());
     let caller = caller(request.extensions());
     let forward = pin!(forward(&shared, request, grpc));
-    // A gate does not know the fan-out to which its leaf belongs.
+    // The client needs the role for all names, because a gate does not know the fan-out to which its leaf belongs.
     let mut response = caller
         .authorized("forward", Role::Producer, Scope::All, forward)
         .await

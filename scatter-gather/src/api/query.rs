@@ -73,7 +73,8 @@ pub(super) async fn route(State(api): State<Api>, mut request: Request) -> Resul
         Some(fanout) => {
             let caller = caller(request.extensions());
             let may_query = |fanout: Arc<Fanout>| caller.may(Role::Producer, fanout.name().into());
-            // Fan-outs with nested routes may share their leaves.
+            // Two fan-outs, for example with the routes `/a/*` and `/a/b/*`, may share their leaves, and a leaf may read
+            // `/a//b/c` as `/a/b/c`. The client therefore needs the role for the fan-out of each possible reading.
             let is_allowed = caller.may(Role::Producer, Scope::All)
                 || (may_query(Arc::clone(&fanout))
                     && forward::lenient_paths(&path)

@@ -20,6 +20,7 @@ const RTT_MIN: Duration = Duration::from_micros(50);
 #[derive(Clone, Debug)]
 pub struct AdaptiveLimit {
     limit: f64,
+    /// The estimate of `rtt0`: the lowest latency since the last probe, which happens every `PROBE_EVERY` answers.
     unloaded: Option<Duration>,
     since_probe: u32,
 }
@@ -49,7 +50,7 @@ impl AdaptiveLimit {
         let used = in_flight * 2.0 >= self.limit;
         self.since_probe += 1;
         if self.since_probe >= PROBE_EVERY {
-            // A leaf at its limit shows its idle latency only with less load.
+            // A probe measures `rtt0` again. A leaf under load cannot show it, so the limit is halved if it is in use.
             self.since_probe = 0;
             self.unloaded = None;
             if used {

@@ -153,7 +153,8 @@ impl GateQueue {
                     return;
                 };
                 let remaining = waiting.deadline.saturating_duration_since(now);
-                // An idle leaf gets any request. Otherwise it could not show that it is fast again.
+                // An idle leaf also gets a request that seems too late. Without new measurements, the estimate of its latency
+                // could never fall again.
                 let too_late = remaining < state.rate.latency() && state.in_flight > 0;
                 if too_late || remaining.is_zero() || waiting.permit.is_closed() {
                     continue;

@@ -1,7 +1,7 @@
-//! The latency of one endpoint over the last seconds.
+//! The latency of one replica over the last seconds.
 //!
-//! A cancelled call counts as *censored*: it would have taken at least this long. Without these calls, hedging would make an
-//! endpoint look faster, because its slow answers are cancelled. The quantiles are those of the Kaplan–Meier estimator, which
+//! A cancelled call counts as *censored*: it would have taken at least this long. Without these calls, hedging would make a
+//! replica look faster, because its slow answers are cancelled. The quantiles are those of the Kaplan–Meier estimator, which
 //! uses both completed and censored calls.
 
 use quorate_core::types::MonoInstant;
@@ -15,10 +15,12 @@ const SUB: usize = 1 << SUB_BITS;
 const VALUE_BITS: u32 = 32;
 const BUCKETS: usize = (VALUE_BITS - SUB_BITS + 1) as usize * SUB;
 
-/// A histogram of latencies. It covers at least the last half of the window, and at most the whole window.
+/// A histogram of latencies. With steady calls, it covers between the last half of the window and the whole window. Old
+/// observations are dropped only when a new one is recorded.
 #[derive(Debug)]
 pub struct LatencyHistogram {
     half: Duration,
+    /// When the current half, `now`, began.
     turned: MonoInstant,
     now: Half,
     before: Half,
@@ -34,8 +36,7 @@ struct Half {
     used: Range<usize>,
 }
 
-/// Counts by bucket. They are allocated with the first count, because there are many endpoints and cancelled calls are
-/// rare.
+/// Counts by bucket. They are allocated with the first count, because there are many replicas and cancelled calls are rare.
 #[derive(Debug, Default)]
 struct Cells(Box<[u32]>);
 

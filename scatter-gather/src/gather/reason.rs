@@ -6,7 +6,7 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Reason {
-    /// There is no replica, or all were tried.
+    /// The shard was never called, because it has no known replica.
     NoReplica,
     /// There is no connection. The leaf has not received the request.
     Connect,
@@ -18,7 +18,7 @@ pub enum Reason {
     Status(u16),
     /// The leaf is overloaded (429 or 503).
     Pushback,
-    /// The answer exceeds `limits.reply_bytes`.
+    /// The answer exceeds `limits.reply_bytes`, or the answers of inner nodes list too many leaves.
     TooLarge,
     /// The answers that are being received exceed `limits.request_bytes`.
     RequestBytes,

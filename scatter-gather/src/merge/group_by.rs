@@ -3,8 +3,8 @@
 //!
 //! At most `groups_max` groups are kept. The choice must not depend on the order of arrival, so the groups whose names sort
 //! first are kept. The sum of the rest is written at the pointer in the option `other`. Without `other`, an answer that exceeds
-//! the limit is rejected. A dropped group never returns, because the set of names only grows. Therefore the sums of the kept
-//! groups are exact.
+//! the limit is rejected. A dropped group is never kept again, because `groups_max` names already sort before it. Therefore the
+//! sums of the kept groups are exact.
 
 use super::fold::Fold;
 use super::number::Sum;

@@ -135,7 +135,7 @@ fn canonical_within(value: &RawValue, levels: usize) -> String {
         [b'"', ..] => serde_json::from_str(text).map(|text: String| quoted(&text)),
         _ => Ok(Decimal::read(text).map_or_else(|| text.to_owned(), |number| number.to_string())),
     };
-    // A string with half of a surrogate pair equals only itself.
+    // A value that cannot be parsed, such as a string with half of a surrogate pair, is compared by its text.
     canonical.unwrap_or_else(|_| text.to_owned())
 }
 

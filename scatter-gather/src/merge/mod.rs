@@ -170,7 +170,7 @@ pub trait Merger: Send + Sync + 'static {
     /// Creates the state of a request, which may use `merge_bytes` bytes of memory.
     fn init(&self, merge_bytes: usize) -> Box<dyn MergeAccumulator>;
 
-    /// Returns the `Accept` header for the leaves, if that of the client cannot be forwarded.
+    /// Returns the `Accept` header for the leaves. It is used if the client sent none, or asked for a content type of Quorate.
     fn accepts(&self) -> &'static str {
         "*/*"
     }

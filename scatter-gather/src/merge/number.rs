@@ -143,8 +143,8 @@ impl Sum {
         sum.is_short().then_some(sum)
     }
 
-    /// Whether there are at most [`DIGITS_MAX`] digits before the decimal point. A digit has a little less than 10/3
-    /// bits.
+    /// Whether there are at most about [`DIGITS_MAX`] digits before the decimal point. The check counts bits, and a digit has a
+    /// little less than 10/3 bits.
     fn is_short(&self) -> bool {
         self.mantissa.bits() <= u64::from(DIGITS_MAX + self.fraction) * 10 / 3
     }

@@ -4,7 +4,8 @@
 //! one shard of one fan-out, with its latency and health. [`Replicas`] chooses among the targets of a shard.
 //! [`Admission`] rejects a request that would exceed a limit, before anything is sent.
 //!
-//! A call is a future. Dropping it cancels the call, but its connection stays open.
+//! A call is a future. Dropping it cancels the call. Its connection stays open, unless it uses HTTP/1.1 and the rest of the
+//! response is too long or too slow.
 
 mod address;
 mod admission;

@@ -44,6 +44,7 @@ impl Replicas {
         })
     }
 
+    /// Chooses among the ejected replicas if `ejected` is set, and otherwise among all others.
     fn pick(
         &self,
         excluded: ReplicaSet,

@@ -352,7 +352,7 @@ impl Stats {
         if self.ejected_until.is_some_and(|until| now >= until) {
             self.ejected_until = None;
             self.failures_in_a_row = FAILURES_MAX - 1;
-            // Without the penalties, the replica gets calls soon.
+            // Resets the average, because the penalties in it would keep the balancer from choosing the replica.
             (self.average_us, self.changed) = (INITIAL_US, now);
         }
     }

@@ -58,7 +58,7 @@ pub(super) struct Activity {
 }
 
 impl Activity {
-    /// Counts a request. `shard_id` returns the ID of a shard in its report.
+    /// Counts a request. `shard_id` returns the ID of the shard at a position in the report.
     pub(super) fn count<'a>(&self, outcome: &Outcome, shard_id: impl Fn(usize) -> &'a str) {
         let report = &outcome.report;
         let verdict = match outcome.verdict {
@@ -77,7 +77,8 @@ impl Activity {
         let missing = shards.filter(|(_, it)| {
             it.partial || !matches!(it.outcome, ShardOutcome::Merged | ShardOutcome::Unneeded)
         });
-        // A request never waits for this list. A policy that needs only some shards makes each answer partial.
+        // A request that lacks only unneeded shards is not listed, because a policy that needs only some shards makes every
+        // answer partial. A request is also left out if the list is locked, so that it never waits.
         if verdict == 0 || missing.clone().next().is_none() {
             return;
         }

@@ -136,6 +136,8 @@ pub struct TargetsView {
 }
 
 impl Fanout {
+    /// Creates a fan-out and starts its `upkeep` task. `before` is the fan-out that it replaces. If `merger` is set, it is used
+    /// instead of the merger of the definition.
     pub(super) fn start(
         name: Name,
         spec: FanoutSpec,

@@ -112,7 +112,7 @@ fn plan(
     let inner = spec.leaves == LeafKind::Nodes;
     Plan {
         policy: spec.policy.policy(shards.len()),
-        // A client with less time gets a shorter reserve.
+        // The reserve takes at most half of the timeout, which the client may have shortened.
         reserve: reserve.min(timeout / 2),
         hedge: spec.hedge_policy().filter(|_| request.may_hedge && !inner),
         idempotent: request.idempotent(fanout),

@@ -5,8 +5,8 @@ use crate::pool::{TargetHealth, TargetView};
 use crate::root::Root;
 use quorate_core::metrics::{ALL, Scrape};
 
-/// Returns the values of `GET /v1/fanouts/{fanout}/targets`. If there are more than `objects_max` replicas, those of each fan-out
-/// are combined. The same applies to the fan-outs.
+/// Returns the values of `GET /v1/fanouts/{fanout}/targets`. If the process has more than `objects_max` replicas, the replicas
+/// of each fan-out are combined under the label value `*`. If it has more than `objects_max` fan-outs, these are combined too.
 pub(super) fn of_root(root: &Root, objects_max: usize) -> Scrape {
     let mut scrape = Scrape::default();
     let admission = root.admission();

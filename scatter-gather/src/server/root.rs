@@ -28,7 +28,7 @@ pub async fn root(starting: StartContext) -> Result<StartedService, Failure> {
         ready: true,
         ..ClusterInfo::default()
     });
-    // The service ends when the sender is dropped.
+    // The container stops when the sender is dropped, so the task that watches the file holds it, or else `stop` does.
     let mut status = Some(status);
     if let Some(path) = settings.fanouts_file.clone() {
         let reading = path.clone();

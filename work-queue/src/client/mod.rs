@@ -74,8 +74,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Returns a client of these servers. The first call opens the connection. Must be called within a tokio runtime,
-    /// which drives the connections.
+    /// Returns a client of these servers. The first call opens the connection. Must be called within a tokio runtime.
     pub fn new(config: &Config) -> Result<Self, Error> {
         let servers = Arc::new(Servers::new(config)?);
         servers.follow_leader();

@@ -11,8 +11,8 @@ use super::types::{RunId, State};
 use quorate_core::types::LogTime;
 use std::sync::Arc;
 
-/// An object that must be updated at a certain log time: a token bucket, a worker, or the slow attempts of a queue, which may get
-/// speculative copies.
+/// An object that must be updated at a certain log time: a token bucket, a worker, a run, or the slow attempts of a queue, which
+/// may get speculative copies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Alarm {
     Bucket(BucketKey),

@@ -142,6 +142,7 @@ impl QueueStateMachine {
         self.check_quotas(queue, [(&*Keys::new(&sharing.into()), 0)])
     }
 
+    /// Frees the room that was reserved in its queue for a join job, because the job is now enqueued or never will be.
     fn release_join(&mut self, queue: QueueId, job: &NewJob) {
         self.memory -= new_job_memory(job);
         let index = self.index_mut(queue);
@@ -150,6 +151,7 @@ impl QueueStateMachine {
         self.count_join(queue, job, false);
     }
 
+    /// Counts the files and the requirements of a join job that is not enqueued yet (`add`), or stops counting them.
     fn count_join(&mut self, queue: QueueId, job: &NewJob, add: bool) {
         self.folders.count(&job.inputs, add);
         let requires = &job.sharing().requires;

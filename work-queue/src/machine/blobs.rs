@@ -15,7 +15,8 @@
 //!    and each command that would add a reference is rejected. Other new references are copies of stored ones.
 //! 3. The mark lasts for [`MARK_MS`] of log time after the last permission. A collector uses a permission for ten minutes,
 //!    counted from before it sent the command. This is the only assumption about time: a deletion is not delayed by almost a day,
-//!    and the log time does not jump that far meanwhile. Even then, harm needs a new reference to a file that was already due.
+//!    and the log time does not jump that far meanwhile. Even if this assumption fails, a used file is lost only if it
+//!    received a new reference after its keep time had ended.
 //!
 //! The keep time starts when a command finds the folder unused, which is after its last reference has ended. Each new reference
 //! removes that row, however soon it ends. A new upload that waits for its enqueue is therefore safe for the keep time. So are the
@@ -75,7 +76,8 @@ quorate_core::planted_bugs! {
 pub(crate) enum Folder {
     /// `jobs/JOB/TOKEN/` and `jobs/JOB/TOKEN.SUFFIX/`: the outputs, items and log of an attempt.
     Attempt(JobId, u64),
-    /// `jobs/JOB/TOKEN.checkpoint/`. The state machine does not read the references in checkpoints.
+    /// `jobs/JOB/TOKEN.checkpoint/`. The state machine cannot read the references inside a checkpoint, so all these folders of a
+    /// job count as used while the job has a checkpoint.
     Checkpoints(JobId, u64),
     /// `submitted/HASH/RANDOM/` or `values/HASH/RANDOM/`, by the two halves of its random number.
     Shared(u64, u64),
@@ -216,7 +218,8 @@ impl Folders {
         }
     }
 
-    /// Returns the approximate memory of the rows in bytes. The rows that contain references account for their counts.
+    /// Returns the approximate memory of the rows in bytes. The memory of `references` is not included, because it is charged to
+    /// the jobs and other rows that contain the references.
     pub(super) fn memory(&self) -> u64 {
         (self.rows.len() * ROW_MEMORY) as u64
     }

@@ -152,6 +152,7 @@ impl QueueStateMachine {
         }
         let now = ctx.time;
         self.change(ctx, id, |job| {
+            // A dead dependency can still be retried. It stays unmet, so that this job waits for it again if it is retried too.
             if !may_complete {
                 job.links_mut().unmet &= !bit;
             }

@@ -23,7 +23,8 @@ impl QueueStateMachine {
         name: &Name,
         jobs: Vec<NewJob>,
     ) -> Result<Reply, Error> {
-        // One entry for each job with options for sharing, so that plain jobs need no allocation.
+        // `commons` has the cached options, with the digests of their keys, of each job that has a `Sharing`, in the order of
+        // `jobs`. Other jobs have no entry, so that a request without such jobs needs no allocation.
         let sharings = jobs.iter().filter_map(|job| job.sharing.as_ref());
         let commons = Vec::from_iter(sharings.map(|sharing| self.keys_cache.get(sharing)));
         self.check_enqueue(name, &jobs, &commons, ctx.time)?;
@@ -257,7 +258,8 @@ impl QueueStateMachine {
     }
 }
 
-/// Returns the row of a new job. `common` is the entry of the cache of keys for this job, if the caller has it.
+/// Returns the row of a new job. `common` is what `KeysCache::get` returns for the `Sharing` of the job. Without it, the lookup
+/// happens when the row is inserted.
 pub(super) fn new_row(
     queue: QueueId,
     (job, common): (NewJob, Option<Arc<JobOptions>>),

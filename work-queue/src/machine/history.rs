@@ -72,8 +72,8 @@ impl History {
         }
     }
 
-    /// Begins a log entry. The revision is raised to the counter of fencing tokens, so that a recreated cluster does not reuse
-    /// revisions.
+    /// Begins a log entry. The revision is raised to the counter of fencing tokens. That counter starts from the wall-clock time,
+    /// so a recreated cluster does not reuse the revisions of the old one.
     pub(super) fn begin_entry(&mut self, revision: &mut u64, counter: FencingToken) {
         if *revision == 0 {
             *self = Self::after(counter.0);
@@ -106,6 +106,8 @@ impl History {
         });
     }
 
+    /// Records that the current log entry has changed the batch or run with this ID, so that the queries that wait for it wake
+    /// up.
     pub(super) fn changed(&mut self, id: u64) {
         if self.others.last() != Some(&id) {
             self.others.push(id);
@@ -151,6 +153,7 @@ impl History {
     /// Returns the next changes of a job, or `None` if some may be missing.
     fn of_job(&self, id: JobId, job: &Job, after: Position, max: usize) -> Option<Vec<QueueEvent>> {
         let (revision, seen) = (after.0 >> 8, after.0 & 0xff);
+        // The count stops at 255, and then no longer shows how many changes the client has missed.
         let is_counted = job.changes < u8::MAX;
         if is_counted && seen == u64::from(job.changes) {
             return Some(Vec::new());

@@ -7,7 +7,8 @@
 //! These invariants are asserted in release builds too:
 //!
 //! - A job is in exactly one state.
-//! - A job has at most one live lease, plus one for a speculative copy.
+//! - A job has at most one live lease, plus one for a speculative copy. A lease is *live* until it ends, even if it has been
+//!   revoked.
 //! - Counts never fall below zero, and they match after a restore.
 //! - IDs are never reused.
 //! - The join job of a batch is enqueued only once.

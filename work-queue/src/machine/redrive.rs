@@ -1,7 +1,7 @@
 //! Dead-letter queues, to which dead jobs move, and `Redrive`, which makes dead jobs ready again or moves jobs to another queue.
 //!
 //! A job that moves to another queue gets a new ID there, because an ID contains a hash of its queue's name. The old row remains
-//! for its retention, with its attempts and the new ID. Jobs of a batch or run never move, because it needs them.
+//! for its retention, with its attempts and the new ID. Jobs of a batch or run never move, because the batch or run needs them.
 
 use super::keys::Keys;
 use super::planted::{self, Bug};
@@ -144,7 +144,8 @@ impl QueueStateMachine {
                 next = last;
                 break;
             }
-            // Moving an earlier job may have evicted this one, if it had already moved.
+            // This job may be gone. A dead job that has already moved to another queue can be evicted, and each earlier change in
+            // this loop can cause an eviction.
             let Some(job) = self.jobs.get(&id) else {
                 last = Some(id);
                 continue;

@@ -133,9 +133,9 @@ impl QueueStateMachine {
         })
     }
 
-    /// Whether a suspect worker must leave a ready job that it has just failed to other workers, which currently hold leases. A
-    /// worker that fails every job immediately would otherwise use up all attempts before another worker can complete the job,
-    /// and would never get a strike.
+    /// Whether a suspect worker must leave a ready job that it has just failed to other workers. This applies only while another
+    /// worker holds a lease in the queue. A worker that fails every job immediately would otherwise use up all attempts before
+    /// another worker can complete the job, and would never get a strike.
     pub(super) fn must_leave_to_others(&self, job: &Job, requester: &Requester<'_>) -> bool {
         let last = job.stored_attempts().last();
         requester.health.is_suspect

@@ -1,4 +1,4 @@
-//! Ends the sessions and leases of the old cluster after a restore.
+//! Ends the sessions and leases of the old cluster after a restore from a backup.
 
 use super::settle::LeaseEnd;
 use super::store::{Ctx, QueueStateMachine};

@@ -86,7 +86,8 @@ pub(super) struct Session {
 pub(super) struct Job {
     pub(super) payload: Bytes,
     pub(super) enqueued: LogTime,
-    /// For a delayed job: when it becomes ready. Otherwise: when it entered its state.
+    /// For a delayed job: when it becomes ready. Otherwise: when it entered its state. The retention of a final job counts from
+    /// this time, which is therefore set again when its batch or run no longer needs it.
     pub(super) at: LogTime,
     /// The options that few jobs have. Jobs with equal options can share one allocation.
     pub(super) options: Option<Arc<JobOptions>>,
@@ -154,7 +155,8 @@ pub(super) struct JobLinks {
     pub(super) origin: Option<Origin>,
     pub(super) moved_to: Option<JobId>,
     pub(super) schedule: Option<Name>,
-    /// The cause of death before the job moved, if its origin has no error from a worker.
+    /// Why the job died before it moved to this queue. Set only if `origin` contains no error from a worker, and shown instead of
+    /// that error.
     pub(super) origin_death: Option<Death>,
     pub(super) stage: Option<Box<StageLink>>,
 }

@@ -15,7 +15,8 @@ use quorate_core::error::Error;
 use quorate_core::types::{LogTime, Name, Slot};
 use std::sync::Arc;
 
-/// The start of a run does not check the commands of the workers if the cluster knows more workers than this.
+/// If the cluster knows more workers than this, the start of a run does not check whether they know the external commands of its
+/// stages (`check_command`).
 const WORKERS_COMPARED_MAX: usize = 1_000;
 
 /// Returns the key of the dedupe window for the key of a run. No queue has the number 0, and no name contains a slash.
@@ -24,7 +25,7 @@ fn window(pipeline: &Name, key: &str) -> WindowKey {
 }
 
 /// Returns how many items of a request are known already, if the request begins at the index `first` and `count` items exist.
-/// Also returns the number of items after the request.
+/// Also returns the total number of items once the request is applied.
 pub(super) fn count_duplicates(count: u32, first: u32, len: usize) -> Result<(usize, u32), Error> {
     ensure!(
         first <= count,
@@ -93,6 +94,7 @@ impl QueueStateMachine {
         }
         let id = RunId(ctx.next_id(Slot::of(name)));
         if let (Some(key), Some(ms)) = (&new.key, new.key_window_ms) {
+            // The table of windows stores job IDs, so the ID of the run is stored as one.
             let row = (JobId(id.0), ctx.time.saturating_add_ms(ms));
             self.windows.insert(window(name, key), row);
         }

@@ -109,7 +109,8 @@ impl QueueStateMachine {
 
     pub(super) fn run_view(&self, id: RunId, run: &RunRow, now: LogTime) -> RunView {
         let spec = self.pipelines.spec(id);
-        // The part of its final work that each stage has done. It assumes that the remaining items resemble those so far.
+        // For each stage, the estimated part of its total work that is done, including the work on items that it has yet to
+        // receive. The estimate assumes that the remaining items resemble those so far.
         let mut shares = Vec::<f64>::new();
         let mut stages = Vec::new();
         for (index, (stage, row)) in spec.stages.iter().zip(&run.stages).enumerate() {

@@ -308,6 +308,7 @@ impl QueueStateMachine {
         let is_too_late = match row.schedule.missed {
             _ if planted::is_active(Bug::MissedTickRuns) => false,
             Missed::Skip => is_missed(at, ctx.time),
+            // Only the last missed tick runs. This one is not the last if the next one is missed too.
             Missed::One => is_missed(next, ctx.time),
             Missed::All => false,
         };

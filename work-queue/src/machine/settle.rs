@@ -54,8 +54,8 @@ impl QueueStateMachine {
         Ok(Reply::Settled { outcomes, leased })
     }
 
-    /// Reads the jobs that these settlements will change or evict, which only affects the speed. Few of them are in the processor's
-    /// cache. In a short loop, it waits for many of them at the same time instead of one after the other.
+    /// Reads the jobs that these settlements will change or evict, which only affects the speed. Few of the jobs are in the
+    /// processor's cache. In a short loop, the processor fetches many of them at the same time instead of one after the other.
     fn preload(&self, settle: &[Settle]) {
         if settle.len() < PRELOADED_MIN {
             return;

@@ -112,6 +112,7 @@ impl QueueStateMachine {
                 Record::Schedule(name, row) => self.link_schedule(name, row.into_owned()),
                 Record::Bucket(key, row) => self.link_bucket(key, *row),
                 Record::Turn(flow, mut row) => {
+                    // The ready jobs are counted again when their rows are restored.
                     row.to_mut().ready = 0;
                     self.turns.insert(flow, *row).is_none()
                 }

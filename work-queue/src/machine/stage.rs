@@ -5,8 +5,8 @@
 //! unless a user has skipped a dead job.
 //!
 //! A reduce stage works in *rounds*. Each round divides the items into groups of adjacent ones, and has one job for each group.
-//! Its result takes the path of the first item in the group. The order is therefore kept, and the operation only has to be
-//! associative.
+//! The result of that job takes the path of the first item in the group. The order is therefore kept, and the operation only has
+//! to be associative.
 
 use super::handover::{ItemInTransit, Plan, new_job};
 use super::index::adjust;

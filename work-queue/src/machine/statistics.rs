@@ -1,4 +1,4 @@
-//! The numbers of the queues, for metrics. They are not replicated, and snapshots do not contain them.
+//! The statistics of the queues, for metrics. They are not replicated, and snapshots do not contain them.
 //!
 //! Each replica reports the events of the entries that it has proposed as the leader. Only the leader reports the current state.
 //! The history of the dashboard also needs the events of the other entries, so that it is the same on each replica.
@@ -162,7 +162,7 @@ pub struct Flow {
     pub run_ms: u64,
 }
 
-/// The numbers of one queue, or of all queues together.
+/// The statistics of one queue, or of all queues together.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct QueueStatistics {
@@ -173,7 +173,7 @@ pub struct QueueStatistics {
     pub backlog: Option<Backlog>,
 }
 
-/// The numbers of a replica.
+/// The statistics of a replica.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Statistics {
@@ -185,7 +185,7 @@ pub struct Statistics {
 }
 
 impl QueueStateMachine {
-    /// Returns the numbers of each queue, or their totals if there are more than `queues_max`. `now` is the log time if this
+    /// Returns the statistics of each queue, or their totals if there are more than `queues_max`. `now` is the log time if this
     /// replica leads. The work grows with the queues and workers, and not with the jobs.
     pub fn statistics(&self, now: Option<LogTime>, queues_max: usize) -> Statistics {
         let is_total = self.names.len() > queues_max;
@@ -249,7 +249,7 @@ impl QueueStateMachine {
         }
     }
 
-    /// Returns the events of the first queues.
+    /// Returns the counts of events of the first `queues_max` queues in the order of their names.
     pub fn flows(&self, queues_max: usize) -> BTreeMap<Name, Flow> {
         let flow = |(name, id): (&Name, &QueueId)| {
             let mut all = Activity::default();

@@ -30,7 +30,8 @@ const RUNNING_MAX: usize = 100;
 /// The beginning of the reason for jobs whose requirements no worker meets.
 pub(crate) const NO_PROVIDER: &str = "no worker provides";
 
-/// The words in the reason for jobs whose workers are all quarantined. The other reasons of that rule apply to a single worker.
+/// The words in the reason for jobs whose workers are all quarantined. They distinguish it from the other reasons with
+/// `Rule::Quarantine`, which are about one worker that is on probation or suspect.
 pub(crate) const IS_QUARANTINED: &str = "is quarantined";
 
 /// Formats the time between two instants. It is rounded down to whole seconds unless it is less than a second.
@@ -381,6 +382,7 @@ impl QueueStateMachine {
         let mut reasons = Vec::from_iter(paused(queue).filter(|_| counts.waiting() > 0));
         reasons.iter_mut().for_each(|it| it.jobs = counts.waiting());
         let plain = index.first_plain(0).map(|(_, id)| (id, None));
+        // A sampled ready job that no limit, resource or quarantine holds back, so that it lacks only a worker.
         let mut unhindered = None;
         for (ready, first) in plain
             .into_iter()

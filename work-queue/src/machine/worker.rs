@@ -66,7 +66,7 @@ impl Usage {
     }
 }
 
-/// The usage of a worker without sessions.
+/// The usage of a worker without live leases.
 pub(super) static IDLE: Usage = Usage {
     sessions: BTreeSet::new(),
     leases: BTreeMap::new(),
@@ -128,8 +128,8 @@ impl QueueStateMachine {
             ..Worker::default()
         });
         edit(&mut row);
-        // A worker without sessions is normally stored for `RETENTION_MS`. The limit keeps a client that invents names from filling
-        // the memory.
+        // A worker without sessions is normally stored for `RETENTION_MS`. It is removed at once if there are as many workers as
+        // the limit of sessions, so that a client that invents names cannot fill the memory.
         if row.is_needed() || self.workers.len() < self.capacity.sessions {
             self.link_worker(name.clone(), row);
         }

@@ -235,7 +235,7 @@ where
     W: Future<Output = Result<R, JobError>> + Send,
 {
     async fn handle(&self, mut lease: Lease, context: Context) -> Settlement {
-        // A command that writes no result produces an empty payload.
+        // If the previous stage runs an external command that writes no result, the payload is empty, which is not valid JSON.
         if lease.payload.is_empty() && !lease.inputs.iter().any(crate::queue::is_value) {
             lease.payload = Bytes::from_static(b"null");
         }

@@ -84,7 +84,7 @@ impl Queue {
         self.done(Command::DeleteQueue { queue }).await
     }
 
-    /// Skips a dead job of a batch. The join no longer waits for it.
+    /// Skips a dead job of a batch or run, which then no longer waits for it.
     pub async fn skip(&self, job: JobId) -> Result<(), Error> {
         self.done(Command::SkipChild { job }).await
     }

@@ -136,6 +136,7 @@ impl Collector<'_> {
         let mut names = BTreeMap::new();
         for entry in &page {
             if let Some(folder) = Folder::of(&entry.name) {
+                // The first five segments are the folder, such as `quorate/CLUSTER_ID/jobs/JOB/TOKEN/`.
                 let name = || String::from_iter(entry.name.split_inclusive('/').take(5));
                 names
                     .entry(folder)

@@ -15,7 +15,8 @@ use tokio::time::Instant;
 /// The time for which the folder of the cluster is cached, so that short jobs need no request for it.
 const FOLDER_VALID: Duration = Duration::from_secs(1);
 
-/// The size from which a file can have an incomplete upload that is worth a request.
+/// The minimum size of a file for which `store_shared` also lists incomplete uploads, in order to resume one. For a smaller file,
+/// that is not worth the additional request.
 const RESUMED_BYTES_MIN: u64 = 8 << 20;
 
 /// The blob store of a [`Queue`].
@@ -43,11 +44,12 @@ pub(crate) fn check_quota(view: &BlobStoreView) -> Result<(), Error> {
     Ok(())
 }
 
-/// Whether a copy stays for at least half of the keep time, so that the caller has time to refer to it. The view contains its state.
+/// Whether an existing copy of a file stays in the store for at least half of the keep time, so that the caller has time to refer
+/// to it. The first state in `view` is that of the folder of the copy.
 fn is_reusable(copy: &BlobEntry, view: &BlobStoreView) -> bool {
     match view.states.first() {
         Some(FolderState::Due) => false,
-        // The keep time has not started before the copy was written.
+        // The keep time started after the copy was written, so no more of it has passed than the age of the copy.
         Some(FolderState::Kept) => {
             let age = copy.modified.elapsed().unwrap_or_default();
             age < Duration::from_millis(view.settings.keep_ms / 2)

@@ -136,7 +136,8 @@ impl Queue {
             Err(error) if error.code == Code::TooLarge && requests[0].1.len() > 1 => {
                 start(&requests[0].1[..1], true).await?
             }
-            // An existing run may have been opened with fewer items than the first request has.
+            // If the run exists, the first request is sent again below, because the run may have been started with fewer items
+            // than this request has.
             started => started?,
         };
         let queue = self.clone();
@@ -147,7 +148,7 @@ impl Queue {
             existing,
         };
         match run.send(requests, close, Some(Backoff::default())).await {
-            // The key has outlived its run.
+            // The run was removed after its retention, but its key still applies (`key_window_ms`).
             Err(error) if existing && error.code == Code::NotFound => Ok(run),
             Err(mut error) => {
                 error.detail += &format!("; run {id} lacks a part of its input");
@@ -247,6 +248,7 @@ impl Run {
     ) -> Result<(), Error> {
         let (mut requests, mut fed) = (VecDeque::from(requests), 0);
         while let Some((first, items)) = requests.pop_front() {
+            // Skips a request whose items the run already has. The last request is always sent, because it may close the input.
             if requests.is_empty() || u64::from(first) + items.len() as u64 > fed {
                 let command = Command::FeedRun {
                     pipeline: self.pipeline.clone(),
@@ -263,7 +265,7 @@ impl Run {
                     (Err(error), Some(backoff))
                         if error.code == Code::OverQuota && error.retryable() =>
                     {
-                        // Dead jobs keep their room.
+                        // Dead jobs count towards the limits of their queue, so a held run might wait for room forever.
                         if self.view_through_outages().await?.state == RunState::Held {
                             return Err(error);
                         }

@@ -44,7 +44,8 @@ pub(crate) struct Shared {
     trusted_until: AtomicU64,
     /// Reading of `CLOCK_BOOTTIME` until which the handler may run. A revocation does not change it.
     run_until: AtomicU64,
-    /// Whether these readings are in the virtual time of a test, which other threads cannot read.
+    /// Whether these readings are in the virtual time of a test. A thread that reads the real clock must not compare it with
+    /// them.
     is_virtual: bool,
     stop: CancellationToken,
     pub(super) reason: OnceLock<StopReason>,

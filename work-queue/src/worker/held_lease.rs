@@ -72,7 +72,8 @@ impl HeldLease {
         if let Some(until) = self.holder.trusted_until() {
             self.run_until = self.run_until.max(until);
         }
-        // After a pause, the handler can notice the expiry before this late acknowledgement. Its grace period must still end.
+        // After a pause of the process, the handler can notice the expiry (`stop_if_expired`) before this late acknowledgement
+        // arrives. The stop is recorded here too, or the grace period of the handler would never begin.
         if self.shared.reason.get() == Some(&StopReason::Unreachable) {
             self.stop(StopReason::Unreachable, sent);
         }

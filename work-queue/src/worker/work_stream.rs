@@ -5,8 +5,9 @@
 //! starts operations of the service. Their results are sent in the order of completion.
 //!
 //! - A settlement is followed by a request for jobs that uses the free credits, in the same command.
-//! - The remaining credits go into one request that waits for jobs, for at most half the interval of the worker's heartbeats.
-//!   A longer wait could return a lease after two heartbeats that did not list it, and the worker drops such a lease.
+//! - The remaining credits go into one request that waits for jobs, for at most half the interval of the worker's heartbeats. A
+//!   longer wait could return a lease after two heartbeats that did not list it, and the worker cannot trust such a lease,
+//!   because the queue may have ended it.
 //!
 //! Operations start only while the responses are polled, so a worker that does not read causes no new work. The end of the
 //! stream releases no lease, because a broken connection does not prove that the worker is gone.

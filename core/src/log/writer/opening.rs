@@ -143,6 +143,8 @@ impl<D: Disk> Log<D> {
             poisoned: None,
         };
         log.remove_leftovers()?;
+        // The replica starts in a new term, so that no earlier leader continues to count the lost entries as stored here (see
+        // `replica/vote_restriction.rs`).
         if suspect_tail {
             let hard_state = HardState {
                 term: Term(recovered.boot.hard_state.term.0 + 1),

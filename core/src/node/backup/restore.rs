@@ -122,7 +122,8 @@ pub fn restore<M: StateMachine>(
     Ok(write(state, header.time, dir, node)?)
 }
 
-/// Fails if the clock of this host is far behind the time of a state, because the clock determines the new fencing tokens.
+/// Fails if the clock of this host is far behind the time of a state. The new cluster uses the clock to skip the fencing tokens
+/// that the old one may have issued since then.
 fn check_clock(time: LogTime) -> Result<(), RestoreError> {
     let behind_ms = time.saturating_ms_since(LogTime(clock::wall_ms()));
     if behind_ms > CLOCK_BEHIND_MS_MAX {
@@ -134,7 +135,7 @@ fn check_clock(time: LogTime) -> Result<(), RestoreError> {
     Ok(())
 }
 
-/// Formats an empty directory with the first state of a new cluster.
+/// Formats an empty directory with the first state of a new cluster. `taken` is the time at which `state` was current.
 fn write<M: StateMachine>(
     mut state: RestoredState<M>,
     taken: LogTime,

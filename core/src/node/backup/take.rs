@@ -1,5 +1,5 @@
 //! Takes a backup while the cluster keeps running. The leader confirms a log index that includes all acknowledged writes, and
-//! this node sends its own snapshot at that index or a later one. Everything else can therefore happen on a follower.
+//! this node sends its own snapshot at that index or a later one. A follower can therefore take a backup too.
 
 use super::BackupHeader;
 use crate::clock;

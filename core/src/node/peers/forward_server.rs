@@ -1,8 +1,8 @@
 //! Responds to the requests that one peer forwards. Each response is sent as soon as it is ready, together with all others
 //! that are ready at that time.
 //!
-//! A node that stops responds to all requests that it has read, and then sends [`FAREWELL`]. The peer thus knows the outcome of
-//! the requests that were still in flight.
+//! A node that stops responds to all requests that it has read, and then sends [`FAREWELL`]. The peer thus knows that its
+//! requests without a response were not executed.
 
 use super::link::{Link, Reader};
 use crate::codec::{self, CodecError};
@@ -77,7 +77,7 @@ impl<M: StateMachine> State<'_, M> {
                     self.aborts.remove(&answer.number);
                     return Some(answer);
                 },
-                // A node that stops rejects the requests that have arrived, so that their outcome is known.
+                // A node that stops still reads the requests that have arrived, and rejects them before its farewell.
                 request = self.requests.next(), if has_room => self.accept(request.ok()?),
                 () = stopping.cancelled(), if is_idle => return Some(ForwardAnswer { number: FAREWELL, outcome: None }),
             }

@@ -1,4 +1,5 @@
-//! The identity that this node sends to its peers, and the authorization of senders.
+//! The identity that this node sends to its peers, and the authorization of senders. `node/mod.rs` explains the difference
+//! between the number and the ID of a node.
 
 use super::{PROTOCOL_MAX, PROTOCOL_MIN};
 use crate::codec;
@@ -10,7 +11,8 @@ use bytes::Bytes;
 use quorate_proto::peer::{self, Purpose};
 use std::time::Duration;
 
-/// The reason for a rejection before the bootstrap. It occurs in each new cluster, because the nodes join one after the other.
+/// The reason for a rejection before the bootstrap. It is not logged, because it occurs in each new cluster, whose nodes join
+/// one after the other.
 pub(super) const NO_CLUSTER: &str = "this node is not part of a cluster yet";
 
 /// The identity of this node and the known members of the cluster. There is no cluster ID and no member until this node has

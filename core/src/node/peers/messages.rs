@@ -41,7 +41,7 @@ pub(super) async fn send<M: StateMachine>(
             }
             Err(reason) => reason,
         };
-        // If the mailbox is full, the next failure reports it again.
+        // If the mailbox is full, this input is dropped. The next failure sends it again.
         let _ = shared
             .mailbox
             .offer(DriverEvent::Input(Input::Unreachable(peer)));
@@ -104,5 +104,6 @@ pub(super) async fn receive<M: StateMachine>(
             deliver(Input::Message { from, message });
         }
     };
+    // This side sends only keepalives.
     link.exchange(stream::pending::<()>(), receive).await;
 }

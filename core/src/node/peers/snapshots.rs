@@ -140,7 +140,7 @@ pub(super) async fn receive<M: StateMachine, D: Disk>(
             error: storing.await.err(),
         }
     };
-    // If this fails, the leader sends the snapshot again.
+    // `send_all` sends keepalives until the result is ready. If it fails, the leader sends the snapshot again.
     let _ = link.writer.send_all(result.boxed().into_stream()).await;
     link.close().await;
 }

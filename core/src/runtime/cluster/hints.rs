@@ -14,7 +14,8 @@ const SLOW_MINUTES: usize = 3;
 const SLOW_FACTOR: u64 = 4;
 const SLOW_US_MIN: u64 = 10_000;
 
-/// A volume is almost full if less than a tenth is free, within these limits. A node stops accepting writes at half the lower one.
+/// A volume is almost full if its free space is below a tenth of its size, clamped to these limits. A node stops accepting writes
+/// at half of `FREE_BYTES_MIN`, or later on a small volume.
 const FREE_BYTES_MIN: u64 = 128 << 20;
 const FREE_BYTES_MAX: u64 = 10 << 30;
 

@@ -1,5 +1,5 @@
 //! Charts as inline SVG. The outer `svg` uses percentages, so that text is never scaled. An inner one is stretched, and has the
-//! units of the data. They contain only numbers and constant texts.
+//! units of the data. Charts contain only numbers and constant texts, so nothing in them is escaped.
 
 use super::format::{Html, Instant as _, Number};
 use crate::clock;

@@ -4,7 +4,7 @@ use crate::clock;
 use crate::types::LogTime;
 use std::fmt;
 
-/// Markup, which templates do not escape. Only this module and templates create it, so it contains no unescaped input.
+/// Markup, which templates do not escape. Only the module `dashboard` and templates create it, so it contains no unescaped input.
 #[derive(Clone, Debug, Default)]
 pub struct Html(pub(super) String);
 
@@ -51,7 +51,8 @@ pub trait Number {
         })
     }
 
-    /// Returns milliseconds with at most two units: `6 min 26 s`. The script has the same rules.
+    /// Returns milliseconds with at most two units: `6 min 26 s`. The script of the pages, `core/assets/live.js`, has the same
+    /// rules.
     fn duration(&self) -> String {
         let (ms, s) = (self.whole(), self.whole() / 1000);
         let (large, unit, small, rest) = match s {

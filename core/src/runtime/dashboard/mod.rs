@@ -46,7 +46,7 @@ impl Dashboard {
         }
     }
 
-    /// Adds a sampler. A sidecar does not run it, because the servers would have to answer thousands of them.
+    /// Adds a sampler. A sidecar does not run it, because the servers would have to answer the queries of thousands of sidecars.
     #[must_use]
     pub fn with_sampler(mut self, sampler: Sampler) -> Self {
         self.samplers.push(sampler);

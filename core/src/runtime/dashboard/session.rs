@@ -10,7 +10,8 @@ use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The limit on the sessions of one principal. Another one replaces its oldest, so no client can end the sessions of others.
+/// The limit on the sessions of one principal. At the limit, a new session replaces the oldest one of the same principal, so no
+/// client can end the sessions of others.
 const SESSIONS_PER_PRINCIPAL_MAX: usize = 64;
 
 /// Returns 256 random bits as text.

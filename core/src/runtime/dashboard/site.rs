@@ -45,7 +45,8 @@ const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 const PAGE_BYTES_MAX: usize = 4 << 20;
 const STREAM_BYTES: usize = 32 << 10;
 
-/// The headers of all responses. With the policy `no-referrer`, browsers would send the `Origin` of a form as `null`.
+/// The headers of all responses. The referrer policy is not `no-referrer`, because browsers would then send the `Origin` of a
+/// form as `null`, which `Site::admit` rejects.
 const HEADERS: [(&str, &str); 6] = [
     (
         "content-security-policy",

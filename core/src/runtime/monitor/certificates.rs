@@ -19,7 +19,7 @@ pub(in crate::runtime) fn certificates(settings: &Settings) -> Sampler {
     let sample = move || {
         let all = Arc::clone(&all);
         let read = tokio::task::spawn_blocking(move || {
-            // The process logs a file that it cannot reload.
+            // Errors are ignored here, because the code that reloads these files logs them.
             let found = all
                 .iter()
                 .flat_map(|it| it.validities().unwrap_or_default());

@@ -34,7 +34,8 @@ pub enum Sample {
 pub struct SeriesKey {
     /// `queue`, `worker`, `fanout` or `node`.
     pub kind: &'static str,
-    /// The name for which a client needs the role reader. Empty if any name suffices.
+    /// The queue or fan-out. A client sees the series only if it has the role `reader` for this name. If the name is empty, as
+    /// for a node, that role for any name is enough.
     pub name: String,
     /// The worker of a queue, or the ID of a node. Otherwise empty.
     pub part: String,
@@ -90,7 +91,7 @@ impl Series {
         self.sampled_ms[minutes].iter().sum()
     }
 
-    /// Returns the increase of a counter for each minute, if the samples of these minutes cover at least a second.
+    /// Returns the average increase of a counter per minute, if the samples of these minutes cover at least a second.
     pub fn rate(&self, column: &str, minutes: Range<usize>) -> Option<f64> {
         let ms = self.sampled_ms(minutes.clone());
         (ms >= 1_000).then(|| self.sum(column, minutes) as f64 * MINUTE_MS as f64 / ms as f64)

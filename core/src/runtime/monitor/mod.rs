@@ -44,7 +44,8 @@ const HINTS_MAX: usize = 50;
 pub struct Hint {
     /// The name of the rule.
     pub kind: &'static str,
-    /// The name for which a client needs the role reader. Empty if any name suffices.
+    /// The queue, election or fan-out. A client sees the hint only if it has the role `reader` for this name. If the name is
+    /// empty, as for a node, that role for any name is enough.
     pub name: String,
     /// The object of the anomaly, such as `queue emails`.
     pub subject: String,

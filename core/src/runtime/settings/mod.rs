@@ -1,4 +1,5 @@
-//! The settings of every role, each defined once.
+//! The settings of every role, each defined once. Here, a *role* is the way in which a program runs, such as `serve`, `sidecar`
+//! or `work`, and not the permission of a client.
 //!
 //! `table` is the only list of settings: name, variable, default and meaning. The keys of the configuration file, the
 //! variables, the command-line flags, `config show` and the typed struct [`Settings`] are derived from it. Sources override

@@ -1,7 +1,7 @@
 //! The filter of the log, and `/v1/log`, which shows and changes it.
 //!
-//! The client of an API is trusted less than the person who starts the process. It cannot remove lines from the audit log, and it
-//! cannot turn on the debug lines of libraries, which Quorate cannot keep free of secrets.
+//! The client of an API is trusted less than the person who starts the process. A client cannot remove lines from the audit log,
+//! and it cannot turn on the debug lines of libraries, which Quorate cannot keep free of secrets.
 
 use crate::access::{Role, Scope};
 use crate::error::Error;

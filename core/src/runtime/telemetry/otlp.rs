@@ -247,7 +247,7 @@ pub(super) fn start(service: &str) -> Result<(), String> {
     let Some(config) = Config::read(&variables)? else {
         return Ok(());
     };
-    // The caller may be in a runtime.
+    // The exporter is created on a separate thread, because that blocks and the caller may be in a tokio runtime.
     let create = || config.exporter().map_err(|error| error.to_string());
     let created = std::thread::scope(|scope| scope.spawn(create).join());
     let (mut exporter, runtime) = created.map_err(|_| "the exporter has panicked")??;

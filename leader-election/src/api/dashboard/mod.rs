@@ -78,7 +78,7 @@ fn explain(cause: Cause) -> &'static str {
     }
 }
 
-/// Returns the class of the state of an election in a list.
+/// Returns the CSS class of the state of an election in a list.
 fn class(item: &ElectionSummary, hints: &[Hint]) -> &'static str {
     match item.leader.as_ref().map(|leader| &leader.phase) {
         _ if hints.iter().any(|hint| hint.name == item.election.as_str()) => "warn",
@@ -143,7 +143,7 @@ async fn find(
 struct Page<'a> {
     visit: &'a Visit,
     view: ElectionView,
-    /// A sidecar cannot read them.
+    /// The recent leaderships. `None` in a sidecar, which cannot read them.
     recent: Option<Leaderships>,
     others: Vec<ElectionSummary>,
     hints: Vec<Hint>,

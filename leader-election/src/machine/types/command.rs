@@ -1,8 +1,8 @@
 //! The commands of leader election, and the responses to them.
 //!
 //! The *holder* is the process that owns a session and its leaderships. A leader *drains* when it finishes its work before a
-//! transfer. A *stored response* is the response to an earlier request, which the cluster returns to a retry. A *lock delay* is
-//! a configurable time without a leader after a leadership has expired or was revoked.
+//! transfer. A *stored response* is the response to an earlier request, which the cluster returns to a retry. A *lock delay* is a
+//! configurable time without a leader after the lease of a leadership has expired, whether or not it was revoked before.
 
 use super::SessionId;
 use quorate_core::lease::LeaseParams;
@@ -35,8 +35,9 @@ pub struct Campaign {
 /// session expires, or by `ForceRelease`. In all other cases, it is revoked first. A holder must stop relying on its
 /// leadership **before it sends** a command that ends it, whatever the response is.
 ///
-/// A duplicate of any command may arrive at any later time. The commands of a holder name what they end, so their duplicates
-/// have no effect. The other commands have a sequence number or an idempotency key.
+/// A duplicate of any command may arrive at any later time. The commands of a holder name what they end, so their duplicates have
+/// no effect. A duplicate of `OpenSession` at worst opens a session that expires unused. The other commands have a sequence
+/// number or an idempotency key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Opens a session, on which any number of candidacies can depend. Response: [`super::Reply::Session`]. The session's

@@ -185,7 +185,8 @@ impl AppMonitor {
             Ok(request) => self.http.request(request).await,
             Err(_) => return false,
         };
-        // The query and the headers can contain secrets, and the API can turn this line on.
+        // The query string and the headers are not logged. They can contain secrets, and a client can turn this line on with
+        // `PUT /v1/log`.
         let status = response.map(|response| response.status());
         tracing::debug!(?status, path = uri.path(), "the application responded");
         status.is_ok_and(|status| status.is_success())

@@ -14,7 +14,8 @@ use std::time::Duration;
 /// The application gets at least this time to respond when it is asked to drain.
 const DRAIN_MIN: Duration = Duration::from_millis(100);
 
-/// Campaigns repeatedly. The future must not be dropped before the sessions of the handle have ended.
+/// Campaigns repeatedly. The future must not be dropped before the sessions of the handle have ended, because that would give up
+/// a leadership on which the application may still rely.
 pub(super) async fn run(handle: Election, election: Name, app: Arc<AppMonitor>) {
     let mut backoff = Backoff::default();
     // The application stays a candidate between two leaderships.
@@ -44,7 +45,8 @@ pub(super) async fn run(handle: Election, election: Name, app: Arc<AppMonitor>) 
         if !has_stopped {
             app.gone_or(relied_on_until).await;
         }
-        // A confirmation could elect an application that is stopping again, so its candidacy ends instead.
+        // After `acknowledge`, the application would still be a candidate, and could be elected again while it stops. Its
+        // candidacy ends instead.
         if app.is_ending() {
             drop((guard, candidacy));
             return std::future::pending().await;

@@ -8,7 +8,8 @@ use quorate_core::runtime::monitor::{Hint, History, Sample, SeriesKey, median};
 
 pub(super) const KINDS: &[&str] = &["slow_shard", "failing_shard"];
 
-/// A shard is slow if its fastest replica takes a multiple of the time of the median shard, and this much longer.
+/// A shard is slow if its fastest replica takes at least `SLOW_FACTOR` times as long as the median shard, and also at least
+/// `SLOW_EXTRA_US` longer.
 const SLOW_FACTOR: u64 = 4;
 const SLOW_EXTRA_US: u64 = 20_000;
 
@@ -41,7 +42,8 @@ pub(super) fn stragglers(view: &TargetsView) -> Vec<(&ShardView, u64, u64)> {
     let (usual_typical_us, usual_average_us) = (usual(typical_us), usual(average_us));
     let slow = view.shards.iter().filter_map(|shard| {
         let us = fastest_us(shard, typical_us)?;
-        // Single slow calls raise a moving average far above the median, so it is compared only with other averages.
+        // `us` is a median or a moving average. It is compared only with values of the same kind, because a few slow calls
+        // raise an average far above the median.
         let usual_us = match shard.replicas.iter().any(|it| it.p50_us == Some(us)) {
             true => usual_typical_us,
             false => usual_average_us,
@@ -54,7 +56,7 @@ pub(super) fn stragglers(view: &TargetsView) -> Vec<(&ShardView, u64, u64)> {
     slow.collect()
 }
 
-/// Records the fan-outs, and returns the hints about their shards.
+/// Records the totals of the fan-outs in `history`, and returns the hints about their shards.
 pub(super) fn examine(views: &[TargetsView], history: &mut History) -> Vec<Hint> {
     let mut hints = Vec::new();
     for view in views {

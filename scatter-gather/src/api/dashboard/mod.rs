@@ -20,7 +20,7 @@ use quorate_core::types::Name;
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// The limit on the shards in the map of a page. Those with a problem come first if there are more.
+/// The largest number of shards that a page shows. If there are more, those with a problem come first.
 const SHARDS_MAX: usize = 100;
 
 /// The minutes over which rates and shares are computed.
@@ -148,7 +148,7 @@ struct Page<'a> {
     visit: &'a Visit,
     spec: &'a FanoutSpec,
     view: &'a TargetsView,
-    /// The shards in the map, and whether each is slow.
+    /// The shards that the page shows, and whether each is slow.
     shards: Vec<(&'a ShardView, bool)>,
     traffic: Traffic,
     hints: Vec<Hint>,

@@ -93,6 +93,7 @@ impl Gather {
         }
     }
 
+    /// Takes a token from the budget for this kind of call. Returns false if the budget does not allow the call.
     fn afford(&mut self, step: &Step<'_>, kind: CallKind) -> bool {
         self.deposit(step.budgets);
         let budget = match kind {

@@ -68,7 +68,8 @@ pub enum FolderState {
     Unused,
     /// Its keep time is running.
     Kept,
-    /// Its keep time has ended. Only in the reply to `CollectBlobs`, this permits its deletion.
+    /// Its keep time has ended. In the reply to `CollectBlobs`, this state permits its deletion. In the response to a query, it
+    /// does not.
     Due,
 }
 

@@ -36,7 +36,8 @@ pub enum ObjectId {
     Batch(BatchId),
     Lease(LeaseId),
     Session(SessionId),
-    /// The join job of a batch, which need not be enqueued yet. It stands for the batch if there is none.
+    /// The join job of a batch, which need not be enqueued yet. If the batch has no join job, this ID stands for the batch
+    /// itself.
     Join(BatchId),
 }
 

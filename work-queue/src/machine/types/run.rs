@@ -70,7 +70,7 @@ pub struct NewRun {
     pub open: bool,
     /// Any hash of the whole input. If it is set, it is compared instead of `items` when the key exists.
     pub fingerprint: Option<u64>,
-    /// The key applies for at least this time, even if the run is removed earlier. The input is then no longer compared.
+    /// The key applies for at least this time, even if the run is removed earlier. After that removal, the key matches any input.
     pub key_window_ms: Option<u64>,
     /// W3C trace context for all jobs of the run.
     pub traceparent: Option<Arc<str>>,
@@ -89,7 +89,8 @@ impl NewRun {
 /// The decision of a completed job about its item, if that differs from the default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Handover {
-    /// A filter or splitter drops its item. In other stages, the result is not an item. It never is if the job has emitted items.
+    /// Whether the completion passes nothing on. A filter or splitter then drops its item. In other stages, the result of the job
+    /// does not become an item. The result of a job that has emitted items never becomes one, regardless of this flag.
     pub drop: bool,
     /// The routes on which a splitter sends its item.
     pub routes: Vec<Arc<str>>,

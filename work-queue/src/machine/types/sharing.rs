@@ -48,7 +48,7 @@ impl Sharing {
     }
 }
 
-/// Decodes the options of a job. Most jobs repeat those of an earlier one, and share its value.
+/// Decodes the `Sharing` of a job. It usually equals that of a recent job, and both jobs then use the same allocation.
 pub(super) fn decode<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Arc<Sharing>>, D::Error> {
     static RECENT: LazyLock<Mutex<DecodeCache<Sharing>>> = LazyLock::new(Mutex::default);
     struct Recent(Arc<Sharing>);

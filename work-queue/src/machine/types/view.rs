@@ -243,7 +243,8 @@ pub struct JobView {
     pub result_is_json: bool,
     /// Files that the job produced.
     pub outputs: Vec<Blob>,
-    /// Each rule that holds the job back. Empty if the job is running or final.
+    /// Each rule that holds the job back. Empty if the job is running or final, except for a dead job for which its batch or run
+    /// waits.
     pub waiting: Vec<Waiting>,
     /// Human-readable reason why the job is dead.
     pub dead_reason: Arc<str>,

@@ -34,8 +34,8 @@ impl Engine {
                         continue;
                     }
                     held.handler = None;
-                    // If the work continues although its task was aborted, the lease is renewed for `blocked_max`. It is removed
-                    // here only after that, once its validity has ended.
+                    // The task is aborted, but its work may continue, so the lease is still renewed for `blocked_max`. After
+                    // that, the lease is removed as soon as its last renewal has expired.
                     if now >= drop_at + self.worker.blocked_max {
                         held.invalidate();
                         if now >= held.run_until {
@@ -99,7 +99,8 @@ impl Engine {
         }
     }
 
-    /// Whether the drain has ended.
+    /// Whether the drain has ended. Gives up the outcomes that are still not recorded some time after the drain time and the last
+    /// handler have ended.
     pub(super) fn is_drained(&mut self, now: MonoInstant) -> bool {
         let Some(until) = self.drain_until else {
             return false;

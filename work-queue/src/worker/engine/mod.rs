@@ -71,6 +71,7 @@ pub(crate) struct Engine {
     session: Option<SessionId>,
     link: Option<QueueLink>,
     opening: Option<BoxFuture<'static, Result<(QueueLink, SessionId), Error>>>,
+    /// The earliest time of the next attempt to open a stream.
     open_at: MonoInstant,
     open_backoff: Backoff,
 
@@ -84,11 +85,14 @@ pub(crate) struct Engine {
     requested: usize,
 
     heartbeats: Heartbeats,
+    /// Whether any job has progress that is not reported yet.
     dirty: Arc<AtomicBool>,
 
     to_settle: VecDeque<LeaseId>,
+    /// The leases whose outcomes are in flight, by the number of their request. `settles_last` is the last number that was used.
     settles: BTreeMap<u64, Vec<LeaseId>>,
     settles_last: u64,
+    /// The earliest time of the next request with outcomes, after a failed one.
     settle_at: MonoInstant,
     settle_backoff: Backoff,
 

@@ -29,7 +29,9 @@ impl Engine {
             self.free_slots.insert(held.shared.slot);
             if settlement == Settlement::Release {
                 held.invalidate();
-                // A release is not counted, so a job that always stalls would run again and again.
+                // The queue may have revoked the lease because the job stalled. A release does not count as a failed attempt, so
+                // a job that always stalls would run again and again. If the lease has ended instead, the queue rejects either
+                // outcome.
                 if held.shared.reason.get() == Some(&StopReason::LeaseEnded) {
                     settlement = Settlement::Fail(Failure::new(STALLED));
                 }
