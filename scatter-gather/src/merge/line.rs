@@ -9,7 +9,7 @@ use super::{RejectedAnswer, ShardAnswer, json};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 
@@ -21,10 +21,20 @@ struct Line<'a> {
     status: u16,
     #[serde(borrow, default, skip_serializing_if = "Option::is_none")]
     content_type: Option<Cow<'a, str>>,
-    #[serde(borrow, default, skip_serializing_if = "Option::is_none")]
+    #[serde(
+        borrow,
+        default,
+        deserialize_with = "present",
+        skip_serializing_if = "Option::is_none"
+    )]
     body: Option<&'a RawValue>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     body_base64: Option<String>,
+}
+
+/// Reads a body that is present. `Option` alone would read the body `null` as an absent one.
+fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'de RawValue>, D::Error> {
+    <&RawValue>::deserialize(deserializer).map(Some)
 }
 
 /// Returns an answer as a JSON line.
@@ -91,4 +101,18 @@ pub(crate) fn read_line(line: &[u8], index: u32) -> Result<ShardAnswer, String> 
         body,
         nested: false,
     })
+}
+
+#[cfg(all(test, feature = "server"))]
+mod tests {
+    use super::*;
+
+    /// The JSON value `null` is an answer like any other.
+    #[test]
+    fn null_is_a_body() {
+        let text = concat!(r#"{"shard":"0","status":200,"body":null}"#, "\n");
+        let answer = read_line(text.as_bytes(), 0).unwrap();
+        assert_eq!(answer.body, "null");
+        assert_eq!(line(&answer).unwrap(), text);
+    }
 }
