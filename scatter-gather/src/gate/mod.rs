@@ -16,6 +16,7 @@ use crate::forward;
 use crate::gather::Reason;
 use crate::pool::{
     Admission, AdmissionCaps, Call, CallError, Host, Hosts, LeafUrl, Protocol, Reply,
+    is_grpc_pushback,
 };
 use quorate_core::error::{Code, Error, Kind};
 use std::sync::Arc;
@@ -115,10 +116,13 @@ impl Gate {
             }
             Ok(Err(error)) => Err(failed(&error, repeatable)),
             Ok(Ok(reply)) => {
+                let rejected = Reason::of_status(reply.status.as_u16()) == Reason::Pushback
+                    || (grpc && is_grpc_pushback(&reply));
                 // The latency of a rejection does not show how long the leaf needs for a request.
-                match Reason::of_status(reply.status.as_u16()) {
-                    Reason::Pushback => permit.overloaded(),
-                    _ => permit.record_latency(monotonic().saturating_duration_since(start)),
+                if rejected {
+                    permit.overloaded();
+                } else {
+                    permit.record_latency(monotonic().saturating_duration_since(start));
                 }
                 Ok(reply)
             }

@@ -27,10 +27,10 @@ mod tests;
 pub use address::{LeafUrl, UrlError};
 pub use admission::{Admission, AdmissionCaps, ReservedBytes};
 pub use call::{Call, CallError, Reply, ShardInfo};
-#[cfg(feature = "server")]
-pub(crate) use grpc::parts;
 #[doc(hidden)]
 pub use grpc::read_grpc_response;
+#[cfg(feature = "server")]
+pub(crate) use grpc::{is_grpc_pushback, parts};
 pub use host::{Host, Hosts, Protocol};
 pub use merge_client::MergeClient;
 pub use replicas::Replicas;

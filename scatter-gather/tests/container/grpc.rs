@@ -556,3 +556,16 @@ async fn a_gate_passes_grpc() {
     let status = &late.headers["grpc-status"];
     assert_eq!(status, "4", "its time passed: {late:?}");
 }
+
+/// Proves that a gate lowers its limit when a gRPC leaf is busy, although the HTTP status of the rejection is 200.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_busy_grpc_leaf_lowers_the_limit_of_its_gate() {
+    let busy = leaf(|_| async { Err(LeafError::Busy) }).await;
+    let gate = Container::gate(&busy).await;
+    let limit = async || gate.get("/v1/gate").await.json()["limit"].as_u64().unwrap();
+    let before = limit().await;
+    let mut client = LeafClient::new(channel(&gate.url("")).await);
+    let status = client.answer(pb::LeafRequest::default()).await.unwrap_err();
+    assert_eq!(status.code(), tonic::Code::ResourceExhausted);
+    assert!(limit().await < before);
+}

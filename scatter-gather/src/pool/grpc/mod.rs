@@ -96,6 +96,12 @@ fn messages<M: Message + Default>(reply: &Reply) -> Result<Vec<M>, CallError> {
     Ok(all)
 }
 
+/// Returns whether the gRPC status of a response asks for less load.
+#[cfg(feature = "server")]
+pub(crate) fn is_grpc_pushback(reply: &Reply) -> bool {
+    status::check(reply).is_err_and(|error| error.reason == Reason::Pushback)
+}
+
 /// Parses a response twice for the fuzzer: as the answer of a leaf, and as the result of a merge container.
 #[doc(hidden)]
 pub fn read_grpc_response(headers: &HeaderMap, body: &Bytes) -> [Result<Bytes, CallError>; 2] {
