@@ -13,7 +13,9 @@ use quorate_proto::scatter as pb;
 pub(in crate::pool) fn call(call: &Call, shard: &ShardInfo) -> Call {
     let mut headers = HeaderMap::with_capacity(call.headers.len() + 3);
     for (name, value) in &*call.headers {
-        if !forward::is_reserved(name)
+        // A gate reads these two headers, and does not decode the message.
+        let for_gate = name == forward::VIA || name == "quorate-priority";
+        if (for_gate || !forward::is_reserved(name))
             && name != CONTENT_TYPE
             && name != ACCEPT
             && !name.as_str().starts_with("grpc-")
@@ -73,4 +75,31 @@ pub(in crate::pool) fn answer(reply: Reply, reply_bytes: u64) -> Result<Reply, C
         body,
         ..reply
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use http::Method;
+    use http::uri::PathAndQuery;
+    use std::sync::Arc;
+
+    /// A gate in front of a gRPC leaf can recognize hedges and loops.
+    #[test]
+    fn priority_and_via_are_sent_as_metadata() {
+        let mut plain = Call::new(Method::POST, PathAndQuery::from_static("/"), 1);
+        let headers = Arc::make_mut(&mut plain.headers);
+        headers.insert("quorate-priority", HeaderValue::from_static("low"));
+        headers.insert("quorate-via", HeaderValue::from_static("a,b"));
+        headers.insert("quorate-deadline-ms", HeaderValue::from_static("5"));
+        let shard = ShardInfo {
+            id: "0".into(),
+            range: None,
+            grpc: true,
+        };
+        let metadata = call(&plain, &shard).headers;
+        assert_eq!(metadata["quorate-priority"], "low");
+        assert_eq!(metadata["quorate-via"], "a,b");
+        assert!(!metadata.contains_key("quorate-deadline-ms"));
+    }
 }
