@@ -24,8 +24,8 @@ use tokio::sync::OnceCell;
 
 /// The interval at which the health of the replicas is checked.
 const UPKEEP_EVERY: Duration = Duration::from_millis(250);
-/// The number of these intervals between two DNS lookups of the replicas, which makes 5 s.
-const RESOLVE_UPKEEPS: u32 = 20;
+/// The time between two rounds of DNS lookups of the replicas.
+const RESOLVE_EVERY: Duration = Duration::from_secs(5);
 /// The largest number of replicas of one shard that names may resolve to.
 const RESOLVED_MAX: usize = 64;
 
@@ -136,7 +136,7 @@ pub struct TargetsView {
 }
 
 impl Fanout {
-    /// Creates a fan-out and starts its `upkeep` task. `before` is the fan-out that it replaces. If `merger` is set, it is used
+    /// Creates a fan-out and starts its tasks. `before` is the fan-out that it replaces. If `merger` is set, it is used
     /// instead of the merger of the definition.
     pub(super) fn start(
         name: Name,
@@ -204,6 +204,7 @@ impl Fanout {
             protocol,
             spec,
         });
+        tokio::spawn(resolve_names(Arc::downgrade(&fanout)));
         tokio::spawn(upkeep(Arc::downgrade(&fanout)));
         Ok(fanout)
     }
@@ -440,20 +441,28 @@ impl ReplicaMap {
     }
 }
 
-/// Resolves names and checks the health of replicas as long as the fan-out exists.
+/// Resolves names as long as the fan-out exists. This is a separate task, so that slow lookups do not delay [`upkeep`].
+async fn resolve_names(fanout: Weak<Fanout>) {
+    while let Some(fanout) = fanout.upgrade() {
+        if fanout.resolved.initialized() {
+            fanout.resolve().await;
+        } else {
+            fanout.resolved().await;
+        }
+        drop(fanout);
+        tokio::time::sleep(RESOLVE_EVERY).await;
+    }
+}
+
+/// Checks the health of replicas as long as the fan-out exists.
 async fn upkeep(fanout: Weak<Fanout>) {
     let mut tick = tokio::time::interval(UPKEEP_EVERY);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    for count in (0..RESOLVE_UPKEEPS).cycle() {
+    loop {
         tick.tick().await;
         let Some(fanout) = fanout.upgrade() else {
             return;
         };
-        if !fanout.resolved.initialized() {
-            fanout.resolved().await;
-        } else if count == 0 {
-            fanout.resolve().await;
-        }
         let quantile = fanout.spec.hedge.as_ref().and_then(|hedge| hedge.quantile);
         let late = quantile.map_or(Share::ppm(950_000), Share::of);
         for replicas in &fanout.replicas().shards {
@@ -550,5 +559,54 @@ impl RequestTemplate {
             let value = value.unwrap_or_else(|_| HeaderValue::from_static(""));
             (name.clone(), value)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::definition::ShardSpec;
+    use crate::pool::{AdmissionCaps, TargetHealth};
+    use std::io;
+    use std::net::SocketAddr;
+
+    /// A resolver that never responds.
+    struct HungResolver;
+
+    #[async_trait::async_trait]
+    impl Resolve for HungResolver {
+        async fn addresses(&self, _: &str, _: u16) -> io::Result<Vec<SocketAddr>> {
+            std::future::pending().await
+        }
+
+        async fn services(&self, _: &str) -> io::Result<Vec<(String, u16)>> {
+            std::future::pending().await
+        }
+    }
+
+    /// A failing replica is ejected and returns while a DNS lookup hangs.
+    #[tokio::test(start_paused = true)]
+    async fn health_is_checked_while_dns_hangs() {
+        let root = Root::with_resolver(AdmissionCaps::default(), Arc::new(HungResolver));
+        let shard = ShardSpec {
+            id: "0".to_owned(),
+            replicas: vec![
+                "http://127.0.0.1:1".to_owned(),
+                "dns+http://leaf.example".to_owned(),
+            ],
+            range: None,
+            weight: 1,
+        };
+        let spec = FanoutSpec::new(vec![shard], MergeSpec::sum("/value").unwrap());
+        let name = Name::new("named").unwrap();
+        let fanout = root.put(&name, spec, Origin::Api).unwrap();
+        let target = Arc::clone(&fanout.replicas().shards[0].targets()[0]);
+        while target.view().health == TargetHealth::Healthy {
+            target.record_invalid_answer();
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(target.view().health, TargetHealth::Ejected);
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        assert_eq!(target.view().health, TargetHealth::Healthy);
     }
 }
