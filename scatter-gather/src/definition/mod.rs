@@ -61,7 +61,8 @@ pub struct FanoutSpec {
     /// What happens after a failed call.
     #[serde(default, skip_serializing_if = "is_default")]
     pub retry: RetrySpec,
-    /// Whether a call may be made twice. Absent: yes for `/query`, and by the method for routes.
+    /// Whether a call may be made twice. Absent: yes for `/query`. For a route, yes if the client's method is safe, such as
+    /// `GET`, even if `request.method` differs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idempotent: Option<bool>,
     /// The merger, which combines the answers of the shards into one result.
