@@ -120,9 +120,9 @@ impl FanoutSpec {
 
     fn check_times(&self) -> Result<(), Error> {
         within("timeout_ms", self.timeout_ms, 1..=TIMEOUT_MS_MAX)?;
-        // The reserve must leave time for the leaves.
+        // A request leaves at least half of its time to the leaves, so a larger reserve would have no effect.
         let reserve = self.reserve_ms.unwrap_or(0);
-        within("reserve_ms", reserve, 0..=self.timeout_ms - 1)?;
+        within("reserve_ms", reserve, 0..=self.timeout_ms / 2)?;
         let attempt = self.attempt_timeout_ms.unwrap_or(1);
         within("attempt_timeout_ms", attempt, 1..=self.timeout_ms)?;
         Ok(())

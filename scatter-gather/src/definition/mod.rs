@@ -49,7 +49,7 @@ pub struct FanoutSpec {
     /// The longest duration of a request in milliseconds, including the response.
     #[serde(default = "timeout_ms")]
     pub timeout_ms: u64,
-    /// The part of it that is reserved for merging and responding. Absent: a twentieth, at most 50 ms.
+    /// The part of it that is reserved for merging and responding, up to half. Absent: a twentieth, at most 50 ms.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserve_ms: Option<u64>,
     /// The time after which a call has failed, so that another replica can be tried.

@@ -37,6 +37,16 @@ fn definitions_are_written_as_they_were_read() {
     assert_eq!(read(&again).unwrap(), spec);
 }
 
+/// A reserve that requests would not use in full is rejected.
+#[test]
+fn the_reserve_is_at_most_half_of_the_timeout() {
+    let mut definition = good();
+    definition["reserve_ms"] = json!(250);
+    read(&definition).unwrap();
+    let problem = refusal(|d| d["reserve_ms"] = json!(251));
+    assert!(problem.contains("use 0 to 250"), "{problem}");
+}
+
 /// Every bad definition is rejected, with the field and what to do.
 #[test]
 fn bad_definitions() {

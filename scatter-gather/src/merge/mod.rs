@@ -147,7 +147,7 @@ pub enum MergeFailure {
     NoResult(String),
     /// A merge container, which is a merger in a separate service, did not respond in time.
     #[error(
-        "the merge container {0} did not respond in time: raise reserve_ms to give it more time"
+        "the merge container {0} did not respond in time: raise reserve_ms, which can be up to half of timeout_ms"
     )]
     Timeout(String),
     /// A merge container failed.
