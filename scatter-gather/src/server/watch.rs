@@ -19,9 +19,10 @@ const READ_EVERY: Duration = Duration::from_secs(1);
 pub(super) async fn watch(
     root: Arc<Root>,
     path: PathBuf,
-    mut text: String,
+    text: String,
     status: watch::Sender<ClusterInfo>,
 ) {
+    let mut text = Some(text);
     let mut problem = String::new();
     loop {
         tokio::select! {
@@ -31,15 +32,15 @@ pub(super) async fn watch(
         let reading = path.clone();
         let applied = match tokio::task::spawn_blocking(move || load(&reading)).await {
             Err(_) => continue,
-            Ok(Ok(loaded)) if loaded.text == text => continue,
+            Ok(Ok(loaded)) if text.as_ref() == Some(&loaded.text) => continue,
             Ok(Ok(loaded)) => {
                 let applied = root.put_file(&loaded.fanouts);
-                text = loaded.text;
+                text = Some(loaded.text);
                 applied
             }
             Ok(Err(error)) => {
                 // The next good file is applied, even if it is the previous one.
-                text.clear();
+                text = None;
                 Err(error)
             }
         };
@@ -92,6 +93,23 @@ mod tests {
         assert!(changed.is_err(), "{:?}", seen.borrow().reason);
         write(3);
         seen.changed().await.unwrap();
+        assert_eq!(seen.borrow().reason, "");
+    }
+
+    /// An empty TOML file is valid, so it ends the problem of a malformed one.
+    #[tokio::test(start_paused = true)]
+    async fn an_empty_file_is_applied_after_a_malformed_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("fanouts.toml");
+        std::fs::write(&path, "[").unwrap();
+        let root = Root::new(AdmissionCaps::default());
+        let (status, mut seen) = watch::channel(ClusterInfo::default());
+        tokio::spawn(watch(root, path.clone(), "# None.".to_owned(), status));
+        seen.changed().await.unwrap();
+        assert_ne!(seen.borrow_and_update().reason, "");
+        std::fs::write(&path, "").unwrap();
+        let changed = tokio::time::timeout(READ_EVERY * 3, seen.changed()).await;
+        changed.unwrap().unwrap();
         assert_eq!(seen.borrow().reason, "");
     }
 
