@@ -105,6 +105,8 @@ pub struct ShardReport {
     pub attempts: u8,
     /// The number of hedges.
     pub hedges: u8,
+    /// The number of calls that failed with [`Reason::Connect`].
+    pub(super) connect_failures: u8,
     /// The replica that sent the merged answer, or was called last.
     pub replica: Option<Replica>,
     /// The time from the start of the request to this outcome.
@@ -114,7 +116,7 @@ pub struct ShardReport {
 impl ShardReport {
     /// Returns whether a leaf of the shard may have received the request.
     pub fn reached(&self) -> bool {
-        self.attempts > 0 && self.reason != Some(Reason::Connect)
+        self.attempts > self.connect_failures
     }
 }
 

@@ -43,6 +43,7 @@ impl ShardRecord {
             partial: false,
             attempts: 0,
             hedges: 0,
+            connect_failures: 0,
             replica: None,
             elapsed: Duration::ZERO,
         },

@@ -66,7 +66,9 @@ impl Gather {
         self.calls.pushback |= reason == Reason::Pushback;
         let shard = self.attempts[attempt.index()].shard;
         self.ended(attempt);
-        self.shards[shard as usize].report.reason = Some(reason);
+        let report = &mut self.shards[shard as usize].report;
+        report.reason = Some(reason);
+        report.connect_failures += u8::from(reason == Reason::Connect);
         if planted::is_active(Bug::FirstErrorWins) {
             self.cancel(shard, step.out);
         }

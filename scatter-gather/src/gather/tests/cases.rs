@@ -350,6 +350,24 @@ fn pointless_retries_are_not_sent() {
     assert_eq!(end_ms(&leaves.run(leaves.plan(Policy::ALL))), 900);
 }
 
+/// A leaf may have received the request unless every call failed to connect.
+#[test]
+fn a_shard_is_reached_if_any_call_connected() {
+    for (first, retry, reached) in [
+        (Reason::Reset, Reason::Connect, true),
+        (Reason::Connect, Reason::Reset, true),
+        (Reason::Connect, Reason::Connect, false),
+    ] {
+        let mut leaves = Table::new(vec![vec![fails(5, first), fails(5, retry)]]);
+        let shard = leaves.run(leaves.plan(Policy::ALL)).report.shards[0];
+        assert_eq!(
+            (shard.attempts, shard.reached()),
+            (2, reached),
+            "{first}, {retry}"
+        );
+    }
+}
+
 /// After the timeout of a call, another replica replaces one that hangs.
 #[test]
 fn a_hung_replica_is_replaced() {
