@@ -194,3 +194,18 @@ async fn a_large_result_is_the_payload_of_the_next_stage() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn an_uploaded_file_is_not_the_payload_of_its_item() {
+    let dir = tempfile::tempdir().unwrap();
+    let blobs = Blobs::open(&format!("file://{}", dir.path().display())).unwrap();
+    let queue = Queue::in_memory().await.unwrap().blobs(blobs);
+    for name in ["payload.json", "result.json"] {
+        let path = dir.path().join(name);
+        std::fs::write(&path, "7").unwrap();
+        let mut item = Item::default();
+        item.inputs.push(queue.upload(&path).await.unwrap());
+        let payload = queue.decode_item::<Option<u32>>(item).await.unwrap();
+        assert_eq!(payload, None, "{name}");
+    }
+}

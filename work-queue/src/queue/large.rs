@@ -11,13 +11,22 @@ use quorate_core::error::{Code, Error, Kind};
 /// The limit on a value in the blob store, because its readers keep it in memory.
 const VALUE_BYTES_MAX: usize = 256 << 20;
 
-/// Whether a file is a payload or a result. The directory `values/` distinguishes it from an ordinary input with the same name.
+/// Returns the name of a file below `quorate/CLUSTER_ID/`, or `None` if the file is elsewhere.
+fn own_name(file: &Blob) -> Option<&str> {
+    let (_, name) = file.uri.strip_prefix(OWN)?.split_once('/')?;
+    Some(name)
+}
+
+/// Whether a file is a payload or a result of the library. The directory `values/` distinguishes it from an ordinary input with
+/// the same name.
 pub(crate) fn is_value(file: &Blob) -> bool {
-    let own = file
-        .uri
-        .strip_prefix(OWN)
-        .and_then(|rest| rest.split_once('/'));
-    own.is_some_and(|(_, rest)| rest.starts_with("values/"))
+    own_name(file).is_some_and(|name| name.starts_with("values/"))
+}
+
+/// Like [`is_value`], but also accepts the large result of a command, which the agent stores as `jobs/JOB/TOKEN/result.json`.
+fn is_value_or_command_result(file: &Blob) -> bool {
+    let output = own_name(file).and_then(|name| name.strip_prefix("jobs/")?.splitn(3, '/').nth(2));
+    is_value(file) || output == Some("result.json")
 }
 
 impl Queue {
@@ -99,8 +108,11 @@ impl Queue {
         value: &mut Bytes,
         files: &mut Vec<Blob>,
     ) -> Result<(), Error> {
-        let has_value =
-            |file: &Blob| value.is_empty() && file.uri.ends_with(&format!("/{what}.json"));
+        let has_value = |file: &Blob| {
+            value.is_empty()
+                && is_value_or_command_result(file)
+                && file.uri.ends_with(&format!("/{what}.json"))
+        };
         let Some(index) = files.iter().rposition(has_value) else {
             return Ok(());
         };
