@@ -7,7 +7,7 @@ use super::setup::Setup;
 use super::{Config, JobExecutor, StartError};
 use crate::blobs::{BlobError, Blobs};
 use crate::machine::{Failure, Lease, Settlement};
-use crate::queue::Queue;
+use crate::queue::{Queue, is_value};
 use crate::worker::{Context, Handler};
 use async_trait::async_trait;
 use std::sync::Arc;
@@ -59,7 +59,8 @@ impl JobHandler {
 #[async_trait]
 impl Handler for JobHandler {
     async fn handle(&self, mut lease: Lease, context: Context) -> Settlement {
-        let loaded = self.queue.load_payload(&mut lease).await;
+        // The large `result.json` of an earlier command stays an input file.
+        let loaded = self.queue.load_payload(&mut lease, is_value).await;
         let entry = self.display.begin(context.slot(), &lease);
         let result = match (loaded, &self.runner) {
             (Err(failure), _) => Err(Failure {

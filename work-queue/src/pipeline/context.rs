@@ -2,7 +2,7 @@
 
 use super::dispatch::check_repeated;
 use crate::machine::{Blob, Handover, Item, Lease, Settlement};
-use crate::queue::Queue;
+use crate::queue::{Queue, is_value, is_value_or_command_result};
 use crate::worker::{Context, Dead, Handler, Job, JobError, Typed};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -75,7 +75,7 @@ pub(super) async fn decode<T: DeserializeOwned>(
 ) -> Result<StageItem<T>, Error> {
     let (mut inputs, labels) = (item.inputs.clone(), std::mem::take(&mut item.labels));
     if item.payload.is_empty() {
-        inputs.retain(|file| !crate::queue::is_value(file));
+        inputs.retain(|file| !is_value(file));
     }
     let payload = queue.decode_item(item).await?;
     Ok(StageItem {
@@ -236,7 +236,7 @@ where
 {
     async fn handle(&self, mut lease: Lease, context: Context) -> Settlement {
         // If the previous stage runs an external command that writes no result, the payload is empty, which is not valid JSON.
-        if lease.payload.is_empty() && !lease.inputs.iter().any(crate::queue::is_value) {
+        if lease.payload.is_empty() && !lease.inputs.iter().any(is_value_or_command_result) {
             lease.payload = Bytes::from_static(b"null");
         }
         let effects = Arc::<Mutex<Effects>>::default();

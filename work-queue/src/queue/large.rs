@@ -24,7 +24,7 @@ pub(crate) fn is_value(file: &Blob) -> bool {
 }
 
 /// Like [`is_value`], but also accepts the large result of a command, which the agent stores as `jobs/JOB/TOKEN/result.json`.
-fn is_value_or_command_result(file: &Blob) -> bool {
+pub(crate) fn is_value_or_command_result(file: &Blob) -> bool {
     let output = own_name(file).and_then(|name| name.strip_prefix("jobs/")?.splitn(3, '/').nth(2));
     is_value(file) || output == Some("result.json")
 }
@@ -42,12 +42,19 @@ impl Queue {
     }
 
     /// Reverses [`Queue::store_payload`]. A failure does not count as an attempt, because the blob store of this worker may be
-    /// the wrong one. Only an invalid reference makes the job dead.
-    pub(crate) async fn load_payload(&self, lease: &mut Lease) -> Result<(), Failure> {
-        if lease.payload.is_empty() && lease.inputs.iter().any(is_value) {
+    /// the wrong one. Only an invalid reference makes the job dead. `is_payload` selects the inputs that can contain the payload.
+    pub(crate) async fn load_payload(
+        &self,
+        lease: &mut Lease,
+        is_payload: fn(&Blob) -> bool,
+    ) -> Result<(), Failure> {
+        // The file of a value follows the ordinary inputs.
+        if lease.payload.is_empty()
+            && let Some(index) = lease.inputs.iter().rposition(is_payload)
+        {
             // In a pipeline, the result of one job is the payload of the next.
-            let is_result = |file: &Blob| is_value(file) && file.uri.ends_with("/result.json");
-            let was_result = lease.stage.is_some() && lease.inputs.iter().any(is_result);
+            let was_result =
+                lease.stage.is_some() && lease.inputs[index].uri.ends_with("/result.json");
             let what = if was_result { "result" } else { "payload" };
             let loaded = self.load(what, &mut lease.payload, &mut lease.inputs);
             loaded.await.map_err(|error| Failure {

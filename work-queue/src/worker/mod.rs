@@ -362,7 +362,10 @@ where
             stage = lease.stage.as_ref().map(|stage| stage.name.as_str()),
             traceparent = lease.traceparent.as_deref(),
         );
-        if let Err(failure) = self.queue.load_payload(&mut lease).await {
+        let loaded = self
+            .queue
+            .load_payload(&mut lease, crate::queue::is_value_or_command_result);
+        if let Err(failure) = loaded.await {
             tracing::warn!(parent: &span, error = &*failure.error, "cannot load the payload");
             context.pause_before_return().await;
             return Settlement::Fail(failure);

@@ -3,9 +3,9 @@
 use super::{Bench, failure, job};
 use crate::support::FakeJob;
 use bytes::Bytes;
-use quorate_work_queue::Blobs;
 use quorate_work_queue::agent::run;
 use quorate_work_queue::machine::{BatchId, Blob, ChildView, Completion, JobId, Settlement, State};
+use quorate_work_queue::{Blobs, JobError, Name, Pipeline, StageKind};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -19,6 +19,33 @@ async fn a_command_receives_a_large_payload_of_the_library() {
     let (plain, config, stop) = (queue.clone(), bench.config.clone(), bench.stop.clone());
     let agent = tokio::spawn(async move { run(&plain, config, stop).await });
     queue.wait::<()>(id).await.unwrap();
+    bench.finish(agent).await;
+}
+
+#[tokio::test]
+async fn a_closure_receives_the_large_result_of_a_command() {
+    // The result is a string of 70,000 zeros.
+    let script = r#"printf '"%070000d"' 0 > "$WORK_OUTPUT_DIR/result.json""#;
+    let bench = Bench::new(30_000, script);
+    let blobs = Blobs::open(bench.config.blobs.as_ref().unwrap()).unwrap();
+    let queue = quorate_work_queue::Queue::in_memory().await.unwrap();
+    let queue = queue.blobs(blobs);
+    let pipeline = Pipeline::builder::<u32>("p")
+        .stage::<Option<String>>("write", StageKind::Map)
+        .configure(|stage| stage.queue = Some(Name::new("q").unwrap()))
+        .map("measure", |text, _| async move {
+            Ok::<_, JobError>(text.unwrap_or_default().len())
+        })
+        .build()
+        .unwrap();
+    pipeline.apply(&queue).await.unwrap();
+    let workers = pipeline.spawn(&queue, 1).unwrap();
+    let started = pipeline.start(&queue, None, [1_u32]).await.unwrap();
+    let (handle, config, stop) = (queue.clone(), bench.config.clone(), bench.stop.clone());
+    let agent = tokio::spawn(async move { run(&handle, config, stop).await });
+    let results = pipeline.results(&queue, &started).await.unwrap();
+    assert_eq!(results[0].payload, 70_000);
+    workers.stop().await.unwrap();
     bench.finish(agent).await;
 }
 
