@@ -99,8 +99,8 @@ struct Lossy {
     service: Arc<dyn ElectionService>,
     /// The number of queries and renewals that fail, as after the loss of a majority.
     failing_reads: AtomicU32,
-    /// Whether requests to leave fail, as during the rotation of a credential.
-    rejects_leave: bool,
+    /// The error with which requests to leave fail, for example during the rotation of a credential.
+    rejects_leave: Option<Code>,
 }
 
 impl Lossy {
@@ -116,8 +116,8 @@ impl Lossy {
 #[async_trait]
 impl ElectionService for Lossy {
     async fn execute(&self, caller: &RequestContext, command: Command) -> Result<Executed, Error> {
-        if self.rejects_leave && matches!(command, Command::Leave { .. }) {
-            return Err(Error::new(Code::Unauthenticated, "the token is unknown"));
+        if let (Some(code), Command::Leave { .. }) = (self.rejects_leave, &command) {
+            return Err(Error::new(code, "the test has rejected the request"));
         }
         self.service.execute(caller, command).await
     }
@@ -161,13 +161,31 @@ async fn a_rejected_resignation_does_not_pass_its_token_to_the_next_guard() {
     let election = Election::from_service(Arc::new(Lossy {
         service: cluster.service(),
         failing_reads: AtomicU32::new(0),
-        rejects_leave: true,
+        rejects_leave: Some(Code::Unauthenticated),
     }));
     let campaign = election.campaign("e").timeout(PATIENCE);
     let guard = campaign.clone().await.unwrap();
     let token = guard.token();
     drop(guard);
     assert!(campaign.await.unwrap().token() > token);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rejected_resignation_fails_unless_the_leadership_has_ended() {
+    for (code, expected) in [
+        (Code::Unauthenticated, Err(Code::Unauthenticated)),
+        (Code::Forbidden, Err(Code::Forbidden)),
+        (Code::SessionExpired, Ok(())),
+    ] {
+        let cluster = Election::in_memory().await.unwrap();
+        let election = Election::from_service(Arc::new(Lossy {
+            service: cluster.service(),
+            failing_reads: AtomicU32::new(0),
+            rejects_leave: Some(code),
+        }));
+        let guard = election.campaign("e").timeout(PATIENCE).await.unwrap();
+        assert_eq!(guard.resign().await.map_err(|error| error.code), expected);
+    }
 }
 
 #[tokio::test]
@@ -179,7 +197,7 @@ async fn an_executed_request_without_a_result_has_an_unknown_outcome() {
     let service = Arc::new(Lossy {
         service: cluster.service(),
         failing_reads: AtomicU32::new(3),
-        rejects_leave: false,
+        rejects_leave: None,
     });
     let api = Api::new(service, "serve", None, CancellationToken::new());
     let put = async |path: &str, body: &'static str| -> Value {

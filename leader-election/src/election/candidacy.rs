@@ -120,8 +120,8 @@ impl Candidacy {
     }
 
     /// Ends the leases of the candidacy at once, and starts a background task that ends the candidacy in the cluster. Returns
-    /// that task, if one is needed.
-    pub(super) fn give_up(&mut self) -> Option<JoinHandle<()>> {
+    /// that task, if one is needed. It fails if the cluster rejects the request and the candidacy may remain.
+    pub(super) fn give_up(&mut self) -> Option<JoinHandle<Result<(), Error>>> {
         let given_up = self.given_up.take()?;
         self.session.end_candidacy(&self.key);
         let status = *lock(&self.status);
@@ -159,7 +159,7 @@ impl Drop for EndingCandidacy {
 }
 
 impl EndingCandidacy {
-    async fn run(self, mut status: CandidacyStatus, campaign: Command) {
+    async fn run(self, mut status: CandidacyStatus, campaign: Command) -> Result<(), Error> {
         let mut backoff = Backoff::default();
         loop {
             let command = match status {
@@ -183,7 +183,7 @@ impl EndingCandidacy {
                     Reply::Campaigned(campaigned) => {
                         status = CandidacyStatus::Known(campaigned.candidacy);
                     }
-                    _ => return,
+                    _ => return Ok(()),
                 },
                 Err(error) if error.outcome == Kind::Rejected => {
                     if matches!(error.code, Code::Unauthenticated | Code::NoQuorum) {
@@ -193,12 +193,16 @@ impl EndingCandidacy {
                         tracing::warn!(%error, election = %self.key.0, "a candidacy cannot be ended; its session expires");
                         self.session.end();
                     }
-                    return;
+                    return match error.code {
+                        // The candidacy has ended already.
+                        Code::SessionExpired | Code::NotFound | Code::CandidateTaken => Ok(()),
+                        _ => Err(error),
+                    };
                 }
                 Err(error) => {
                     tracing::debug!(%error, election = %self.key.0, "a candidacy has not ended yet; retrying");
                     if self.session.has_ended() {
-                        return;
+                        return Ok(());
                     }
                     tokio::time::sleep(backoff.next(error.retry_after_ms)).await;
                 }

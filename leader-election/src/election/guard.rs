@@ -307,7 +307,8 @@ impl Guard {
     /// background.
     ///
     /// # Errors
-    /// `outcome_unknown` if the cluster has not confirmed it in time. Leadership ends with the lease in any case.
+    /// `outcome_unknown` if the cluster has not confirmed it in time, or the error with which the cluster has rejected it, such as
+    /// `unauthenticated`. Leadership ends with the lease in any case.
     pub async fn resign(self) -> Result<(), Error> {
         // A longer wait is useless, because the lease has expired after this time.
         let timeout = self.session.terms.expiry_timeout();
@@ -316,7 +317,7 @@ impl Guard {
             return Ok(());
         };
         match tokio::time::timeout(timeout, ending).await {
-            Ok(Ok(())) => Ok(()),
+            Ok(Ok(ended)) => ended,
             Ok(Err(_)) | Err(_) => Err(Error::new(
                 Code::OutcomeUnknown,
                 "the cluster has not confirmed the resignation; leadership ends with the lease",
