@@ -167,7 +167,7 @@ impl<M: StateMachine> Replica<M> {
         for mut command in commands {
             if self.check_memory(&mut command).is_err() {
                 // There is no memory for the command's work, so the leader logs a form of it that only schedules a retry.
-                M::postpone(&mut command, self.log_time(now));
+                M::postpone(&mut command, self.log_time_in(leader_term, now));
             }
             self.enqueue_own(leader_term.term, command);
         }
@@ -195,12 +195,13 @@ impl<M: StateMachine> Replica<M> {
     /// Returns the current log time of this leader, which is not before that of the last applied entry.
     pub(super) fn log_time(&self, now: ClockReading) -> LogTime {
         let leader_term = self.leader_term.as_ref();
-        leader_term.map_or(self.state.time, |leader_term| {
-            leader_term
-                .clock
-                .peek(now.mono, self.target_log_time(now))
-                .max(self.state.time)
-        })
+        leader_term.map_or(self.state.time, |term| self.log_time_in(term, now))
+    }
+
+    /// Like [`Self::log_time`], but also works while [`Self::lead`] has taken the state of the term out of `self`.
+    fn log_time_in(&self, leader_term: &LeaderTerm<M>, now: ClockReading) -> LogTime {
+        let time = leader_term.clock.peek(now.mono, self.target_log_time(now));
+        time.max(self.state.time)
     }
 
     /// Proposes the next entry, unless the previous one is not committed yet. Operations that arrive in the meantime

@@ -1,6 +1,7 @@
 //! A small state machine that uses every part of the interface: counters whose changes a caller can wait for, timers
 //! and leases.
 
+use super::cluster::WALL_MS;
 use crate::codec::CodecError;
 use crate::error::{Code, Error};
 use crate::lease::{LeaseParams, LeaseTimers};
@@ -16,7 +17,7 @@ pub(crate) const NEWER_LEASE: FencingToken = FencingToken(u64::MAX);
 /// The counter that is removed when memory runs low.
 pub(crate) const DISPENSABLE: &str = "dispensable";
 
-/// The counter of the leader's commands for which there was no memory.
+/// The counter to which a postponed command of the leader adds its log time, in milliseconds after [`WALL_MS`].
 pub(crate) const POSTPONED: &str = "postponed";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -137,8 +138,9 @@ impl StateMachine for Counter {
             .then_some(Command::Remove(name))
     }
 
-    fn postpone(command: &mut Command, _: LogTime) {
-        *command = Command::Add(Name::new(POSTPONED).expect("a valid name"), 1);
+    fn postpone(command: &mut Command, time: LogTime) {
+        let name = Name::new(POSTPONED).expect("a valid name");
+        *command = Command::Add(name, time.0.saturating_sub(WALL_MS));
     }
 
     /// A query can wait until its counter exists.

@@ -113,11 +113,25 @@ fn the_keys_of_removals_and_client_streams_are_limited_too() {
 
 #[test]
 fn the_leader_postpones_its_own_commands_if_there_is_no_memory() {
-    for (bytes, postponed) in [(1, 0), (750_000, 1)] {
+    for (bytes, postponed) in [(1, false), (750_000, true)] {
         let mut cluster = cluster(35);
         cluster.execute(client(Command::Grant(1_000))).reply();
         cluster.execute(add("a", bytes)).reply();
         cluster.run(3_000);
-        assert_eq!(cluster.get(POSTPONED), postponed);
+        assert_eq!(cluster.get(POSTPONED) > 0, postponed);
     }
+}
+
+#[test]
+fn a_command_is_postponed_from_the_current_log_time_and_not_from_the_last_entry() {
+    let mut cluster = cluster(35);
+    cluster.execute(client(Command::Grant(1_000))).reply();
+    cluster.execute(add("a", 750_000)).reply();
+    let last_entry_ms = cluster.now / 1_000_000;
+    cluster.run(3_000);
+    let postponed_ms = cluster.get(POSTPONED);
+    assert!(
+        postponed_ms > last_entry_ms + 500,
+        "{postponed_ms} ms after an entry at {last_entry_ms} ms"
+    );
 }
