@@ -14,7 +14,7 @@ use crate::node::QueueNode;
 use crate::queue::Queue;
 use crate::service::{ClusterInfo, QueueService, RequestContext};
 use crate::worker::context::{Owner, Shared};
-use crate::worker::{CancellationToken, Context, Job, StopReason};
+use crate::worker::{Context, Job, StopReason};
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::error::{Code, Error};
@@ -65,8 +65,7 @@ impl TestContext {
     /// Starts an attempt with another fencing token.
     pub fn with_fencing_token(token: u32) -> Self {
         let ids = (LeaseId(token.into()), JobId(1), SessionId(1));
-        let (draining, stop) = (CancellationToken::new(), CancellationToken::new());
-        let shared = Arc::new(Shared::new(ids, 0, Arc::default(), draining, stop));
+        let shared = Arc::new(Shared::new(ids, 0, Arc::default()));
         shared.trust(Some(u64::MAX), MonoInstant(u64::MAX));
         let checkpoint = watch::Sender::default();
         Self { shared, checkpoint }
@@ -82,7 +81,7 @@ impl TestContext {
 
     /// Begins the shutdown of the worker, which completes [`Context::draining`].
     pub fn drain(&self) {
-        self.shared.draining.cancel();
+        self.shared.signals.draining.cancel();
     }
 
     /// Asks the handler to stop. Unless the reason is a shutdown, the lease is no longer valid, and checkpoints fail.

@@ -14,6 +14,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 /// The time for which a worker keeps a job that it cannot run now, before it returns the job to the queue.
@@ -33,6 +34,17 @@ pub enum StopReason {
     Shutdown,
 }
 
+/// The state that the engine shares with all its jobs.
+#[derive(Debug, Default)]
+pub(crate) struct Signals {
+    /// Whether any job has progress that is not reported yet.
+    pub(super) has_progress: AtomicBool,
+    /// Cancelled when the shutdown begins.
+    pub(crate) draining: CancellationToken,
+    /// Cancelled to shut down without drain time and grace period. It also asks all jobs to stop.
+    pub(super) abort: CancellationToken,
+}
+
 /// The state of one lease that its job and the engine share.
 #[derive(Debug)]
 pub(crate) struct Shared {
@@ -47,23 +59,20 @@ pub(crate) struct Shared {
     /// Whether these readings are in the virtual time of a test. A thread that reads the real clock must not compare it with
     /// them.
     is_virtual: bool,
-    stop: CancellationToken,
     pub(super) reason: OnceLock<StopReason>,
+    /// Wakes the tasks that wait for `reason` to be set.
+    stopped: Notify,
     progress: Mutex<Option<Progress>>,
     /// Number of the last checkpoint.
     checkpoints: AtomicU64,
-    /// Shared with the engine. Set when any job has new progress.
-    dirty: Arc<AtomicBool>,
-    pub(crate) draining: CancellationToken,
+    pub(crate) signals: Arc<Signals>,
 }
 
 impl Shared {
     pub(crate) fn new(
         (lease, job, session): (LeaseId, JobId, SessionId),
         slot: usize,
-        dirty: Arc<AtomicBool>,
-        draining: CancellationToken,
-        stop: CancellationToken,
+        signals: Arc<Signals>,
     ) -> Self {
         Self {
             lease,
@@ -73,12 +82,11 @@ impl Shared {
             trusted_until: AtomicU64::new(0),
             run_until: AtomicU64::new(0),
             is_virtual: clock::is_virtual(),
-            stop,
             reason: OnceLock::new(),
+            stopped: Notify::new(),
             progress: Mutex::new(None),
             checkpoints: AtomicU64::new(0),
-            dirty,
-            draining,
+            signals,
         }
     }
 
@@ -91,7 +99,11 @@ impl Shared {
     pub(crate) fn stop(&self, reason: StopReason) {
         // The first reason is kept, because later ones are its consequences.
         let _ = self.reason.set(reason);
-        self.stop.cancel();
+        self.stopped.notify_waiters();
+    }
+
+    fn is_stopped(&self) -> bool {
+        self.reason.get().is_some() || self.signals.abort.is_cancelled()
     }
 
     /// Asks the job to stop if its lease has expired, and returns whether it has. After a pause of the process, the handler can
@@ -99,7 +111,7 @@ impl Shared {
     pub(super) fn stop_if_expired(&self) -> bool {
         let has_expired = self.is_virtual == clock::is_virtual()
             && clock::boottime().0 >= self.run_until.load(Ordering::Acquire);
-        if has_expired && !self.stop.is_cancelled() {
+        if has_expired && !self.is_stopped() {
             self.stop(StopReason::Unreachable);
         }
         has_expired
@@ -140,7 +152,11 @@ impl Context {
     /// Completes when the job should stop. If the handler still runs after the grace period or when the lease expires,
     /// it is dropped at its next await point. Dropping this future has no effect.
     pub async fn cancelled(&self) {
-        self.shared.stop.cancelled().await;
+        // This future exists before the check, so that it also receives a stop that happens right after it.
+        let stopped = self.shared.stopped.notified();
+        if !self.shared.is_stopped() {
+            self.shared.signals.abort.run_until_cancelled(stopped).await;
+        }
     }
 
     /// Keeps the slot busy for `RETURN_PAUSE`. Otherwise, a worker that cannot run any job would quickly lease and return all
@@ -152,7 +168,7 @@ impl Context {
     /// Whether the job was asked to stop, for loops that do not await. This is true as soon as the lease has expired, also
     /// after a pause of the process.
     pub fn is_cancelled(&self) -> bool {
-        self.shared.stop_if_expired() || self.shared.stop.is_cancelled()
+        self.shared.stop_if_expired() || self.shared.is_stopped()
     }
 
     /// Returns the reason for which the job was asked to stop, or `None` if it was not.
@@ -165,7 +181,7 @@ impl Context {
     /// Completes when the worker begins to shut down. Running jobs may continue for the drain time and are then asked
     /// to stop. A long job should save its state now. Dropping this future has no effect.
     pub async fn draining(&self) {
-        self.shared.draining.cancelled().await;
+        self.shared.signals.draining.cancelled().await;
     }
 
     /// Whether the lease is valid by the clock of this host. This proves nothing to other processes. To protect a
@@ -207,7 +223,10 @@ impl Context {
             }
         }
         *lock(&self.shared.progress) = Some(progress);
-        self.shared.dirty.store(true, Ordering::Release);
+        self.shared
+            .signals
+            .has_progress
+            .store(true, Ordering::Release);
     }
 
     /// Passes items to the next stages of a pipeline, at the indexes `first`, `first + 1` and so on. They start at once, and the

@@ -145,8 +145,6 @@ mod tests {
     use crate::machine::{JobId, LeaseId, SessionId};
     use bytes::Bytes;
     use quorate_core::types::Name;
-    use std::sync::atomic::AtomicBool;
-    use tokio_util::sync::CancellationToken;
 
     const GRACE: Duration = Duration::from_secs(5);
 
@@ -158,9 +156,7 @@ mod tests {
         let shared = Arc::new(Shared::new(
             (LeaseId(1), JobId(2), SessionId(3)),
             0,
-            Arc::new(AtomicBool::new(false)),
-            CancellationToken::new(),
-            CancellationToken::new(),
+            Arc::default(),
         ));
         let lease = Lease {
             id: LeaseId(1),

@@ -87,7 +87,7 @@ impl Engine {
         let now = clock::boottime();
         self.drain_until = Some(now + self.worker.drain);
         self.next_deadline_check = now;
-        self.draining.cancel();
+        self.signals.draining.cancel();
         let unconfirmed: Vec<LeaseId> = self
             .held
             .iter()

@@ -20,7 +20,7 @@ const UNLISTED_MAX: usize = 2;
 
 impl Engine {
     fn accepts_jobs(&self) -> bool {
-        self.drain_until.is_none() && !self.abort.is_cancelled() && !self.is_hung()
+        self.drain_until.is_none() && !self.signals.abort.is_cancelled() && !self.is_hung()
     }
 
     /// Returns the number of leases to request now, which the stream protocol calls *credits*, and counts them as requested.
@@ -51,30 +51,32 @@ impl Engine {
         self.requested = self.requested.saturating_sub(leases.len());
         let sent = self.heartbeats.sent_at(heartbeat);
         let is_confirmed = sent.is_some() && self.heartbeats.since(heartbeat) < UNLISTED_MAX;
+        let accepts_jobs = self.accepts_jobs();
         for lease in leases {
-            self.take(lease, sent.unwrap_or(now), is_confirmed, now);
+            self.take(lease, sent.unwrap_or(now), is_confirmed, accepts_jobs, now);
         }
     }
 
     /// Accepts a lease, and starts its handler if the lease is valid.
-    fn take(&mut self, lease: Lease, sent: MonoInstant, is_confirmed: bool, now: MonoInstant) {
+    fn take(
+        &mut self,
+        lease: Lease,
+        sent: MonoInstant,
+        is_confirmed: bool,
+        accepts_jobs: bool,
+        now: MonoInstant,
+    ) {
         let (Some(session), id) = (self.session, lease.id) else {
             return;
         };
         if self.held.contains_key(&id) {
             return;
         }
-        let slot = if self.accepts_jobs() {
-            self.free_slots.pop_first()
-        } else {
-            None
-        };
+        let slot = accepts_jobs.then(|| self.free_slots.pop_first()).flatten();
         let shared = Arc::new(Shared::new(
             (id, lease.job, session),
             slot.unwrap_or(usize::MAX),
-            Arc::clone(&self.dirty),
-            self.draining.clone(),
-            self.abort.child_token(),
+            Arc::clone(&self.signals),
         ));
         let mut held = HeldLease::granted(lease, shared, sent, now, is_confirmed);
         self.heartbeats

@@ -126,7 +126,7 @@ impl Engine {
     /// Returns the time at which [`Engine::send_heartbeats`] has something to do.
     pub(super) fn heartbeats_at(&self) -> MonoInstant {
         let at = self.heartbeats.next_at();
-        if self.dirty.load(Ordering::Acquire) {
+        if self.signals.has_progress.load(Ordering::Acquire) {
             at.min(self.heartbeats.progress_at)
         } else {
             at
@@ -153,13 +153,15 @@ impl Engine {
         }
         if now >= self.heartbeats.next {
             self.send_heartbeat(now, true);
-        } else if now >= self.heartbeats.progress_at && self.dirty.load(Ordering::Acquire) {
+        } else if now >= self.heartbeats.progress_at
+            && self.signals.has_progress.load(Ordering::Acquire)
+        {
             self.send_heartbeat(now, false);
         }
     }
 
     fn send_heartbeat(&mut self, now: MonoInstant, is_complete: bool) {
-        self.dirty.store(false, Ordering::Release);
+        self.signals.has_progress.store(false, Ordering::Release);
         let mut leases = Vec::with_capacity(self.held.len());
         let mut progress: Vec<(LeaseId, Progress)> = Vec::new();
         let mut interval = IDLE;

@@ -19,7 +19,7 @@ mod heartbeats;
 mod meters;
 mod settles;
 
-use super::context::Shared;
+use super::context::{Shared, Signals};
 use super::held_lease::HeldLease;
 use super::link::QueueLink;
 use super::running::ExitDelay;
@@ -38,12 +38,10 @@ use quorate_core::retry::Backoff;
 use quorate_core::types::MonoInstant;
 use quorate_proto::queue as pb;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
-use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
 /// The maximum time between two readings of the clock. Timers pause while the host is suspended, but leases do not.
@@ -85,8 +83,7 @@ pub(crate) struct Engine {
     requested: usize,
 
     heartbeats: Heartbeats,
-    /// Whether any job has progress that is not reported yet.
-    dirty: Arc<AtomicBool>,
+    signals: Arc<Signals>,
 
     to_settle: VecDeque<LeaseId>,
     /// The leases whose outcomes are in flight, by the number of their request. `settles_last` is the last number that was used.
@@ -97,10 +94,7 @@ pub(crate) struct Engine {
     settle_backoff: Backoff,
 
     next_deadline_check: MonoInstant,
-    draining: CancellationToken,
     drain_until: Option<MonoInstant>,
-    /// Cancelled to shut down without drain time and grace period.
-    abort: CancellationToken,
 }
 
 impl Engine {
@@ -123,7 +117,7 @@ impl Engine {
             Arc::downgrade(&exit),
             &span,
         );
-        let (shutdown, abort) = (engine.worker.shutdown.clone(), engine.abort.clone());
+        let (shutdown, abort) = (engine.worker.shutdown.clone(), engine.signals.abort.clone());
         let engine = background::spawn(async move {
             let _alive = alive;
             engine.run().instrument(span).await
@@ -153,7 +147,10 @@ impl Engine {
         let (ended_sender, ended) = mpsc::unbounded_channel();
         Self {
             meters: Meters::new(&hello.queue),
-            abort: worker.queue.stopped.child_token(),
+            signals: Arc::new(Signals {
+                abort: worker.queue.stopped.child_token(),
+                ..Signals::default()
+            }),
             runtime: Handle::current(),
             monitor: RuntimeMonitor::new(worker.blocked_max, span.clone()),
             exit,
@@ -173,21 +170,19 @@ impl Engine {
             ended_at: MonoInstant::default(),
             requested: 0,
             heartbeats: Heartbeats::default(),
-            dirty: Arc::new(AtomicBool::new(false)),
             to_settle: VecDeque::new(),
             settles: BTreeMap::new(),
             settles_last: 0,
             settle_at: MonoInstant::default(),
             settle_backoff: Backoff::default(),
             next_deadline_check: MonoInstant::default(),
-            draining: CancellationToken::new(),
             drain_until: None,
         }
     }
 
     /// Works until the worker shuts down, and then until the drain ends.
     async fn run(mut self) -> Result<WorkerReport, Error> {
-        let mut aborted = std::pin::pin!(self.abort.clone().cancelled_owned().fuse());
+        let mut aborted = std::pin::pin!(self.signals.abort.clone().cancelled_owned().fuse());
         loop {
             let now = clock::boottime();
             self.check_deadlines(now);
@@ -230,7 +225,7 @@ impl Engine {
     /// Whether the application's runtime has been blocked for too long, so that the engine stops renewing leases. This is false
     /// after an abort, because a runtime that has ended may still wait for blocking work, which must keep its leases.
     fn is_hung(&self) -> bool {
-        self.monitor.is_hung() && !self.abort.is_cancelled()
+        self.monitor.is_hung() && !self.signals.abort.is_cancelled()
     }
 
     fn send(&self, request: pb::WorkRequest) {

@@ -79,7 +79,8 @@ impl Engine {
 
     /// Takes the outcomes for the next request.
     fn gather(&mut self) -> Vec<Settle> {
-        let mut settle = Vec::new();
+        let mut settle =
+            Vec::with_capacity(self.to_settle.len().min(limits::LEASES_PER_REQUEST_MAX));
         let mut bytes = 0;
         while settle.len() < limits::LEASES_PER_REQUEST_MAX
             && let Some(lease) = self.to_settle.pop_front()
