@@ -62,7 +62,7 @@ values! {
     u32 = u32, |value| value, |proto| Ok(proto);
     u64 = u64, |value| value, |proto| Ok(proto);
     String = String, |value| value, |proto| Ok(proto);
-    Arc<str> = String, |text| text.to_string(), |proto| Ok(proto.into());
+    Arc<str> = String, |text| String::from(&*text), |proto| Ok(proto.into());
     LogTime = u64, |time| time.0, |proto| Ok(Self(proto));
     Name = String, |name| name.into(), |proto| Ok(Self::new(&proto)?);
     SessionId = u64, |id| id.0, |proto| Option::<Self>::from_pb(proto)?.ok_or_else(missing);

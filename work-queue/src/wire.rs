@@ -73,7 +73,7 @@ values! {
     // Received data is copied, because it points into the buffer of the connection. A small payload would otherwise keep the
     // memory of whole requests alive.
     Bytes = Bytes, |value| value, |pb| Ok(Self::copy_from_slice(&pb));
-    Arc<str> = String, |text| text.to_string(), |pb| Ok(pb.into());
+    Arc<str> = String, |text| String::from(&*text), |pb| Ok(pb.into());
     Name = String, |name| name.into(), |pb| Ok(Self::new(&pb)?);
     JobId = u64, |id| id.0, |pb| required_id(pb).map(Self);
     BatchId = u64, |id| id.0, |pb| required_id(pb).map(Self);
