@@ -285,7 +285,8 @@ pub(super) fn new_row(
     };
     let options = match common {
         Some(common) => Some(options.stored_with(common)),
-        None => (options != JobOptions::default()).then(|| Arc::new(options)),
+        None if options.is_bare() && options.new_job.sharing.is_none() => None,
+        None => Some(Arc::new(options)),
     };
     let mut row = Job {
         payload,

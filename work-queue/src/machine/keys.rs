@@ -110,10 +110,14 @@ impl KeysCache {
 }
 
 impl JobOptions {
+    /// Whether there are no options, except perhaps those for sharing.
+    pub(super) fn is_bare(&self) -> bool {
+        self.new_job.is_bare() && self.joins.is_none() && self.links.is_none()
+    }
+
     /// Returns these options with the keys in `common`, which [`KeysCache::get`] has returned for them.
     pub(super) fn stored_with(mut self, common: Arc<Self>) -> Arc<Self> {
-        self.new_job.sharing = None;
-        if self == Self::default() {
+        if self.is_bare() {
             return common;
         }
         self.new_job.sharing.clone_from(&common.new_job.sharing);

@@ -20,6 +20,17 @@ use std::sync::Arc;
 /// requirements need only one comparison.
 const REQUIREMENTS_PER_STEP: usize = 50;
 
+/// Loads the first 512 bytes of each payload into the processor's cache, which changes no result. Every replica reads them next,
+/// to hash the reply. In a short loop, the processor fetches many of them at the same time instead of one after the other.
+fn preload_payloads(leases: &[Lease]) {
+    const CACHE_LINE_BYTES: usize = 64;
+    for lease in leases {
+        for byte in lease.payload.iter().step_by(CACHE_LINE_BYTES).take(8) {
+            std::hint::black_box(*byte);
+        }
+    }
+}
+
 impl QueueStateMachine {
     /// Validates a lease request, and returns its queue and session. Opens a session if the request names none.
     pub(super) fn admit(
@@ -106,6 +117,7 @@ impl QueueStateMachine {
             self.grant(ctx, id, grant);
             leases.push(self.view(id, grant.lease, lease_ms));
         }
+        preload_payloads(&leases);
         leases
     }
 

@@ -174,7 +174,8 @@ pub(super) struct ExecutionState {
     pub(super) losses: u32,
     pub(super) releases: u32,
     pub(super) checkpoint: Option<Bytes>,
-    pub(super) outcome: Option<Box<Completion>>,
+    /// All jobs that were completed without a result share one allocation.
+    pub(super) outcome: Option<Arc<Completion>>,
     /// The second live lease, while a speculative copy runs next to the original attempt.
     pub(super) copy: Option<Box<LiveLease>>,
     /// The number of the attempt that was a speculative copy, or 0. A job gets at most one copy.

@@ -17,11 +17,12 @@ use super::planted::{self, Bug};
 use super::rows::{AttemptRow, Job};
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{
-    AttemptOutcome, Event, Failure, JobId, LeaseId, LeaseRequest, Reply, Settle, Settled,
-    Settlement, Sharing, State, limits,
+    AttemptOutcome, Completion, Event, Failure, JobId, LeaseId, LeaseRequest, Reply, Settle,
+    Settled, Settlement, Sharing, State, limits,
 };
 use crate::check::settlement as check_settlement;
 use quorate_core::error::Error;
+use std::sync::{Arc, LazyLock};
 
 /// The number of settlements in a command from which their jobs are read in advance.
 const PRELOADED_MIN: usize = 8;
@@ -143,7 +144,7 @@ impl QueueStateMachine {
         let (now, id) = (ctx.time, self.leases[&lease]);
         let (outcome, done, failure) = match end {
             LeaseEnd::Settled(Settlement::Complete(done)) => {
-                (AttemptOutcome::Completed, Some(Box::new(done)), None)
+                (AttemptOutcome::Completed, Some(stored(done)), None)
             }
             LeaseEnd::Settled(Settlement::Fail(failure)) if failure.is_release() => {
                 (AttemptOutcome::Released, None, Some(Box::new(failure)))
@@ -247,6 +248,21 @@ impl QueueStateMachine {
         {
             self.revoke_all(ctx, id);
         }
+    }
+}
+
+/// Returns a completion as a job stores it. Empty completions are common, and need no allocation.
+fn stored(done: Completion) -> Arc<Completion> {
+    static EMPTY: LazyLock<Arc<Completion>> = LazyLock::new(Arc::default);
+    match &done {
+        Completion {
+            result,
+            result_is_json: false,
+            outputs,
+            log: None,
+            handover: None,
+        } if result.is_empty() && outputs.is_empty() => Arc::clone(&EMPTY),
+        _ => Arc::new(done),
     }
 }
 

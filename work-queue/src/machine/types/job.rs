@@ -87,6 +87,27 @@ impl NewJob {
         self.bytes_without_sharing() + self.sharing.as_deref().map_or(0, Sharing::bytes)
     }
 
+    /// Whether the job has nothing but a payload, a priority, and perhaps a `Sharing`.
+    pub(crate) fn is_bare(&self) -> bool {
+        matches!(
+            self,
+            Self {
+                payload: _,
+                payload_is_json: _,
+                inputs,
+                priority: _,
+                not_before: None,
+                dedupe_key: None,
+                max_attempts: None,
+                batch: None,
+                labels,
+                traceparent: None,
+                rules: None,
+                sharing: _,
+            } if inputs.is_empty() && labels.is_empty()
+        )
+    }
+
     pub(crate) fn bytes_without_sharing(&self) -> usize {
         let text = |text: &Option<Arc<str>>| text.as_ref().map_or(0, |text| text.len());
         self.payload.len()
