@@ -3,8 +3,8 @@
 //! Log time follows a *target*, which is the median of the voters' wall clocks. The leader estimates these clocks from the
 //! readings in its peers' reports, and needs those of a majority. Within a term, log time moves toward the target at between
 //! half and twice the speed of the leader's monotonic clock. Only the time of the first entry of a term may jump, and only
-//! forward. A single node whose wall clock is a day ahead therefore affects no delays, even if it leads, and log time never
-//! goes back.
+//! forward. If one of three or more voters has a wall clock that is a day ahead, log time therefore does not follow it, even if
+//! that node leads. Log time never goes back.
 
 use super::followers::PeerReports;
 use super::members::{Members, Role};

@@ -1,4 +1,4 @@
-//! Requests to leaves, and their answers.
+//! Builds the calls to leaves, and reads their answers.
 //!
 //! Any HTTP service is a leaf, and a successful response is its answer. A leaf may read `Quorate-Deadline-Ms` and send
 //! `Quorate-Complete: false`. An inner node sends an [`Envelope`], which lists the leaves below it.
@@ -40,7 +40,7 @@ pub(super) struct Outgoing<'a> {
     /// share these headers.
     last: Option<(u64, bool, Arc<HeaderMap>)>,
     reply_bytes: u64,
-    /// The memory limit for answers that arrive at the same time.
+    /// Limits the memory of this request's answers that arrive at the same time (`limits.request_bytes`).
     memory_limit: Arc<Admission>,
 }
 
@@ -110,8 +110,8 @@ impl<'a> Outgoing<'a> {
             self.add_keys(shard, &mut call);
         }
         let template = &self.fanout.request;
-        let query = request.source == RequestSource::Query;
-        if template.is_plain() && query && request.path.is_empty() && request.query.is_empty() {
+        let by_name = request.source == RequestSource::Query;
+        if template.is_plain() && by_name && request.path.is_empty() && request.query.is_empty() {
             return Ok(call);
         }
         let spec = &spec.shards[shard];

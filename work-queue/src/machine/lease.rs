@@ -67,6 +67,7 @@ impl QueueStateMachine {
         }
         let hash_slot = self.index(queue).slot;
         let held = self.holds.get(&session).map_or(0, SortedSet::len);
+        // A session holds at most as many leases as one heartbeat can list.
         let room = limits::LEASES_PER_RENEWAL_MAX.saturating_sub(held);
         let max = usize::try_from(request.max).unwrap_or(usize::MAX).min(room);
 
@@ -130,7 +131,7 @@ impl QueueStateMachine {
         );
         let (queue, priority, keys) = (job.queue, job.priority, job.keys().cloned());
         let (keys, is_copy) = (keys.as_deref(), !job.is_waiting());
-        let sharing = keys.map_or(Sharing::NONE, |keys| &keys.sharing);
+        let requires = &keys.map_or(Sharing::NONE, |keys| &keys.sharing).requires;
         let waited_ms = (!is_copy).then(|| now.saturating_ms_since(job.at));
         self.tally.leased(queue, waited_ms);
         let mut forgotten = None;
@@ -165,7 +166,7 @@ impl QueueStateMachine {
             self.leases.remove(&lease);
         }
         self.leases.insert(grant.lease, id);
-        self.link_lease(&grant, queue, &sharing.requires);
+        self.link_lease(&grant, queue, requires);
         self.take_rate_token(now, queue, None);
         if let Some(key) = keys.and_then(|keys| keys.concurrency) {
             self.take_rate_token(now, queue, Some(key));
