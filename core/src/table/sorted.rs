@@ -1,4 +1,4 @@
-//! An ordered set for items that mostly arrive last and leave first, such as IDs and times.
+//! An ordered set for items that are mostly added at the end and removed from the front, such as IDs and times.
 //!
 //! The items are stored in a sorted list of short, sorted *runs*. A change at either end takes constant time, whereas a B-tree
 //! descends through all its levels, and compares most keys of each node on the way to its end. Other changes need two binary searches.

@@ -33,7 +33,7 @@ pub struct GateLoad {
     pub limit: usize,
     /// The number of requests in the queue.
     pub queued: usize,
-    /// The largest number of requests in the queue.
+    /// The number of requests that the queue can hold.
     pub queue_max: usize,
     /// The number of requests that were rejected because the leaf was busy.
     pub refused: u64,

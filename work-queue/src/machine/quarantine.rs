@@ -5,8 +5,8 @@
 //! worker, which then receives no jobs of that queue. When the quarantine expires, the worker is on *probation*: it receives one
 //! job at a time until it completes one.
 //!
-//! A worker with a long series of failures is *suspect* even before it has strikes. It receives no speculative copies, and leaves
-//! a job that it has just failed to other workers.
+//! A worker with a long series of failures is *suspect* even before it has strikes. It receives no speculative copies. If it has
+//! just failed a job, it leaves the retry to other workers.
 
 use super::rows::{Job, QueueId};
 use super::store::{Ctx, QueueStateMachine};
@@ -36,8 +36,8 @@ pub(super) struct WorkerRecord {
     strikes: u32,
     /// When the worker last completed a job or was released from quarantine.
     cleared: LogTime,
-    /// The time until which the worker is suspect. Each failure sets it once `streak` has reached the `failures` of the queue's
-    /// quarantine settings.
+    /// The time until which the worker is suspect. It is set when `streak` reaches `failures` in the queue's quarantine
+    /// settings, and again at each further failure.
     pub(super) suspect_until: Option<LogTime>,
 }
 
@@ -205,7 +205,7 @@ impl QueueStateMachine {
         faults.collect()
     }
 
-    /// Returns a record for changes that affect neither the alarm nor the memory of its worker.
+    /// Returns a record for changes that affect neither its memory size nor the worker's next timeout (`Worker::alarm`).
     fn record_mut(&mut self, name: &Arc<str>, queue: QueueId) -> Option<&mut WorkerRecord> {
         self.workers.get_mut(name)?.queues.get_mut(&queue)
     }
