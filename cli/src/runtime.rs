@@ -4,7 +4,7 @@ use crate::errors::{Exit, Failure, Outcome};
 
 /// Runs a client command on this thread. Ctrl-C ends the process, because client commands need no cleanup.
 pub(crate) fn block_on(future: impl Future<Output = Outcome>) -> Outcome {
-    // A job that runs this command passes its trace on.
+    // If a worker runs this command for a job, the variable is set, and the requests continue the trace of that job.
     let traceparent = std::env::var("TRACEPARENT").ok();
     let future = quorate_core::trace::with_traceparent(traceparent.as_deref(), future);
     tokio::runtime::Builder::new_current_thread()

@@ -38,7 +38,8 @@ pub(super) async fn fetch(source: &Source, needs_page: bool) -> Result<String, S
         }
     };
     let page = match source.location {
-        // A read from a hung file system cannot be cancelled. With a timeout, each request would block one more thread.
+        // A read from a hung file system cannot be cancelled. A timeout here would release the lock of the `Probe`, and each
+        // later request would block one more thread. `Probe::read` still limits how long a request waits.
         Location::File { .. } => Ok(page.await),
         _ => tokio::time::timeout(source.timeout, page).await,
     };
@@ -100,7 +101,7 @@ async fn open(path: &Path, max_age: Duration) -> io::Result<tokio::fs::File> {
 
 /// Runs a command under a supervisor, which ends all its processes when it exits or this future is dropped.
 async fn run(argv: &[String], timeout: Duration, needs_page: bool) -> io::Result<String> {
-    // The deadline only matters if this process is paused, so it is later than the timeout.
+    // The timeout in `fetch` normally ends the command. The supervisor kills it at this later deadline if this process is paused.
     let deadline = clock::boottime() + 2 * timeout;
     let argv = Vec::from_iter(argv.iter().map(OsString::from));
     let helper = Helper {

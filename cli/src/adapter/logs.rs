@@ -25,7 +25,8 @@ const WAITING_BYTES_MAX: usize = 64 << 10;
 const CHECK_INTERVAL: Duration = Duration::from_millis(2);
 /// The time that the remaining processes of an application have for their last lines.
 const LINGER: Duration = Duration::from_millis(500);
-/// The number of streams of finished attempts that may wait for the reader. With more, no stream waits, which limits their memory.
+/// The number of streams of finished attempts that may wait for the reader, in addition to the two of each running command.
+/// Beyond it, all streams stop waiting, so that they do not pile up in memory. Their lines can then be dropped.
 const FINISHED_STREAMS_MAX: usize = 32;
 
 /// The streams that are being converted.

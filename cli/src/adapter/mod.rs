@@ -1,8 +1,8 @@
 //! The adapters, which convert the logs, metrics and health of an application to standard formats (docs/adapters.md).
 //!
 //! `convert` has the configuration and the conversions, and the other modules have the I/O. The metrics and the health of the
-//! application have separate routes on the ops listener. A slow or broken application therefore affects neither `/metrics` nor
-//! `/readyz`.
+//! application have separate routes on the *ops listener*, the port on which the process serves its own `/metrics` and
+//! `/readyz`. A slow or broken application therefore affects neither of these two.
 
 mod convert;
 mod fetch;

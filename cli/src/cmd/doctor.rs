@@ -166,10 +166,11 @@ async fn examine_servers(
     let responses = join_all(requests).await.into_iter().zip(hints);
     for (server, (response, hints)) in config.servers.iter().zip(responses) {
         report.examined.push(server.clone());
+        // Whether a failure to read the hints of this server is a finding.
         let needs_hints = |failure: &Failure| match &response {
             // It is not a finding if the client lacks the role to read hints.
             Ok((_, cluster)) => !cluster.cluster_id.is_empty() && failure.exit != Exit::Config,
-            // Any other error is the finding for this server.
+            // A root of scatter/gather returns `Unimplemented`, but must have hints. Any other error is reported below instead.
             Err(error) => error.code == Code::Unimplemented,
         };
         if let Err(failure) = hints
@@ -186,7 +187,8 @@ async fn examine_servers(
                 "it is not a member of a cluster yet",
                 "start all initial peers, or run the `quorate cluster add` that its log names",
             ),
-            // A node that knows the leader is probably connected to most others.
+            // One server of each cluster is kept, to collect the facts of all members. One that knows the leader is preferred,
+            // because it is probably connected to most others.
             Ok((client, cluster))
                 if cluster.leader != 0 || !clusters.contains_key(&cluster.cluster_id) =>
             {

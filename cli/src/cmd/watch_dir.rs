@@ -61,7 +61,7 @@ pub(crate) struct WatchDir {
 impl WatchDir {
     pub(crate) fn run(self) -> Outcome {
         runtime::block_on(async |shutdown| {
-            // An interrupted start is safe, because the next watcher continues it with the same key.
+            // It is safe to interrupt the start of a run, because the next watcher finds the run by its key and continues it.
             let watched = shutdown
                 .token()
                 .run_until_cancelled_owned(Box::pin(self.watch(&shutdown)))

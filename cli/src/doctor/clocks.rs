@@ -43,6 +43,7 @@ fn rate(facts: &Facts) -> Option<Interval> {
 }
 
 /// Returns the difference between a node's wall clock and the monotonic clock of the node that has read it, in milliseconds.
+/// The origin of that monotonic clock is arbitrary, but it cancels out when the results for two nodes are compared.
 fn offset_ms(facts: &Facts) -> Option<Interval> {
     let Clocks {
         wall_ms,

@@ -51,6 +51,8 @@ impl Report {
         let failure = facts
             .iter()
             .find(|it| it.node_id == *id && !it.failure.is_empty());
+        // A member that has sent no facts is reported as down, unless some of the others reach it and some do not. In all other
+        // cases, each failed connection is reported.
         if let Some(Facts { failure, .. }) =
             failure.filter(|_| failed.is_empty() || failed.len() == others.count())
         {

@@ -5,7 +5,8 @@ use quorate_work_queue::{Code, Error, Name, PipelineSpec, PipelineView, Queue};
 use std::io::Read as _;
 use std::path::Path;
 
-/// The maximum number of bytes that are read from a file. The parser rejects a text of this size.
+/// The maximum number of bytes that are read from a file. The parser rejects a text of this size, so a longer file causes an
+/// error instead of being silently truncated.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// A pipeline on the command line: a file, or the name of a stored one.
@@ -31,7 +32,8 @@ impl Definition {
         Ok(Self { name, spec: None })
     }
 
-    /// Stores the file unless the cluster has it already, because storing needs a higher role. Returns the current version.
+    /// Stores the definition from the file, and returns the current version. An unchanged definition is not stored again, so that
+    /// a client that may start runs but not define pipelines can also pass the file.
     pub(crate) async fn apply(&self, queue: &Queue) -> Result<PipelineView, Error> {
         let name = self.name.as_str();
         let stored = queue.pipeline(name, None).await;

@@ -110,6 +110,7 @@ pub(crate) fn svg(title: &str, nodes: &[Node]) -> String {
             let (left, middle, from) = (x - GAP_X, x - GAP_X / 2, center(&cells[*from]));
             let end = match cell.node {
                 Some(_) => "' marker-end='url(#arrow)".to_owned(),
+                // In a cell without a stage, the edge passes through to a later column.
                 None => format!("h{WIDTH}"),
             };
             svg += &format!(

@@ -13,7 +13,7 @@ use quorate_work_queue::agent::output_names;
 use quorate_work_queue::{Blob, ItemView, Run, RunState};
 use std::path::{Path, PathBuf};
 
-// The subcommand already has an argument group of this name.
+// `group(skip)` avoids a clash with the argument group `Results` that clap derives for the subcommand.
 #[derive(Debug, Args)]
 #[group(skip)]
 pub(crate) struct Results {

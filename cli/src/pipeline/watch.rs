@@ -100,8 +100,8 @@ async fn idle(queue: &Queue, stage: &StageView) -> Option<String> {
     (!waiting.is_empty()).then(|| details(&waiting))
 }
 
-/// Returns the reason why a worker has returned a job of a stage. A return does not count as an attempt,
-/// so the job would neither die nor appear to wait.
+/// Returns the reason that a worker gave when it returned a job of a stage to the queue. This is not a failed attempt, so a job
+/// that is returned again and again would otherwise appear neither as dead nor as waiting.
 async fn returned(queue: &Queue, run: RunId, stage: &StageView) -> Option<String> {
     let counts = &stage.counts;
     let states = [
@@ -122,7 +122,7 @@ async fn returned(queue: &Queue, run: RunId, stage: &StageView) -> Option<String
         .find(|job| job.stage.as_deref().is_some_and(is_own))?;
     let ended = job.attempts.iter().rfind(|it| it.outcome.is_some())?;
     let is_returned = ended.outcome == Some(AttemptOutcome::Released) && !ended.error.is_empty();
-    // Another worker may be running the job now.
+    // The reason is outdated if another worker has leased the job since.
     (is_returned && job.attempts.last()?.worker == ended.worker).then(|| {
         format!(
             "worker {} has returned a job: {}",

@@ -22,13 +22,16 @@ const FILES_MAX: usize = 1_000_000;
 
 /// A running watcher.
 pub(crate) struct Watcher {
+    /// The directory or prefix that is scanned.
     pub(crate) watched: Blobs,
     pub(crate) pattern: Option<glob::Pattern>,
     pub(crate) queue: Queue,
+    /// The blob store from which workers fetch files.
     pub(crate) store: Blobs,
     pub(crate) pipeline: Name,
     pub(crate) items: Items,
     pub(crate) interval: Duration,
+    /// The time for which a file must be unchanged before its run starts.
     pub(crate) settle: Duration,
     pub(crate) window: Duration,
     /// Reports whether the last scan has reached the directory and the cluster.
@@ -43,6 +46,7 @@ struct Version {
     /// The run, while it waits for the upload of the file.
     open: Option<Run>,
     is_done: bool,
+    /// Whether a failure to add the file to its run was logged.
     is_logged: bool,
 }
 
@@ -103,7 +107,7 @@ impl Watcher {
             }
         }
         for (name, file) in files.iter_mut().filter(|(_, file)| !file.is_done) {
-            // A file is compared with an earlier scan at least once.
+            // A version that is new in this scan has `since` after `began`, and waits for the next scan even if `settle` is 0.
             if began
                 .checked_duration_since(file.since)
                 .is_none_or(|quiet| quiet < self.settle)
@@ -141,8 +145,8 @@ impl Watcher {
                 .is_none_or(|pattern| pattern.matches(name))
     }
 
-    /// Returns the run that waits for this file, if there is one. It is opened before the upload, so that a watcher that restarts
-    /// does not read the files of earlier runs.
+    /// Starts the run for this file, or finds it by its key. Returns it if it still waits for the file. This comes before the
+    /// upload, so that a watcher that restarts does not upload the files of earlier runs again.
     async fn start(&self, entry: &BlobEntry) -> Result<Option<Run>, Error> {
         // A local file keeps its modification time when it is moved into the directory, but not its status change time.
         let local = self
@@ -161,7 +165,8 @@ impl Watcher {
             );
             return Ok(None);
         }
-        // The version of a local file contains its inode number, which can change when a network file system is mounted again.
+        // For a local file, the key uses the modification time. `entry.version` contains the inode number, which can change
+        // when a network file system is mounted again.
         let modified = entry
             .modified
             .duration_since(UNIX_EPOCH)

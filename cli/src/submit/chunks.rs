@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 pub(crate) struct ChunkLimits {
     /// Maximum number of items.
     pub(crate) items: usize,
-    /// Maximum size of their texts. Even with the largest payloads, a group fits into one request.
+    /// Maximum total size of their texts. The jobs that are made from a group can be larger, and then need several requests.
     pub(crate) bytes: usize,
     /// Maximum time to wait for another item.
     pub(crate) pause: Duration,

@@ -17,7 +17,7 @@ pub(crate) struct ClusterDocument {
 /// One node.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct NodeRow {
-    /// The address of its API. `None` for a member that is not among the given servers.
+    /// The address of its API. `None` for a member that is known only from the response of another server.
     pub(crate) server: Option<String>,
     /// The ID of the node. `None` for a sidecar, and for a server that does not respond or is not a member of its cluster.
     pub(crate) node_id: Option<u64>,

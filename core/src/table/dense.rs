@@ -19,14 +19,16 @@ pub struct DenseTable<K, V> {
     key: PhantomData<K>,
 }
 
-/// The pages by their numbers. No page is empty.
+/// The pages by their numbers. The page of a key has the number `key / PAGE_LEN`. No page is empty.
 #[derive(Clone, Debug)]
 struct Pages<V> {
     by_number: LookupMap<u64, Page<V>>,
+    /// The keys of `by_number` in order, because a `LookupMap` cannot be iterated.
     numbers: SortedSet<u64>,
 }
 
-/// Rows with consecutive numbers. Its methods ignore all but the lowest six bits of a number.
+/// The rows for `PAGE_LEN` consecutive keys. Here, the *number* of an entry is the key of its row, whose lowest six bits select
+/// its bit in the bitmap.
 #[derive(Clone, Debug)]
 struct Page<T> {
     /// One bit for each number that has an entry.

@@ -1,6 +1,7 @@
 //! An ordered set of keys that come from a counter.
 //!
-//! It has the pages of a [`DenseTable`](super::DenseTable), but only their bitmaps. This matters if each key has a page to itself.
+//! It has the pages of a [`DenseTable`](super::DenseTable), but only their bitmaps. Compared with a table of empty rows, this
+//! saves memory for each page, which matters if the keys are so far apart that each has a page to itself.
 
 use super::dense::{PAGE_LEN, bit};
 use super::{LookupMap, SortedSet};

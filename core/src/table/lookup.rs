@@ -14,7 +14,8 @@ const HASHED_MAX: usize = if cfg!(test) { 50 } else { 50_000 };
 /// A map without an order. Its methods are those of [`BTreeMap`].
 ///
 /// A hash table that is mostly empty shrinks, unless it has room for at most `KEPT` entries. Set `KEPT` for a map that often
-/// becomes empty, if a replica has only a few such maps. No limit counts this memory.
+/// becomes empty, so that it need not grow again each time. Do so only if a replica has few such maps, because the unused room
+/// counts toward no memory limit.
 #[derive(Clone, Debug)]
 pub struct LookupMap<K, V, const KEPT: usize = 0> {
     hashed: HashMap<K, V>,

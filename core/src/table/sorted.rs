@@ -1,8 +1,8 @@
 //! An ordered set for items that are mostly added at the end and removed from the front, such as IDs and times.
 //!
 //! The items are stored in a sorted list of short, sorted *runs*. A change at either end takes constant time, whereas a B-tree
-//! descends through all its levels, and compares most keys of each node on the way to its end. Other changes need two binary searches.
-//! One that adds or removes a run also moves up to half of the list, which has an entry for every 16 to 64 items.
+//! descends through all its levels, and compares most keys of each node on the way to its end. Other changes need two binary
+//! searches. A change that adds or removes a run also moves up to half of the list, which has one run for every 16 to 64 items.
 
 use std::collections::VecDeque;
 

@@ -78,7 +78,8 @@ impl Converter {
                 members.sort_by_key(|(_, value)| value.get().as_ptr());
                 for (key, value) in &members {
                     let (is_reserved, mut key) = (self.is_reserved(key), key.clone());
-                    // Some log stores reject a line that has a key twice.
+                    // A reserved key gets the prefix until it is unique, because some log stores reject a line that has a key
+                    // twice.
                     while is_reserved && members.iter().any(|(other, _)| *other == key) {
                         key.insert_str(0, "app_");
                     }
@@ -172,7 +173,7 @@ fn escape_controls(json: String) -> String {
     let mut safe = String::with_capacity(json.len());
     for c in json.chars() {
         match c {
-            // A tab can only be white space, and all others can only be in strings.
+            // In a line of valid JSON, a raw tab occurs only between tokens, and the other characters only in strings.
             '\t' => safe.push(' '),
             c if is_control(c) => _ = write!(safe, "\\u{:04x}", u32::from(c)),
             c => safe.push(c),

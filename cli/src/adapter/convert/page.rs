@@ -67,7 +67,8 @@ enum Selector {
 #[derive(Debug)]
 enum Step {
     Key(String),
-    /// `{label}` or `{label=field}` selects each member or element. The label is its key, its index, or its field.
+    /// `{label}` selects each member of an object or element of an array, and sets the label to its key or index.
+    /// `{label=field}` sets the label to the value of that field of the member or element instead.
     Each {
         label: String,
         field: Option<String>,

@@ -1,6 +1,6 @@
 //! The names, labels and limits of the series of an application.
 //!
-//! These series bypass the recorder of the process, which cannot remove a series whose value is stale.
+//! These series are not recorded with the crate `metrics`, whose recorder cannot remove a series whose value is stale.
 
 use quorate_core::metrics::exposition::format_labels;
 use quorate_core::text::on_one_line;

@@ -81,7 +81,8 @@ impl Exec {
                 "--kill-grace must be less than a third of --ttl, so that the command ends before the lease",
             ));
         }
-        // A renewal is due when two thirds of the lease remain. The command must not be stopped before it has a response.
+        // `lead` stops the command when only `kill_grace + SLACK * 2` of the lease remains. A renewal is due when two thirds
+        // remain, and its response needs time to arrive before that.
         if (self.kill_grace + SLACK * 2) * 5 > self.ttl * 3 {
             return Err(Failure::usage(
                 "--kill-grace plus 200ms must be at most 60% of --ttl, or the command would be stopped before each renewal",
@@ -117,7 +118,8 @@ impl Exec {
         }
     }
 
-    /// Campaigns and runs the command while leading, until the command exits by itself.
+    /// Campaigns and runs the command while leading. Returns when the command exits by itself, at a shutdown, or with `--once`
+    /// when the first leadership ends.
     async fn campaign(&self, election: &Election, shutdown: &Shutdown) -> Outcome<ExecOutcome> {
         // A campaign waits during an outage, so a wrong address must be detected first.
         tokio::select! {
