@@ -64,7 +64,7 @@ impl Entry {
 }
 
 impl Dir {
-    /// Opens a directory that belongs to the operator, and creates it if it does not exist.
+    /// Opens a directory like `existing`, and creates it if it does not exist.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         if let Some(parent) = path.parent() {
             // Commands that run as another user must be able to traverse the parents.
@@ -77,7 +77,8 @@ impl Dir {
         Self::existing(path)
     }
 
-    /// Opens a directory that belongs to the operator. New files are accessible to its group if the group can write to it.
+    /// Opens a directory whose path is trusted, so symbolic links in it are followed. New files are accessible to the group of
+    /// the directory if that group can write to it.
     pub(crate) fn existing(path: &Path) -> io::Result<Self> {
         let handle = File::open(path)?;
         let is_shared = handle.metadata()?.mode() & 0o020 != 0;
@@ -298,8 +299,9 @@ impl Dir {
         Ok(())
     }
 
-    /// Removes a directory with all its content. The file named `last` is removed at the end. The tree can have any size and
-    /// depth, so this does not recurse. It moves each nested directory to the top level, and empties it there.
+    /// Removes a directory with all its content. Unless `last` is empty, it names a file that is removed after all others, such
+    /// as a lock file. The tree can have any size and depth, so this does not recurse. It moves each nested directory to the top
+    /// level, and empties it there.
     pub(crate) fn remove_dir(&self, name: &str, last: &str) -> io::Result<()> {
         let top = self.dir(name)?;
         let remove = |dir: &Self, name: &[u8], flags| match fs::unlinkat(&dir.handle, name, flags) {

@@ -3,14 +3,14 @@
 /// A place in a column: a stage, or the space through which an edge passes the column.
 #[derive(Debug)]
 pub struct Cell {
-    /// The index of the stage.
+    /// The index of the stage, or `None` if an edge only passes through this cell.
     pub node: Option<usize>,
     /// The column, from the left.
     pub column: usize,
     /// The distance from the top, in halves of a row. Each column is centered.
     pub half_rows: usize,
-    /// The cells in the previous column that lead here. The first part of an edge also has the index of the stage at its end, and
-    /// its position among the sources of that stage.
+    /// The indexes of the cells in the previous column that lead here. An edge has one such entry for each column that it enters.
+    /// Its first entry also identifies the edge: by the stage at which it ends, and by its position among that stage's sources.
     pub from: Vec<(usize, Option<(usize, usize)>)>,
 }
 

@@ -78,15 +78,15 @@ async fn execute_traced(
 /// Returns the span `send`, and the creation context of each job. A job gets a span `create` unless it has a context that is
 /// more specific than that of the request. Returns `None` if the trace is not sampled.
 fn start_send(side: Side, queue: &Name, jobs: &mut [NewJob]) -> Option<(Span, Vec<Span>)> {
-    // The messages of a stream have no context of their own.
+    // A request within a gRPC stream has no span. If it has only one job, the trace context of that job is the parent instead.
     let parent = Span::current().or_else(|| match &*jobs {
         [only] => Span::remote(only.traceparent.as_deref()),
         _ => Span::default(),
     });
     let send = parent.start(|| describe("send", SpanKind::Client, queue));
     if !send.is_recording() {
-        // A producer passes its decision on. A server does not, because storing and sending a context for each job would cost
-        // far more than the sampled spans do.
+        // The library records in the jobs that their trace is not sampled. A server does not, because storing and sending a
+        // context for each job would cost far more than the sampled spans do.
         if side == Side::Library
             && let Some(context) = send.traceparent().map(Arc::from)
         {

@@ -55,7 +55,7 @@ pub(crate) fn is_idempotent(command: &Command) -> bool {
         Command::Settle { then, .. } => then.is_none(),
         // The number prevents a delayed copy from replacing a newer checkpoint.
         Command::Checkpoint { number, .. } => *number > 0,
-        // Items are unique by their indexes.
+        // `FeedRun` and `Emit` ignore the items at indexes that were already received.
         Command::CollectBlobs { .. }
         | Command::CloseSession { .. }
         | Command::FeedRun { .. }

@@ -92,7 +92,8 @@ impl Attempt<'_> {
         .shared();
         let exit = tokio::select! {
             exit = self.supervise(&mut process, dir, &mut checkpoints) => exit,
-            // After a request to stop, the command still gets its grace period.
+            // A failure to emit ends the attempt at once. After a request to stop, it is ignored, so that the command still gets
+            // its grace period.
             Some(failure) = emitting.clone().map(|ended| ended.err().filter(|_| !self.context.is_cancelled())) => {
                 return Err(failure);
             }
@@ -153,8 +154,8 @@ impl Attempt<'_> {
         stored.map(Box::new).map_err(warn).ok()
     }
 
-    /// Runs a transfer. A long one with a bucket is reported as progress, so that a slow or failing store does not make the
-    /// attempt count as stalled. Its requests have their own time limits.
+    /// Runs a transfer to or from the blob store. If the store is a bucket, the elapsed time is reported as progress, so that a
+    /// slow or failing store does not make the attempt count as stalled. The requests to a bucket have their own time limits.
     async fn transfer<T>(&self, transfer: impl Future<Output = T>) -> T {
         let has_bucket = self
             .setup
@@ -178,8 +179,8 @@ impl Attempt<'_> {
         let mut prefix = String::new();
         if let Some(blobs) = blobs {
             let folder = async {
-                // Checks the store before the command runs, because its outputs would be lost if they cannot be stored. A bucket
-                // needs no request while it works, because outputs wait for it.
+                // Checks the store before the command runs, because the outputs would be lost if they cannot be stored. A bucket
+                // is checked only if it is known to be down, because the upload of the outputs is retried during an outage.
                 if blobs.root().is_some() || blobs.is_down() {
                     blobs.check().await?;
                 }
@@ -268,7 +269,8 @@ impl Attempt<'_> {
     }
 
     async fn report(&self, tail: &Arc<Mutex<Tail>>) {
-        // The emitter does not read the events while it waits for room in the next queue.
+        // The emitter reads no inotify events while it waits for room in the next queue. This call keeps the kernel's buffer from
+        // overflowing meanwhile.
         self.setup.renames.poll();
         let tail = Arc::clone(tail);
         let read = move || lock(&tail).poll();

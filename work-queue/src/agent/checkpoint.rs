@@ -51,7 +51,9 @@ pub(crate) struct Checkpoints {
     /// The directory of the attempt.
     dir: Dir,
     prefix: String,
+    /// The files of the last checkpoint that the queue has stored.
     saved: Vec<LocalFile>,
+    /// The files at the previous call of `changed`.
     seen: Vec<LocalFile>,
     /// The files and the content of a checkpoint that the queue has not confirmed. A retry does not copy these files again.
     unconfirmed: Option<(Vec<LocalFile>, Bytes)>,

@@ -1,9 +1,10 @@
 //! Passes the items that a command writes to the next stages, while the command runs.
 //!
-//! An item is identified by its number, so every attempt must number the items alike, however the agent is scheduled. First come
-//! the lines of the emit file, or the entries that were renamed into the items directory, each in the order of the command. The
-//! other entries follow by name after exit code 0. A file that was only closed is not emitted earlier, because a command that
-//! crashes closes its incomplete files too, and the next attempt could not replace the item.
+//! A command emits an item by appending a line to the *emit file*, `WORK_EMIT_FILE`, or by putting a file or directory into the
+//! *items directory*, `WORK_OUTPUT_DIR/items`. An item is identified by its number, so every attempt must number the items alike,
+//! however the agent is scheduled. First come the lines, or the entries that were renamed into the directory, in the order in
+//! which the command produced them. The other entries follow by name after exit code 0. They are not emitted as soon as they are
+//! closed, because a command that crashes closes its incomplete files too, and the next attempt could not replace the item.
 
 use super::attempt::Attempt;
 use super::files::{self, io_failure};
@@ -148,8 +149,8 @@ impl<'a> Emitter<'a> {
         }))
     }
 
-    /// Emits items until the command has `succeeded`, and then the remaining ones. Returns whether they replace the result as the
-    /// output of the stage, which an empty emit file does too.
+    /// Emits items until the command has `succeeded`, and then the remaining ones. Returns whether the command has emitted an
+    /// item or has created the emit file, even an empty one. The result of the job then does not become an item.
     pub(super) async fn run(mut self, succeeded: &CancellationToken) -> Result<bool, Failure> {
         loop {
             let is_end = tokio::time::timeout(POLL_INTERVAL, succeeded.cancelled())

@@ -59,7 +59,8 @@ impl JobHandler {
 #[async_trait]
 impl Handler for JobHandler {
     async fn handle(&self, mut lease: Lease, context: Context) -> Settlement {
-        // The large `result.json` of an earlier command stays an input file.
+        // Loads a payload that the library has moved to the blob store. `is_value` does not select the large `result.json` of an
+        // earlier stage's command, which therefore stays an input file.
         let loaded = self.queue.load_payload(&mut lease, is_value).await;
         let entry = self.display.begin(context.slot(), &lease);
         let result = match (loaded, &self.runner) {

@@ -1,4 +1,5 @@
-//! An agent for the stages of a pipeline. It runs only the commands of its own definition, and never one from the cluster.
+//! An agent for the stages of a pipeline. It runs only the commands in its local file of the pipeline, and never one from the
+//! definition that the cluster stores.
 
 use super::display::ProgressDisplay;
 use super::{Config, JobExecutor, JobHandler, StartError, serve};
@@ -71,6 +72,7 @@ pub async fn run_stages(
                 })
             };
             if let Err(error) = check(&stored) {
+                // The file may instead match an older version that still has unfinished runs.
                 let in_use = shutdown
                     .run_until_cancelled(versions_in_use(queue, pipeline))
                     .await;
@@ -133,7 +135,8 @@ fn select<'a>(spec: &'a PipelineSpec, names: &[Name]) -> Result<Vec<&'a Stage>, 
     Ok(stages)
 }
 
-/// Adds the list of the commands of these stages, if it fits. Without it, the cluster assumes that the worker knows all commands.
+/// Adds the resource that lists the commands of these stages, unless it would exceed the limits on resources. Without it, the
+/// cluster assumes that the worker knows all commands.
 fn with_commands(provides: Resources, pipeline: &Name, stages: &[&Stage]) -> Resources {
     if stages.len() > limits::RESOURCE_LABELS_MAX || provides.iter().len() >= limits::RESOURCES_MAX
     {

@@ -31,7 +31,8 @@ pub(super) struct Authorized {
     service: Arc<dyn QueueService>,
     /// The queues of jobs, batches and leases, and the clients of sessions.
     owners: Owners<ObjectId>,
-    /// The clients of the streams that this process has opened. `None` unless it is a sidecar.
+    /// The owners of the client streams (see `QueueService::open_stream`) that this process has opened. `None` unless it is a
+    /// sidecar.
     streams: Option<StreamOwners>,
 }
 
@@ -41,7 +42,7 @@ struct Checker<'a> {
     operation: &'static str,
     /// The owners of the IDs in the request. IDs that do not exist are absent.
     owners: HashMap<ObjectId, Arc<str>>,
-    /// The blob that it reads or stores, for the audit log.
+    /// The blob that the request reads or stores, for the audit log.
     blob: Option<&'a str>,
 }
 
@@ -80,8 +81,9 @@ impl Checker<'_> {
         }
     }
 
-    /// Checks that a job of this queue enters a batch of the same queue, because the roles for that queue suffice to read its
-    /// result and to cancel it. The queue of the batch is not looked up for a producer for all names, which may mix queues.
+    /// Checks that a job of this queue enters only a batch of the same queue. The roles for the queue of a batch suffice to read
+    /// the results of its jobs and to cancel them. A producer for all names may mix queues, and passes because the queue of the
+    /// batch was not looked up for it.
     fn check_child(&self, queue: &Name, job: &NewJob) -> Result<(), Error> {
         if let Some((batch, _)) = job.batch
             && let Some(owner) = self.owners.get(&ObjectId::Batch(batch))
@@ -190,7 +192,7 @@ impl Authorized {
         name: &str,
     ) -> Result<(), Error> {
         let need = match needs::of_blob(name) {
-            // All clients share these files.
+            // These files are stored under a hash and shared by all clients, so only a producer for all names may write them.
             Object::Names(Scope::Any) => (Role::Producer, ALL),
             object @ Object::Names(names) if !caller.may(Role::Worker, names) => {
                 (Role::Producer, object)
@@ -257,8 +259,8 @@ impl Authorized {
         })
     }
 
-    /// Returns the answer to [`Query::Owners`]. A sidecar cannot send it, and knows only the leases and sessions that it has
-    /// returned itself.
+    /// Returns the answer to [`Query::Owners`]. gRPC has no such query, so a sidecar queries each job and batch separately. It
+    /// cannot look up leases and sessions, and knows only those that `remember` has stored.
     async fn look_up(
         &self,
         caller: &RequestContext,
@@ -339,7 +341,8 @@ impl Authorized {
                 }
             }
             Command::OpenSession { worker, .. } => *worker = qualified(caller, worker),
-            // A quarantine would make the worker of another team visible.
+            // The caller must already be able to see the worker. Otherwise, quarantining another team's worker in the caller's
+            // queue would make that worker visible.
             Command::QuarantineWorker { worker, .. } | Command::ReleaseWorker { worker, .. }
                 if !caller.may(Role::Reader, Scope::All) =>
             {
@@ -502,7 +505,8 @@ impl Authorized {
             .partition(|lease| checker.check(need(lease)).is_ok());
         renewal.leases = leases;
         if renewal.session == SessionId::NONE {
-            // The report would apply to all leases of the session that holds the listed one.
+            // Without a session, the leader accepts progress for all leases of the session that holds the listed lease. The
+            // caller was checked only for the listed one.
             let listed = renewal.leases.first();
             renewal.progress.retain(|(lease, _)| Some(lease) == listed);
         }

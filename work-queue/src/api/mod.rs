@@ -52,7 +52,7 @@ impl std::fmt::Debug for Api {
 }
 
 impl Api {
-    /// Returns the API of a service. `role` is `serve` or `sidecar`. Once `drain` is cancelled, long polls return and
+    /// Returns the API of a service. `role` is `serve`, `sidecar` or `dev`. Once `drain` is cancelled, long polls return and
     /// streams end.
     pub fn new(
         service: Arc<dyn QueueService>,

@@ -17,13 +17,14 @@ use std::fmt;
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Object<'a> {
     Names(Scope<'a>),
-    /// The queue of a job, batch or lease. A session must belong to the caller.
+    /// For a job, batch or lease, the role is needed for its queue. A session must belong to the caller.
     Id(ObjectId),
 }
 
 /// A role, and the object for which a request needs it.
 pub(super) type Need<'a> = (Role, Object<'a>);
 
+/// A role is needed for all names (`ALL`), or for at least one name, no matter which (`ANY`).
 pub(super) const ALL: Object<'_> = Object::Names(Scope::All);
 pub(super) const ANY: Object<'_> = Object::Names(Scope::Any);
 
@@ -72,7 +73,7 @@ pub(super) fn of_session(session: SessionId) -> Option<Need<'static>> {
     (session != SessionId::NONE).then_some((Role::Worker, Object::Id(ObjectId::Session(session))))
 }
 
-/// Returns the roles that a settlement needs. The worker of a join job fetches the outputs, and readers fetch the log.
+/// Returns the roles that a settlement needs: worker for its lease, and reader for its outputs and its log, see `of_references`.
 pub(super) fn of_settlement(settle: &Settle) -> impl Iterator<Item = Need<'_>> {
     let lease = (Role::Worker, Object::Id(ObjectId::Lease(settle.lease)));
     std::iter::once(lease).chain(of_references(settle.settlement.blobs()))
@@ -94,7 +95,8 @@ fn of_job(job: &NewJob) -> impl Iterator<Item = Need<'_>> {
     dependencies.chain(batch).chain(of_references(&job.inputs))
 }
 
-/// Returns the roles for files that a worker will fetch. URLs of other stores are the concern of the application.
+/// Returns the roles for the files that a request names. The caller must be allowed to read them, because a worker may later
+/// fetch them on its behalf. URLs of other kinds of stores are the concern of the application.
 fn of_references<'a>(blobs: impl IntoIterator<Item = &'a Blob>) -> impl Iterator<Item = Need<'a>> {
     let uris = blobs.into_iter().map(|blob| &*blob.uri);
     let stored = uris.filter(|uri| is_url(uri) || !uri.contains("://"));
@@ -103,7 +105,7 @@ fn of_references<'a>(blobs: impl IntoIterator<Item = &'a Blob>) -> impl Iterator
 
 /// Returns the object to which a blob belongs.
 pub(super) fn of_blob(name: &str) -> Object<'_> {
-    // A URL has an empty segment.
+    // The owner of such a name is unknown, so it needs the role for all names. This includes each URL, because of its `//`.
     if name.split('/').any(|part| matches!(part, "" | "." | "..")) {
         return ALL;
     }
@@ -116,7 +118,8 @@ pub(super) fn of_blob(name: &str) -> Object<'_> {
         "jobs" => second
             .parse()
             .map_or(ALL, |job| Object::Id(ObjectId::Job(job))),
-        // The Rust library and `quorate submit` store files under a hash, which only their jobs contain.
+        // The Rust library and `quorate submit` store files under the hash of their content. Such a name belongs to no queue, but
+        // a caller learns it only from a job that refers to the file.
         "values" | "submitted" if is_hash => ANY,
         "values" | "submitted" | "quorate" => ALL,
         _ if own.is_none() && Name::new(first).is_ok() => Object::Names(Scope::Name(first)),

@@ -1,8 +1,8 @@
 //! Long polls for work and for changes, for REST and gRPC.
 //!
 //! A long poll for work consists of several short ones. Each waits for at most [`WORK_WAIT_MAX`]. A container can therefore stop
-//! quickly, without interrupting a request whose lease may already be granted. A short poll that finds no work is not written to
-//! the replicated log.
+//! quickly, without interrupting a request whose lease may already be granted. A short poll that waits and finds no work is not
+//! written to the replicated log.
 
 use super::Api;
 use crate::check;

@@ -140,7 +140,8 @@ impl Store for Directory {
     ) -> BoxStream<'static, Result<BlobEntry, BlobError>> {
         let (root, prefix) = (self.root.clone(), prefix.to_owned());
         let operation = format!("listing {}/{prefix}", root.display());
-        // The cleanup must not report a usage that lacks files.
+        // The cleanup lists `Everything`. It must fail at an unreadable directory, because it would otherwise report too low a
+        // usage.
         let skips_unreadable = what == Listing::Files;
         let opened =
             blocking(

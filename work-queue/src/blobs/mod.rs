@@ -116,7 +116,8 @@ trait Store: fmt::Debug + fmt::Display + Send + Sync {
 
     async fn read(&self, name: &str) -> Result<Content, BlobError>;
 
-    /// Stores a file. Returns false if another write, or an earlier try of this one, may have stored the name instead.
+    /// Stores a file. Returns false if another write, or an earlier try of this one, may have stored the name instead. The caller
+    /// must then compare the stored content.
     async fn write(&self, name: &str, source: &mut Source) -> Result<bool, BlobError>;
 
     /// Lists the names that begin with `prefix`, which is empty or ends with a slash.
@@ -210,7 +211,8 @@ impl Blobs {
         self.store.url(name)
     }
 
-    /// Whether requests to the store have kept failing, and none has succeeded since. A background task then probes it.
+    /// Whether requests to the store have kept failing. A background task then probes it, and only a successful probe ends this
+    /// state.
     pub(crate) fn is_down(&self) -> bool {
         self.store.is_down()
     }

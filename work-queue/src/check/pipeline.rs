@@ -269,7 +269,7 @@ fn job(job: &StageJob) -> Result<(), Error> {
             "requires: the resource {name} is reserved for pipelines; use another name"
         );
     }
-    // A sharder adds one.
+    // This leaves room for the resource `shard`, which the jobs after a sharder also require.
     at_most(
         "requires",
         job.requires.iter().len(),

@@ -7,9 +7,9 @@
 //! A *plain* job has no concurrency key, no fairness key and no required resources. All other jobs are *keyed*, and `lanes`
 //! orders them. With strict priorities and FIFO order, the plain ready job with the lowest key is the next plain job to lease.
 //!
-//! A final job is *retired* once no batch needs it, and its retention then starts. A retired job is *evictable* if it is stored
-//! only for inspection and may be removed before its retention ends. Jobs of batches, and dead jobs that have not moved to another
-//! queue, are never evicted.
+//! A final job is *retired* once no batch or run needs it, and its retention then starts. A retired job is *evictable* if it is
+//! stored only for inspection and may be removed before its retention ends. Jobs of batches, and dead jobs that have not moved to
+//! another queue, are never evicted.
 
 use super::dependency::Resolution;
 use super::lanes::Lanes;
@@ -63,6 +63,7 @@ fn key(prefix: u8, number: u64) -> u64 {
     (u64::from(prefix) << NUMBER_BITS) + number
 }
 
+/// Whether a live lease counts toward the concurrency limits. Without the planted bug, each one does, even while it is revoked.
 fn occupies(grant: &LiveLease) -> bool {
     !(planted::is_active(Bug::SlotFreedEarly) && grant.revoking.is_some())
 }
@@ -303,7 +304,7 @@ impl QueueIndex {
         self.first_from(0, u64::MAX).map(|key| self.job_of(key))
     }
 
-    /// Returns the number of final jobs that batches still need.
+    /// Returns the number of final jobs that batches or runs still need.
     pub(super) fn needed_jobs(&self) -> u64 {
         let c = &self.counts;
         let finals = c.completed + c.dead + c.cancelled;
@@ -379,6 +380,7 @@ impl QueueIndex {
 
     /// Returns the first ready job of each prefix. The oldest ready job is among them.
     pub(super) fn ready_heads(&self) -> impl Iterator<Item = JobId> {
+        // For ready jobs, `in_state` uses the priority as the prefix, so this also reaches the prefixes of the keyed jobs.
         (0..READY_PREFIXES).filter_map(|prefix| self.in_state(State::Ready, prefix).next())
     }
 

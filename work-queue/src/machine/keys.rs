@@ -29,7 +29,7 @@ impl Key {
         Self::digest(&codec::encode(requires))
     }
 
-    /// Returns the digest with another last byte.
+    /// Returns the digest, or 0 for `None`, with `tag` in place of its last byte.
     pub(super) fn tagged(key: Option<Self>, tag: u8) -> u128 {
         key.map_or(0, |key| key.0.get()) & !0xff | u128::from(tag)
     }
@@ -74,7 +74,7 @@ pub(super) struct KeysCache {
 }
 
 impl KeysCache {
-    /// Returns the stored options of a job that has only these options for sharing.
+    /// Returns the `JobOptions` of a job that has no options other than `sharing`, with its keys set.
     pub(super) fn get(&mut self, sharing: &Arc<Sharing>) -> Arc<JobOptions> {
         let texts = [&sharing.concurrency_key, &sharing.fairness_key];
         let texts = texts.map(|key| key.as_deref().unwrap_or_default().as_bytes());

@@ -28,7 +28,7 @@ const LANES_SAMPLED_MAX: usize = 100;
 /// A job that competes: its priority, the turn of its flow, and its rank. The lowest one comes first.
 pub(super) type Candidate = (u8, u64, Rank);
 
-/// Returns the first job of each priority. `first` returns the first job from a priority on.
+/// Returns the first job of each priority. `first(from)` must return the first job whose priority number is at least `from`.
 pub(super) fn by_priority(
     first: impl Fn(u8) -> Option<Candidate>,
 ) -> impl Iterator<Item = Candidate> {
@@ -40,7 +40,8 @@ pub(super) fn by_priority(
 pub(super) trait Policy {
     fn is_by_deadline(&self) -> bool;
     fn is_fair(&self) -> bool;
-    /// Returns the place of a flow. Lower numbers come first, and no two flows have the same one.
+    /// Returns the *turn* of a flow, which is its place in the order in which the flows of its priority are served. Lower numbers
+    /// come first, and no two of these flows have the same one.
     fn turn(&self, flow: &Flow) -> u64;
     /// Whether a job may start for a concurrency key with this number of live leases.
     fn is_open(&self, key: Key, live_leases: u64) -> bool;
@@ -101,7 +102,7 @@ struct Heads {
 }
 
 impl Heads {
-    /// Lets the first job of a lane compete if the lane is open, and no other one.
+    /// Makes the first job of an open lane compete, in place of the lane's previous head. No job of a closed lane competes.
     fn update(&mut self, lane: &mut Lane, is_open: bool, policy: &impl Policy) {
         let new = is_open.then(|| lane.first(policy)).flatten();
         let mut old = std::mem::replace(&mut lane.head, new);
@@ -302,7 +303,8 @@ impl Lanes {
         }
     }
 
-    /// Passes the first job of each priority to `take`, for each class that `fits` accepts, until `take` returns false for it.
+    /// Passes the first job of each priority to `take`, for each class that `fits` accepts. If `take` returns false, the
+    /// remaining priorities of that class are skipped.
     pub(super) fn firsts(
         &self,
         fits: impl Fn(&Resources) -> bool,
@@ -359,8 +361,8 @@ impl Lanes {
         })
     }
 
-    /// Returns the number of ready jobs in the class and in the lane of a ready job. The queue has `ready` such jobs, and those
-    /// without keys count as one class.
+    /// Returns the number of ready jobs in the class and in the lane of a ready job. `ready` is the number of all ready jobs in
+    /// the queue. The jobs without keys or requirements count as one class, which has no lanes.
     pub(super) fn ready_like(&self, keys: Option<&Keys>, priority: u8, ready: u64) -> (u64, u64) {
         let Some((keys, class)) =
             keys.and_then(|keys| Some((keys, self.classes.get(&keys.requirements)?)))
@@ -371,8 +373,8 @@ impl Lanes {
         (class.ready, lane.map_or(0, |lane| lane.jobs.len() as u64))
     }
 
-    /// Returns two ready jobs of each class, which may be the same: preferably one that the limit or the rate of its concurrency key
-    /// holds back, and the first one that competes, if there is any.
+    /// Returns a pair for each class with ready jobs. Its first job is one that the limit or the rate of its concurrency key
+    /// holds back, or else the same as the second. The second is the first job that competes in the class, if there is any.
     pub(super) fn samples(&self) -> impl Iterator<Item = (JobId, Option<JobId>)> {
         self.classes.values().filter_map(|class| {
             let mut lanes = class.lanes.values().take(LANES_SAMPLED_MAX);

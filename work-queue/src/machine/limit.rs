@@ -1,10 +1,11 @@
 //! Limits on concurrency and rate, the turns of fairness keys, and their quotas.
 //!
-//! A rate is a token bucket in the form of the generic cell rate algorithm: a bucket stores the time at which it is full again. An
-//! alarm ends the state "empty", so that the choice of the next job does not depend on the time, and waiting workers are woken.
+//! A rate is a token bucket in the form of the generic cell rate algorithm: a bucket stores the time at which it is full again.
+//! It also stores whether it is empty, and only its alarm clears that flag. The choice of the next job therefore does not depend
+//! on the time, and the alarm wakes the waiting workers.
 //!
 //! Fairness is deficit round robin (Shreedhar and Varghese, 1995) in which each job costs one and the quantum is the weight. The
-//! round is ordered by the revision at which a key has joined it or has ended its last turn.
+//! *round* orders the flows (see `lanes`) by the revision (see `history`) at which each has joined it or has ended its last turn.
 
 use super::advance::Alarm;
 use super::enqueue::FULL_RETRY_AFTER_MS;
@@ -38,7 +39,8 @@ pub(super) struct Bucket {
     /// The time in nanoseconds at which it is full.
     full_ns: u64,
     is_empty: bool,
-    /// The time at which an empty bucket has a token. Another one is then removed if it has been full for a while.
+    /// For an empty bucket, the time at which it has a token again. For any other, the time at which it is removed, unless more
+    /// tokens were taken meanwhile.
     alarm: LogTime,
 }
 
@@ -202,7 +204,8 @@ impl QueueStateMachine {
         let Some(turn) = self.turns.get_mut(&key) else {
             return;
         };
-        // The turn of the jobs without a key lasts for one job, because it is not removed with the last of them.
+        // Jobs without a fairness key always have the weight 1. Their `Turn` is not removed with the last of them, so the unused
+        // rest of a longer turn would pass to later jobs.
         let weight = keys.and_then(|keys| keys.fairness.and(keys.sharing.weight));
         let weight = weight.unwrap_or(1) + u32::from(planted::is_active(Bug::TurnTooLong));
         let deficit = if turn.deficit == 0 {
@@ -300,7 +303,7 @@ impl QueueStateMachine {
         place.is_some_and(|place| place.0 == queue && self.unlink_bucket(&place).is_some())
     }
 
-    /// Applies new settings to the jobs of a queue. This takes time for each key. A new rate begins with full buckets.
+    /// Applies new settings to the jobs of a queue. The work grows with the number of keys. A new rate begins with full buckets.
     pub(super) fn apply_limits(&mut self, queue: QueueId, old: &Settings) {
         let order = |new: &Settings| (new.order, new.fairness, new.concurrency.per_key);
         let new = &self.queue(queue).settings;

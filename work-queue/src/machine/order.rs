@@ -9,8 +9,9 @@ use super::rows::{Job, QueueId};
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{JobId, NewJob, Order, State};
 
-/// Returns the value by which the first jobs of different priorities are compared: the time of the enqueue plus `ageing_ms` for each
-/// priority level, or only the priority. The lowest one comes first. It does not change with time, because all jobs age equally.
+/// Returns the value by which the first jobs of different priorities are compared: the time of the enqueue plus `ageing_ms` for
+/// each priority level. If `ageing_ms` is 0, only the priority counts. The lowest value comes first. It does not change with
+/// time, because all jobs age equally.
 fn precedence(job: &Job, ageing_ms: u64) -> (u64, u8) {
     if ageing_ms == 0 || planted::is_active(Bug::AgeingIgnored) {
         return (0, job.priority);

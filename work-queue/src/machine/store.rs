@@ -5,7 +5,7 @@
 //! job. Snapshots are restored through the same `link` functions that add new rows.
 //!
 //! The work of a log entry is limited, and is counted in *steps*. A step handles about one row. A final job *retires* once no
-//! batch needs it, and its retention then starts.
+//! batch or run needs it, and its retention then starts.
 
 use super::advance::Alarm;
 use super::blobs::{self, BlobsHeader, Folders};
@@ -143,8 +143,8 @@ pub struct QueueStateMachine {
     pub(super) usage: LookupMap<Arc<str>, Usage>,
     /// Remaining [`Capacity::operation_steps`] of the log entry that is being applied.
     pub(super) steps_left: usize,
-    /// The last queue in which a lease has ended in this log entry, with the worker if that has freed resources. Their waiting
-    /// requests are already woken.
+    /// The queue of the last lease that has ended in this log entry, and its worker if the end has freed resources. The requests
+    /// that wait for either are already woken, so further leases with the same pair need not wake them again.
     pub(super) woken: Option<(QueueId, Option<Arc<str>>)>,
     /// The XOR of the digests of all jobs and of all items of pipelines.
     pub(super) rows_digest: u64,

@@ -1,5 +1,5 @@
-//! The automatic cleanup of files. The leader runs it, so that replicas do not repeat each other's work. Its safety does not
-//! depend on that.
+//! The automatic cleanup of files. Only the leader runs it, so that replicas do not repeat each other's work. Concurrent cleanups
+//! would be safe too.
 
 use crate::blobs::Blobs;
 use crate::node::QueueNode;
@@ -17,7 +17,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Runs a cleanup whenever the last one in the cluster is older than the configured interval. Never returns.
 pub(super) async fn run(node: QueueNode, blobs: Blobs) {
     let queue = Queue::from_service(Arc::new(Retrying::new(node.clone()))).blobs(blobs);
-    // A cleanup that fails is not recorded in the cluster.
+    // A cleanup that fails is not recorded in the cluster, so this variable delays the next try.
     let mut last_try: Option<Instant> = None;
     loop {
         tokio::time::sleep(CHECK_EVERY).await;

@@ -29,7 +29,7 @@ const STUCK_MS: u64 = MINUTE_MS;
 const GROWTH_MINUTES: usize = 3;
 const GROWTH_JOBS_MIN: u64 = 30;
 
-/// The minutes within which jobs and workers are compared, and the number of attempts from which their peers count.
+/// The minutes within which workers are compared, and the minimum number of attempts on which a comparison must be based.
 const COMPARED_MINUTES: usize = 10;
 const ATTEMPTS_MIN: u64 = 10;
 
@@ -64,17 +64,18 @@ impl Unserved {
     fn of(queue: &QueueView, flow: &Flow, previous: Option<&Self>) -> Option<Self> {
         let reasons = queue.waiting.iter().filter(|it| match it.rule {
             _ if queue.paused => false,
-            // Otherwise, the workers are busy.
+            // If jobs are leased, there are workers, and they are only busy.
             Rule::NoWorker => queue.counts.leased == 0,
-            // Otherwise, a worker is on probation or suspect while jobs run.
+            // This rule is also reported for a worker that is only on probation or suspect, in which case jobs still run.
             Rule::Quarantine => it.detail.contains(IS_QUARANTINED),
-            // Otherwise, other jobs use the resources.
+            // This rule is also reported if a worker provides the resources, but other jobs use them.
             Rule::Resources => it.detail.starts_with(NO_PROVIDER),
             _ => false,
         });
         let mut reason = reasons.min_by_key(|it| it.since)?.clone();
         let attempts = flow.completed + flow.failed;
-        // An attempt between two samples shows that there is a worker, but not that it provides the missing resources.
+        // An attempt between two samples ends the period, because it shows that there is a worker. Missing resources are the
+        // exception, because that worker need not provide them.
         if let Some(previous) = previous
             && previous.reason.rule == reason.rule
             && (previous.attempts == attempts || reason.rule == Rule::Resources)

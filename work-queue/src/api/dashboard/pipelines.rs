@@ -157,7 +157,8 @@ pub(super) async fn show(
     ))
 }
 
-/// Returns the pipeline of a run, among those that the user may read. A run has the slot of its pipeline.
+/// Returns the pipeline of a run, among those that the user may read. The ID of a run contains the `Slot` of its pipeline's name,
+/// so only the pipelines with that slot are queried.
 pub(super) async fn of_run(api: &Api, visit: &Visit, run: RunId) -> Result<Name, Error> {
     let mut after = None;
     loop {

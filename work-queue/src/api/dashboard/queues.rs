@@ -211,6 +211,7 @@ struct Reason {
 }
 
 impl Page<'_> {
+    /// Whether no job runs, although jobs are ready or the queue is paused.
     fn is_idle(&self) -> bool {
         self.queue.counts.leased == 0 && (self.queue.counts.ready > 0 || self.queue.paused)
     }

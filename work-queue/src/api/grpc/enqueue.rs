@@ -23,6 +23,7 @@ const IN_FLIGHT_MAX: usize = 64;
 const ACKS_MAX: usize = 64;
 
 /// Returns the responses to a stream of requests. An error in the request stream is returned after the last acknowledgement.
+/// `context` is the `traceparent` header of the call.
 pub(super) fn stream(
     api: Api,
     caller: RequestContext,

@@ -1,4 +1,5 @@
-//! KEDA's external scaler, which reports the depth of a queue. KEDA divides it by the slots of a worker.
+//! KEDA's external scaler, which reports the *depth* of a queue: the number of jobs that run or could start now. KEDA divides it
+//! by the slots of a worker.
 
 use super::Answers;
 use crate::api::Api;
@@ -120,7 +121,8 @@ impl Trigger {
 impl ExternalScaler for Scaler {
     type StreamIsActiveStream = Answers<pb::IsActiveResponse>;
 
-    /// Needs no quorum, because KEDA cannot create its autoscaler, and with it the fallback, without this response.
+    /// Needs no quorum. Without this response, KEDA cannot create its autoscaler, and so cannot apply its `fallback` number of
+    /// replicas while the cluster is down.
     async fn get_metric_spec(
         &self,
         request: Request<pb::ScaledObjectRef>,

@@ -123,7 +123,8 @@ impl Fault {
             }
             _ => "",
         };
-        // S3 can report an error after it has sent the status 200. The hash differs if the body was damaged on its way.
+        // S3 can report an error after it has sent the status 200. `XAmzContentSHA256Mismatch` means that the body was damaged in
+        // transit.
         let is_temporary = matches!(status.as_u16(), 200 | 408 | 429 | 500 | 502..=504)
             || matches!(
                 &*code,
@@ -319,7 +320,7 @@ impl Bucket {
                 reason: fault.reason,
             },
             code => {
-                // These concern all names, unlike `AccessDenied`.
+                // These errors affect every request, so the store counts as down. `AccessDenied` may affect only this name.
                 if matches!(
                     code,
                     "NoSuchBucket"

@@ -1,7 +1,8 @@
 //! Uploads. A file that fills a part is sent in parts, each with its own retries.
 //!
-//! An upload below `quorate/` is conditional. It stays in the bucket if it is interrupted, so that the next write of the name can
-//! continue it, until the cleanup removes it. No cleanup covers other names, so their uploads are discarded at once.
+//! An upload below `quorate/` succeeds only if the name does not exist yet. If it is interrupted, its parts stay in the bucket
+//! until the cleanup removes them, so that the next write of the name can continue it. No cleanup covers other names, so their
+//! interrupted uploads are discarded at once.
 
 use super::list::{self, Row};
 use super::request::{Fault, Request};
