@@ -40,7 +40,7 @@ pub struct Progress {
     pub last_contact_ms: Option<u64>,
 }
 
-/// The commit indexes of a leader that some member has not reached, with their times. The oldest is first.
+/// The leader's past commit indexes, each with its time, oldest first. An index is dropped once all members have stored it.
 #[derive(Debug, Default)]
 pub(super) struct CommitTimes(VecDeque<(u64, MonoInstant)>);
 
@@ -54,7 +54,7 @@ impl CommitTimes {
             self.0.pop_front();
         }
         if self.0.len() > COMMIT_TIMES_MAX {
-            // The second time is removed, because the first determines the lag of the member that is furthest behind.
+            // The oldest record must stay, because it determines the lag of the member that is furthest behind.
             self.0.remove(1);
         }
     }
@@ -74,7 +74,7 @@ fn is_recent(at: MonoInstant, now: ClockReading) -> bool {
 }
 
 impl<M: StateMachine> Replica<M> {
-    /// Whether this is the leader itself, or a node that has sent a report within the longest election timeout.
+    /// Whether `node` is this replica, or has sent a report within the longest election timeout.
     pub(super) fn is_active(&self, node: NodeId, now: ClockReading) -> bool {
         let report = self.reports.get(&node);
         node == self.config.node || report.is_some_and(|(at, _)| is_recent(*at, now))
@@ -113,7 +113,7 @@ impl<M: StateMachine> Replica<M> {
         })
     }
 
-    /// Whether a member is active and stores entries.
+    /// Whether a member is active, and its lag is small enough to rely on it for a majority.
     pub(super) fn is_available(&self, node: NodeId, now: ClockReading) -> bool {
         self.is_active(node, now) && self.lag(node, now) <= AVAILABLE_LAG_MAX
     }

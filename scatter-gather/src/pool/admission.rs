@@ -17,8 +17,8 @@ const RETRY_AFTER_MS: u64 = 100;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AdmissionCaps {
-    /// The maximum number of calls in flight. An admitted request counts one call for each of its shards, up to its
-    /// `limits.calls`.
+    /// The maximum number of calls in flight. An admitted request counts one call for each of its shards, but no more than
+    /// `limits.calls` in the definition of its fan-out.
     pub calls: u32,
     /// The maximum size of all answers in memory, in bytes.
     pub bytes: u64,

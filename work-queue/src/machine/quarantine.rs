@@ -31,7 +31,8 @@ pub(super) struct WorkerRecord {
     completed: u64,
     failed: u64,
     lost: u64,
-    /// The number of attempts that failed, stalled or were lost since `cleared`. `strikes` counts those that became strikes.
+    /// The number of attempts since `cleared` that failed, stalled (reported no progress) or were lost (their lease expired).
+    /// `strikes` counts those that became strikes.
     streak: u32,
     strikes: u32,
     /// When the worker last completed a job or was released from quarantine.
@@ -205,7 +206,8 @@ impl QueueStateMachine {
         faults.collect()
     }
 
-    /// Returns a record for changes that affect neither its memory size nor the worker's next timeout (`Worker::alarm`).
+    /// Returns a worker's record. The caller must change neither its memory size nor the worker's next timeout (`Worker::alarm`).
+    /// Such changes need `change_record`.
     fn record_mut(&mut self, name: &Arc<str>, queue: QueueId) -> Option<&mut WorkerRecord> {
         self.workers.get_mut(name)?.queues.get_mut(&queue)
     }
