@@ -157,17 +157,19 @@ impl ElectionService for Lossy {
 
 #[tokio::test(start_paused = true)]
 async fn a_rejected_resignation_does_not_pass_its_token_to_the_next_guard() {
-    let cluster = Election::in_memory().await.unwrap();
-    let election = Election::from_service(Arc::new(Lossy {
-        service: cluster.service(),
-        failing_reads: AtomicU32::new(0),
-        rejects_leave: Some(Code::Unauthenticated),
-    }));
-    let campaign = election.campaign("e").timeout(PATIENCE);
-    let guard = campaign.clone().await.unwrap();
-    let token = guard.token();
-    drop(guard);
-    assert!(campaign.await.unwrap().token() > token);
+    for code in [Code::Unauthenticated, Code::Forbidden] {
+        let cluster = Election::in_memory().await.unwrap();
+        let election = Election::from_service(Arc::new(Lossy {
+            service: cluster.service(),
+            failing_reads: AtomicU32::new(0),
+            rejects_leave: Some(code),
+        }));
+        let campaign = election.campaign("e").timeout(PATIENCE);
+        let guard = campaign.clone().await.unwrap();
+        let token = guard.token();
+        drop(guard);
+        assert!(campaign.await.unwrap().token() > token);
+    }
 }
 
 #[tokio::test(start_paused = true)]

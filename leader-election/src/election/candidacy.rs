@@ -186,10 +186,13 @@ impl EndingCandidacy {
                     _ => return Ok(()),
                 },
                 Err(error) if error.outcome == Kind::Rejected => {
-                    if matches!(error.code, Code::Unauthenticated | Code::NoQuorum) {
-                        // A credential or a certificate was not accepted, so the candidacy remains. It must expire with its
-                        // session. Otherwise, it could lead without a guard, or the next guard could get the same fencing
-                        // token.
+                    if matches!(
+                        error.code,
+                        Code::Unauthenticated | Code::Forbidden | Code::NoQuorum
+                    ) {
+                        // A credential, its role or a certificate was not accepted, so the candidacy remains. It must expire
+                        // with its session. Otherwise, it could lead without a guard, or the next guard could get the same
+                        // fencing token.
                         tracing::warn!(%error, election = %self.key.0, "a candidacy cannot be ended; its session expires");
                         self.session.end();
                     }
