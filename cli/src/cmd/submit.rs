@@ -382,7 +382,7 @@ impl Render for Submitted {
             table.row([&row.id, &new, &row.from]);
         }
         if let Some(batch) = &self.batch {
-            table.below("").below(&format!("batch {batch}"));
+            table.below(&format!("batch {batch}"));
         }
         table
     }

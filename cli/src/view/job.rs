@@ -94,7 +94,7 @@ impl Render for JobView {
                 .field_if("last log", last.log.as_ref().map(blob));
             table.then(&attempts(&self.attempts));
             if !last.log_tail.is_empty() {
-                table.below("").below("last output:").below(&last.log_tail);
+                table.below("last output:").below(&last.log_tail);
             }
         }
         table
