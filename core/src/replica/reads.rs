@@ -28,11 +28,11 @@ pub(super) enum Read<M: StateMachine> {
     Renew {
         id: RequestId,
         renewal: M::Renewal,
+        /// When the leader received the renewal.
         receipt: MonoInstant,
     },
-    Index {
-        id: RequestId,
-    },
+    /// Asks only for a log index that includes all acknowledged writes. Backups use it.
+    Index { id: RequestId },
 }
 
 impl<M: StateMachine> Read<M> {
@@ -84,6 +84,7 @@ impl<M: StateMachine> Reads<M> {
     /// Adds a read to the next round.
     pub(super) fn push(&mut self, read: Read<M>) {
         self.len += 1;
+        // The planted bug that would let this kind of read skip its round.
         let at_once = match &read {
             Read::Query { .. } | Read::Index { .. } => Bug::LeaseBasedReads,
             Read::Renew { .. } => Bug::AckWithoutRound,

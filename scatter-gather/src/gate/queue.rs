@@ -2,7 +2,7 @@
 //!
 //! In a queue that is too long, requests are served after their clients have given up, and the leaf works for nothing. A
 //! request is therefore rejected at once if twice its expected wait, plus the latency of the leaf, exceeds the time until its
-//! deadline. Its client can then still use another replica.
+//! deadline. Its client can then still use another replica. The wait counts twice to allow for deviations from the average.
 
 use super::limit::AdaptiveLimit;
 use super::service_rate::ServiceRate;
@@ -27,7 +27,7 @@ pub enum GateRejection {
 #[cfg_attr(feature = "server", derive(utoipa::ToSchema), schema(as = Load))]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct GateLoad {
-    /// The number of requests that the leaf processes.
+    /// The number of requests that the leaf is processing now.
     pub in_flight: usize,
     /// The largest number of requests that the leaf gets at the same time.
     pub limit: usize,
@@ -153,8 +153,8 @@ impl GateQueue {
                     return;
                 };
                 let remaining = waiting.deadline.saturating_duration_since(now);
-                // An idle leaf also gets a request that seems too late. Without new measurements, the estimate of its latency
-                // could never fall again.
+                // If the leaf is idle, it gets the request even if too little time seems to be left. Without new measurements,
+                // the estimate of its latency could never fall again.
                 let too_late = remaining < state.rate.latency() && state.in_flight > 0;
                 if too_late || remaining.is_zero() || waiting.permit.is_closed() {
                     continue;
