@@ -155,7 +155,7 @@ pub(super) struct JobLinks {
     pub(super) origin: Option<Origin>,
     pub(super) moved_to: Option<JobId>,
     pub(super) schedule: Option<Name>,
-    /// Why the job died before it moved to this queue. Set only if `origin` contains no error from a worker, and shown instead of
+    /// The cause of death before the job moved here. Set only if `origin` contains no error from a worker, and shown instead of
     /// that error.
     pub(super) origin_death: Option<Death>,
     pub(super) stage: Option<Box<StageLink>>,
