@@ -174,7 +174,7 @@ pub(super) struct ExecutionState {
     pub(super) losses: u32,
     pub(super) releases: u32,
     pub(super) checkpoint: Option<Bytes>,
-    /// All jobs that were completed without a result share one allocation.
+    /// Empty completions share one allocation, except for those that were restored from a snapshot.
     pub(super) outcome: Option<Arc<Completion>>,
     /// The second live lease, while a speculative copy runs next to the original attempt.
     pub(super) copy: Option<Box<LiveLease>>,
