@@ -117,7 +117,14 @@ fn the_leader_postpones_its_own_commands_if_there_is_no_memory() {
         let mut cluster = cluster(35);
         cluster.execute(client(Command::Grant(1_000))).reply();
         cluster.execute(add("a", bytes)).reply();
+        let applied = |cluster: &Cluster| {
+            let leader = &cluster.nodes[cluster.leader().unwrap()];
+            leader.replica.as_ref().unwrap().machine().applied
+        };
+        let before = applied(&cluster);
         cluster.run(3_000);
+        // The leader logs the expiry of the lease once, either unchanged or postponed.
+        assert_eq!(applied(&cluster), before + 1);
         assert_eq!(cluster.get(POSTPONED) > 0, postponed);
     }
 }
