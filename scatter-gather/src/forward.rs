@@ -10,6 +10,8 @@ use quorate_core::error::Error;
 
 /// The fan-outs and gates that a request has passed, separated by commas.
 pub(crate) const VIA: HeaderName = HeaderName::from_static("quorate-via");
+/// The priority of a call, which is `low` for a hedge.
+pub(crate) const PRIORITY: HeaderName = HeaderName::from_static("quorate-priority");
 /// The largest number of fan-outs and gates that a request may pass.
 const HOPS_MAX: usize = 16;
 

@@ -120,7 +120,7 @@ async fn forward(shared: &Shared, request: Request, grpc: bool) -> Result<Respon
         true => client_closed.clone(),
         false => CancellationToken::new(),
     };
-    let hedge = given.get("quorate-priority").is_some_and(|v| v == "low");
+    let hedge = given.get(forward::PRIORITY).is_some_and(|v| v == "low");
     let Raw(body) = Raw::from_request(request, &()).await?;
     let timeout = match given.get(grpc_timeout::GRPC_TIMEOUT) {
         Some(value) if grpc => value.to_str().ok().and_then(grpc_timeout::parse),

@@ -1,6 +1,7 @@
 //! A [`Leaf`] as a service: any path over HTTP, and `quorate.scatter.v1.Leaf` over gRPC.
 
 use super::{REQUEST_BYTES_MAX, respond};
+use crate::forward;
 use crate::leaf::{Leaf, LeafAnswer, LeafError, LeafRequest};
 use crate::pool::parts;
 use crate::root::deadline;
@@ -50,7 +51,7 @@ async fn over_http(State(leaf): State<Arc<dyn Leaf>>, request: Request) -> Resul
         method,
         path: uri.path_and_query().cloned().unwrap_or_else(root),
         remaining: deadline(&headers)?,
-        low_priority: headers.get("quorate-priority").is_some_and(|v| v == "low"),
+        low_priority: headers.get(forward::PRIORITY).is_some_and(|v| v == "low"),
         headers: Arc::new(headers),
         body,
     };

@@ -164,7 +164,7 @@ impl<'a> Outgoing<'a> {
         let mut headers = self.headers.clone();
         headers.insert("quorate-deadline-ms", HeaderValue::from(ms));
         if low_priority {
-            headers.insert("quorate-priority", HeaderValue::from_static("low"));
+            headers.insert(forward::PRIORITY, HeaderValue::from_static("low"));
         }
         let headers = Arc::new(headers);
         self.last = Some((ms, low_priority, Arc::clone(&headers)));

@@ -557,6 +557,58 @@ async fn a_gate_passes_grpc() {
     assert_eq!(status, "4", "its time passed: {late:?}");
 }
 
+/// Proves that a root and a gate both add themselves to `Quorate-Via` for a gRPC leaf, and that the gate rejects a call that
+/// has already passed it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gate_rejects_a_grpc_loop() {
+    let echo = leaf(|request| async move {
+        let via = request.headers["quorate-via"].to_str().unwrap();
+        Ok(LeafAnswer::json(value!(via).to_string()))
+    })
+    .await;
+    let (root, gate) = (Container::root().await, Container::gate(&echo).await);
+    let url = gate.url("");
+    root.define("via", &grpc(&[&[&url]], &value!("first")))
+        .await;
+    let answer = client(&root).await.query(question("via", "{}")).await;
+    let via: String = serde_json::from_slice(&answer.unwrap().into_inner().result).unwrap();
+    assert_eq!(via.split(',').count(), 2, "{via}");
+
+    let mut again = Request::new(pb::LeafRequest::default());
+    let metadata = again.metadata_mut();
+    metadata.insert("quorate-via", via.parse().unwrap());
+    let mut client = LeafClient::new(channel(&url).await);
+    let status = client.answer(again).await.unwrap_err();
+    assert_eq!(status.code(), tonic::Code::InvalidArgument);
+    assert!(status.message().contains("remove the loop"), "{status}");
+}
+
+/// Proves that a gate in front of a busy gRPC leaf queues an ordinary call, but rejects a hedge at once.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gate_does_not_queue_a_grpc_hedge() {
+    let hung = leaf(|_| std::future::pending()).await;
+    let gate = Container::gate(&hung).await;
+    let load = async || gate.get("/v1/gate").await.json();
+    let mut client = LeafClient::new(channel(&gate.url("")).await);
+    let limit = load().await["limit"].as_u64().unwrap();
+    let mut calls = tokio::task::JoinSet::new();
+    for _ in 0..=limit {
+        let mut client = client.clone();
+        calls.spawn(async move { client.answer(pb::LeafRequest::default()).await.is_ok() });
+    }
+    while load().await["queued"] != 1 {
+        assert!(calls.try_join_next().is_none(), "a call has not waited");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+
+    let mut hedge = Request::new(pb::LeafRequest::default());
+    let metadata = hedge.metadata_mut();
+    metadata.insert("quorate-priority", "low".parse().unwrap());
+    let status = client.answer(hedge).await.unwrap_err();
+    assert_eq!(status.code(), tonic::Code::ResourceExhausted);
+    assert_eq!(load().await["refused"], 1);
+}
+
 /// Proves that a gate lowers its limit when a gRPC leaf is busy, although the HTTP status of the rejection is 200.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_busy_grpc_leaf_lowers_the_limit_of_its_gate() {

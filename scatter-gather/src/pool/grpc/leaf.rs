@@ -14,7 +14,7 @@ pub(in crate::pool) fn call(call: &Call, shard: &ShardInfo) -> Call {
     let mut headers = HeaderMap::with_capacity(call.headers.len() + 3);
     for (name, value) in &*call.headers {
         // A gate reads these two headers, and does not decode the message.
-        let for_gate = name == forward::VIA || name == "quorate-priority";
+        let for_gate = name == forward::VIA || name == forward::PRIORITY;
         if (for_gate || !forward::is_reserved(name))
             && name != CONTENT_TYPE
             && name != ACCEPT
