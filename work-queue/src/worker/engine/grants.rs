@@ -18,6 +18,17 @@ use tokio_util::task::AbortOnDropHandle;
 /// Number of consecutive heartbeats that do not list a lease before the queue takes the lease back.
 const UNLISTED_MAX: usize = 2;
 
+/// The circumstances in which the leases of one message arrive.
+#[derive(Clone, Copy)]
+struct Arrival {
+    /// A time before the grant. It is meaningful only if `is_confirmed` is true.
+    sent: MonoInstant,
+    /// Whether the queue cannot have ended the leases because heartbeats did not list them.
+    is_confirmed: bool,
+    /// Whether the worker may start jobs.
+    accepts_jobs: bool,
+}
+
 impl Engine {
     fn accepts_jobs(&self) -> bool {
         self.drain_until.is_none() && !self.signals.abort.is_cancelled() && !self.is_hung()
@@ -50,35 +61,34 @@ impl Engine {
     pub(super) fn granted(&mut self, leases: Vec<Lease>, heartbeat: u64, now: MonoInstant) {
         self.requested = self.requested.saturating_sub(leases.len());
         let sent = self.heartbeats.sent_at(heartbeat);
-        let is_confirmed = sent.is_some() && self.heartbeats.since(heartbeat) < UNLISTED_MAX;
-        let accepts_jobs = self.accepts_jobs();
+        let arrival = Arrival {
+            sent: sent.unwrap_or(now),
+            is_confirmed: sent.is_some() && self.heartbeats.since(heartbeat) < UNLISTED_MAX,
+            accepts_jobs: self.accepts_jobs(),
+        };
         for lease in leases {
-            self.take(lease, sent.unwrap_or(now), is_confirmed, accepts_jobs, now);
+            self.take(lease, arrival, now);
         }
     }
 
     /// Accepts a lease, and starts its handler if the lease is valid.
-    fn take(
-        &mut self,
-        lease: Lease,
-        sent: MonoInstant,
-        is_confirmed: bool,
-        accepts_jobs: bool,
-        now: MonoInstant,
-    ) {
+    fn take(&mut self, lease: Lease, arrival: Arrival, now: MonoInstant) {
         let (Some(session), id) = (self.session, lease.id) else {
             return;
         };
         if self.held.contains_key(&id) {
             return;
         }
-        let slot = accepts_jobs.then(|| self.free_slots.pop_first()).flatten();
+        let slot = match arrival.accepts_jobs {
+            true => self.free_slots.pop_first(),
+            false => None,
+        };
         let shared = Arc::new(Shared::new(
             (id, lease.job, session),
             slot.unwrap_or(usize::MAX),
             Arc::clone(&self.signals),
         ));
-        let mut held = HeldLease::granted(lease, shared, sent, now, is_confirmed);
+        let mut held = HeldLease::granted(lease, shared, arrival.sent, now, arrival.is_confirmed);
         self.heartbeats
             .within(now + held.length() / super::heartbeats::PER_LEASE);
         if slot.is_none() {
