@@ -100,11 +100,10 @@ pub trait ClusterService: Send + Sync {
     /// `invalid_argument` or `not_found` if the node cannot lead; `no_quorum`, `deadline_exceeded`.
     async fn transfer(&self, principal: &Principal, to: u64) -> Result<GetResponse, Error>;
 
-    /// Activates a machine level, or the newest that any member supports if it is 0. All members must support it. Returns the
-    /// active level.
+    /// Activates a machine level, or the newest that all members support if it is 0. Returns the active level.
     ///
     /// # Errors
-    /// `level_not_active` if a member does not support the level; `no_quorum`, `deadline_exceeded`.
+    /// `level_not_active` if a member does not support the level or is not connected; `no_quorum`, `deadline_exceeded`.
     async fn upgrade(&self, principal: &Principal, level: u16) -> Result<u16, Error>;
 
     /// Takes a backup that contains all writes that were acknowledged before the call. The first bytes arrive after the node has

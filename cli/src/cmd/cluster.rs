@@ -17,6 +17,7 @@ use quorate_core::runtime::{Pattern, Settings};
 use quorate_core::service::ClusterService as _;
 use quorate_core::types::Principal;
 use quorate_proto::cluster::{GetResponse, Member};
+use std::io::Write as _;
 use std::time::Duration;
 
 /// Show and change the members of a cluster, complete an upgrade, take and restore backups, create certificates
@@ -62,9 +63,9 @@ struct Status {
   quorate cluster upgrade --servers http://10.0.0.1:7072,http://10.0.0.2:7072,http://10.0.0.3:7072
 
 Each version lists the machine levels that it knows. Until this command, the cluster stays at its level, and nodes can
-return to the version before. It is refused, and names the nodes, if some do not know the level.")]
+return to the version before. It is refused, and names the nodes, if some are not connected or do not know --level.")]
 struct Upgrade {
-    /// Machine level to activate; by default the newest that a node supports
+    /// Machine level to activate; by default the newest that all nodes support
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     level: Option<u16>,
     #[command(flatten)]
@@ -125,7 +126,31 @@ async fn upgrade(args: Upgrade, output: Output) -> Outcome {
     let cluster = connect::cluster(&settings)?;
     let level = args.level.unwrap_or(0);
     let level = cluster.upgrade(&Principal::anonymous(), level).await?;
+    // The activation has succeeded, so a failure of this query only omits the warning.
+    if args.level.is_none()
+        && let Ok(described) = cluster.describe().await
+        && let Some(warning) = old_nodes_warning(&described.members)
+    {
+        // Unlike a note, this warning is printed even if stderr is not a terminal.
+        let _ = writeln!(std::io::stderr(), "{warning}");
+    }
     output.print(&LevelDocument { level })
+}
+
+/// Returns a warning that names the members that lack a machine level that another member supports.
+fn old_nodes_warning(members: &[Member]) -> Option<String> {
+    let known = members
+        .iter()
+        .filter_map(|member| Some((member.node_id, member.levels?.max)));
+    let newest = known.clone().map(|(_, level)| level).max()?;
+    let old = known.filter(|(_, level)| *level < newest);
+    let old = Vec::from_iter(old.map(|(node, _)| format!("node {node}")));
+    (!old.is_empty()).then(|| {
+        format!(
+            "warning: machine level {newest} is not active; run a newer version on {}, and then repeat this command",
+            old.join(", ")
+        )
+    })
 }
 
 /// Combines the responses of the servers. Among the nodes that know a leader, the one with the highest term is used,
@@ -279,6 +304,20 @@ mod tests {
             (Some(3), "unknown"),
         ];
         assert_eq!(rows.collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn the_warning_of_an_upgrade_names_the_old_nodes() {
+        let member = |node_id, max: Option<u32>| Member {
+            node_id,
+            levels: max.map(|max| quorate_proto::cluster::Levels { min: 1, max }),
+            ..Member::default()
+        };
+        let members = [member(1, Some(2)), member(2, None), member(3, Some(1))];
+        assert_eq!(old_nodes_warning(&members[..2]), None);
+        let warning = old_nodes_warning(&members).unwrap();
+        let expected = "level 2 is not active; run a newer version on node 3, and";
+        assert!(warning.contains(expected), "{warning}");
     }
 
     /// One address is enough to see all members.

@@ -59,7 +59,7 @@ pub enum Control {
     /// Activates a machine level and returns the active one. The request is rejected if a member does not support the
     /// level, because that member could not continue. A cluster never returns to a lower level.
     Activate {
-        /// The level, or 0 for the newest one that any member supports. The leader replaces 0 before it logs the request.
+        /// The level, or 0 for the newest one that all members support. The leader replaces 0 before it logs the request.
         level: u16,
     },
     /// Raises the counter of fencing tokens and IDs and returns its value. This is necessary if higher numbers have been issued

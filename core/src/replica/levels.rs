@@ -60,15 +60,15 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Checks that all members support the level that an operator wants to activate. Replaces zero with the newest
-    /// level that one of them supports.
+    /// level that all of them support.
     pub(super) fn prepare_activation(&mut self, level: &mut u16) -> Result<(), Error> {
         if self.leader_term.is_none() {
             // This node has not applied all entries of earlier terms yet, so its view of the levels may be out of date.
             return Err(self.no_quorum());
         }
         if *level == 0 {
-            let known = self.reports.values().map(|(_, report)| report.level);
-            *level = known.fold(self.level_known(), u16::max);
+            // If a member is not connected, the check below fails for any level, and names that member.
+            *level = self.level_common().unwrap_or(self.level_known());
         }
         let behind = self.without_level(*level);
         if !behind.is_empty() {

@@ -479,7 +479,7 @@ async fn transfer(
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Upgrade {
-    /// The level, which all members must support. By default, the newest that any member supports.
+    /// The level, which all members must support. By default, the newest that they all support.
     #[serde(default, deserialize_with = "integer")]
     #[schema(maximum = 65_535)]
     level: Option<u16>,

@@ -73,7 +73,7 @@ fn an_operator_activates_a_level_when_all_members_support_it() {
     run_version(&mut cluster, 1, 2);
     refused(&cluster.execute(client(Command::Newer)), "node 3");
     refused(&cluster.control(Control::Activate { level: 2 }), "node 3");
-    refused(&cluster.control(ACTIVATE), "node 3");
+    assert!(matches!(cluster.control(ACTIVATE), Outcome::Control(1)));
     assert_eq!(level(&mut cluster), Reply::Value(1));
     run_version(&mut cluster, 1, 1);
     run_version(&mut cluster, 1, 2);
