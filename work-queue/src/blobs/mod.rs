@@ -152,7 +152,7 @@ impl Blobs {
         let url = url.trim();
         #[cfg(feature = "s3")]
         if let Some(location) = url.strip_prefix("s3://") {
-            let store = Arc::new(s3::Bucket::open(location, &variable)?);
+            let store = Arc::new(s3::Bucket::open(location, &variable, s3::Access::Write)?);
             return Ok(Self { store });
         }
         drop(variable);
@@ -166,9 +166,14 @@ impl Blobs {
     /// # Errors
     /// Fails if the URL or a variable is invalid, or if the directory does not exist.
     pub fn open_existing(url: &str) -> Result<Self, BlobError> {
-        let Some(root) = url_path(url.trim()) else {
-            return Self::open(url);
-        };
+        let url = url.trim();
+        #[cfg(feature = "s3")]
+        if let Some(location) = url.strip_prefix("s3://") {
+            let variable = |name: &str| std::env::var(name).ok();
+            let store = Arc::new(s3::Bucket::open(location, &variable, s3::Access::Read)?);
+            return Ok(Self { store });
+        }
+        let root = url_path(url).ok_or_else(|| BlobError::NotAStore(url.to_owned()))?;
         let store = Arc::new(Directory::existing(&root)?);
         Ok(Self { store })
     }

@@ -26,6 +26,13 @@ const RETRY_FOR: Duration = Duration::from_secs(20);
 /// The retry time for storing results. If that fails, their job must run again.
 const LONG_RETRY_FOR: Duration = Duration::from_secs(15 * 60);
 
+/// The access that a bucket must provide again before its outage ends.
+#[derive(Clone, Copy)]
+pub(super) enum Access {
+    Read,
+    Write,
+}
+
 #[derive(Clone)]
 pub(super) struct Bucket {
     shared: Arc<Shared>,
@@ -35,6 +42,7 @@ pub(super) struct Bucket {
 
 struct Shared {
     config: Config,
+    access: Access,
     /// The memory for the parts of all uploads, in bytes.
     buffers: Arc<Semaphore>,
     is_down: AtomicBool,
@@ -47,6 +55,7 @@ impl Bucket {
     pub(super) fn open(
         location: &str,
         variables: &dyn Fn(&str) -> Option<String>,
+        access: Access,
     ) -> Result<Self, BlobError> {
         let config = Config::new(location, variables).map_err(BlobError::Setting)?;
         Ok(Self {
@@ -54,6 +63,7 @@ impl Bucket {
             attempts_max: config.attempts_max,
             shared: Arc::new(Shared {
                 config,
+                access,
                 buffers: Arc::new(Semaphore::new(upload::BUFFER_BYTES_MAX as usize)),
                 is_down: false.into(),
                 had_credentials: false.into(),

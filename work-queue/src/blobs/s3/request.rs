@@ -4,7 +4,7 @@
 //! request there, including the session token.
 
 use super::config::CREDENTIALS_REMEDY;
-use super::{BlobError, Bucket, OWN};
+use super::{Access, BlobError, Bucket, OWN};
 use crate::dir::blocking;
 use bytes::Bytes;
 use http::{Method, StatusCode};
@@ -275,11 +275,27 @@ impl Bucket {
 
     /// Returns the write that tests the store. It creates an empty file once, and then fails because of its condition.
     pub(super) fn probe(&self) -> Request {
-        self.request(Method::PUT, &format!("{OWN}probe"))
+        self.request(Method::PUT, &probe_name())
             .header("if-none-match", "*")
     }
 
-    /// Marks the store as down, and probes it until it accepts writes again or the last handle is dropped.
+    /// Sends one request, and returns whether its response shows that an outage has ended.
+    async fn is_back(&self) -> bool {
+        let (request, expected): (_, &[&str]) = match self.shared.access {
+            Access::Write => (self.probe(), &["PreconditionFailed"]),
+            // The file need not exist, and a reader need not have access to it.
+            Access::Read => (
+                self.request(Method::GET, &probe_name()),
+                &["NoSuchKey", "AccessDenied"],
+            ),
+        };
+        match self.send_once(&request).await {
+            Ok(_) => true,
+            Err(fault) => expected.contains(&fault.code.as_str()),
+        }
+    }
+
+    /// Marks the store as down, and probes it until it is back or the last handle is dropped.
     pub(super) fn set_down(&self, fault: &Fault) {
         if self.shared.is_down.swap(true, Ordering::Relaxed) {
             return;
@@ -298,12 +314,9 @@ impl Bucket {
                     retry_for,
                     attempts_max: 1,
                 };
-                match bucket.send_once(&bucket.probe()).await {
-                    Err(fault) if fault.code != "PreconditionFailed" => {}
-                    _ => {
-                        bucket.shared.is_down.store(false, Ordering::Relaxed);
-                        return tracing::info!(store = %bucket, "the blob store is back");
-                    }
+                if bucket.is_back().await {
+                    bucket.shared.is_down.store(false, Ordering::Relaxed);
+                    return tracing::info!(store = %bucket, "the blob store is back");
                 }
             }
         });
@@ -339,6 +352,11 @@ impl Bucket {
     }
 }
 
+/// Returns the name of the file with which the store is tested.
+fn probe_name() -> String {
+    format!("{OWN}probe")
+}
+
 pub(super) fn etag_of(response: &Response) -> String {
     let etag = response.headers().get(http::header::ETAG);
     etag.and_then(|etag| etag.to_str().ok())
@@ -365,4 +383,46 @@ async fn body_of(mut response: Response) -> Result<Vec<u8>, Fault> {
         body.extend_from_slice(&chunk);
     }
     Ok(body)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+    use tokio::net::TcpListener;
+
+    #[tokio::test]
+    async fn a_bucket_for_reading_is_probed_without_a_write_until_it_is_back() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = format!("http://{}", listener.local_addr().unwrap());
+        let variable = |name: &str| match name {
+            "AWS_ENDPOINT_URL" => Some(endpoint.clone()),
+            "AWS_ACCESS_KEY_ID" | "AWS_SECRET_ACCESS_KEY" => Some("key".to_owned()),
+            _ => None,
+        };
+        let bucket = Bucket::open("b", &variable, Access::Read).unwrap();
+        let respond = async |status: u16, code: &str| {
+            let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+            let mut head = String::new();
+            while !head.ends_with("\r\n\r\n") {
+                assert_ne!(stream.read_line(&mut head).await.unwrap(), 0);
+            }
+            assert!(head.starts_with("GET /b/quorate/probe "), "{head}");
+            let response = format!(
+                "HTTP/1.1 {status} Error\r\nconnection: close\r\n\r\n<Error><Code>{code}</Code></Error>"
+            );
+            stream.write_all(response.as_bytes()).await.unwrap();
+        };
+        for (status, code) in [(404, "NoSuchKey"), (403, "AccessDenied")] {
+            bucket.set_down(&Fault::timeout());
+            let outage = async {
+                respond(503, "SlowDown").await;
+                respond(status, code).await;
+                while bucket.shared.is_down.load(Ordering::Relaxed) {
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                }
+            };
+            timeout(IDLE_MAX, outage).await.unwrap();
+        }
+    }
 }
