@@ -3,9 +3,11 @@
 use super::io_failure;
 use super::local::{LocalFile, list, open, read, too_many};
 use crate::blobs::{BlobError, Blobs};
-use crate::dir::Dir;
+use crate::dir::{Dir, blocking};
 use crate::machine::{Completion, Failure, Lease, limits};
 use bytes::Bytes;
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _};
 
 /// Maximum number of output files, which is the limit of a settlement.
 const OUTPUTS_MAX: usize = limits::INPUTS_MAX;
@@ -27,16 +29,17 @@ pub(crate) async fn store_folder(
 ) -> Result<Completion, Failure> {
     let mut outcome = Completion::default();
     for LocalFile { name, size, .. } in list(dir, folder, OUTPUTS_MAX + 1).await? {
-        let file = open(dir, folder, &name).await?;
+        let mut file = open(dir, folder, &name).await?;
+        if name == RESULT {
+            file = skip_byte_order_mark(file)
+                .await
+                .map_err(io_failure(&name))?;
+        }
         if name == RESULT && size <= limits::RESULT_BYTES_MAX as u64 {
             let result = read(file, size).await.map_err(io_failure(&name))?;
-            // Some programs begin a file with a byte order mark.
-            let result = result
-                .strip_prefix("\u{feff}".as_bytes())
-                .unwrap_or(&result);
-            serde_json::from_slice::<serde::de::IgnoredAny>(result)
+            serde_json::from_slice::<serde::de::IgnoredAny>(&result)
                 .map_err(|error| Failure::new(format!("{RESULT} is not JSON: {error}")))?;
-            outcome.result = minified(result);
+            outcome.result = minified(&result);
             outcome.result_is_json = true;
             continue;
         }
@@ -48,6 +51,19 @@ pub(crate) async fn store_folder(
         outcome.outputs.push(blob);
     }
     Ok(outcome)
+}
+
+/// Moves the position of a file past the byte order mark with which some programs begin it.
+async fn skip_byte_order_mark(mut file: File) -> io::Result<File> {
+    blocking(move || {
+        let (mark, mut start) = ("\u{feff}".as_bytes(), Vec::new());
+        (&file).take(mark.len() as u64).read_to_end(&mut start)?;
+        if start != mark {
+            file.rewind()?;
+        }
+        Ok(file)
+    })
+    .await
 }
 
 /// Returns the standard output of a command as the result of its job, and whether that is JSON. Other text becomes a JSON
@@ -118,6 +134,32 @@ mod tests {
             .await
             .unwrap_err();
         assert!(bad.error.contains("not JSON") && bad.retry, "{bad:?}");
+    }
+
+    #[tokio::test]
+    async fn a_result_of_any_size_loses_its_byte_order_mark() {
+        let dir = tempfile::tempdir().unwrap();
+        let blobs = Blobs::open(&format!("file://{}/store", dir.path().display())).unwrap();
+        let out = dir.path().join(OUTPUT);
+        std::fs::create_dir(&out).unwrap();
+        let attempt = Dir::open(dir.path()).unwrap();
+        for json in ["1".to_owned(), format!("\"{}\"", "x".repeat(70_000))] {
+            for mark in ["", "\u{feff}"] {
+                std::fs::write(out.join(RESULT), format!("{mark}{json}")).unwrap();
+                let outcome = store_folder(Some(&blobs), &attempt, OUTPUT, "x")
+                    .await
+                    .unwrap();
+                let result = match outcome.outputs.first() {
+                    Some(file) => blobs.get(file, u64::MAX).await.unwrap(),
+                    None => outcome.result.clone(),
+                };
+                assert!(
+                    result == json.as_bytes(),
+                    "{mark:?} and {} bytes",
+                    json.len()
+                );
+            }
+        }
     }
 
     #[test]
