@@ -2,7 +2,7 @@
 
 use super::dispatch::check_repeated;
 use crate::machine::{Blob, Handover, Item, Lease, Settlement};
-use crate::queue::{Queue, is_value, is_value_or_command_result};
+use crate::queue::{Queue, is_value_or_command_result};
 use crate::worker::{Context, Dead, Handler, Job, JobError, Typed};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -73,10 +73,9 @@ pub(super) async fn decode<T: DeserializeOwned>(
     queue: &Queue,
     mut item: Item,
 ) -> Result<StageItem<T>, Error> {
-    let (mut inputs, labels) = (item.inputs.clone(), std::mem::take(&mut item.labels));
-    if item.payload.is_empty() {
-        inputs.retain(|file| !is_value(file));
-    }
+    queue.load_item(&mut item).await?;
+    let inputs = std::mem::take(&mut item.inputs);
+    let labels = std::mem::take(&mut item.labels);
     let payload = queue.decode_item(item).await?;
     Ok(StageItem {
         payload,

@@ -83,11 +83,17 @@ impl Queue {
         })
     }
 
-    /// Decodes the payload of an item from JSON. An empty payload counts as `null`.
-    pub async fn decode_item<T: DeserializeOwned>(&self, mut item: Item) -> Result<T, Error> {
+    /// Loads the payload of an item if it is in the blob store, and removes its file from the inputs.
+    pub(crate) async fn load_item(&self, item: &mut Item) -> Result<(), Error> {
         for what in ["payload", "result"] {
             self.load(what, &mut item.payload, &mut item.inputs).await?;
         }
+        Ok(())
+    }
+
+    /// Decodes the payload of an item from JSON. An empty payload counts as `null`.
+    pub async fn decode_item<T: DeserializeOwned>(&self, mut item: Item) -> Result<T, Error> {
+        self.load_item(&mut item).await?;
         let json: &[u8] = if item.payload.is_empty() {
             b"null"
         } else {

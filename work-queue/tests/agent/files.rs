@@ -49,6 +49,32 @@ async fn a_closure_receives_the_large_result_of_a_command() {
     bench.finish(agent).await;
 }
 
+#[tokio::test]
+async fn a_join_receives_the_large_result_of_a_command_only_as_the_payload() {
+    let script = r#"printf '"%070000d"' 0 > "$WORK_OUTPUT_DIR/result.json""#;
+    let bench = Bench::new(30_000, script);
+    let blobs = Blobs::open(bench.config.blobs.as_ref().unwrap()).unwrap();
+    let queue = quorate_work_queue::Queue::in_memory().await.unwrap();
+    let queue = queue.blobs(blobs);
+    let pipeline = Pipeline::builder::<u32>("p")
+        .stage::<String>("write", StageKind::Map)
+        .configure(|stage| stage.queue = Some(Name::new("q").unwrap()))
+        .join("measure", |items, _| async move {
+            Ok::<_, JobError>((items[0].payload.len(), items[0].inputs.len()))
+        })
+        .build()
+        .unwrap();
+    pipeline.apply(&queue).await.unwrap();
+    let workers = pipeline.spawn(&queue, 1).unwrap();
+    let started = pipeline.start(&queue, None, [1_u32]).await.unwrap();
+    let (handle, config, stop) = (queue.clone(), bench.config.clone(), bench.stop.clone());
+    let agent = tokio::spawn(async move { run(&handle, config, stop).await });
+    let results = pipeline.results(&queue, &started).await.unwrap();
+    assert_eq!(results[0].payload, (70_000, 0));
+    workers.stop().await.unwrap();
+    bench.finish(agent).await;
+}
+
 fn blob(uri: &str) -> Blob {
     Blob {
         uri: Arc::from(uri),
