@@ -201,15 +201,15 @@ fn constant_rate(frames: &[i64], time_base: Ratio, rate: Ratio) -> Option<Ratio>
     constant.then_some(rate)
 }
 
-/// Returns the least length of the chunk that starts at `start_us`. By default, a chunk takes at most half of the rest of the
-/// film, so that the workers finish at about the same time.
+/// Returns the least length of the chunk that starts at `start_us`. By default, a chunk takes at most a quarter of the rest
+/// of the film, so that the workers finish at about the same time even if that chunk is harder to encode than the later ones.
 fn wanted_chunk_us(length_us: i64, start_us: i64, chunk_seconds: Option<u32>) -> i64 {
     let length_s = length_us as f64 / 1e6;
     let rest_s = length_s - start_us as f64 / 1e6;
     let wanted = match chunk_seconds {
         Some(seconds) => f64::from(seconds),
         None => (length_s / CHUNKS_AIM)
-            .min(rest_s / 2.0)
+            .min(rest_s / 4.0)
             .clamp(*CHUNK_SECONDS.start(), *CHUNK_SECONDS.end()),
     };
     // A little less, so that key frames just before the full length count.

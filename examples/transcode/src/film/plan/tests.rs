@@ -83,7 +83,7 @@ fn the_last_chunks_are_shorter_unless_their_length_is_set() {
         let chunks = plan(&film, wanted, &[]).unwrap().chunks;
         chunks.iter().map(|chunk| chunk.frames / 25).collect()
     };
-    assert_eq!(seconds(None)[27..], [4, 4, 2, 1, 1]);
+    assert_eq!(seconds(None)[27..], [3, 3, 2, 1, 1, 1, 1]);
     assert_eq!(seconds(Some(4)), [4; 30]);
 }
 
