@@ -11,8 +11,10 @@ use quorate_work_queue::{Blobs, RunState, RunView, StageState};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Between two checks.
+/// The shortest time between two queries for the state of a run.
 const INTERVAL: Duration = Duration::from_millis(100);
+/// The longest time for which such a query waits for a change.
+const WAIT: Duration = Duration::from_secs(2);
 /// The number of files that are transferred at the same time, which hides the latency of a bucket.
 pub const TRANSFERS_MAX: usize = 8;
 
@@ -42,9 +44,12 @@ impl FilmProgress {
 impl Film {
     /// Reads the state once. Fails if the run cannot complete.
     pub async fn progress(&self) -> anyhow::Result<FilmProgress> {
-        let view = self.run.view().await?;
+        self.progress_in(&self.run.view().await?).await
+    }
+
+    async fn progress_in(&self, view: &RunView) -> anyhow::Result<FilmProgress> {
         match view.state {
-            RunState::Held => return Err(self.dead_letters(&view).await?),
+            RunState::Held => return Err(self.dead_letters(view).await?),
             RunState::Cancelled => bail!("the run {} was cancelled", view.id),
             _ => {}
         }
@@ -68,8 +73,9 @@ impl Film {
         mut on_progress: impl FnMut(FilmProgress),
     ) -> anyhow::Result<()> {
         let mut last = ((0, 0), Instant::now());
+        let mut view = self.run.view().await?;
         loop {
-            let progress = self.progress().await?;
+            let progress = self.progress_in(&view).await?;
             on_progress(progress);
             if progress.is_completed {
                 return Ok(());
@@ -87,6 +93,12 @@ impl Film {
                 );
             }
             tokio::time::sleep(INTERVAL).await;
+            let waited = tokio::time::timeout(2 * WAIT, self.run.next_change(&view, WAIT)).await;
+            view = match waited {
+                Ok(changed) => changed?,
+                // `next_change` would wait through an outage of any length, but this query has a time limit.
+                Err(_) => self.run.view().await?,
+            };
         }
     }
 
