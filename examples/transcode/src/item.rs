@@ -12,7 +12,7 @@ use crate::ffmpeg::tool::{self, cannot};
 use crate::ffmpeg::{Failure, Tools};
 use crate::film::encode::{self, Encoded};
 use crate::film::join::{self, Parts};
-use crate::film::plan::Chunk;
+use crate::film::plan::{Chunk, Plan};
 use crate::film::recipe::Recipe;
 use crate::film::settings::Settings;
 use crate::film::summary::Summary;
@@ -148,7 +148,8 @@ impl Contract {
         }
     }
 
-    /// Returns the directory of which each entry becomes an item, in the order of the names.
+    /// Returns the directory of which each entry becomes an item. An entry that is renamed into it is emitted at once. The
+    /// others follow in the order of their names when the command has succeeded.
     fn items(&self) -> Result<PathBuf, Failure> {
         let dir = self.outputs.join("items");
         fs::create_dir_all(&dir).map_err(cannot("create", &dir))?;
@@ -179,9 +180,14 @@ fn split_film(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
     let scratch = tempfile::tempdir_in(&contract.outputs);
     let scratch = scratch.map_err(cannot("write to", &contract.outputs))?;
     let dir = &tool::absolute(scratch.path())?;
-    let pieces = split::split(tools, &source, &mut plan, dir)?;
+    let original = plan.clone();
+    let (tracks, chunk_files) = tool::both(
+        || emit_audio(tools, &source, &original, &settings, dir, &items),
+        || split::pictures(tools, &source, &mut plan, dir),
+    );
+    let (tracks, chunk_files) = (tracks?, chunk_files?);
     if let Some(number) = spoil {
-        let file = pieces.chunks.get(number);
+        let file = chunk_files.get(number);
         let file =
             file.ok_or_else(|| Failure::unreadable(format!("there is no chunk {number}")))?;
         fs::write(file, "this is no film").map_err(cannot("write", file))?;
@@ -196,14 +202,9 @@ fn split_film(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
     files.push(dir.join(SUMMARY_FILE));
     write_json(&dir.join(SUMMARY_FILE), &summary)?;
 
-    // Each audio track is one long job, so these come first.
-    let mut all = vec![(Piece::Extras, files)];
-    let tracks = summary.plan.streams.audio.iter().zip(pieces.audio);
-    for ((track, file), number) in tracks.zip(1..) {
-        let kbps = encode::audio_kbps(settings.audio_kbps, track.channels);
-        all.push((Piece::Audio { number, kbps }, vec![file]));
-    }
-    let chunks = summary.plan.chunks.into_iter().zip(pieces.chunks);
+    // These items are written in place, because another attempt may choose another container for the chunks.
+    write_item(&items.join(item_name(tracks)), &Piece::Extras, &files)?;
+    let chunks = summary.plan.chunks.into_iter().zip(chunk_files);
     for (number, (chunk, file)) in chunks.enumerate() {
         let piece = Piece::Chunk {
             number,
@@ -211,18 +212,46 @@ fn split_film(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
             chunk,
             recipe: Box::new(summary.recipe.clone()),
         };
-        all.push((piece, vec![file]));
-    }
-    for (at, (piece, files)) in all.iter().enumerate() {
-        let item = items.join(format!("{at:06}"));
-        fs::create_dir(&item).map_err(cannot("create", &item))?;
-        write_json(&item.join(PAYLOAD_FILE), piece)?;
-        for file in files {
-            let to = item.join(file.file_name().unwrap_or_default());
-            fs::rename(file, &to).map_err(cannot("write", &to))?;
-        }
+        write_item(&items.join(item_name(tracks + 1 + number)), &piece, &[file])?;
     }
     Ok(())
+}
+
+/// Prepares an item for each audio track in `dir`, renames it into `items`, and returns the number of tracks. Each track is
+/// one long job, which can thus start while the pictures are still being split.
+fn emit_audio(
+    tools: &Tools,
+    source: &Path,
+    plan: &Plan,
+    settings: &Settings,
+    dir: &Path,
+    items: &Path,
+) -> Result<usize, Failure> {
+    let files = split::audio(tools, source, plan, dir)?;
+    for (at, (track, file)) in plan.streams.audio.iter().zip(files).enumerate() {
+        let piece = Piece::Audio {
+            number: at + 1,
+            kbps: encode::audio_kbps(settings.audio_kbps, track.channels),
+        };
+        let (draft, item) = (dir.join(item_name(at)), items.join(item_name(at)));
+        write_item(&draft, &piece, &[file])?;
+        fs::rename(draft, &item).map_err(cannot("write", &item))?;
+    }
+    Ok(plan.streams.audio.len())
+}
+
+fn item_name(at: usize) -> String {
+    format!("{at:06}")
+}
+
+/// Creates the directory of an item, and moves its files into it.
+fn write_item(item: &Path, piece: &Piece, files: &[PathBuf]) -> Result<(), Failure> {
+    fs::create_dir(item).map_err(cannot("create", item))?;
+    for file in files {
+        let to = item.join(file.file_name().unwrap_or_default());
+        fs::rename(file, &to).map_err(cannot("write", &to))?;
+    }
+    write_json(&item.join(PAYLOAD_FILE), piece)
 }
 
 fn encode_piece(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
@@ -298,18 +327,19 @@ fn read_manifest(text: &str) -> Result<(Summary, Parts), Failure> {
     let lines = text
         .lines()
         .map(|line| serde_json::from_str(line).map_err(invalid));
-    let lines: Vec<ManifestLine> = lines.collect::<Result<_, _>>()?;
-    let first = lines.first();
-    let first = first.ok_or_else(|| Failure::unreadable("the manifest is empty"))?;
-    let mut summary: Summary = read_json(&first.file(Path::new(SUMMARY_FILE))?)?;
+    let mut lines: Vec<ManifestLine> = lines.collect::<Result<_, _>>()?;
+    let at = lines.iter().position(|line| line.payload == Made::Extras);
+    let at = at.ok_or_else(|| Failure::unreadable("the manifest does not contain the plan"))?;
+    let extras = lines.remove(at);
+    let mut summary: Summary = read_json(&extras.file(Path::new(SUMMARY_FILE))?)?;
     let renditions = &summary.recipe.renditions;
     let mut parts = Parts::default();
     let named = |file: &ManifestFile| (file.name().to_owned(), file.path.clone());
-    parts.extras = first.inputs.iter().map(named).collect();
+    parts.extras = extras.inputs.iter().map(named).collect();
     parts.renditions = vec![Vec::new(); renditions.len()];
     summary.encoded = vec![Vec::new(); renditions.len()];
     let mut expected = 0;
-    for line in &lines[1..] {
+    for line in &lines {
         match &line.payload {
             Made::Audio => parts.audio.push(line.file(Path::new("audio.m4a"))?),
             Made::Chunk {

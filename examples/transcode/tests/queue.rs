@@ -242,7 +242,7 @@ async fn a_second_start_attaches_and_repeats_nothing() {
     let first = place.transcode(options).await;
     assert!(verify::all_passed(&first.checks), "{:#?}", first.checks);
     let names: Vec<String> = first.jobs.iter().map(history::name).collect();
-    let expected = "split, extras, sound 1, chunk 0, chunk 1, chunk 2, join";
+    let expected = "split, sound 1, extras, chunk 0, chunk 1, chunk 2, join";
     assert_eq!(names.join(", "), expected);
     std::fs::remove_file(&film).unwrap();
 

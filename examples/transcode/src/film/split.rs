@@ -25,33 +25,9 @@ const CONTAINERS: [(&str, &str); 2] = [("nut", "nut"), ("matroska", "mkv")];
 /// The number of chunks that one ffmpeg examines. It takes long to start, and keeps a decoder for each.
 const FILES_AT_ONCE: usize = 16;
 
-/// The files of a split film.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pieces {
-    /// One for each chunk, in order.
-    pub chunks: Vec<PathBuf>,
-    /// One for each audio track.
-    pub audio: Vec<PathBuf>,
-}
-
-/// Splits `source` into files in `dir`, which is created. Files of an earlier attempt are replaced. The plan receives
-/// the times in the files. If the pictures have to be converted, its packet numbers change.
-pub fn split(tools: &Tools, source: &Path, plan: &mut Plan, dir: &Path) -> Result<Pieces, Failure> {
-    fs::create_dir_all(dir).map_err(cannot("create", dir))?;
-    let source = tool::absolute(source)?;
-    let original = plan.clone();
-    let (audio, chunks) = tool::both(
-        || split_audio(tools, &source, &original, dir),
-        || split_pictures(tools, &source, plan, dir),
-    );
-    Ok(Pieces {
-        audio: audio?,
-        chunks: chunks?,
-    })
-}
-
-/// Returns the files of the chunks in the first container that works.
-fn split_pictures(
+/// Writes one file for each chunk to `dir`, in the first container that works, and returns the files in order. Both paths
+/// must be absolute. The plan receives the times in the files. If the pictures have to be converted, its packet numbers change.
+pub fn pictures(
     tools: &Tools,
     source: &Path,
     plan: &mut Plan,
@@ -77,9 +53,9 @@ fn split_pictures(
     Ok(chunks)
 }
 
-/// Decodes the audio tracks so that they start with the first frame of the film. Earlier sound is cut, and missing sound
-/// is replaced by silence.
-fn split_audio(
+/// Decodes each audio track into a file in `dir`, and returns the files. Both paths must be absolute. The tracks start with
+/// the first frame of the film. Earlier sound is cut, and missing sound is replaced by silence.
+pub fn audio(
     tools: &Tools,
     source: &Path,
     plan: &Plan,

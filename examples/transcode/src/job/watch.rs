@@ -21,7 +21,7 @@ pub const TRANSFERS_MAX: usize = 8;
 /// The progress of a film.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct FilmProgress {
-    /// Number of encoded pieces.
+    /// Number of encoded pieces. It is 0 until the film is split.
     pub done: u64,
     /// Total number of pieces. It is 0 until the film is split.
     pub jobs: u64,
@@ -59,7 +59,7 @@ impl Film {
         };
         let (is_split, encode) = (stage(SPLIT)?.state == StageState::Completed, stage(ENCODE)?);
         Ok(FilmProgress {
-            done: encode.counts.completed,
+            done: if is_split { encode.counts.completed } else { 0 },
             jobs: if is_split { encode.items_in } else { 0 },
             running: view.stages.iter().map(|stage| stage.counts.leased).sum(),
             is_completed: view.state == RunState::Completed,

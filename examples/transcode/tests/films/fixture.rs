@@ -69,7 +69,10 @@ pub(crate) struct Work {
     pub(crate) recipe: Recipe,
     source: PathBuf,
     pub(crate) dir: tempfile::TempDir,
-    pub(crate) pieces: split::Pieces,
+    /// The file of each chunk.
+    pub(crate) chunks: Vec<PathBuf>,
+    /// The file of each audio track.
+    pub(crate) audio: Vec<PathBuf>,
     /// The results of the encoded chunks.
     pub(crate) encoded: RefCell<Vec<Vec<Encoded>>>,
 }
@@ -104,14 +107,18 @@ pub(crate) fn split_with(
         );
     }
     let recipe = Recipe::new(&plan, &settings)?;
-    let pieces = split::split(tools, source, &mut plan, &dir.path().join("pieces"))?;
+    let pieces = dir.path().join("pieces");
+    std::fs::create_dir(&pieces).unwrap();
+    let audio = split::audio(tools, source, &plan, &pieces)?;
+    let chunks = split::pictures(tools, source, &mut plan, &pieces)?;
     Ok(Work {
         tools: tools.clone(),
         plan,
         recipe,
         source: source.to_owned(),
         dir,
-        pieces,
+        chunks,
+        audio,
         encoded: RefCell::default(),
     })
 }
@@ -126,7 +133,7 @@ impl Work {
     /// Encodes a chunk, and returns the directory of its renditions.
     pub(crate) fn encode(&self, index: usize) -> Result<PathBuf, Failure> {
         let dir = self.new_dir(&format!("chunk-{index}"));
-        let (chunk, input) = (&self.plan.chunks[index], &self.pieces.chunks[index]);
+        let (chunk, input) = (&self.plan.chunks[index], &self.chunks[index]);
         let encoded = encode::chunk(&self.tools, &self.recipe, chunk, input, &dir)?;
         self.encoded.borrow_mut().push(encoded);
         Ok(dir)
@@ -144,7 +151,7 @@ impl Work {
             let files = chunks.iter().map(|dir| encode::part(dir, rendition));
             parts.renditions.push(files.collect());
         }
-        for input in &self.pieces.audio {
+        for input in &self.audio {
             parts.audio.push(input.with_extension("m4a"));
             encode::audio(tools, 160, input, &input.with_extension("m4a"))?;
         }

@@ -158,9 +158,9 @@ fn a_damaged_chunk_is_unreadable() {
     let source = dir.path().join("film.mp4");
     test_film::make(&tools, 3, &source).unwrap();
     let work = split_film(&tools, &source).unwrap();
-    let whole = std::fs::read(&work.pieces.chunks[1]).unwrap();
+    let whole = std::fs::read(&work.chunks[1]).unwrap();
     for damage in [&b"this is no film"[..], &whole[..whole.len() / 2]] {
-        std::fs::write(&work.pieces.chunks[1], damage).unwrap();
+        std::fs::write(&work.chunks[1], damage).unwrap();
         let failure = work.encode(1).unwrap_err();
         assert!(matches!(failure, Failure::Unreadable(_)), "{failure:?}");
     }
@@ -251,8 +251,8 @@ fn the_encoder_finds_times_that_contradict_the_order_of_the_pictures() {
     make_with_late_b_frames("-bsf:v setts=pts=DTS", &source);
     let mut plan = plan_film(&tools, &source, &settings).unwrap();
     let recipe = Recipe::new(&plan, &settings).unwrap();
-    let pieces = split::split(&tools, &source, &mut plan, dir.path()).unwrap();
-    let results = plan.chunks.iter().zip(&pieces.chunks);
+    let files = split::pictures(&tools, &source, &mut plan, dir.path()).unwrap();
+    let results = plan.chunks.iter().zip(&files);
     let failure = results
         .map(|(chunk, input)| encode::chunk(&tools, &recipe, chunk, input, dir.path()))
         .find_map(Result::err);
@@ -276,8 +276,7 @@ fn a_film_joined_wrongly_does_not_pass() {
     assert_eq!(failed(&checks), ["pictures"], "{checks:#?}");
     let mut late = work.plan.clone();
     late.origin_us = -60_000;
-    let pieces = work.dir.path().join("late");
-    work.pieces = split::split(&tools, &source, &mut late, &pieces).unwrap();
+    work.audio = split::audio(&tools, &source, &late, dir.path()).unwrap();
     let checks = work.join(&parts, false).unwrap();
     assert_eq!(failed(&checks), ["flash and beep"], "{checks:#?}");
 }
@@ -597,10 +596,6 @@ fn codecs_that_no_container_for_chunks_supports() {
         let Some(work) = transcode(&format!("{SHORT} {sound} {codecs}"), name) else {
             continue;
         };
-        assert_eq!(
-            work.pieces.audio.is_empty(),
-            codecs.contains("-an"),
-            "{name}"
-        );
+        assert_eq!(work.audio.is_empty(), codecs.contains("-an"), "{name}");
     }
 }
