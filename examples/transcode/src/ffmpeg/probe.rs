@@ -118,12 +118,18 @@ fn examine(
     let mut streams = report.streams(file, tracks)?;
     let base = streams.video.time_base;
     let delay = report.h264_delay();
-    let listed = (delay.filter(|_| try_packets)).and_then(|delay| list_video(tools, file, delay));
-    let from_packets = listed.is_some();
-    let (mut video, mut video_errors) = match listed {
-        Some(video) => (video, Errors::default()),
-        None => read_video(tools, file, true, "default")?,
-    };
+    let read_sound = |track: &Track| read_audio(tools, file, &track.index.to_string());
+    let (sounds, pictures) = tool::both(
+        || Vec::from_iter(streams.audio.iter().map(read_sound)),
+        || {
+            let delay = delay.filter(|_| try_packets);
+            match delay.and_then(|delay| list_video(tools, file, delay)) {
+                Some(video) => Ok(((video, Errors::default()), true)),
+                None => read_video(tools, file, true, "default").map(|read| (read, false)),
+            }
+        },
+    );
+    let ((mut video, mut video_errors), from_packets) = pictures?;
     let untimed = !video.is_in_order() || delay.is_some_and(|delay| video.exceeds(delay));
     if untimed {
         (video, video_errors) = read_video(tools, file, false, "default")?;
@@ -144,9 +150,9 @@ fn examine(
     let incomplete_packets = video_errors.incomplete_packets;
     let start = video.start_packets();
     let (mut errors, mut damage, mut audio) = (Vec::new(), Vec::new(), Vec::new());
-    for track in std::mem::take(&mut streams.audio) {
+    for (track, sound) in std::mem::take(&mut streams.audio).into_iter().zip(sounds) {
         let stream = track.index.to_string();
-        let (span, printed) = read_audio(tools, file, &stream)?;
+        let (span, printed) = sound?;
         let packets = start.min(REFERENCES_MAX);
         errors.extend(unexpected(tools, file, &stream, printed, packets)?);
         // Broadcasts announce tracks that they do not send.
