@@ -7,6 +7,7 @@ use crate::machine::{Failure, Handover, Item, Lease, StageInfo, StageKind, limit
 use crate::queue::Queue;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use futures::future::try_join_all;
 use futures::{Stream, StreamExt as _};
 use quorate_core::supervisor::Exit;
 use serde::Serialize;
@@ -18,6 +19,8 @@ use std::sync::Arc;
 
 /// The exit code with which a filter drops its item by default. `grep` and `test` use it for "no".
 const EXIT_DROP: u32 = 1;
+/// Number of items whose files are fetched at the same time, which hides the latency of a bucket.
+const DOWNLOADS_MAX: usize = 8;
 
 /// A line of the manifest.
 #[derive(Serialize)]
@@ -83,15 +86,21 @@ pub(super) async fn fetch_items(
             .map_err(io_failure(name))
     };
     let (mut manifest, mut payloads) = (create(MANIFEST)?, create(dir.item)?);
-    let mut items = pin!(items(queue, lease));
-    while let Some(next) = items.next().await {
-        let (index, item) = next?;
-        let inputs = files::manifest_blobs(&item.inputs, index, dir, blobs).await?;
-        let written = payloads
-            .write_all(&item.payload)
-            .and_then(|()| writeln!(payloads));
-        let written = written.and_then(|()| write_line(&mut manifest, index, item, inputs));
-        written.map_err(io_failure(MANIFEST))?;
+    let mut groups = pin!(items(queue, lease).chunks(DOWNLOADS_MAX));
+    while let Some(group) = groups.next().await {
+        let group: Vec<(u32, Item)> = group.into_iter().collect::<Result<_, _>>()?;
+        let mut downloads = Vec::with_capacity(group.len());
+        for (index, item) in &group {
+            downloads.push(files::manifest_blobs(&item.inputs, *index, dir, blobs));
+        }
+        let fetched = try_join_all(downloads).await?;
+        for ((index, item), inputs) in group.into_iter().zip(fetched) {
+            let written = payloads
+                .write_all(&item.payload)
+                .and_then(|()| writeln!(payloads));
+            let written = written.and_then(|()| write_line(&mut manifest, index, item, inputs));
+            written.map_err(io_failure(MANIFEST))?;
+        }
     }
     manifest
         .flush()
