@@ -142,6 +142,18 @@ impl<D: Disk> SnapshotReader<D> {
     /// [`LogError::NoSnapshot`] if the file does not exist, usually because a newer snapshot has replaced it. Another
     /// error if it is corrupt.
     pub fn open(disk: &D, meta: &SnapshotMeta) -> Result<Self, LogError> {
+        let mut snapshot = Self::open_lazily(disk, meta)?;
+        let start = (snapshot.at, snapshot.frames);
+        for slice in &mut snapshot {
+            slice?;
+        }
+        (snapshot.at, snapshot.frames) = start;
+        Ok(snapshot)
+    }
+
+    /// Like [`Self::open`], but checks each slice only when it is read. This saves a pass over the file for a caller that
+    /// discards all slices if one is corrupt.
+    pub(crate) fn open_lazily(disk: &D, meta: &SnapshotMeta) -> Result<Self, LogError> {
         let name = file_name(meta);
         let file = disk.open(&name).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => LogError::NoSnapshot { index: meta.index },
@@ -160,11 +172,6 @@ impl<D: Disk> SnapshotReader<D> {
             let what = "its header does not match the log";
             return Err(LogError::corrupt(&snapshot.name, 0, what));
         }
-        let start = (snapshot.at, snapshot.frames);
-        for slice in &mut snapshot {
-            slice?;
-        }
-        (snapshot.at, snapshot.frames) = start;
         Ok(snapshot)
     }
 

@@ -221,7 +221,7 @@ pub(super) fn restore<M: StateMachine, D: Disk>(
     meta: SnapshotMeta,
     memory_bytes: u64,
 ) -> Result<RestoredState<M>, StartError> {
-    let slices = SnapshotReader::open(disk, &meta)?;
+    let slices = SnapshotReader::open_lazily(disk, &meta)?;
     let mut restore = SnapshotRestore::new(meta);
     for slice in slices {
         restore.slice(&slice?)?;
