@@ -99,6 +99,8 @@ impl QueueStateMachine {
     /// Returns the job with the same place in a batch or the same dedupe key.
     fn duplicate_of(&self, queue: Option<QueueId>, job: &NewJob, now: LogTime) -> Option<JobId> {
         match (&job.batch, &job.dedupe_key) {
+            // Most children are added in order to the newest batch, and need no search.
+            (Some(place), _) if self.children.last_key_value()?.0 < place => None,
             (Some(place), _) => self.children.get(place).copied(),
             (None, Some(key)) => {
                 let queue = queue?;
