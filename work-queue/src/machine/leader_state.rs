@@ -141,38 +141,31 @@ impl QueueLeaderState {
         }
     }
 
-    /// Records which leases of its session a heartbeat lists.
-    fn note_listing(
-        &mut self,
-        machine: &QueueStateMachine,
-        renewal: &Renewal,
-        receipt: MonoInstant,
-    ) {
-        let last = self.numbers.get(&renewal.session).copied().unwrap_or(0);
-        let is_numbered = renewal.number > last;
-        if is_numbered {
-            self.numbers.insert(renewal.session, renewal.number);
-        } else if renewal.number > 0 {
-            return;
+    /// Records the number of a heartbeat. Returns whether the heartbeat shows which leases its worker knows, which a progress
+    /// report and a delayed or repeated heartbeat do not.
+    fn accept_listing(&mut self, renewal: &Renewal) -> bool {
+        if renewal.progress_only || renewal.number == 0 {
+            return !renewal.progress_only;
         }
-        let listed: BTreeSet<LeaseId> = renewal.leases.iter().copied().collect();
-        for lease in machine.held_by(renewal.session) {
-            let Some(watch) = self.watched.get_mut(&lease) else {
-                continue;
-            };
-            if listed.contains(&lease) {
-                watch.missed = 0;
-                watch.missed_numbered = 0;
-            } else if watch.since <= receipt {
-                watch.missed = watch.missed.saturating_add(1);
-                if is_numbered && renewal.number > watch.grant.heartbeat {
-                    watch.missed_numbered = watch.missed_numbered.saturating_add(1);
-                }
-                if watch.missed_numbered >= UNLISTED_MAX && watch.grant.revoking.is_none() {
-                    self.leases.end_proposed(lease);
-                    self.unclaimed.insert(lease);
-                }
-            }
+        let last = self.numbers.entry(renewal.session).or_default();
+        let is_new = renewal.number > *last;
+        *last = renewal.number.max(*last);
+        is_new
+    }
+
+    /// Records that the heartbeat with this number does not list a lease of its session.
+    fn note_unlisted(&mut self, lease: LeaseId, number: u64, receipt: MonoInstant) {
+        let watch = self.watched.get_mut(&lease);
+        let Some(watch) = watch.filter(|watch| watch.since <= receipt) else {
+            return;
+        };
+        watch.missed = watch.missed.saturating_add(1);
+        if number > watch.grant.heartbeat {
+            watch.missed_numbered = watch.missed_numbered.saturating_add(1);
+        }
+        if watch.missed_numbered >= UNLISTED_MAX && watch.grant.revoking.is_none() {
+            self.leases.end_proposed(lease);
+            self.unclaimed.insert(lease);
         }
     }
 }
@@ -197,13 +190,22 @@ fn sender(machine: &QueueStateMachine, renewal: &Renewal) -> SessionId {
     }
 }
 
-/// Returns the leases of a renewal that its session holds. Only these leases are renewed.
-fn owned(machine: &QueueStateMachine, renewal: &Renewal) -> BTreeSet<LeaseId> {
-    let held = machine.holds.get(&sender(machine, renewal));
-    let leases = renewal.leases.iter().copied();
+/// Returns the leases that a renewal lists, in order and without duplicates.
+fn listed(renewal: &Renewal) -> Vec<LeaseId> {
+    let mut leases = renewal.leases.clone();
+    leases.sort_unstable();
+    leases.dedup();
     leases
-        .filter(|lease| held.is_some_and(|held| held.contains(lease)))
-        .collect()
+}
+
+/// Returns a function that tests whether a lease is among `sorted`. It must be called with ascending leases, and then needs only
+/// one pass for all of them.
+fn contains_in_order(sorted: impl Iterator<Item = LeaseId>) -> impl FnMut(LeaseId) -> bool {
+    let mut rest = sorted.peekable();
+    move |lease| {
+        while rest.next_if(|other| *other < lease).is_some() {}
+        rest.peek() == Some(&lease)
+    }
 }
 
 /// Whether the job of this lease was cancelled.
@@ -239,7 +241,8 @@ impl LeaderState<QueueStateMachine> for QueueLeaderState {
         if machine.sessions.contains_key(&sender) {
             self.sessions.start(sender, local(SESSION_IDLE_MS), receipt);
         }
-        for lease in owned(machine, renewal) {
+        let mut is_held = contains_in_order(machine.held_by(sender));
+        for lease in listed(renewal).into_iter().filter(|lease| is_held(*lease)) {
             self.leases.renewal_received(lease);
         }
     }
@@ -254,20 +257,28 @@ impl LeaderState<QueueStateMachine> for QueueLeaderState {
         if !renewal.progress_only || renewal.session != SessionId::NONE {
             machine.check_session(sender)?;
         }
-        let owned = owned(machine, &renewal);
-        if !renewal.progress_only {
-            self.note_listing(machine, &renewal, receipt);
+        let (listed, is_listing) = (listed(&renewal), self.accept_listing(&renewal));
+        if is_listing {
+            let mut is_listed = contains_in_order(listed.iter().copied());
+            for lease in machine.held_by(sender).filter(|lease| !is_listed(*lease)) {
+                self.note_unlisted(lease, renewal.number, receipt);
+            }
         }
+        let mut is_held = contains_in_order(machine.held_by(sender));
         let mut renewed = Renewed::default();
-        for lease in renewal.leases.iter().copied().collect::<BTreeSet<_>>() {
-            let watch = self.watched.get(&lease);
-            if watch.is_some_and(|watch| watch.grant.revoking.is_some()) {
-                if owned.contains(&lease) {
-                    self.leases.renewal_abandoned(lease);
+        for lease in listed {
+            if is_held(lease)
+                && let Some(watch) = self.watched.get_mut(&lease)
+            {
+                if is_listing {
+                    (watch.missed, watch.missed_numbered) = (0, 0);
                 }
-            } else if owned.contains(&lease) && self.leases.renewal_confirmed(lease, receipt) {
-                renewed.live.push(lease);
-                continue;
+                if watch.grant.revoking.is_some() {
+                    self.leases.renewal_abandoned(lease);
+                } else if self.leases.renewal_confirmed(lease, receipt) {
+                    renewed.live.push(lease);
+                    continue;
+                }
             }
             renewed.ended.push(lease);
             let job = machine.leases.get(&lease);
