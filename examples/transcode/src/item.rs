@@ -16,6 +16,7 @@ use crate::film::plan::{Chunk, Plan};
 use crate::film::recipe::Recipe;
 use crate::film::settings::Settings;
 use crate::film::summary::Summary;
+use crate::film::tracks::Track;
 use crate::film::{extras, plan_film, split};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -48,6 +49,25 @@ pub struct Request {
     pub spoil: Option<usize>,
 }
 
+/// The part of the plan from which an audio item was made. The item can come from an earlier attempt of the split than the
+/// plan, and another version of ffmpeg can find other tracks or another first frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AudioSource {
+    /// The number of the track among all streams of the source.
+    pub index: usize,
+    /// See [`Plan::origin_us`].
+    pub origin_us: i64,
+}
+
+impl AudioSource {
+    fn new(plan: &Plan, track: &Track) -> Self {
+        Self {
+            index: track.index,
+            origin_us: plan.origin_us,
+        }
+    }
+}
+
 /// The payload of a job that encodes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
@@ -60,6 +80,8 @@ pub enum Piece {
         number: usize,
         /// Its bit rate.
         kbps: u32,
+        /// Its stream and its start.
+        source: AudioSource,
     },
     /// A chunk.
     Chunk {
@@ -81,7 +103,10 @@ pub enum Made {
     /// See [`Piece::Extras`].
     Extras,
     /// An audio track.
-    Audio,
+    Audio {
+        /// Its stream and its start.
+        source: AudioSource,
+    },
     /// A chunk.
     Chunk {
         /// Its number, from 0.
@@ -232,6 +257,7 @@ fn emit_audio(
         let piece = Piece::Audio {
             number: at + 1,
             kbps: encode::audio_kbps(settings.audio_kbps, track.channels),
+            source: AudioSource::new(plan, track),
         };
         let (draft, item) = (dir.join(item_name(at)), items.join(item_name(at)));
         write_item(&draft, &piece, &[file])?;
@@ -264,9 +290,9 @@ fn encode_piece(tools: &Tools, contract: &Contract) -> Result<(), Failure> {
             }
             Made::Extras
         }
-        Piece::Audio { kbps, .. } => {
+        Piece::Audio { kbps, source, .. } => {
             encode::audio(tools, kbps, &contract.input()?, &outputs.join("audio.m4a"))?;
-            Made::Audio
+            Made::Audio { source }
         }
         Piece::Chunk {
             number,
@@ -341,7 +367,16 @@ fn read_manifest(text: &str) -> Result<(Summary, Parts), Failure> {
     let mut expected = 0;
     for line in &lines {
         match &line.payload {
-            Made::Audio => parts.audio.push(line.file(Path::new("audio.m4a"))?),
+            Made::Audio { source } => {
+                let track = summary.plan.streams.audio.get(parts.audio.len());
+                if track.map(|track| AudioSource::new(&summary.plan, track)) != Some(*source) {
+                    return Err(Failure::unreadable(
+                        "an audio track does not match the plan, because two attempts of the split read the film \
+                         differently; give all workers the same ffmpeg, and add --again",
+                    ));
+                }
+                parts.audio.push(line.file(Path::new("audio.m4a"))?);
+            }
             Made::Chunk {
                 number, encoded, ..
             } if *number == expected => {

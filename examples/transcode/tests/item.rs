@@ -29,16 +29,18 @@ fn run(stage: &str, dir: &Path) -> Output {
         .unwrap()
 }
 
-/// Splits a film of two chunks, and returns the directories of the jobs that encode them, after that of the extras.
-fn split(dir: &Path) -> Option<Vec<PathBuf>> {
+/// Splits a film of two chunks with this choice of audio tracks. Returns the directories of the jobs for the sound, the
+/// extras and the chunks, in this order.
+fn split(dir: &Path, audio: &str) -> Option<Vec<PathBuf>> {
     let tools = Tools::find().inspect_err(|reason| eprintln!("skipped: {reason}"));
     fs::create_dir(dir.join("in")).unwrap();
     test_film::make(&tools.ok()?, 2, &dir.join("in/film.mp4")).unwrap();
-    let request = r#"{"settings":{"preset":"ultrafast","audio":"none"}}"#;
-    fs::write(dir.join("item"), request).unwrap();
+    let request = json!({"settings": {"preset": "ultrafast", "audio": audio}});
+    fs::write(dir.join("item"), request.to_string()).unwrap();
     let output = run("split", dir);
     assert!(output.status.success(), "{output:?}");
-    let jobs = (0..3).map(|at| {
+    let count = dir.join("out/items").read_dir().unwrap().count();
+    let jobs = (0..count).map(|at| {
         let job = dir.join(at.to_string());
         fs::create_dir(&job).unwrap();
         fs::rename(dir.join(format!("out/items/{at:06}")), job.join("in")).unwrap();
@@ -48,23 +50,48 @@ fn split(dir: &Path) -> Option<Vec<PathBuf>> {
     Some(jobs.collect())
 }
 
+/// Runs a job that encodes, and returns its line of the manifest.
+fn encode(job: &Path) -> String {
+    let output = run("encode", job);
+    assert!(output.status.success(), "{output:?}");
+    let result = fs::read(job.join("out/result.json")).unwrap();
+    let files = job.join("out").read_dir().unwrap().flatten();
+    let inputs = files.map(|it| json!({"uri": it.path(), "path": it.path()}));
+    let payload: Value = serde_json::from_slice(&result).unwrap();
+    json!({"payload": payload, "inputs": inputs.collect::<Value>()}).to_string() + "\n"
+}
+
+/// Proves that a film is not joined with sound from an attempt of the split that found another track or another first frame.
+#[test]
+fn the_join_rejects_the_sound_of_another_plan() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(jobs) = split(dir.path(), "all") else {
+        return;
+    };
+    let sound: Value = serde_json::from_str(&encode(&jobs[0])).unwrap();
+    let rest: String = jobs[1..].iter().map(|job| encode(job)).collect();
+    let join = |sound: &Value| {
+        fs::write(dir.path().join("manifest"), format!("{sound}\n{rest}")).unwrap();
+        run("package", dir.path())
+    };
+    for field in ["index", "origin_us"] {
+        let mut other = sound.clone();
+        other["payload"]["source"][field] = json!(40_000);
+        let output = join(&other);
+        assert_eq!(output.status.code(), Some(65), "{field}: {output:?}");
+    }
+    let output = join(&sound);
+    assert!(output.status.success(), "{output:?}");
+}
+
 /// Proves that the progress is written, and that a film is not joined if a chunk is missing, doubled or out of order.
 #[test]
 fn the_join_needs_each_chunk_once_and_in_order() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(jobs) = split(dir.path()) else {
+    let Some(jobs) = split(dir.path(), "none") else {
         return;
     };
-    let line = |job: &PathBuf| {
-        let output = run("encode", job);
-        assert!(output.status.success(), "{output:?}");
-        let result = fs::read(job.join("out/result.json")).unwrap();
-        let files = job.join("out").read_dir().unwrap().flatten();
-        let inputs = files.map(|it| json!({"uri": it.path(), "path": it.path()}));
-        let payload: Value = serde_json::from_slice(&result).unwrap();
-        json!({"payload": payload, "inputs": inputs.collect::<Value>()}).to_string() + "\n"
-    };
-    let lines: Vec<String> = jobs.iter().map(line).collect();
+    let lines: Vec<String> = jobs.iter().map(|job| encode(job)).collect();
     let progress = fs::read_to_string(jobs[1].join("progress")).unwrap();
     assert!(progress.contains("progress=end"), "{progress}");
     for (order, code) in [
@@ -87,7 +114,7 @@ fn the_join_needs_each_chunk_once_and_in_order() {
 #[test]
 fn the_exit_code_says_whether_another_attempt_makes_sense() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(jobs) = split(dir.path()) else {
+    let Some(jobs) = split(dir.path(), "none") else {
         return;
     };
     let reason = |output: &Output| {

@@ -20,7 +20,7 @@ const CHUNK: &str = r#"{"frames":1,"first_frame":0,"start_us":0,"length_us":4000
 const RECIPE: &str = r#""time_base":"1/25","constant_rate":"25/1","settings":{"package":"hls","quality":{"ssim":0.9}},
     "renditions":[{"rung":{"lines":96,"kbps":100},"width":96,"height":162,"fields":null}]"#;
 const MANIFEST: &str = r#"{"payload":{"kind":"extras"},"inputs":[{"uri":"a/summary.json","path":"DIR/summary.json"}]}
-{"payload":{"kind":"audio"},"inputs":[{"uri":"audio.m4a","path":"DIR/96p.mp4"}]}
+{"payload":{"kind":"audio","source":{"index":0,"origin_us":0}},"inputs":[{"uri":"audio.m4a","path":"DIR/96p.mp4"}]}
 {"payload":{"kind":"chunk","number":0,"frames":1,"encoded":[{"bytes":1,"tries":1}]},"inputs":[{"uri":"96p.mp4","path":"DIR/96p.mp4"}]}"#;
 
 /// The payloads of a chunk and of the sound, the summary, the manifest, and an encoded chunk.
@@ -28,7 +28,7 @@ static FILES: LazyLock<[Vec<u8>; 5]> = LazyLock::new(|| {
     let recipe = format!(r#"{{"video":{VIDEO},{RECIPE}}}"#);
     let chunk =
         format!(r#"{{"kind":"chunk","number":0,"frames":1,"chunk":{CHUNK},"recipe":{recipe}}}"#);
-    let audio = r#"{"kind":"audio","number":1,"kbps":160}"#;
+    let audio = r#"{"kind":"audio","number":1,"kbps":160,"source":{"index":0,"origin_us":0}}"#;
     let summary = format!(
         r#"{{"plan":{{"streams":{{"video":{VIDEO},"pictures":1,"audio":[{{"tags":{{"language":"de"}}}}],"subtitles":[],
         "covers":[],"attachments":0,"tags":[["title","t"]],"chapters":[{{"start_us":0,"end_us":40000,"title":"a;b"}}]}},
