@@ -95,12 +95,12 @@ impl Role {
 /// A member of the group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// The ID of the member. No other member ever has it.
+    /// The Raft ID of the member, despite the name of this field. No other member ever has it.
     pub node: NodeId,
     /// The ID that its disk received when it was formatted. Its votes belong to this disk.
     pub disk: DiskId,
-    /// The number in its settings and its certificate. It differs from the ID if the node has replaced an earlier one with
-    /// the same settings.
+    /// The node ID, which is in its settings and its certificate. It differs from the Raft ID if the node has replaced an
+    /// earlier one with the same settings.
     pub number: NodeId,
     /// The `host:port` at which the other nodes reach it. It is empty for a single node that has no address.
     pub peer: String,
