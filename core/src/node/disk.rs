@@ -2,7 +2,7 @@
 //! snapshot does not delay acknowledgements.
 
 use super::StartError;
-use super::driver::{Driver, DriverEvent};
+use super::driver::{Driver, DriverInput};
 use super::mailbox::Mailbox;
 use crate::log::{Disk, Log, LogError, SnapshotReader, SnapshotWriter};
 use crate::machine::StateMachine;
@@ -24,7 +24,7 @@ pub(super) type DiskJob = (u64, LogWrite);
 pub(super) fn run_log<M: StateMachine, D: Disk>(
     mut log: Log<D>,
     jobs: &Mailbox<DiskJob>,
-    driver: &Mailbox<DriverEvent<M>>,
+    driver: &Mailbox<DriverInput<M>>,
 ) {
     let mut waiting = Vec::new();
     let mut is_nearly_full = false;
@@ -35,14 +35,14 @@ pub(super) fn run_log<M: StateMachine, D: Disk>(
     while jobs.take(&mut waiting, is_nearly_full.then_some(SPACE_INTERVAL)) {
         if !waiting.is_empty() {
             match write(&mut log, &mut waiting, jobs) {
-                Ok(ticket) => driver.push(DriverEvent::Input(Input::Persisted { ticket })),
-                Err(error) => return driver.push(DriverEvent::Fatal(error.to_string())),
+                Ok(ticket) => driver.push(DriverInput::Input(Input::Persisted { ticket })),
+                Err(error) => return driver.push(DriverInput::Fatal(error.to_string())),
             }
             size.set(log.bytes() as f64);
         }
         if log.is_nearly_full() != is_nearly_full {
             is_nearly_full = !is_nearly_full;
-            driver.push(DriverEvent::Input(Input::DiskNearlyFull(is_nearly_full)));
+            driver.push(DriverInput::Input(Input::DiskNearlyFull(is_nearly_full)));
             if is_nearly_full {
                 tracing::error!(
                     "the disk is nearly full; this node accepts no new requests; free space in the data directory"
@@ -116,14 +116,14 @@ fn sync<D: Disk>(log: &mut Log<D>, jobs: &Mailbox<DiskJob>) -> Result<(), LogErr
 pub(super) fn run_snapshots<M: StateMachine, D: Disk>(
     disk: &D,
     jobs: &Mailbox<SnapshotJob>,
-    driver: &Mailbox<DriverEvent<M>>,
+    driver: &Mailbox<DriverInput<M>>,
 ) {
     let mut waiting = Vec::new();
     let mut current = None;
     while jobs.take(&mut waiting, None) {
         for job in waiting.drain(..) {
             if let Err(error) = write_snapshot(disk, &mut current, job, driver) {
-                return driver.push(DriverEvent::Fatal(error.to_string()));
+                return driver.push(DriverInput::Fatal(error.to_string()));
             }
         }
     }
@@ -139,11 +139,11 @@ pub(super) fn without_threads<M: StateMachine, D: Disk>(
     let driver = Arc::clone(&driver.mailbox);
     let mut current = None;
     move || {
-        let fatal = |error: LogError| DriverEvent::Fatal(error.to_string());
+        let fatal = |error: LogError| DriverInput::Fatal(error.to_string());
         let (mut waiting, mut jobs) = (Vec::new(), Vec::new());
         writes.take(&mut waiting, Some(Duration::ZERO));
         if !waiting.is_empty() {
-            let persisted = |ticket| DriverEvent::Input(Input::Persisted { ticket });
+            let persisted = |ticket| DriverInput::Input(Input::Persisted { ticket });
             driver.push(write(&mut log, &mut waiting, &writes).map_or_else(fatal, persisted));
         }
         snapshots.take(&mut jobs, Some(Duration::ZERO));
@@ -167,7 +167,7 @@ fn write_snapshot<M: StateMachine, D: Disk>(
     disk: &D,
     current: &mut Option<OpenSnapshot<D>>,
     job: SnapshotJob,
-    driver: &Mailbox<DriverEvent<M>>,
+    driver: &Mailbox<DriverInput<M>>,
 ) -> Result<(), LogError> {
     let result = match job {
         SnapshotJob::Begin(meta) => {
@@ -186,7 +186,7 @@ fn write_snapshot<M: StateMachine, D: Disk>(
                 open.bytes += slice.len();
                 open.writer.slice(&slice)
             });
-            driver.push(DriverEvent::Input(Input::SnapshotSliceWritten));
+            driver.push(DriverInput::Input(Input::SnapshotSliceWritten));
             written
         }
         SnapshotJob::Discard(state) => {
@@ -199,7 +199,7 @@ fn write_snapshot<M: StateMachine, D: Disk>(
                 metrics::histogram!("quorate_snapshot_seconds").record(open.begin.elapsed());
                 metrics::gauge!("quorate_snapshot_size_bytes").set(open.bytes as f64);
                 tracing::info!(index = meta.index.0, "snapshot stored");
-                driver.push(DriverEvent::Input(Input::SnapshotStored(meta)));
+                driver.push(DriverInput::Input(Input::SnapshotStored(meta)));
             }),
         },
     };
@@ -210,7 +210,7 @@ fn write_snapshot<M: StateMachine, D: Disk>(
         }
         metrics::counter!("quorate_snapshot_failures_total").increment(1);
         tracing::error!(%error, "cannot store a snapshot; retrying later");
-        driver.push(DriverEvent::Input(Input::SnapshotFailed));
+        driver.push(DriverInput::Input(Input::SnapshotFailed));
     }
     Ok(())
 }

@@ -22,15 +22,16 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, broadcast, watch};
 use tokio::time::Instant;
 
+/// An input of the driver. Most variants contain an [`Input`] for the replica.
 #[derive(Debug)]
-pub(super) enum DriverEvent<M: StateMachine> {
+pub(super) enum DriverInput<M: StateMachine> {
     /// A request, and the receiver of its response.
     Request {
         id: RequestId,
         to: ReplySender<M>,
         input: Input<M>,
     },
-    /// Any other input.
+    /// Any other input for the replica.
     Input(Input<M>),
     /// A received snapshot. The next one can be received when the permit is released.
     Snapshot {
@@ -43,7 +44,7 @@ pub(super) enum DriverEvent<M: StateMachine> {
     Fatal(String),
 }
 
-/// The events of one turn of the driver, for observers in this process.
+/// The events that the state machine has produced in one turn of the driver, for observers in this process.
 #[derive(Debug)]
 pub struct Applied<E> {
     /// A snapshot replaced the state, so the events before these may be missing.
@@ -67,20 +68,23 @@ const REMOVED: &str = "this node was removed from the cluster; stop it, and dele
 /// The state of the driver.
 pub(super) struct Driver<M: StateMachine> {
     pub(super) replica: Replica<M>,
-    pub(super) mailbox: Arc<Mailbox<DriverEvent<M>>>,
+    pub(super) mailbox: Arc<Mailbox<DriverInput<M>>>,
     pub(super) disk: Arc<Mailbox<DiskJob>>,
     pub(super) snapshots: Arc<Mailbox<SnapshotJob>>,
     pub(super) peers: Arc<Peers>,
+    /// Publishes the events of the state machine after each turn.
     pub(super) events: broadcast::Sender<Arc<Applied<M::Event>>>,
+    /// The events of the current turn, which are not published yet.
     pub(super) applied: Applied<M::Event>,
     pub(super) status: watch::Sender<NodeStatus>,
     /// Whether the indexes in the status have changed without a notification. They change with each entry, so the subscribers of
     /// the status are woken only at the next tick.
-    pub(super) has_progressed: bool,
-    /// The requests in flight. The permits of the node limit their number.
+    pub(super) notify_at_tick: bool,
+    /// The requests in flight. There are at most `REQUESTS_MAX`, because each caller holds a permit of the semaphore
+    /// `Shared::permits`.
     pub(super) pending: HashMap<RequestId, ReplySender<M>>,
     /// The buffers of a turn, which are kept for the next one.
-    pub(super) inputs: Vec<DriverEvent<M>>,
+    pub(super) inputs: Vec<DriverInput<M>>,
     pub(super) outputs: Vec<Output<M>>,
     pub(super) next_tick: MonoInstant,
     /// The counter of executed operations. It is kept here, so that a turn does not look it up.
@@ -133,19 +137,19 @@ impl<M: StateMachine> Driver<M> {
     }
 
     fn turn(&mut self) -> Result<(), String> {
-        let mut events = std::mem::take(&mut self.inputs);
+        let mut inputs = std::mem::take(&mut self.inputs);
         let mut outputs = std::mem::take(&mut self.outputs);
         let now = clock::now();
-        // Events come first. Otherwise, the tick could start an election although a message from the leader is already waiting
-        // here.
-        for event in events.drain(..) {
-            self.handle_event(now, event)?;
+        // The inputs come before the tick. Otherwise, the tick could start an election although a message from the leader is
+        // already waiting here.
+        for input in inputs.drain(..) {
+            self.handle_input(now, input)?;
         }
         if now.mono >= self.next_tick {
             self.replica.step(now, Input::Tick);
             // Missed ticks are not repeated after a pause, because together they would make the election timeout expire at once.
             self.next_tick = (self.next_tick + TICK).max(now.mono);
-            if std::mem::take(&mut self.has_progressed) {
+            if std::mem::take(&mut self.notify_at_tick) {
                 self.status.send_modify(|_| {});
             }
             self.peers.membership().send_if_modified(|membership| {
@@ -169,18 +173,18 @@ impl<M: StateMachine> Driver<M> {
             // Fails if there is no receiver.
             let _ = self.events.send(Arc::new(applied));
         }
-        (self.inputs, self.outputs) = (events, outputs);
+        (self.inputs, self.outputs) = (inputs, outputs);
         Ok(())
     }
 
-    fn handle_event(&mut self, now: ClockReading, event: DriverEvent<M>) -> Result<(), String> {
+    fn handle_input(&mut self, now: ClockReading, input: DriverInput<M>) -> Result<(), String> {
         let mut finished_snapshot = None;
-        let input = match event {
-            DriverEvent::Request { id, to, input } => {
+        let input = match input {
+            DriverInput::Request { id, to, input } => {
                 self.pending.insert(id, to);
                 input
             }
-            DriverEvent::Input(input) => {
+            DriverInput::Input(input) => {
                 match input {
                     Input::CallerGone(id) => drop(self.pending.remove(&id)),
                     Input::DiskNearlyFull(is_nearly_full) => {
@@ -191,15 +195,15 @@ impl<M: StateMachine> Driver<M> {
                 }
                 input
             }
-            DriverEvent::Snapshot { input, permit } => {
+            DriverInput::Snapshot { input, permit } => {
                 finished_snapshot = Some(permit);
                 input
             }
-            DriverEvent::Inspect(Inspection(read)) => {
+            DriverInput::Inspect(Inspection(read)) => {
                 read(&self.replica, now);
                 return Ok(());
             }
-            DriverEvent::Fatal(reason) => return Err(reason),
+            DriverInput::Fatal(reason) => return Err(reason),
         };
         self.replica.step(now, input);
         drop(finished_snapshot);
@@ -209,6 +213,7 @@ impl<M: StateMachine> Driver<M> {
     fn handle_output(&mut self, output: Output<M>) -> Result<(), String> {
         match output {
             Output::Persist { ticket, write } => {
+                // `restart` means that a snapshot from the leader replaces the log, and with it the state.
                 self.applied.is_restored |= write.restart;
                 self.disk.push((ticket, write));
             }
@@ -216,7 +221,7 @@ impl<M: StateMachine> Driver<M> {
             Output::SendSnapshot { to, message, meta } => {
                 if !self.peers.send_snapshot(to, message, meta) {
                     let failed = Input::SnapshotSent { to, ok: false };
-                    self.mailbox.push(DriverEvent::Input(failed));
+                    self.mailbox.push(DriverInput::Input(failed));
                 }
             }
             Output::Snapshot(job) => self.snapshots.push(job),
@@ -234,12 +239,15 @@ impl<M: StateMachine> Driver<M> {
             Output::Status(status) => {
                 self.log_leader_change(&status);
                 self.status.send_if_modified(|node| {
+                    // The indexes are copied first, so that the comparison finds only the other changes. Those wake the
+                    // subscribers at once.
                     (node.replica.commit, node.replica.applied) = (status.commit, status.applied);
-                    self.has_progressed = node.replica == status;
+                    let only_indexes_changed = node.replica == status;
+                    self.notify_at_tick = only_indexes_changed;
                     node.state = NodeState::Running;
                     reason(&status).clone_into(&mut node.reason);
                     node.replica = status;
-                    !self.has_progressed
+                    !only_indexes_changed
                 });
             }
             Output::Members(members) => self.publish_members(members),

@@ -1,7 +1,7 @@
 //! [`Node`], the handle of a running replica. Every node serves every request, and forwards it if another node leads.
 
 use super::backup::Backups;
-use super::driver::{Applied, DriverEvent};
+use super::driver::{Applied, DriverInput};
 use super::examine::Examiner;
 use super::mailbox::{Mailbox, Refused};
 use super::peers::Peers;
@@ -44,7 +44,7 @@ impl<M: StateMachine> Drop for StopOnDrop<M> {
 }
 
 pub(super) struct Shared<M: StateMachine> {
-    pub(super) mailbox: Arc<Mailbox<DriverEvent<M>>>,
+    pub(super) mailbox: Arc<Mailbox<DriverInput<M>>>,
     pub(super) peers: Arc<Peers>,
     pub(super) status: watch::Sender<NodeStatus>,
     pub(super) events: broadcast::Sender<Arc<Applied<M::Event>>>,
@@ -325,8 +325,8 @@ impl<M: StateMachine> Node<M> {
             request,
             wait_until: (!wait.is_zero()).then(|| clock::monotonic() + wait),
         };
-        let event = DriverEvent::Request { id, to, input };
-        send(&self.shared.mailbox, event).map_err(|refused| match refused {
+        let request = DriverInput::Request { id, to, input };
+        send(&self.shared.mailbox, request).map_err(|refused| match refused {
             Refused::Full => overload("this node is overloaded; slow down"),
             Refused::Closed => Error::new(
                 Code::NoQuorum,
@@ -339,7 +339,7 @@ impl<M: StateMachine> Node<M> {
         // If this future is dropped or times out, the replica is notified, so that a long poll does not lease a job for a caller
         // that is gone.
         let caller_gone = scopeguard::guard((), |()| {
-            let gone = DriverEvent::Input(Input::CallerGone(id));
+            let gone = DriverInput::Input(Input::CallerGone(id));
             self.shared.mailbox.push(gone);
         });
         match tokio::time::timeout_at(deadline, response).await {

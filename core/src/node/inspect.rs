@@ -1,6 +1,6 @@
 //! Reads the state of the local replica, for metrics. This needs no quorum, and writes nothing to the log.
 
-use super::driver::DriverEvent;
+use super::driver::DriverInput;
 use super::handle::Node;
 use super::status::NodeState;
 use crate::machine::StateMachine;
@@ -38,7 +38,7 @@ impl<M: StateMachine> Node<M> {
             }
         }));
         // An overloaded node needs its metrics most, so this ignores the limit of the mailbox. Scrapes run one at a time.
-        self.shared.mailbox.push(DriverEvent::Inspect(inspection));
+        self.shared.mailbox.push(DriverInput::Inspect(inspection));
         result.await.ok()
     }
 

@@ -4,7 +4,7 @@ use super::backup::Backups;
 use super::bootstrap;
 use super::config::{Config, StartError};
 use super::disk;
-use super::driver::{Applied, Driver, DriverEvent};
+use super::driver::{Applied, Driver, DriverInput};
 use super::examine::Examiner;
 use super::handle::{Node, REQUESTS_MAX, Shared, StopOnDrop};
 use super::mailbox::Mailbox;
@@ -110,7 +110,7 @@ impl<M: StateMachine> Node<M> {
         if !leads || is_alone {
             return;
         }
-        let transfer = DriverEvent::Input(Input::Transfer);
+        let transfer = DriverInput::Input(Input::Transfer);
         self.shared.mailbox.push(transfer);
         let has_new_leader = status.wait_for(|status| status.replica.leader != Some(node));
         let _ = timeout(TRANSFER_MAX, has_new_leader).await;
@@ -423,7 +423,7 @@ async fn run<M: StateMachine, D: Disk>(
         events: shared.events.clone(),
         applied: Applied::default(),
         status: shared.status.clone(),
-        has_progressed: false,
+        notify_at_tick: false,
         pending: HashMap::new(),
         inputs: Vec::new(),
         outputs: Vec::new(),

@@ -7,7 +7,7 @@
 use super::hello::hello;
 use super::{Answers, Peers, members_of};
 use crate::machine::StateMachine;
-use crate::node::driver::DriverEvent;
+use crate::node::driver::DriverInput;
 use crate::node::handle::Shared;
 use crate::replica::Input;
 use crate::standalone::JOIN;
@@ -42,7 +42,7 @@ pub(super) async fn run<M: StateMachine>(shared: Arc<Shared<M>>) {
         {
             let _ = shared
                 .mailbox
-                .offer(DriverEvent::Input(Input::Members(members)));
+                .offer(DriverInput::Input(Input::Members(members)));
         }
     }
 }

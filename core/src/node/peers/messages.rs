@@ -5,7 +5,7 @@ use super::hello::Dialer;
 use super::link::Link;
 use crate::clock;
 use crate::machine::StateMachine;
-use crate::node::driver::DriverEvent;
+use crate::node::driver::DriverInput;
 use crate::node::handle::Shared;
 use crate::replica::{Input, PeerReport};
 use crate::types::NodeId;
@@ -44,7 +44,7 @@ pub(super) async fn send<M: StateMachine>(
         // If the mailbox is full, this input is dropped. The next failure sends it again.
         let _ = shared
             .mailbox
-            .offer(DriverEvent::Input(Input::Unreachable(peer)));
+            .offer(DriverInput::Input(Input::Unreachable(peer)));
         // A repeated reason is logged only once, because the retries for a peer that is down would flood the log.
         if reason != logged {
             tracing::warn!(%peer, reason, "the peer is unreachable; retrying");
@@ -88,7 +88,7 @@ pub(super) async fn receive<M: StateMachine>(
     mut link: Link,
 ) {
     let from = NodeId(sender.node_id);
-    let deliver = |input| drop(shared.mailbox.offer(DriverEvent::Input(input)));
+    let deliver = |input| drop(shared.mailbox.offer(DriverInput::Input(input)));
     let receive = |frame: RaftFrame| {
         if frame.wall_ms > 0 {
             let report = PeerReport {

@@ -5,7 +5,7 @@ use super::hello::Dialer;
 use super::link::Link;
 use crate::log::{Disk, SnapshotReader, SnapshotWriter};
 use crate::machine::StateMachine;
-use crate::node::driver::DriverEvent;
+use crate::node::driver::DriverInput;
 use crate::node::handle::Shared;
 use crate::replica::{Input, RestoredState, SnapshotMeta, SnapshotRestore, snapshot_meta};
 use crate::types::NodeId;
@@ -51,7 +51,7 @@ pub(super) async fn send<M: StateMachine, D: Disk>(
                     Err(error) => tracing::warn!(%peer, error, "cannot send the snapshot; retrying later"),
                 }
                 let sent = Input::SnapshotSent { to: peer, ok: result.is_ok() };
-                shared.mailbox.push(DriverEvent::Input(sent));
+                shared.mailbox.push(DriverInput::Input(sent));
                 next = queue.recv().await;
             }
         }
@@ -132,7 +132,7 @@ pub(super) async fn receive<M: StateMachine, D: Disk>(
             message,
             restored,
         };
-        shared.mailbox.push(DriverEvent::Snapshot { input, permit });
+        shared.mailbox.push(DriverInput::Snapshot { input, permit });
         Ok(())
     };
     let result = async {
