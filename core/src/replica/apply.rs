@@ -111,7 +111,7 @@ impl<M: StateMachine> Replica<M> {
 
     fn announce(&mut self, event: &M::Event) {
         if let Some(leader_term) = &mut self.leader_term {
-            let now = self.clock.reading();
+            let now = self.loop_clock.reading();
             leader_term
                 .leader_state
                 .event_applied(&self.state.machine, event, now);

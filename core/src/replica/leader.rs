@@ -32,13 +32,13 @@ pub(super) struct LeaderTerm<M: StateMachine> {
     pub(super) term: u64,
     pub(super) leader_state: M::LeaderState,
     /// The clock that produces the log time of new entries.
-    clock: TermClock,
+    log_clock: TermClock,
     last_due_check: MonoInstant,
     /// The index and the time of the last state hash that was logged.
     last_hash: (u64, MonoInstant),
     /// The log index of the last *eviction*, a command that removes data when memory is low. The leader proposes the next one
     /// only after this index is applied.
-    pub(super) next_eviction_after: LogIndex,
+    pub(super) last_eviction_index: LogIndex,
     /// Set when memory is low and some of the responses that are stored for retries have expired. Only applying an entry
     /// removes them, so the leader proposes one even if it has no operations.
     pub(super) needs_entry_to_free_responses: bool,
@@ -64,7 +64,7 @@ impl<M: StateMachine> Replica<M> {
 
     /// Creates the leader state after the entry that opened this term is applied.
     pub(super) fn begin_leader_term(&mut self, now: ClockReading, term: u64) {
-        let mut leader_state = M::LeaderState::new(&self.state.machine, self.clock.reading());
+        let mut leader_state = M::LeaderState::new(&self.state.machine, self.loop_clock.reading());
         // Renewals may have arrived since the election, when there was no leader state to record them.
         for read in self.reads.waiting() {
             if let Read::Renew {
@@ -77,10 +77,10 @@ impl<M: StateMachine> Replica<M> {
         self.leader_term = Some(LeaderTerm {
             term,
             leader_state,
-            clock: TermClock::new(self.state.time, now.mono),
+            log_clock: TermClock::new(self.state.time, now.mono),
             last_due_check: now.mono,
             last_hash: (self.state.index.0, now.mono),
-            next_eviction_after: LogIndex::default(),
+            last_eviction_index: LogIndex::default(),
             needs_entry_to_free_responses: false,
             hashes: BTreeMap::new(),
             agreed: None,
@@ -146,7 +146,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn propose_due_commands(&mut self, leader_term: &mut LeaderTerm<M>, now: ClockReading) {
-        let reading = self.clock.reading();
+        let reading = self.loop_clock.reading();
         let due = leader_term
             .leader_state
             .next_due()
@@ -200,19 +200,21 @@ impl<M: StateMachine> Replica<M> {
 
     /// Like [`Self::log_time`], but also works while [`Self::lead`] has taken the state of the term out of `self`.
     fn log_time_in(&self, leader_term: &LeaderTerm<M>, now: ClockReading) -> LogTime {
-        let time = leader_term.clock.peek(now.mono, self.target_log_time(now));
+        let time = leader_term
+            .log_clock
+            .peek(now.mono, self.target_log_time(now));
         time.max(self.state.time)
     }
 
-    /// Proposes the next entry, unless the previous one is not committed yet. Operations that arrive in the meantime
-    /// share the next entry.
+    /// Proposes the next entry, unless the previous one is not committed yet, or too many entries are *in flight*, which means
+    /// proposed but not applied. Operations that arrive in the meantime share the next entry.
     fn propose(&mut self, leader_term: &mut LeaderTerm<M>, now: ClockReading) {
         let raft = &self.raw.raft;
         let committed = raft.raft_log.committed;
-        let busy = self
-            .pending
-            .newest_in_flight()
-            .is_some_and(|(last, count)| last > committed || count >= super::APPLY_LAG_MAX);
+        let in_flight = self.pending.newest_in_flight();
+        let busy = in_flight.is_some_and(|(newest, unapplied)| {
+            newest > committed || unapplied >= super::APPLY_LAG_MAX
+        });
         // The level is 0 until a new cluster has activated its first one.
         let unready = self.level_for_new_entries() == 0 || raft.lead_transferee.is_some();
         if busy || unready || !self.is_leader() || raft.term != leader_term.term {
@@ -222,14 +224,14 @@ impl<M: StateMachine> Replica<M> {
         let deadline = self.state.machine.next_deadline();
         let needs_empty_entry = self.pending.newest_in_flight().is_none()
             && (leader_term.needs_entry_to_free_responses
-                || deadline.is_some_and(|at| at <= leader_term.clock.peek(now.mono, target)));
+                || deadline.is_some_and(|at| at <= leader_term.log_clock.peek(now.mono, target)));
         let batch = match self.pending.take_batch() {
             Some(batch) => batch,
             None if needs_empty_entry => super::pending::Batch::default(),
             None => return,
         };
         leader_term.needs_entry_to_free_responses = false;
-        let time = leader_term.clock.stamp(now.mono, target);
+        let time = leader_term.log_clock.stamp(now.mono, target);
         let header = Header::new(
             self.level_for_new_entries(),
             time,
@@ -307,12 +309,13 @@ impl<M: StateMachine> Replica<M> {
     ) -> Option<MonoInstant> {
         // The timers of the leader, such as those of leases, use the loop clock.
         let timer = leader_term.leader_state.next_due().map(|due| {
-            self.clock
+            self.loop_clock
                 .mono_at(due)
                 .max(leader_term.last_due_check + DUE_CHECK_INTERVAL)
         });
         let timer = timer.filter(|due| *due > now.mono);
-        // A deadline of the state machine is a log time. It needs a new entry, and therefore waits while one is in flight.
+        // A deadline of the state machine is a log time. It needs a new entry, and therefore waits until all proposed entries
+        // are applied.
         let idle = self.pending.newest_in_flight().is_none();
         let deadline = self
             .state
@@ -321,7 +324,9 @@ impl<M: StateMachine> Replica<M> {
             .filter(|_| idle)
             .map(|deadline| {
                 let left = deadline.saturating_ms_since(
-                    leader_term.clock.peek(now.mono, self.target_log_time(now)),
+                    leader_term
+                        .log_clock
+                        .peek(now.mono, self.target_log_time(now)),
                 );
                 now.mono + Duration::from_millis(left.max(1))
             });

@@ -94,7 +94,7 @@ impl<M: StateMachine> Replica<M> {
         let (index, time) = (self.state.index, self.log_time(now));
         let leader_term = self.leader_term.as_mut();
         let Some(leader_term) =
-            leader_term.filter(|term| is_low && index >= term.next_eviction_after)
+            leader_term.filter(|term| is_low && index >= term.last_eviction_index)
         else {
             return;
         };
@@ -110,7 +110,7 @@ impl<M: StateMachine> Replica<M> {
             && let Some(leader_term) = &mut self.leader_term
         {
             // The leader waits until this command is applied, because only then is it known how much memory it has released.
-            leader_term.next_eviction_after.0 = next;
+            leader_term.last_eviction_index.0 = next;
         }
     }
 }

@@ -91,8 +91,8 @@ pub struct Replica<M: StateMachine> {
     /// The followers that were already asked to take over the leadership. It is `Some` while this node must stop leading.
     pub(super) transfer: Option<Vec<NodeId>>,
     pub(super) snapshots: Snapshots<M>,
-    /// The clock for the timers of leases and writes.
-    pub(super) clock: LoopClock,
+    /// The clock for the timers of leases and writes. It pauses while the event loop is stalled, and is unrelated to the log time.
+    pub(super) loop_clock: LoopClock,
     pub(super) status: Option<Status>,
     /// The sizes of the applied entries, for metrics.
     pub(super) entry_bytes: Distribution,
@@ -200,7 +200,7 @@ impl<M: StateMachine> Replica<M> {
             disk_nearly_full: false,
             disk_stuck: false,
             transfer: None,
-            clock: LoopClock::new(now.mono),
+            loop_clock: LoopClock::new(now.mono),
             status: None,
             entry_bytes: Distribution::new(catalog::ENTRY_BYTES),
             entry_operations: Distribution::new(catalog::ENTRY_OPERATIONS),

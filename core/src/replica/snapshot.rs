@@ -264,7 +264,7 @@ impl<M: StateMachine> Replica<M> {
         };
         let ticket = self
             .pending_writes
-            .write(self.clock.reading(), AfterPersist::default());
+            .write(self.loop_clock.reading(), AfterPersist::default());
         self.out.push(Output::Persist { ticket, write });
     }
 

@@ -87,10 +87,10 @@ impl<M: StateMachine> Replica<M> {
 
     /// Advances the loop's clock and checks whether a write takes too long.
     pub(super) fn observe(&mut self, now: ClockReading) {
-        self.clock.advance(now.mono);
+        self.loop_clock.advance(now.mono);
         if self.pending_writes.is_empty() {
             self.disk_stuck = false;
-        } else if self.pending_writes.age(self.clock.reading()) > ELECTION_TIMEOUT_MAX * 2 {
+        } else if self.pending_writes.age(self.loop_clock.reading()) > ELECTION_TIMEOUT_MAX * 2 {
             self.disk_stuck = true;
             if self.is_leader() {
                 // The disk of another node may work. The followers no longer receive heartbeats and elect a new leader.
@@ -271,7 +271,7 @@ impl<M: StateMachine> Replica<M> {
                 wait_until,
             }),
             Request::Renew(renewal) => {
-                let receipt = self.clock.reading();
+                let receipt = self.loop_clock.reading();
                 if let Some(leader_term) = &mut self.leader_term {
                     let machine = &self.state.machine;
                     leader_term
@@ -428,7 +428,8 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn persisted(&mut self, ticket: u64) {
-        self.pending_writes.record_write_time(self.clock.reading());
+        self.pending_writes
+            .record_write_time(self.loop_clock.reading());
         for held in self.pending_writes.done(ticket) {
             self.release(held);
         }

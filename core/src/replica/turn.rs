@@ -137,7 +137,7 @@ impl<M: StateMachine> Replica<M> {
         }
         write.hard_state = Some(current);
         self.written = current;
-        let ticket = self.pending_writes.write(self.clock.reading(), held);
+        let ticket = self.pending_writes.write(self.loop_clock.reading(), held);
         if is_new_term_or_vote {
             self.term_vote_ticket = ticket;
         }

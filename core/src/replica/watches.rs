@@ -64,7 +64,7 @@ impl<M: StateMachine> Replica<M> {
         until: Option<MonoInstant>,
     ) {
         if let Some(term) = &mut self.leader_term {
-            term.leader_state.query_received(self.clock.reading());
+            term.leader_state.query_received(self.loop_clock.reading());
         }
         let machine = &self.state.machine;
         let until = until.filter(|until| *until > now.mono);
