@@ -155,7 +155,7 @@ struct RequirementClass {
 pub(super) struct Lanes {
     classes: BTreeMap<Key, RequirementClass>,
     /// The number of resources and labels in all classes.
-    size: usize,
+    requirement_count: usize,
     /// The number of ready jobs in all classes.
     ready: u64,
     /// The number of live leases of each concurrency key that has any.
@@ -240,7 +240,7 @@ impl Lanes {
             Some(class) if add || class.jobs > 1 => adjust(&mut class.jobs, 1, add),
             Some(_) => {
                 self.classes.remove(&key);
-                self.size -= requires.items();
+                self.requirement_count -= requires.items();
             }
             None => {
                 self.classes.insert(
@@ -251,7 +251,7 @@ impl Lanes {
                         ..RequirementClass::default()
                     },
                 );
-                self.size += requires.items();
+                self.requirement_count += requires.items();
             }
         }
     }
@@ -386,8 +386,8 @@ impl Lanes {
     }
 
     /// Returns the number of resources and labels in all classes.
-    pub(super) fn size(&self) -> usize {
-        self.size
+    pub(super) fn requirement_count(&self) -> usize {
+        self.requirement_count
     }
 
     /// Whether any job has the requirements with this digest.

@@ -1,4 +1,7 @@
 //! Grants, extends and revokes leases, and stores the checkpoints of their holders.
+//!
+//! A lease is *live* until it ends, even if it has been revoked. A *grant* is the record that a job stores for a live lease
+//! ([`LiveLease`]), whereas a [`Lease`] is what the worker receives.
 
 use super::planted::{self, Bug};
 use super::requester::Requester;
@@ -15,9 +18,10 @@ use quorate_core::error::Error;
 use quorate_core::table::SortedSet;
 use std::sync::Arc;
 
-/// Each log entry has a budget of *steps*, which bounds the time to apply it. Choosing a job costs one step, plus one for
-/// every `REQUIREMENTS_PER_STEP` resources and labels that the queue compares with those of the worker. Jobs with equal
-/// requirements need only one comparison.
+/// The number of required resources and labels that can be compared with those of a worker for the cost of one step.
+///
+/// Each log entry has a budget of *steps*, which limits the time to apply it. Choosing a job costs one step, plus the steps for
+/// these comparisons. Jobs with equal requirements need only one comparison.
 const REQUIREMENTS_PER_STEP: usize = 50;
 
 /// Loads the first 512 bytes of each payload into the processor's cache, which changes no result. Every replica reads them next,
@@ -73,14 +77,19 @@ impl QueueStateMachine {
 
         let name = Arc::clone(self.worker_of(session));
         let health = self.health(&name, queue);
-        // A worker's current leases affect its next job only if it provides resources, or the rules in `quarantine` restrict it.
-        let is_simple = request.provides.is_empty() && health.is_good();
+        // The worker's *usage*, which sums up its current leases, is needed only if it provides resources or its recent failures
+        // restrict it. Any other worker is treated as idle, which saves a lookup for each job.
+        let needs_usage = !request.provides.is_empty() || !health.is_good();
         let mut leases = Vec::new();
         let mut bytes = 0;
         while leases.len() < max && bytes < limits::ANSWER_BYTES_MAX && self.steps_left > 0 {
-            let steps = 1 + self.index(queue).lanes.size() / REQUIREMENTS_PER_STEP;
+            let steps = 1 + self.index(queue).lanes.requirement_count() / REQUIREMENTS_PER_STEP;
             self.steps_left = self.steps_left.saturating_sub(steps);
-            let usage = if is_simple { &IDLE } else { self.usage(&name) };
+            let usage = if needs_usage {
+                self.usage(&name)
+            } else {
+                &IDLE
+            };
             let requester = Requester::new(&name, request, queue, health, usage);
             let Some(id) = self.next_job(queue, &requester) else {
                 if planted::is_active(Bug::LeasedToTwo)
@@ -175,9 +184,10 @@ impl QueueStateMachine {
             self.take_turn(queue, priority, keys);
         }
         self.count_attempt(queue, is_copy);
-        // Wake the waiting workers, because this grant can give them work in two ways. A worker that had failed this job may
-        // have received nothing while the job was next in line (`must_leave_to_others`), and can now take the job after it. Also,
-        // an ordinary attempt adds to the budget for speculative copies (`count_attempt`).
+        // Leasing a job can make work available to other workers, so the waiting ones are woken:
+        // - With quarantines, a suspect worker receives nothing while a job that it has just failed is first in line
+        //   (`must_leave_to_others`). If that was this job, the worker can now take the next one.
+        // - With speculation, each ordinary attempt earns credit (`count_attempt`), which may now suffice for a speculative copy.
         let settings = &self.queue(queue).settings;
         if settings.quarantine.is_some() || settings.speculation.is_some() {
             self.emit_ready(ctx, queue);
@@ -208,7 +218,7 @@ impl QueueStateMachine {
         }
     }
 
-    /// Changes a live lease. A lease is *live* until it ends, even if it has been revoked.
+    /// Changes the grant of a live lease, which belongs to the original attempt or to the speculative copy.
     fn change_grant(
         &mut self,
         ctx: &mut Ctx<'_>,

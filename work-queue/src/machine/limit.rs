@@ -348,7 +348,8 @@ impl QueueStateMachine {
         let max = limits::REQUIREMENTS_MAX;
         let full =
             |detail| Err(Error::new(Code::OverQuota, detail).retry_after_ms(FULL_RETRY_AFTER_MS));
-        if !classes.is_empty() && lanes.size() + classes.values().sum::<usize>() > max {
+        if !classes.is_empty() && lanes.requirement_count() + classes.values().sum::<usize>() > max
+        {
             return full(format!(
                 "requires: the different requirements in queue {name} would have more than {max} resources and labels; round quantities up, so that more jobs have the same"
             ));

@@ -182,7 +182,7 @@ pub(super) struct ExecutionState {
     pub(super) copy_attempt: u32,
 }
 
-/// A live lease.
+/// The stored state of a live lease, which is also called a *grant*.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LiveLease {
     pub(super) lease: LeaseId,
