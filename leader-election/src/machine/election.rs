@@ -23,8 +23,8 @@ pub(super) struct Election {
     pub(super) changed: u64,
     /// The current leadership. It is in an `Arc`, because the stored changes of the election share it.
     pub(super) leader: Option<Arc<Leadership>>,
-    /// The end of the *lock delay*, a configurable pause after the lease of a leadership has expired, whether or not it was
-    /// revoked before. No leader is elected before this time.
+    /// The end of the *lock delay*, a configurable time during which no leader is elected. The delay begins when the lease of a
+    /// leadership expires, which includes a revoked lease. A leadership that ends in any other way causes no delay.
     pub(super) locked_until: Option<LogTime>,
     /// The candidate that a transfer named. If there is a lock delay, this candidate is elected when the delay ends, provided
     /// that it is still a candidate.
@@ -70,10 +70,10 @@ impl Election {
     }
 
     /// Returns the sort key of a candidate. The lowest key wins: first the preferred candidate, then the others from the
-    /// highest priority to the lowest.
-    /// In a tie, the one that has joined earlier wins, because `candidates` is in that order. A candidate is
-    /// *passed over* after it has resigned or an operator has ended its leadership. Until it campaigns again or a leader is
-    /// elected, it does not win by rank, even if it is the only candidate.
+    /// highest priority to the lowest. In a tie, the one that has joined earlier wins, because `candidates` is in that order.
+    ///
+    /// A candidate is *passed over* after it has resigned or an operator has ended its leadership, until it campaigns again or a
+    /// leader is elected. This key only sorts such a candidate last. [`Self::first`] excludes it.
     pub(super) fn rank(&self, candidate: &Candidate) -> (bool, bool, Reverse<u32>) {
         let preferred = self.prefers(&candidate.candidate) && !candidate.passed_over;
         (
@@ -88,7 +88,7 @@ impl Election {
         settings.is_some_and(|settings| settings.preferred.as_ref() == Some(id))
     }
 
-    /// Returns the candidate with the best rank, unless all candidates are passed over.
+    /// Returns the candidate with the best rank. Never returns one that is passed over, even if it is the only candidate.
     fn first(&self) -> Option<&Candidate> {
         let candidates = self.candidates.iter().map(|member| &member.candidate);
         let first = candidates.min_by_key(|candidate| self.rank(candidate));
@@ -318,7 +318,7 @@ impl Election {
         for member in &mut self.candidates {
             member.candidate.passed_over = false;
         }
-        step.count(|it| it.terms += 1);
+        step.count(|it| it.leaderships += 1);
         step.record(self, ChangeKind::Elected, None, |_| {});
     }
 

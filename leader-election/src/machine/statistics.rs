@@ -27,7 +27,7 @@ const MARGIN_PERIOD: Duration = Duration::from_secs(30);
 #[non_exhaustive]
 pub struct Activity {
     /// The leaderships that have begun.
-    pub terms: u64,
+    pub leaderships: u64,
     /// The leaderships that ended with a named successor.
     pub handovers: u64,
     /// The leaderships that have ended, in the order of [`Cause::ALL`].
@@ -239,7 +239,9 @@ mod tests {
         let mut machine = ElectionStateMachine::default();
         let (name, leader_state) = (Name::new("e").unwrap(), ElectionLeaderState::default());
         machine.tally.is_counting = true;
-        machine.tally.count(&name, LogTime(0), |it| it.terms += 1);
+        machine
+            .tally
+            .count(&name, LogTime(0), |it| it.leaderships += 1);
         let reported = [REMOVED_KEPT_MS, REMOVED_KEPT_MS + 1].map(|ms| {
             let leading = Some((&leader_state, LogTime(ms)));
             machine.statistics(leading, 1).elections.len()
@@ -255,13 +257,13 @@ mod tests {
         };
         let name = |number: usize| Name::new(&number.to_string()).unwrap();
         for number in 0..=COUNTED_MAX {
-            tally.count(&name(number), LogTime(1), |it| it.terms += 1);
+            tally.count(&name(number), LogTime(1), |it| it.leaderships += 1);
         }
         assert_eq!(
-            (tally.elections.len(), tally.total.terms),
+            (tally.elections.len(), tally.total.leaderships),
             (COUNTED_MAX, COUNTED_MAX as u64 + 1)
         );
-        tally.count(&name(1), LogTime(2), |it| it.terms += 1);
+        tally.count(&name(1), LogTime(2), |it| it.leaderships += 1);
         tally.prune(LogTime(REMOVED_KEPT_MS + 2), |it| *it == name(0));
         assert!(tally.elections.keys().eq(&[name(0), name(1)]));
     }

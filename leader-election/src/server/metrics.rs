@@ -31,7 +31,7 @@ pub(super) async fn collect(node: Node<ElectionStateMachine>, elections_max: usi
         scrape.add(
             "quorate_election_terms_total",
             labels,
-            activity.terms as f64,
+            activity.leaderships as f64,
         );
         scrape.add(
             "quorate_election_handovers_total",
