@@ -182,7 +182,7 @@ pub trait MergeAccumulator: Send {
     /// unchanged.
     fn push(&mut self, answer: ShardAnswer) -> Result<(), RejectedAnswer>;
 
-    /// Returns the state in a form that an accumulator of the same kind accepts as a nested answer.
+    /// Returns the intermediate state in a form that an accumulator of the same kind accepts as a nested answer.
     fn partial(self: Box<Self>) -> Result<Merged, MergeFailure>;
 
     /// Returns the result within the given time.

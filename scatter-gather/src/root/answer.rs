@@ -268,8 +268,13 @@ impl RequestRecord {
         self.details.push((attempt, detail));
     }
 
+    /// Returns the position of a shard in the map. It differs from `shard` if the request calls only some of the shards.
+    pub(super) fn map_position(&self, shard: ShardIndex) -> usize {
+        self.shards[shard.index()]
+    }
+
     fn replica(&self, shard: ShardIndex, replica: Replica) -> Option<Arc<str>> {
-        let replicas = &self.replicas.shards[self.shards[shard.index()]];
+        let replicas = &self.replicas.shards[self.map_position(shard)];
         let target = replicas.targets().get(usize::from(replica.0))?;
         Some(Arc::clone(target.name()))
     }
@@ -284,7 +289,7 @@ impl RequestRecord {
                 let merged = report.outcome == ShardOutcome::Merged;
                 let shard = ShardIndex(shard);
                 ShardEntry {
-                    shard: Arc::clone(self.fanout.shard_id(self.shards[shard.index()])),
+                    shard: Arc::clone(self.fanout.shard_id(self.map_position(shard))),
                     outcome: Cow::Borrowed(report.outcome.as_str()),
                     reason: report.reason.map(|reason| Cow::Borrowed(reason.as_str())),
                     detail: detail.filter(|_| !merged).cloned(),

@@ -63,6 +63,8 @@ impl Root {
         let report = outcome.report;
         let merged = match outcome.verdict {
             Verdict::Failed(failure) => Err(run.record.error(failure, &report)),
+            // An inner node returns the intermediate state of its merger, which its parent continues to merge. Here, `partial`
+            // does not mean that shards are missing.
             _ if request.nested => run.merger.partial().map_err(Error::from),
             _ => {
                 let within = deadline.saturating_duration_since(monotonic());
@@ -70,9 +72,10 @@ impl Root {
             }
         };
         let merged = merged.inspect_err(|error| run.spans.fail(error));
-        // A leaf may have executed a request that must not be executed twice.
-        let unknown = !idempotent && report.shards.iter().any(ShardReport::reached);
-        let merged = merged.map_err(|error| match unknown {
+        // If the request is not idempotent and a leaf may have received it, a retry could execute it twice. Any error is then
+        // classified as an unknown outcome, so that the client does not consider it safe to retry.
+        let is_outcome_unknown = !idempotent && report.shards.iter().any(ShardReport::reached);
+        let merged = merged.map_err(|error| match is_outcome_unknown {
             true => error.outcome(Kind::Unknown),
             false => error,
         })?;
@@ -173,9 +176,11 @@ impl<'a> Run<'a> {
             outcome: "sent",
         });
         let target = self.target(call.shard, call.replica);
-        let shard = self.record.shards[call.shard.index()];
-        let mut request = self.outgoing.call(shard, target, call.kind, call.remaining);
-        let id = self.record.fanout.shard_id(shard);
+        let position = self.record.map_position(call.shard);
+        let mut request = self
+            .outgoing
+            .call(position, target, call.kind, call.remaining);
+        let id = self.record.fanout.shard_id(position);
         self.spans
             .start_call(id, target, call.kind, request.as_mut().ok());
         async move {
@@ -188,8 +193,8 @@ impl<'a> Run<'a> {
     }
 
     fn target(&self, shard: ShardIndex, replica: Replica) -> &'a Target {
-        let shard = self.record.shards[shard.index()];
-        &self.replicas.shards[shard].targets()[usize::from(replica.0)]
+        let position = self.record.map_position(shard);
+        &self.replicas.shards[position].targets()[usize::from(replica.0)]
     }
 }
 
@@ -201,8 +206,8 @@ impl GatherHandler for Run<'_> {
         excluded: ReplicaSet,
         kind: CallKind,
     ) -> Option<ReplicaChoice> {
-        let shard = self.record.shards[shard.index()];
-        self.replicas.shards[shard].choose(excluded, kind, now)
+        let position = self.record.map_position(shard);
+        self.replicas.shards[position].choose(excluded, kind, now)
     }
 
     fn merge(&mut self, attempt: AttemptId, shard: ShardIndex) -> Result<(), Reason> {
@@ -232,13 +237,13 @@ impl CallHandler for Run<'_> {
         let call = &mut self.record.calls[attempt.index()];
         call.took = Some(now.saturating_duration_since(call.sent));
         call.outcome = "answered";
-        let (index, replica) = (call.shard, call.replica);
+        let (shard, replica) = (call.shard, call.replica);
         let read = reply.and_then(|reply| {
-            let shard = self.record.shards[index.index()];
-            let read = leaf::read(&self.record.fanout, shard, &reply);
+            let position = self.record.map_position(shard);
+            let read = leaf::read(&self.record.fanout, position, &reply);
             // `Target::call` has already recorded responses with an error status.
             if read.is_err() && reply.status.is_success() {
-                self.target(index, replica).record_invalid_answer();
+                self.target(shard, replica).record_invalid_answer();
             }
             let (completeness, answer) = read?;
             self.answer = Some((answer, reply));

@@ -32,7 +32,7 @@ impl Gather {
         if outcome == ShardOutcome::Merged {
             self.tally.merged += 1;
             self.tally.merged_weight += weight;
-            self.tally.partial += u32::from(record.report.partial);
+            self.tally.merged_partial += u32::from(record.report.partial);
             self.tally.required_missing -= u32::from(plan.required);
         } else {
             self.tally.lost += 1;
@@ -67,7 +67,7 @@ impl Gather {
         };
         let covered = policy
             .coverage
-            .is_none_or(|coverage| weight >= coverage.part_up(self.tally.weight));
+            .is_none_or(|coverage| weight >= coverage.part_up(self.tally.total_weight));
         merged >= minimum && covered
     }
 
@@ -78,7 +78,7 @@ impl Gather {
 
     fn minimum_reachable(&self) -> bool {
         let t = &self.tally;
-        t.required_lost == 0 && self.suffices(t.shards - t.lost, t.weight - t.lost_weight)
+        t.required_lost == 0 && self.suffices(t.shards - t.lost, t.total_weight - t.lost_weight)
     }
 
     /// Returns whether to stop waiting for missing shards. The caller has checked that all minimums of the policy are met.
@@ -97,8 +97,8 @@ impl Gather {
         let t = &self.tally;
         // The request waits for a part of the time that was left when the minimum was met. This part is the weight that may
         // still arrive, divided by the weight that the policy allows to be missing.
-        let missing = t.weight - t.merged_weight - t.lost_weight;
-        let missable = t.weight - coverage.part_up(t.weight);
+        let missing = t.total_weight - t.merged_weight - t.lost_weight;
+        let missable = t.total_weight - coverage.part_up(t.total_weight);
         let left = u128::from(self.cutoff.0.saturating_sub(met.0));
         let wait = left * u128::from(missing.min(missable)) / u128::from(missable.max(1));
         let until = MonoInstant(met.0 + u64::try_from(wait).unwrap_or(u64::MAX));
@@ -119,7 +119,7 @@ impl Gather {
             self.cancel(shard, step.out);
             self.settle(step.now, shard, outcome, Some(reason));
         }
-        let whole = self.tally.merged == self.tally.shards && self.tally.partial == 0;
+        let whole = self.tally.merged == self.tally.shards && self.tally.merged_partial == 0;
         let verdict = if !self.minimum_met() {
             Verdict::Failed(match reason {
                 Reason::Deadline => Failure::DeadlineExceeded,
@@ -142,7 +142,7 @@ impl Gather {
         let mut leaves = Counts::default();
         for (shard, record) in (0..).zip(&self.shards) {
             counts.add(record.report.outcome);
-            match self.nested.get(&shard) {
+            match self.inner_reports.get(&shard) {
                 Some(nested) => leaves += nested.leaves,
                 None => leaves.add(record.report.outcome),
             }
@@ -155,7 +155,7 @@ impl Gather {
             map: self.plan.map.clone(),
             counts,
             leaves,
-            covered: std::mem::take(&mut self.coverage).into_covered(),
+            covered: std::mem::take(&mut self.covered_leaves).into_covered(),
             shards: self.shards.iter().map(|record| record.report).collect(),
             calls: self.calls,
         }

@@ -42,8 +42,10 @@ pub struct Gather {
     /// The first call to each shard earns credit in the token buckets that limit hedges and retries. This counts the calls that
     /// are not credited yet.
     uncredited_calls: u32,
-    coverage: LeafCoverage,
-    nested: BTreeMap<u32, Box<Nested>>,
+    /// The leaves that the merged answers of inner nodes include, so that no leaf is counted twice.
+    covered_leaves: LeafCoverage,
+    /// The reports of the merged inner nodes about the leaves below them, by the index of the shard.
+    inner_reports: BTreeMap<u32, Box<Nested>>,
     /// The first shard that waits for its first call.
     first_idle: u32,
     /// When enough shards had answered to satisfy the policy.
@@ -57,10 +59,12 @@ pub struct Gather {
 #[derive(Clone, Copy, Debug, Default)]
 struct Tally {
     shards: u32,
-    weight: u64,
+    /// The sum of the weights of all shards. A *weight* is a shard's relative amount of data, which the policy `coverage` uses.
+    total_weight: u64,
     merged: u32,
     merged_weight: u64,
-    partial: u32,
+    /// Merged shards whose own answer is partial, such as an inner node that lacks one of its leaves.
+    merged_partial: u32,
     /// Shards with an outcome other than merged.
     lost: u32,
     lost_weight: u64,
@@ -90,7 +94,7 @@ impl Gather {
         for shard in plan.shards.iter() {
             tally.shards += 1;
             tally.idle += 1;
-            tally.weight += u64::from(shard.weight);
+            tally.total_weight += u64::from(shard.weight);
             tally.required_missing += u32::from(shard.required);
         }
         Self {
@@ -105,8 +109,8 @@ impl Gather {
             calls: CallStats::default(),
             in_flight: 0,
             uncredited_calls: 0,
-            coverage: LeafCoverage::default(),
-            nested: BTreeMap::new(),
+            covered_leaves: LeafCoverage::default(),
+            inner_reports: BTreeMap::new(),
             first_idle: 0,
             policy_met_at: None,
             wait_until: None,

@@ -20,7 +20,7 @@ impl Gather {
         }
         if let ReplyCompleteness::Nested(nested) = &completeness {
             let covered = self.plan.covered_max;
-            let added = self.coverage.add(nested, &self.plan.map, covered);
+            let added = self.covered_leaves.add(nested, &self.plan.map, covered);
             if let Err(reason) = added
                 && !planted::is_active(Bug::OverlapMerged)
             {
@@ -31,7 +31,7 @@ impl Gather {
             && !planted::is_active(Bug::RefusedCounted)
         {
             if let ReplyCompleteness::Nested(nested) = &completeness {
-                self.coverage.remove(nested);
+                self.covered_leaves.remove(nested);
             }
             return self.failed(step, attempt, reason);
         }
@@ -43,7 +43,7 @@ impl Gather {
             ReplyCompleteness::Partial => true,
             ReplyCompleteness::Nested(nested) => {
                 let partial = nested.is_partial();
-                self.nested.insert(shard, nested);
+                self.inner_reports.insert(shard, nested);
                 partial
             }
         } && !planted::is_active(Bug::PartialIsWhole);
