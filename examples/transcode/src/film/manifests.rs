@@ -18,6 +18,8 @@ pub const CHAPTERS: &str = "chapters.json";
 pub const TAGS: &str = "tags.json";
 /// AAC with low complexity.
 const AUDIO_CODEC: &str = "mp4a.40.2";
+/// The samples in a frame of AAC. The encoder adds one frame of priming, which the edit list hides.
+const AAC_FRAME_SAMPLES: u64 = 1024;
 
 /// A track in segments.
 #[derive(Clone, Debug)]
@@ -136,8 +138,20 @@ impl Presentation<'_> {
         files
     }
 
+    /// Returns the end of the picture, or that of the sound if it is more than one frame of AAC later. Less is usually the
+    /// padding of the source.
     fn length_s(&self) -> f64 {
-        self.plan.length_us as f64 / 1e6
+        let picture_s = self.plan.length_us as f64 / 1e6;
+        let later_end_s = |media: &Media| {
+            let last = media.fragments.last()?;
+            // The timescale of sound is its sample rate.
+            let seconds = |samples: u64| samples as f64 / f64::from(last.timescale);
+            let frame_s = seconds(AAC_FRAME_SAMPLES);
+            let end_s = seconds(last.start + last.duration) - frame_s;
+            (end_s > picture_s + frame_s).then_some(end_s)
+        };
+        let ends_s = self.audio.iter().filter_map(later_end_s);
+        ends_s.fold(picture_s, f64::max)
     }
 
     fn master(&self, session_data: &str) -> String {

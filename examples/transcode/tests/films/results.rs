@@ -187,6 +187,20 @@ fn playlists_state_the_channels_of_the_result() {
 }
 
 #[test]
+fn the_manifest_lasts_as_long_as_the_sound_without_priming_and_padding() {
+    for (sound_s, expected) in [("0.41", "PT0.400S"), ("4.5", "PT4.500S")] {
+        let args = format!("{SHORT} -f lavfi -i sine=r=48000:d={sound_s} -c:a flac");
+        let Some((_dir, film)) = source(&args, "film.mkv") else {
+            return;
+        };
+        let work = transcode(&film, "--package dash");
+        let manifest = fs::read_to_string(work.film().join("manifest.mpd")).unwrap();
+        let duration = format!("mediaPresentationDuration=\"{expected}\"");
+        assert!(manifest.contains(&duration), "{manifest}");
+    }
+}
+
+#[test]
 fn what_cannot_be_kept_is_refused_with_advice() {
     let args = format!("{SHORT} -map 0 -map 0 -preset ultrafast");
     let Some((_dir, angles)) = source(&args, "film.mkv") else {
