@@ -158,14 +158,14 @@ impl Presentation<'_> {
         let streams = &self.plan.streams;
         let mut text = format!("#EXTM3U\n#EXT-X-INDEPENDENT-SEGMENTS\n{session_data}");
         let (mut groups, mut sound) = (String::new(), String::new());
-        let main = main_track(&streams.audio);
+        let main = default_track(&streams.audio).unwrap_or(0);
         for (at, (track, media)) in streams.audio.iter().zip(&self.audio).enumerate() {
             let channels = format!("CHANNELS=\"{}\"", track.channels);
             text += &alternative(
                 "AUDIO",
                 &streams.audio,
                 at,
-                at == main,
+                Some(main),
                 &channels,
                 &media.name,
             );
@@ -173,10 +173,11 @@ impl Presentation<'_> {
         if !self.audio.is_empty() {
             (groups, sound) = (",AUDIO=\"AUDIO\"".to_owned(), format!(",{AUDIO_CODEC}"));
         }
+        let shown = default_track(&streams.subtitles);
         for (at, track) in streams.subtitles.iter().enumerate() {
             let forced = format!("FORCED={}", yes(track.is("forced")));
             let name = subtitles(at + 1);
-            text += &alternative("SUBTITLES", &streams.subtitles, at, false, &forced, &name);
+            text += &alternative("SUBTITLES", &streams.subtitles, at, shown, &forced, &name);
         }
         if !streams.subtitles.is_empty() {
             groups += ",SUBTITLES=\"SUBTITLES\"";
@@ -215,26 +216,39 @@ impl Presentation<'_> {
             sets += &media.representation(&attributes, "");
         }
         sets += "  </AdaptationSet>\n";
-        let main = main_track(&streams.audio);
+        let main = default_track(&streams.audio).unwrap_or(0);
         for (at, (track, media)) in streams.audio.iter().zip(&self.audio).enumerate() {
             let channels = format!(
                 r#"<AudioChannelConfiguration schemeIdUri="urn:mpeg:dash:23003:3:audio_channel_configuration:2011" value="{}"/>"#,
                 track.channels
             );
             let content = media.representation(&format!("codecs=\"{AUDIO_CODEC}\""), &channels);
-            let role = if at == main { "main" } else { "alternate" };
-            sets += &adaptation_set("audio", "mp4", role, &streams.audio, at, &content);
+            let roles = [
+                ("main", at == main),
+                ("alternate", at != main),
+                ("description", track.is("visual_impaired")),
+                (
+                    "enhanced-audio-intelligibility",
+                    track.is("hearing_impaired"),
+                ),
+                ("commentary", track.is("comment")),
+            ];
+            sets += &adaptation_set("audio", "mp4", &roles, &streams.audio, at, &content);
         }
         for (at, track) in streams.subtitles.iter().enumerate() {
             let name = subtitles(at + 1);
             let content = format!(
                 "   <Representation id=\"{name}\" bandwidth=\"256\"><BaseURL>{name}.vtt</BaseURL></Representation>\n"
             );
-            let role = match track.is("forced") {
-                true => "forced-subtitle",
-                false => "subtitle",
-            };
-            sets += &adaptation_set("text", "vtt", role, &streams.subtitles, at, &content);
+            let (is_forced, is_caption) = (track.is("forced"), track.is("hearing_impaired"));
+            let roles = [
+                ("forced-subtitle", is_forced),
+                ("caption", is_caption),
+                ("subtitle", !is_forced && !is_caption),
+                ("commentary", track.is("comment")),
+                ("main", default_track(&streams.subtitles) == Some(at)),
+            ];
+            sets += &adaptation_set("text", "vtt", &roles, &streams.subtitles, at, &content);
         }
         let title = escape(streams.title().unwrap_or_default());
         let longest = self.video.iter().map(|(it, _)| it.longest_s());
@@ -264,7 +278,7 @@ fn alternative(
     kind: &str,
     tracks: &[Track],
     at: usize,
-    is_default: bool,
+    default: Option<usize>,
     attribute: &str,
     name: &str,
 ) -> String {
@@ -272,30 +286,62 @@ fn alternative(
     let quoted = |text: &str| text.replace('"', "'").replace(char::is_control, " ");
     let language = tracks[at].language();
     let language = language.map(|it| format!("LANGUAGE=\"{}\",", quoted(it)));
+    // The tracks that a player selects by itself should differ in these properties (RFC 8216, section 4.3.4.1.1). The
+    // default must be one of them.
+    let properties = |at: usize| {
+        let track = &tracks[at];
+        (
+            track.language(),
+            track.is("forced"),
+            characteristics(kind, track),
+        )
+    };
+    let alike = (0..tracks.len()).filter(|it| properties(*it) == properties(at));
+    let selected = alike.min_by_key(|it| (default != Some(*it), tracks[*it].is("comment")));
+    let purpose = characteristics(kind, &tracks[at]).map(|it| format!("CHARACTERISTICS=\"{it}\","));
     format!(
-        "#EXT-X-MEDIA:TYPE={kind},GROUP-ID=\"{kind}\",NAME=\"{}\",{}DEFAULT={},AUTOSELECT=YES,{attribute},\
+        "#EXT-X-MEDIA:TYPE={kind},GROUP-ID=\"{kind}\",NAME=\"{}\",{}DEFAULT={},AUTOSELECT={},{}{attribute},\
          URI=\"{name}.m3u8\"\n",
         quoted(&label(tracks, at)),
         language.unwrap_or_default(),
-        yes(is_default)
+        yes(default == Some(at)),
+        yes(selected == Some(at)),
+        purpose.unwrap_or_default()
     )
 }
 
+/// Returns the accessibility features of a track (RFC 8216, section 4.3.4.1).
+fn characteristics(kind: &str, track: &Track) -> Option<&'static str> {
+    match kind {
+        "AUDIO" if track.is("visual_impaired") => Some("public.accessibility.describes-video"),
+        "SUBTITLES" if track.is("hearing_impaired") => Some(
+            "public.accessibility.transcribes-spoken-dialog,public.accessibility.describes-music-and-sound",
+        ),
+        _ => None,
+    }
+}
+
+/// Returns the element for the track `at`. `roles` has the name of each role, and whether the track has it. Some players
+/// read only the first one.
 fn adaptation_set(
     kind: &str,
     format: &str,
-    role: &str,
+    roles: &[(&str, bool)],
     tracks: &[Track],
     at: usize,
     content: &str,
 ) -> String {
     let language = escape(tracks[at].language().unwrap_or("und"));
     let label = escape(&label(tracks, at));
+    let mut elements = String::new();
+    for (role, _) in roles.iter().filter(|(_, applies)| *applies) {
+        elements +=
+            &format!("   <Role schemeIdUri=\"urn:mpeg:dash:role:2011\" value=\"{role}\"/>\n");
+    }
     format!(
         r#"  <AdaptationSet contentType="{kind}" mimeType="{kind}/{format}" lang="{language}">
    <Label>{label}</Label>
-   <Role schemeIdUri="urn:mpeg:dash:role:2011" value="{role}"/>
-{content}  </AdaptationSet>
+{elements}{content}  </AdaptationSet>
 "#
     )
 }
@@ -313,8 +359,9 @@ fn label(tracks: &[Track], at: usize) -> String {
     }
 }
 
-fn main_track(tracks: &[Track]) -> usize {
-    tracks.iter().position(|it| it.is("default")).unwrap_or(0)
+/// Returns the first default track. A source can have several, but a group of HLS at most one.
+fn default_track(tracks: &[Track]) -> Option<usize> {
+    tracks.iter().position(|it| it.is("default"))
 }
 
 fn yes(value: bool) -> &'static str {

@@ -201,6 +201,41 @@ fn the_manifest_lasts_as_long_as_the_sound_without_priming_and_padding() {
 }
 
 #[test]
+fn playlists_and_manifests_state_the_purposes_of_tracks() {
+    let args = format!(
+        "{PICTURE} -f lavfi -i sine=d=3 -i DIR/text.srt -map 0 -map 1 -map 1 -map 1 -map 2 -map 2 -map 2 -preset ultrafast \
+         -c:a flac -c:s copy -disposition:a:0 comment -disposition:a:1 default -disposition:a:2 visual_impaired \
+         -disposition:s:0 forced -disposition:s:1 default+hearing_impaired -disposition:s:2 default"
+    );
+    let Some((_dir, film)) = source(&args, "film.mkv") else {
+        return;
+    };
+    let work = transcode(&film, "--package hls");
+    let read = |name: &str| fs::read_to_string(work.film().join(name)).unwrap();
+    let master = read("master.m3u8");
+    for expected in [
+        r#"DEFAULT=NO,AUTOSELECT=NO,CHANNELS="1",URI="audio-1"#,
+        r#"DEFAULT=YES,AUTOSELECT=YES,CHANNELS="1",URI="audio-2"#,
+        r#"DEFAULT=NO,AUTOSELECT=YES,CHARACTERISTICS="public.accessibility.describes-video",CHANNELS"#,
+        r#"DEFAULT=NO,AUTOSELECT=YES,FORCED=YES,URI="subtitles-1"#,
+        r#"DEFAULT=YES,AUTOSELECT=YES,CHARACTERISTICS="public.accessibility.transcribes-spoken-dialog,"#,
+        r#"DEFAULT=NO,AUTOSELECT=YES,FORCED=NO,URI="subtitles-3"#,
+    ] {
+        assert!(master.contains(expected), "{expected} in {master}");
+    }
+    let roles = |set: &str| {
+        let values = set.split(r#"role:2011" value=""#).skip(1);
+        let names: Vec<_> = values.filter_map(|it| it.split('"').next()).collect();
+        names.join("+")
+    };
+    let manifest = read("manifest.mpd");
+    let sets: Vec<_> = manifest.split("<Label>").skip(1).map(roles).collect();
+    let expected =
+        "alternate+commentary main alternate+description forced-subtitle caption+main subtitle";
+    assert_eq!(sets.join(" "), expected);
+}
+
+#[test]
 fn what_cannot_be_kept_is_refused_with_advice() {
     let args = format!("{SHORT} -map 0 -map 0 -preset ultrafast");
     let Some((_dir, angles)) = source(&args, "film.mkv") else {
