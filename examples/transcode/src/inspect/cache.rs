@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 /// The extension of entries. Other files are never deleted. Raise the number when the measurements change.
-const EXTENSION: &str = "inspect1";
+const EXTENSION: &str = "inspect2";
 
 /// The smallest size with which an entry counts. It limits the number of files.
 const ENTRY_BYTES_MIN: u64 = 16 << 10;

@@ -45,8 +45,8 @@ const READ_ERRORS: [&str; 5] = [
 
 /// Reads the header and the first packets.
 pub(super) async fn header(tools: &Tools, source: &Source) -> Result<Header, Failure> {
-    let entries = "format=format_name,start_time,duration,size:stream=codec_type,codec_name,width,height:\
-                   stream_disposition=attached_pic:packet=data_hash";
+    let entries = "format=format_name,start_time,duration,size:stream=codec_type,codec_name,width,height,start_time,duration:\
+                   stream_tags=DURATION:stream_disposition=attached_pic:packet=data_hash";
     let mut command = tools.ffprobe();
     command
         .args(["-v", "error", "-of", "json", "-read_intervals", "%+#64"])
@@ -61,11 +61,8 @@ pub(super) async fn header(tools: &Tools, source: &Source) -> Result<Header, Fai
     let video = stream("video").ok_or_else(|| reject("has no picture"))?;
     let size = |name: &str| video[name].as_u64().unwrap_or(0) as u32;
     let format = &report["format"];
-    let micros = |name: &str| {
-        let seconds: f64 = format[name].as_str()?.parse().ok()?;
-        Some((seconds * 1e6).round() as i64)
-    };
-    let [start_us, mut duration_us] = ["start_time", "duration"].map(|it| micros(it).unwrap_or(0));
+    let [start_us, mut duration_us] =
+        ["start_time", "duration"].map(|it| micros(&format[it]).unwrap_or(0));
     // Matroska stores the end instead of the duration.
     if format["format_name"] == "matroska,webm" && (0..duration_us).contains(&start_us) {
         duration_us -= start_us;
@@ -76,17 +73,30 @@ pub(super) async fn header(tools: &Tools, source: &Source) -> Result<Header, Fai
             "has no duration or is longer than 24 hours; copy it or a part of it with `ffmpeg -i FILM -c copy NEW.mkv`",
         ));
     }
+    let picture_end_us = match micros(&video["start_time"]).zip(micros(&video["duration"])) {
+        Some((from_us, length_us)) => from_us.checked_add(length_us),
+        // Matroska has only this tag, which also contains the end.
+        None => micros(&video["tags"]["DURATION"]),
+    };
     let packets = report["packets"].as_array().into_iter().flatten();
     let packets: String = packets.filter_map(|it| it["data_hash"].as_str()).collect();
     Ok(Header {
         start_us,
         duration_ms,
+        picture_end_ms: picture_end_us.map(|us| us.saturating_sub(start_us) / 1_000),
         codec: video["codec_name"].as_str().unwrap_or("unknown").to_owned(),
         width: size("width"),
         height: size("height"),
         has_sound: stream("audio").is_some(),
         fingerprint: hash(&format!("{} {duration_ms} {packets}", format["size"])),
     })
+}
+
+/// Parses a time such as `62.5` or `00:01:02.5`.
+fn micros(time: &Value) -> Option<i64> {
+    let add = |sum: f64, part: &str| Some(sum * 60.0 + part.parse::<f64>().ok()?);
+    let seconds = time.as_str()?.split(':').try_fold(0.0, add)?;
+    Some((seconds * 1e6).round() as i64)
 }
 
 /// Measures the first video stream and the first audio stream within a range.
@@ -159,7 +169,7 @@ async fn picture(
     }
     Ok(Some(Part {
         thumbnails: thumbnails(dir.path()).map_err(temporary)?,
-        ..events(&frames, range)
+        ..events(&frames, range, header.picture_end_ms)
     }))
 }
 
@@ -250,11 +260,15 @@ fn frames(printed: &str) -> Vec<Frame> {
     frames
 }
 
-/// Finds the cuts and the black and frozen spans. A frame lasts until the next one, or until the end of the range.
-fn events(frames: &[Frame], range: Span) -> Part {
+/// Finds the cuts and the black and frozen spans. A frame lasts until the next one, or until the end of the range or
+/// of the picture.
+fn events(frames: &[Frame], range: Span, picture_end_ms: Option<i64>) -> Part {
+    // The stated end is wrong if a frame follows it.
+    let end_ms = picture_end_ms.filter(|ms| frames.iter().all(|it| it.at_ms <= *ms));
+    let end_ms = end_ms.map_or(range.to_ms, |ms| ms.min(range.to_ms));
     let (mut black, mut frozen) = (Vec::new(), Vec::new());
     for (i, frame) in frames.iter().enumerate() {
-        let to_ms = frames.get(i + 1).map_or(range.to_ms, |next| next.at_ms);
+        let to_ms = frames.get(i + 1).map_or(end_ms, |next| next.at_ms);
         if to_ms <= range.from_ms {
             continue;
         }

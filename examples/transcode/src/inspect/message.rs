@@ -55,6 +55,8 @@ pub(super) struct Header {
     /// The timestamp in the file at which the film starts.
     pub(super) start_us: i64,
     pub(super) duration_ms: i64,
+    /// The end of the last frame, if the container states it. Sound and subtitles can last longer.
+    pub(super) picture_end_ms: Option<i64>,
     pub(super) codec: String,
     pub(super) width: u32,
     pub(super) height: u32,

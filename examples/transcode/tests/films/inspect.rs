@@ -271,6 +271,23 @@ fn the_end_of_a_truncated_film_is_missing_and_not_frozen() {
 }
 
 #[test]
+fn the_time_after_the_last_picture_is_not_frozen() {
+    let Some(scene) = Scene::new() else { return };
+    let cue = "1\n00:00:01,000 --> 00:00:05,000\nText\n";
+    fs::write(scene.path("text.srt"), cue).unwrap();
+    let still = "-f lavfi -i smptebars=160x90:r=10:d=2.5";
+    scene.ffmpeg(&format!(
+        "{still} -i text.srt -c:v libx264 -c:s mov_text still.mp4"
+    ));
+    scene.ffmpeg("-i still.mp4 -c:v copy -c:s srt -output_ts_offset 3700 still.mkv");
+    for film in ["still.mp4", "still.mkv"] {
+        let timeline = scene.inspect("", &format!("{film} --range-seconds 2"), 0);
+        assert_eq!(timeline["film"]["duration_ms"], 5_000, "{film}");
+        assert_eq!(timeline["frozen"], json!([span(0, 2_500)]), "{film}");
+    }
+}
+
+#[test]
 fn a_leaf_reads_nothing_outside_its_directory() {
     let Some(scene) = Scene::new() else { return };
     let secret = scene.path("secret.mp4");
