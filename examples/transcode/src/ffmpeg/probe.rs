@@ -23,6 +23,8 @@ const REFERENCES_MAX: usize = 16;
 const TIME_MAX: i64 = 1 << 53;
 /// The longest part without a picture at the start of a recording. Groups of pictures are rarely longer than 10 s.
 const SKIPPED_MAX_S: f64 = 15.0;
+/// The name of the side data with the closed captions of a frame (CEA-608 and CEA-708).
+const CAPTIONS: &str = "ATSC A53 Part 4 Closed Captions";
 
 /// The number of frames between two reports of progress.
 const REPORT_FRAMES: usize = 250;
@@ -61,8 +63,8 @@ pub struct Contents {
     /// Whether the display times of the packets are missing, as in some AVI files, or cannot be copied. `packets` are then
     /// those of a copy that stores each frame as a key frame.
     pub untimed: bool,
-    /// Whether only the key frames were decoded. `frames` are then the times of the packets, and `damage` lacks the errors
-    /// of the other frames.
+    /// Whether only the key frames were decoded. `frames` are then the times of the packets, and the errors and closed
+    /// captions of the other frames are unknown.
     pub from_packets: bool,
     /// The span of each audio track in `streams`.
     pub audio: Vec<AudioSpan>,
@@ -147,6 +149,7 @@ fn examine(
     if video.interlaced > 0 {
         appearance.fields = video.fields();
     }
+    streams.has_captions = video.has_captions && tracks.subtitles != "none";
     let incomplete_packets = video_errors.incomplete_packets;
     let start = video.start_packets();
     let (mut errors, mut damage, mut audio) = (Vec::new(), Vec::new(), Vec::new());
@@ -258,6 +261,8 @@ struct VideoFrames {
     top_first: usize,
     /// Whether a frame is marked as 3D. H.264 and HEVC can state this without the container.
     is_3d: bool,
+    /// Whether a frame has closed captions.
+    has_captions: bool,
     packets: Vec<Packet>,
     /// The earliest display time of a packet that no edit list hides.
     start: Option<i64>,
@@ -425,6 +430,7 @@ fn read_video(
             video.packets.push(Packet { pts, key });
         }
         video.is_3d |= line.contains(STEREO_3D);
+        video.has_captions |= line.contains(CAPTIONS);
         if field(line, "best_effort_timestamp").is_some() {
             // The last frames of AVI files with B-frames have no time either.
             let next = (video.frames.last()).map(|last| last + video.last_duration.max(1));

@@ -57,6 +57,9 @@ pub struct Streams {
     pub audio: Vec<Track>,
     /// The subtitle tracks.
     pub subtitles: Vec<Track>,
+    /// Whether the pictures contain closed captions that are to be kept. The header does not show them.
+    #[serde(default)]
+    pub has_captions: bool,
     /// The cover pictures.
     pub covers: Vec<Track>,
     /// The number of attached files, such as fonts.
@@ -363,6 +366,7 @@ impl Report {
             pictures: self.of_type("video").count(),
             audio: choose("audio", &chosen.audio, "--audio")?,
             subtitles: choose("subtitle", &chosen.subtitles, "--subtitles")?,
+            has_captions: false,
             covers: all("cover"),
             attachments: self.of_type("attachment").count(),
             tags: self.tags(),

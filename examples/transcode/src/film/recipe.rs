@@ -145,6 +145,12 @@ pub fn check(streams: &Streams, settings: &Settings) -> Result<(), Failure> {
             track.codec
         ));
     }
+    // ffmpeg 5.1 passes closed captions only to x264.
+    if streams.has_captions && codec != Codec::H264 {
+        return refuse(format!(
+            "the closed captions of the film cannot be kept in {name}; use --codec h264, or --subtitles none"
+        ));
+    }
     if streams.covers.len() > COVERS_MAX {
         return refuse(format!(
             "the film has more than {COVERS_MAX} cover pictures; remove them first: \

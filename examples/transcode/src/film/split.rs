@@ -97,6 +97,11 @@ fn convert_video(tools: &Tools, source: &Path, plan: &Plan, output: &Path) -> Re
     if let (false, Some(range)) = (appearance.rgb, &appearance.range) {
         filters.push_str(&format!(",scale=out_range={range}"));
     }
+    // FFV1 supports more pixel formats, but has no closed captions.
+    let encoder: &[&str] = match plan.streams.has_captions {
+        true => &["-c:v", "libx264", "-preset", "ultrafast", "-qp", "0"],
+        false => &["-c:v", "ffv1"],
+    };
     if !plan.untimed {
         command.args(["-fflags", "+genpts"]);
     }
@@ -106,7 +111,8 @@ fn convert_video(tools: &Tools, source: &Path, plan: &Plan, output: &Path) -> Re
         .args(["-map", "0:V:0", "-fps_mode", "passthrough"])
         .args(["-vf", &filters])
         .args(["-enc_time_base", &plan.streams.video.time_base.to_string()])
-        .args(["-c:v", "ffv1", "-g", "1", "-f", "nut"])
+        .args(encoder)
+        .args(["-g", "1", "-f", "nut"])
         .arg(output);
     run_decoder(command, plan.from_packets)
 }

@@ -204,6 +204,17 @@ fn compare(
         let [seen, expected] = [&seen, expected].map(|it| it.cues.get(at));
         checks.push(subtitles(seen, expected, origin_s));
     }
+    if expected.streams.has_captions {
+        let text = match seen.streams.has_captions {
+            true => "kept",
+            false => "lost; use --codec h264, or --subtitles none",
+        };
+        checks.push(Check::new(
+            "captions",
+            seen.streams.has_captions,
+            text.to_owned(),
+        ));
+    }
     let size = (seen.streams.video.width, seen.streams.video.height);
     let pictures = sync::miniatures(tools, film, &expected.streams)?;
     checks.push(same_pictures(&pictures, originals, size));

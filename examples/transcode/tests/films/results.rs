@@ -159,6 +159,40 @@ fn all_tracks_keep_their_names_and_times_in_each_package() {
 }
 
 #[test]
+fn closed_captions_are_kept_in_h264_and_refused_for_other_codecs() {
+    const CAPTION: &[u8] =
+        b"\0\0\x01\x06\x04\x14\xb5\0\x31GA94\x03\x43\xff\xfc\x94\x25\xfc\xc8\xe9\xfc\x94\xad\xff\x80";
+    let args = format!("{SHORT} -preset ultrafast");
+    let Some((dir, raw)) = source(&args, "film.h264") else {
+        return;
+    };
+    let (plain, mut bytes) = (fs::read(&raw).unwrap(), Vec::new());
+    for (at, byte) in plain.iter().enumerate() {
+        // A message with a caption precedes each slice.
+        if matches!(plain[at..], [0, 0, 1, unit, ..] if [1, 5].contains(&(unit & 31))) {
+            bytes.extend_from_slice(CAPTION);
+        }
+        bytes.push(*byte);
+    }
+    fs::write(&raw, bytes).unwrap();
+    // Only the key frames of the first film are decoded for its plan. The second is converted before it is split.
+    for (name, options) in [("film.mp4", "-c copy"), ("film.avi", "-c:v libx264 -bf 3")] {
+        let film = dir.path().join(name);
+        assert!(make(
+            &format!("-r 25 -i {} {options}", raw.display()),
+            &film
+        ));
+        let work = transcode(&film, "");
+        let data = show(&work.film(), "frame_side_data=side_data_type");
+        assert_eq!(data.matches("Closed Captions").count(), 10, "{name}");
+        assert!(refusal(&film, "--codec hevc").contains("closed captions"));
+    }
+    let mut work = transcode(&dir.path().join("film.mp4"), "--codec vp9 --subtitles none");
+    work.recipe.settings.tracks.subtitles = "all".to_owned();
+    assert_eq!(failed(&work.verify(false).unwrap()), ["captions"]);
+}
+
+#[test]
 fn tags_keep_their_line_ends_and_do_not_swallow_each_other() {
     let Some((dir, plain)) = source(SHORT, "plain.mkv") else {
         return;

@@ -18,6 +18,7 @@ fn contents(time_base: &str, frame_rate: &str, frames: &[i64], packets: &[Packet
             pictures: 1,
             audio: Vec::new(),
             subtitles: Vec::new(),
+            has_captions: false,
             covers: Vec::new(),
             attachments: 0,
             tags: Vec::new(),
