@@ -23,6 +23,8 @@ const REFERENCES_MAX: usize = 16;
 const TIME_MAX: i64 = 1 << 53;
 /// The longest part without a picture at the start of a recording. Groups of pictures are rarely longer than 10 s.
 const SKIPPED_MAX_S: f64 = 15.0;
+/// The longest overlap of two cues that is ignored. Subtitle files often round their times to frames.
+const OVERLAP_TOLERANCE_S: f64 = 0.1;
 /// The name of the side data with the closed captions of a frame (CEA-608 and CEA-708).
 const CAPTIONS: &str = "ATSC A53 Part 4 Closed Captions";
 
@@ -195,9 +197,10 @@ fn examine(
         ));
     }
     damage.extend(errors);
-    let cues = streams.subtitles.iter().map(|it| cues(tools, file, it));
+    let cues = streams.subtitles.iter_mut().map(|it| cues(tools, file, it));
+    let cues = cues.collect::<Result<_, _>>()?;
     Ok(Contents {
-        cues: cues.collect::<Result<_, _>>()?,
+        cues,
         streams,
         frames: video.frames,
         incomplete,
@@ -483,18 +486,24 @@ fn read_audio(
     Ok((span, errors))
 }
 
-/// Returns the start of each cue of a subtitle track, in seconds.
-fn cues(tools: &Tools, file: &Path, track: &Track) -> Result<Vec<f64>, Failure> {
-    let mut command = decode(tools, &track.index.to_string(), "packet=pts_time,size");
+/// Returns the start of each cue of a subtitle track, in seconds, and sets [`Track::overlap_us`].
+fn cues(tools: &Tools, file: &Path, track: &mut Track) -> Result<Vec<f64>, Failure> {
+    let entries = "packet=pts_time,duration_time,size";
+    let mut command = decode(tools, &track.index.to_string(), entries);
     command.arg(file);
-    let mut starts = Vec::new();
+    let mut spans: Vec<(f64, f64)> = Vec::new();
     tool::lines(command, |line| {
+        let number = |name| field(line, name).and_then(|it| it.parse::<f64>().ok());
         // MP4 fills the gaps with empty cues.
-        if track.codec != "mov_text" || field(line, "size") != Some("2") {
-            starts.extend(field(line, "pts_time").and_then(|it| it.parse::<f64>().ok()));
+        let is_gap = track.codec == "mov_text" && field(line, "size") == Some("2");
+        if let (false, Some(start_s)) = (is_gap, number("pts_time")) {
+            spans.push((start_s, start_s + number("duration_time").unwrap_or(0.0)));
         }
     })?;
-    Ok(starts)
+    spans.sort_by(|a, b| a.0.total_cmp(&b.0));
+    let overlap = (spans.windows(2)).find(|pair| pair[0].1 - pair[1].0 > OVERLAP_TOLERANCE_S);
+    track.overlap_us = overlap.map(|pair| (pair[1].0 * 1e6).round() as i64);
+    Ok(spans.iter().map(|(start_s, _)| *start_s).collect())
 }
 
 /// Counts the packets of the video stream.

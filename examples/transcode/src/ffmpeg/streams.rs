@@ -417,6 +417,7 @@ impl StreamReport {
                 None | Some("unknown") => self.channels == 3,
                 Some(layout) => layout.contains(".1") || layout.contains("LFE"),
             },
+            overlap_us: None,
             tags: (tags.filter_map(|(name, tag)| Some((name.to_owned(), tag?.1.clone()))))
                 .collect(),
             dispositions: set.map(|(name, _)| name.clone()).collect(),

@@ -145,6 +145,16 @@ pub fn check(streams: &Streams, settings: &Settings) -> Result<(), Failure> {
             track.codec
         ));
     }
+    for track in &streams.subtitles {
+        if let (Package::Mp4, Some(overlap_us)) = (settings.package(), track.overlap_us) {
+            return refuse(format!(
+                "the cues of a subtitle track ({}) overlap at {:.1} s, but MP4 ends each cue when the next one starts; \
+                 use --package mkv, or leave the track out with --subtitles",
+                track.language().unwrap_or("und"),
+                overlap_us as f64 / 1e6
+            ));
+        }
+    }
     // ffmpeg 5.1 passes closed captions only to x264.
     if streams.has_captions && codec != Codec::H264 {
         return refuse(format!(

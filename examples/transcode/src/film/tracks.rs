@@ -18,6 +18,9 @@ pub struct Track {
     pub channels: u32,
     /// Whether one of the channels contains low-frequency effects.
     pub has_lfe: bool,
+    /// The time in the source at which a cue first starts while another is displayed, in microseconds. The header does not
+    /// show it.
+    pub overlap_us: Option<i64>,
     /// Its language and its name.
     pub tags: BTreeMap<String, String>,
     /// Its purposes, such as `default` and `forced`.

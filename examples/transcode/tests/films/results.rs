@@ -193,6 +193,34 @@ fn closed_captions_are_kept_in_h264_and_refused_for_other_codecs() {
 }
 
 #[test]
+fn cues_that_overlap_by_more_than_rounding_are_refused_for_mp4() {
+    let args = format!("{PICTURE} -t 1 -preset ultrafast");
+    let Some((dir, plain)) = source(&args, "plain.mkv") else {
+        return;
+    };
+    let (text, film) = (dir.path().join("text.srt"), dir.path().join("film.mkv"));
+    let end_first_cue_at = |ms: u32| {
+        let cues = format!(
+            "1\n00:00:00,100 --> 00:00:00,{ms}\nA\n\n2\n00:00:00,400 --> 00:00:00,600\nB\n"
+        );
+        fs::write(&text, cues).unwrap();
+        let args = format!("-i {} -i {} -c copy", plain.display(), text.display());
+        assert!(make(&args, &film));
+    };
+    end_first_cue_at(405);
+    transcode(&film, "");
+    end_first_cue_at(900);
+    let reason = refusal(&film, "");
+    assert!(reason.contains("overlap at 0.4 s"), "{reason}");
+    let work = transcode(&film, "--package mkv");
+    let packets = show(&work.film(), "packet=codec_type,pts_time,duration_time");
+    assert!(packets.contains("subtitle 0.100000 0.800000"), "{packets}");
+    let work = transcode(&film, "--package hls");
+    let cues = fs::read_to_string(work.film().join("subtitles-1.vtt")).unwrap();
+    assert!(cues.contains("00:00.100 --> 00:00.900"), "{cues}");
+}
+
+#[test]
 fn tags_keep_their_line_ends_and_do_not_swallow_each_other() {
     let Some((dir, plain)) = source(SHORT, "plain.mkv") else {
         return;
