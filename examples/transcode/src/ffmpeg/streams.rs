@@ -150,6 +150,7 @@ struct StreamReport {
     codec_name: String,
     channels: u32,
     channel_layout: Option<String>,
+    sample_rate: String,
     width: u32,
     height: u32,
     has_b_frames: usize,
@@ -412,6 +413,7 @@ impl StreamReport {
             index,
             codec: self.codec_name.clone(),
             channels: self.channels,
+            sample_rate: self.sample_rate.parse().ok(),
             has_lfe: match self.channel_layout.as_deref() {
                 // ffmpeg assumes 2.1 for three channels.
                 None | Some("unknown") => self.channels == 3,

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 
 /// The subtitle codecs that ffmpeg converts to text. The others are pictures.
 const TEXT_CODECS: [&str; 6] = ["subrip", "ass", "ssa", "mov_text", "webvtt", "text"];
@@ -16,6 +17,8 @@ pub struct Track {
     pub codec: String,
     /// The number of channels of sound.
     pub channels: u32,
+    /// The samples of sound in one second, if they are known.
+    pub sample_rate: Option<NonZeroU32>,
     /// Whether one of the channels contains low-frequency effects.
     pub has_lfe: bool,
     /// The time in the source at which a cue first starts while another is displayed, in microseconds. The header does not

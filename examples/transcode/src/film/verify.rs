@@ -9,6 +9,7 @@ use super::sync::{self, Beat, Miniature};
 use super::tracks::Selection;
 use crate::ffmpeg::probe::{self, AudioSpan, Contents};
 use crate::ffmpeg::{Failure, Tools, tool};
+use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
@@ -18,6 +19,8 @@ const FRAME_TIME_TOLERANCE_S: f64 = 0.0015;
 /// Maximum difference for the end of picture and sound. Containers estimate the duration of the last frame. Encoders of
 /// sound work in blocks of 1024 samples, with one block of priming before and some of padding after it.
 pub(super) const END_TOLERANCE_S: f64 = 0.1;
+/// The samples in a block of AAC. At a low sample rate, a block is longer than [`END_TOLERANCE_S`].
+const BLOCK_SAMPLES: f64 = 1024.0;
 /// Largest difference, of 255, between a pixel of a frame's miniature and its source's. Each stands for an area of the
 /// picture over which the noise of encoding averages out.
 pub(super) const MINIATURE_DIFFERENCE_MAX: u8 = 24;
@@ -197,8 +200,9 @@ fn compare(
         format!("{length_s:.3} s of {expected_s:.3} s"),
     ));
     for at in 0..seen.audio.len().max(expected.audio.len()).max(1) {
+        let rate = seen.streams.audio.get(at).and_then(|it| it.sample_rate);
         let [seen, expected] = [&seen, expected].map(|it| it.audio.get(at).copied());
-        checks.push(sound(seen, expected, origin_s));
+        checks.push(sound(seen, expected, origin_s, rate));
     }
     for at in 0..seen.cues.len().max(expected.cues.len()) {
         let [seen, expected] = [&seen, expected].map(|it| it.cues.get(at));
@@ -259,8 +263,17 @@ fn frame_times(times: &[f64], expected: &[f64]) -> Check {
     )
 }
 
-fn sound(seen: Option<AudioSpan>, expected: Option<AudioSpan>, origin_s: f64) -> Check {
+/// Compares the start and the end of an audio track that has this sample rate in the result.
+fn sound(
+    seen: Option<AudioSpan>,
+    expected: Option<AudioSpan>,
+    origin_s: f64,
+    rate: Option<NonZeroU32>,
+) -> Check {
     let name = "sound";
+    let block_s = rate.map_or(0.0, |rate| BLOCK_SAMPLES / f64::from(rate.get()));
+    // Matroska rounds the times of the blocks like those of the frames.
+    let tolerance_s = END_TOLERANCE_S.max(block_s + FRAME_TIME_TOLERANCE_S);
     match (seen, expected) {
         (None, None) => Check::not_applicable(name, "the source has none"),
         (Some(_), None) => Check::new(name, false, "there is some, but not in the source".into()),
@@ -269,8 +282,7 @@ fn sound(seen: Option<AudioSpan>, expected: Option<AudioSpan>, origin_s: f64) ->
             let expected_s = expected.end_s - origin_s;
             Check::new(
                 name,
-                (seen.end_s - expected_s).abs() <= END_TOLERANCE_S
-                    && seen.start_s.abs() <= END_TOLERANCE_S,
+                (seen.end_s - expected_s).abs() <= tolerance_s && seen.start_s.abs() <= tolerance_s,
                 format!(
                     "from {:.3} s to {:.3} s, in the source to {expected_s:.3} s",
                     seen.start_s, seen.end_s
@@ -397,6 +409,15 @@ mod tests {
         assert_eq!(frame_times(&[0.0, 0.04], &[1.0, 1.04]).passed, Some(true));
         assert_eq!(frame_times(&[0.0, 0.05], &[1.0, 1.04]).passed, Some(false));
         assert_eq!(frame_times(&[0.5, 0.54], &[1.0, 1.04]).passed, Some(false));
+    }
+
+    #[test]
+    fn only_sound_with_a_low_sample_rate_has_a_larger_tolerance() {
+        let span = |start_s, end_s| Some(AudioSpan { start_s, end_s });
+        let passes = |seen, rate| sound(seen, span(0.0, 1.03), 0.0, NonZeroU32::new(rate)).passed;
+        assert_eq!(passes(span(-0.128, 1.152), 8000), Some(true));
+        assert_eq!(passes(span(-0.128, 1.28), 8000), Some(false));
+        assert_eq!(passes(span(0.0, 1.152), 16_000), Some(false));
     }
 
     #[test]

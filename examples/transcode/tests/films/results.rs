@@ -106,6 +106,14 @@ fn tiny_renditions_pass_the_checks() {
 }
 
 #[test]
+fn sound_with_long_blocks_passes_the_checks() {
+    let args = format!("{SHORT} -f lavfi -i sine=d=1.03:r=8000 -c:a pcm_mulaw");
+    if let Some((_dir, film)) = source(&args, "film.mov") {
+        transcode(&film, "--package mkv");
+    }
+}
+
+#[test]
 fn chunks_start_at_scene_cuts_between_key_frames() {
     let scenes = "testsrc2=s=160x96:d=1.2[a];smptebars=s=160x96:d=1.28[b];rgbtestsrc=s=160x96:d=1[c];\
                   [a][b][c]concat=3";
