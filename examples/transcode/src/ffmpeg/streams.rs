@@ -511,8 +511,8 @@ fn is_deep(format: &str) -> bool {
     (format.ends_with("le") || format.ends_with("be")) && !is_packed
 }
 
-/// Parses `00:00:04.023000000`.
-fn parse_clock(text: &str) -> Option<f64> {
+/// Parses a time such as `00:00:04.023000000` or `4.023`, and returns it in seconds.
+pub(crate) fn parse_clock(text: &str) -> Option<f64> {
     text.split(':').try_fold(0.0, |sum, part| {
         Some(sum * 60.0 + part.parse::<f64>().ok()?)
     })

@@ -8,6 +8,7 @@ use super::message::{
     BLOCK_MS, DURATION_MAX_MS, FROZEN_MIN_MS, Header, Part, SILENCE_LUFS, Span, Thumbnail,
 };
 use super::source::Source;
+use crate::ffmpeg::streams::parse_clock;
 use crate::ffmpeg::{Failure, Tools};
 use base64::Engine as _;
 use serde_json::Value;
@@ -94,9 +95,7 @@ pub(super) async fn header(tools: &Tools, source: &Source) -> Result<Header, Fai
 
 /// Parses a time such as `62.5` or `00:01:02.5`.
 fn micros(time: &Value) -> Option<i64> {
-    let add = |sum: f64, part: &str| Some(sum * 60.0 + part.parse::<f64>().ok()?);
-    let seconds = time.as_str()?.split(':').try_fold(0.0, add)?;
-    Some((seconds * 1e6).round() as i64)
+    Some((parse_clock(time.as_str()?)? * 1e6).round() as i64)
 }
 
 /// Measures the first video stream and the first audio stream within a range.
