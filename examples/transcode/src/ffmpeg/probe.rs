@@ -9,6 +9,7 @@ use super::streams::{Report, STEREO_3D, Streams, add_hdr};
 use super::tool::{self, Errors, Failure, Tools};
 use crate::film::appearance::FieldOrder;
 use crate::film::tracks::{Selection, Track};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
@@ -122,9 +123,9 @@ fn examine(
     let mut streams = report.streams(file, tracks)?;
     let base = streams.video.time_base;
     let delay = report.h264_delay();
-    let read_sound = |track: &Track| read_audio(tools, file, &track.index.to_string());
+    let read_sound = |track: &mut Track| read_audio(tools, file, track);
     let (sounds, pictures) = tool::both(
-        || Vec::from_iter(streams.audio.iter().map(read_sound)),
+        || Vec::from_iter(streams.audio.iter_mut().map(read_sound)),
         || {
             let delay = delay.filter(|_| try_packets);
             match delay.and_then(|delay| list_video(tools, file, delay)) {
@@ -464,15 +465,16 @@ fn read_video(
     Ok((video, errors))
 }
 
+/// Decodes an audio track, and sets [`Track::changes_channels`].
 fn read_audio(
     tools: &Tools,
     file: &Path,
-    stream: &str,
+    track: &mut Track,
 ) -> Result<(Option<AudioSpan>, Errors), Failure> {
-    // The frames are only requested so that the sound is decoded.
-    let entries = "packet=pts_time,duration_time,flags:frame=nb_samples";
-    let mut command = decode(tools, stream, entries);
+    let entries = "packet=pts_time,duration_time,flags:frame=channels";
+    let mut command = decode(tools, &track.index.to_string(), entries);
     command.arg(file);
+    let mut channels: BTreeSet<u32> = BTreeSet::new();
     let (mut start_s, mut end_s) = (f64::INFINITY, f64::NEG_INFINITY);
     let errors = tool::lines(command, |line| {
         let discarded = field(line, "flags").is_some_and(|flags| flags.contains('D'));
@@ -481,7 +483,11 @@ fn read_audio(
             start_s = start_s.min(pts);
             end_s = end_s.max(pts + number("duration_time").unwrap_or(0.0));
         }
+        channels.extend(field(line, "channels").and_then(|it| it.parse::<u32>().ok()));
     })?;
+    if let (2.., Some(most)) = (channels.len(), channels.last()) {
+        (track.channels, track.changes_channels) = (*most, true);
+    }
     let span = (end_s >= start_s).then_some(AudioSpan { start_s, end_s });
     Ok((span, errors))
 }

@@ -413,6 +413,7 @@ impl StreamReport {
             index,
             codec: self.codec_name.clone(),
             channels: self.channels,
+            changes_channels: false,
             sample_rate: self.sample_rate.parse().ok(),
             has_lfe: match self.channel_layout.as_deref() {
                 // ffmpeg assumes 2.1 for three channels.

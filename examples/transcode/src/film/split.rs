@@ -64,8 +64,27 @@ pub fn audio(
     let zero_s = plan.origin_us as f64 / 1e6;
     let mut command = tools.ffmpeg();
     command.args(["-copyts", "-i"]).arg(source);
-    let mut outputs = Vec::new();
+    let (mut outputs, mut copies) = (Vec::new(), Vec::new());
     for track in &plan.streams.audio {
+        let mut map = format!("0:{}", track.index);
+        let mut shift = format!("atrim=start={zero_s:.6},asetpts=PTS-{zero_s:.6}/TB");
+        // ffmpeg restarts its filters when the channels change, and would insert the silence since time 0 again.
+        if track.changes_channels {
+            let copy = dir.join(format!("audio-{}.nut", track.index));
+            let mut convert = tools.ffmpeg();
+            convert
+                .args(["-copyts", "-i"])
+                .arg(source)
+                .args(["-map", &map, "-af", &shift])
+                .args(["-ac", &track.channels.to_string()])
+                .args(["-map_metadata", "-1", "-map_chapters", "-1"])
+                .args(["-c:a", "pcm_s16le", "-f", "nut"])
+                .arg(&copy);
+            tool::run(convert)?;
+            command.arg("-i").arg(&copy);
+            copies.push(copy);
+            (map, shift) = (format!("{}:a", copies.len()), "anull".to_owned());
+        }
         let output = dir.join(format!("audio-{}.flac", track.index));
         // The encoder would mix 2.1 and 3.1 into the nearest layouts, which have no LFE channel.
         let layout = match track.has_lfe {
@@ -73,10 +92,8 @@ pub fn audio(
             false => "",
         };
         command
-            .args(["-map", &format!("0:{}", track.index), "-af"])
-            .arg(format!(
-                "atrim=start={zero_s:.6},asetpts=PTS-{zero_s:.6}/TB,aresample=async=1:first_pts=0{layout}"
-            ))
+            .args(["-map", &map, "-af"])
+            .arg(format!("{shift},aresample=async=1:first_pts=0{layout}"))
             .args(["-map_metadata", "-1", "-map_chapters", "-1"])
             .args(["-sample_fmt", "s16", "-f", "flac"])
             .arg(&output);
@@ -84,6 +101,9 @@ pub fn audio(
     }
     if !outputs.is_empty() {
         tool::run(command)?;
+    }
+    for copy in &copies {
+        fs::remove_file(copy).map_err(cannot("remove", copy))?;
     }
     Ok(outputs)
 }

@@ -30,6 +30,19 @@ fn transcode(source: &Path, options: &str) -> Work {
     work
 }
 
+/// Creates a recording of a broadcast with two programs, which have these options of ffmpeg.
+fn broadcast(first: &str, second: &str) -> Option<(tempfile::TempDir, PathBuf)> {
+    let both = format!(
+        "{SHORT} -f lavfi -i sine=r=48000:d=0.4 -c:v mpeg2video -c:a ac3 -mpegts_flags initial_discontinuity"
+    );
+    let (dir, film) = source(&format!("{both} {first}"), "film.ts")?;
+    let args = format!("{both} {second} -output_ts_offset 0.44");
+    let (_dir, rest) = source(&args, "rest.ts")?;
+    let parts = [&film, &rest].map(|it| fs::read(it).unwrap());
+    fs::write(&film, parts.concat()).unwrap();
+    Some((dir, film))
+}
+
 fn refusal(source: &Path, options: &str) -> String {
     let result = split_with(&tools().unwrap(), source, settings_with(options));
     result.err().expect(options).to_string()
@@ -243,6 +256,14 @@ fn tags_keep_their_line_ends_and_do_not_swallow_each_other() {
     let work = transcode(&film, "--package mkv");
     assert_eq!(show(&work.film(), "format_tags=ARTIST"), "me");
     assert_eq!(show(&work.film(), "format_tags=COMMENT"), "one two");
+}
+
+#[test]
+fn a_track_that_changes_its_channels_keeps_all_of_them_and_its_times() {
+    if let Some((_dir, film)) = broadcast("-ac 2", "-ac 6") {
+        let work = transcode(&film, "");
+        assert_eq!(show(&work.film(), "stream=channel_layout"), "5.1");
+    }
 }
 
 #[test]
