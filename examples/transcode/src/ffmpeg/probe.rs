@@ -8,6 +8,7 @@
 use super::streams::{Report, STEREO_3D, Streams, add_hdr};
 use super::tool::{self, Errors, Failure, Tools};
 use crate::film::appearance::FieldOrder;
+use crate::film::ratio::Ratio;
 use crate::film::tracks::{Selection, Track};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -26,6 +27,8 @@ const TIME_MAX: i64 = 1 << 53;
 const SKIPPED_MAX_S: f64 = 15.0;
 /// The longest overlap of two cues that is ignored. Subtitle files often round their times to frames.
 const OVERLAP_TOLERANCE_S: f64 = 0.1;
+/// The largest factor by which the aspect ratio can change within a film. Sizes and shapes of pixels are often rounded.
+const ASPECT_CHANGE_MAX: f64 = 1.1;
 /// The name of the side data with the closed captions of a frame (CEA-608 and CEA-708).
 const CAPTIONS: &str = "ATSC A53 Part 4 Closed Captions";
 
@@ -149,6 +152,7 @@ fn examine(
     let key = video.packets.iter().position(|packet| packet.key);
     add_hdr(tools, file, key.unwrap_or(0) + 1, appearance)?;
     appearance.is_3d_or_360 |= video.is_3d;
+    appearance.changes_aspect = video.changes_aspect;
     if video.interlaced > 0 {
         appearance.fields = video.fields();
     }
@@ -267,6 +271,10 @@ struct VideoFrames {
     is_3d: bool,
     /// Whether a frame has closed captions.
     has_captions: bool,
+    /// The displayed width of the first frame, divided by its height.
+    aspect: Option<f64>,
+    /// Whether a later frame has another aspect ratio.
+    changes_aspect: bool,
     packets: Vec<Packet>,
     /// The earliest display time of a packet that no edit list hides.
     start: Option<i64>,
@@ -406,7 +414,7 @@ fn read_video(
 ) -> Result<(VideoFrames, Errors), Failure> {
     // ffmpeg 6 renamed pkt_duration to duration.
     let entries = "packet=pts,duration,flags,pos:frame=best_effort_timestamp,pkt_duration,duration,\
-                   interlaced_frame,top_field_first:frame_side_data=side_data_type";
+                   width,height,sample_aspect_ratio,interlaced_frame,top_field_first:frame_side_data=side_data_type";
     let mut command = decode(tools, "V:0", entries);
     if calculated_times {
         command.args(["-fflags", "+genpts"]);
@@ -449,6 +457,13 @@ fn read_video(
             video.last_duration = number("duration")
                 .or_else(|| number("pkt_duration"))
                 .unwrap_or(0);
+            if let (Some(width), Some(height)) = (number("width"), number("height")) {
+                let pixel =
+                    field(line, "sample_aspect_ratio").and_then(|it| it.parse::<Ratio>().ok());
+                let aspect = width as f64 / height as f64 * pixel.map_or(1.0, Ratio::value);
+                let first = *video.aspect.get_or_insert(aspect);
+                video.changes_aspect |= aspect.max(first) > aspect.min(first) * ASPECT_CHANGE_MAX;
+            }
             if number("interlaced_frame") == Some(1) {
                 video.interlaced += 1;
                 video.top_first += usize::from(number("top_field_first") == Some(1));

@@ -493,6 +493,7 @@ impl StreamReport {
                 },
                 hdr,
                 is_3d_or_360: has(STEREO_3D) || has("Spherical Mapping"),
+                changes_aspect: false,
             },
         })
     }

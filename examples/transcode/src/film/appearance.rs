@@ -37,6 +37,9 @@ pub struct Appearance {
     /// Whether the pictures are marked as views for two eyes, or as the projection of a sphere.
     #[serde(default)]
     pub is_3d_or_360: bool,
+    /// Whether the aspect ratio changes within the film. The header does not show it.
+    #[serde(default)]
+    pub changes_aspect: bool,
 }
 
 /// The static metadata of HDR10.

@@ -115,6 +115,14 @@ pub fn check(streams: &Streams, settings: &Settings) -> Result<(), Failure> {
                 .to_owned(),
         );
     }
+    if streams.video.appearance.changes_aspect {
+        return refuse(
+            "the aspect ratio changes within the film, so a part of the result would be distorted; fit the pictures into \
+             one size first: ffmpeg -i IN -map 0:V -map 0:a? -map 0:s? -c copy -c:v ffv1 -vf \
+             \"scale='min(1280,720*dar)':'min(720,1280/dar)':eval=frame,pad=1280:720:-1:-1:eval=frame,setsar=1\" OUT.mkv"
+                .to_owned(),
+        );
+    }
     let hdr = &streams.video.appearance.hdr;
     if hdr.needs_dolby_vision {
         return refuse(

@@ -267,6 +267,14 @@ fn a_track_that_changes_its_channels_keeps_all_of_them_and_its_times() {
 }
 
 #[test]
+fn a_film_that_changes_its_aspect_ratio_is_refused() {
+    if let Some((_dir, film)) = broadcast("-aspect 4:3", "-aspect 16:9") {
+        let reason = refusal(&film, "");
+        assert!(reason.contains("aspect ratio changes"), "{reason}");
+    }
+}
+
+#[test]
 fn playlists_state_the_channels_of_the_result() {
     let args = format!("{SHORT} -f lavfi -i anullsrc=cl=6.1:r=48000:d=0.4 -c:a flac");
     let Some((_dir, film)) = source(&args, "film.mkv") else {
