@@ -60,11 +60,15 @@ pub fn extract(
     }
     if !streams.subtitles.is_empty() {
         let origin_s = plan.origin_us as f64 / 1e6;
+        // A cue before the first frame moves to it and keeps its end. It lasts at least 1 ms, because 0 means unknown.
+        let start = format!("PTS-({origin_s:.6})/TB");
         command
             .args(maps)
             .args(MATROSKA_TIME)
             .args(["-c", "copy", "-map_chapters", "-1", "-bsf:s"])
-            .arg(format!(r"setts=ts=max(PTS-({origin_s:.6})/TB\,0)"))
+            .arg(format!(
+                r"setts=ts=max({start}\,0):duration=min(DURATION\,max({start}+DURATION\,1))"
+            ))
             .arg(SUBTITLES);
         names.push(SUBTITLES.to_owned());
     }

@@ -242,6 +242,18 @@ fn cues_that_overlap_by_more_than_rounding_are_refused_for_mp4() {
 }
 
 #[test]
+fn a_cue_that_starts_before_the_picture_keeps_its_end() {
+    let args = format!(
+        "-itsoffset 1.6 {SHORT} -i DIR/text.srt -fps_mode passthrough -preset ultrafast -c:s copy"
+    );
+    if let Some((_dir, film)) = source(&args, "film.mkv") {
+        let work = transcode(&film, "--package mkv");
+        let packets = show(&work.film(), "packet=codec_type,pts_time,duration_time");
+        assert!(packets.contains("subtitle 0.000000 0.400000"), "{packets}");
+    }
+}
+
+#[test]
 fn tags_keep_their_line_ends_and_do_not_swallow_each_other() {
     let Some((dir, plain)) = source(SHORT, "plain.mkv") else {
         return;
