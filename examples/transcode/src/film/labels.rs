@@ -120,6 +120,15 @@ impl Labels {
     }
 }
 
+/// Names the languages of tracks that an MP4 file has lost, if there are any. MP4 has only codes with three letters.
+pub(super) fn lost_languages(seen: &Streams, source: &Streams) -> Option<Check> {
+    let [seen, source] = [seen, source].map(|it| it.audio.iter().chain(&it.subtitles));
+    let lost = seen.zip(source).filter(|(it, _)| it.language().is_none());
+    let lost: Vec<&str> = lost.filter_map(|(_, it)| it.language()).collect();
+    let text = format!("MP4 has no code for {}; --package mkv has", lost.join(", "));
+    (!lost.is_empty()).then(|| Check::not_applicable("languages", &text))
+}
+
 /// Compares two lists in order, unless both are empty. `is_same` also receives the position.
 fn same<T>(
     name: &'static str,

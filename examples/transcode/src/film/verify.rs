@@ -3,7 +3,7 @@
 //! Both files are measured again and in the same way. Nothing here comes from the plan, because a fault in the plan is
 //! also in the film.
 
-use super::labels::Labels;
+use super::labels::{Labels, lost_languages};
 use super::segments::{MASTER, Stream};
 use super::sync::{self, Beat, Miniature};
 use super::tracks::Selection;
@@ -143,6 +143,7 @@ fn compare_all(
                 .extension()
                 .is_none_or(|it| !it.eq_ignore_ascii_case("mkv"));
             checks.extend(Labels::of_file(tools, &file, &seen)?.compare(labels, is_mp4));
+            checks.extend(lost_languages(&seen.streams, &expected.streams));
         }
         for check in &mut checks[first..] {
             check.rendition.clone_from(&name);

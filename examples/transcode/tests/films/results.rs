@@ -254,6 +254,19 @@ fn a_cue_that_starts_before_the_picture_keeps_its_end() {
 }
 
 #[test]
+fn the_checks_name_the_languages_that_mp4_loses() {
+    let args = format!(
+        "{SHORT} -f lavfi -i sine=d=0.4 -map 0 -map 1 -map 1 -preset ultrafast -c:a flac \
+         -metadata:s:a:0 language=eng -metadata:s:a:1 language=pt-BR"
+    );
+    if let Some((_dir, film)) = source(&args, "film.mkv") {
+        let checks = transcode(&film, "").verify(false).unwrap();
+        let check = checks.iter().find(|it| it.name == "languages").unwrap();
+        assert!(check.seen.contains("for pt-BR;"), "{check:?}");
+    }
+}
+
+#[test]
 fn tags_keep_their_line_ends_and_do_not_swallow_each_other() {
     let Some((dir, plain)) = source(SHORT, "plain.mkv") else {
         return;
