@@ -72,6 +72,7 @@ test: ## run every test: units, models, sockets, killed processes, simulated clu
 	    simulate --pattern election --seeds 300
 	    simulate --planted --seeds 500
 	    simulate --pattern election --planted --seeds 2000
+	    echo 'all simulations passed'
 	} > $(TARGET)/simulate.log 2>&1 &
 	simulators=$$!
 	trap 'pkill -P $$simulators || true' EXIT
@@ -84,8 +85,10 @@ test: ## run every test: units, models, sockets, killed processes, simulated clu
 	$(BIN)/chaos --pattern pipeline --seed 1 --hundreds 10
 	$(BIN)/chaos --pattern election --seed 1 --faults 14
 	$(BIN)/fuzz --seconds 0
-	wait $$simulators || { cat $(TARGET)/simulate.log; exit 1; }
+	# The log holds the verdict, because the shell can forget the status of a process that ended long ago.
+	wait
 	cat $(TARGET)/simulate.log
+	grep -qx 'all simulations passed' $(TARGET)/simulate.log || { echo 'a simulation failed; its report is above' >&2; exit 1; }
 
 chaos: ## kill three processes 20 times under load, half of the time the leader; SEED=1
 	$(CARGO) build --release -p quorate -p quorate-tests
