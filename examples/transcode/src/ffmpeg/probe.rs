@@ -5,7 +5,7 @@
 //! differ: a packet may contain half a frame, or a frame that an edit list hides. Only [`read_for_plan`] takes the frames
 //! from the packets, for films in which the two agree.
 
-use super::streams::{Report, STEREO_3D, Streams, add_hdr};
+use super::streams::{Report, STEREO_3D, Streams, add_hdr, has_lfe};
 use super::tool::{self, Errors, Failure, Tools};
 use crate::film::appearance::FieldOrder;
 use crate::film::ratio::Ratio;
@@ -29,6 +29,8 @@ const SKIPPED_MAX_S: f64 = 15.0;
 const OVERLAP_TOLERANCE_S: f64 = 0.1;
 /// The largest factor by which the aspect ratio can change within a film. Sizes and shapes of pixels are often rounded.
 const ASPECT_CHANGE_MAX: f64 = 1.1;
+/// The smallest factor that counts as a change of the sample rate. 48 kHz is 1.09 times 44.1 kHz.
+const RATE_CHANGE_MIN: f64 = 1.05;
 /// The name of the side data with the closed captions of a frame (CEA-608 and CEA-708).
 const CAPTIONS: &str = "ATSC A53 Part 4 Closed Captions";
 
@@ -133,14 +135,14 @@ fn examine(
             let delay = delay.filter(|_| try_packets);
             match delay.and_then(|delay| list_video(tools, file, delay)) {
                 Some(video) => Ok(((video, Errors::default()), true)),
-                None => read_video(tools, file, true, "default").map(|read| (read, false)),
+                None => read_video(tools, file, true, &[]).map(|read| (read, false)),
             }
         },
     );
     let ((mut video, mut video_errors), from_packets) = pictures?;
     let untimed = !video.is_in_order() || delay.is_some_and(|delay| video.exceeds(delay));
     if untimed {
-        (video, video_errors) = read_video(tools, file, false, "default")?;
+        (video, video_errors) = read_video(tools, file, false, &[])?;
         let copy = video.frames.iter().map(|pts| Packet {
             pts: Some(*pts),
             key: true,
@@ -152,11 +154,11 @@ fn examine(
     let key = video.packets.iter().position(|packet| packet.key);
     add_hdr(tools, file, key.unwrap_or(0) + 1, appearance)?;
     appearance.is_3d_or_360 |= video.is_3d;
-    appearance.changes_aspect = video.changes_aspect;
+    appearance.changes_aspect = video.changes_aspect && !has_one_coded_aspect(tools, file)?;
     if video.interlaced > 0 {
         appearance.fields = video.fields();
     }
-    streams.has_captions = video.has_captions && tracks.subtitles != "none";
+    streams.has_captions = video.has_captions && tracks.subtitles == "all";
     let incomplete_packets = video_errors.incomplete_packets;
     let start = video.start_packets();
     let (mut errors, mut damage, mut audio) = (Vec::new(), Vec::new(), Vec::new());
@@ -217,6 +219,28 @@ fn examine(
         skipped_s,
         damage,
     })
+}
+
+/// Whether the key frames themselves state one aspect ratio. For MP4 and Matroska, ffprobe reports the shape of pixels that
+/// the container states, which is only true for the first size of the picture. A transport stream states none.
+fn has_one_coded_aspect(tools: &Tools, file: &Path) -> Result<bool, Failure> {
+    let dir = tool::scratch()?;
+    let copy = dir.path().join("key-frames.ts");
+    let mut command = tools.ffmpeg();
+    command
+        .arg("-i")
+        .arg(file)
+        .args(["-map", "0:V:0", "-c", "copy"])
+        .args(["-bsf:v", "noise=amount=0:drop=not(key)"])
+        .arg(&copy);
+    // The decoder of MPEG-2 would drop a delayed frame when the size changes.
+    let read = |()| read_video(tools, &copy, false, &["-flags", "low_delay"]);
+    match tool::run(command).and_then(read) {
+        Ok((video, _)) => Ok(video.frames.len() > 1 && !video.changes_aspect),
+        // Transport streams do not support the codec.
+        Err(Failure::Unreadable(_)) => Ok(false),
+        Err(failure) => Err(failure),
+    }
 }
 
 fn missing(what: &str, announced_s: Option<f64>, end_s: f64) -> Option<String> {
@@ -358,7 +382,7 @@ fn list_video(tools: &Tools, file: &Path, delay: usize) -> Option<VideoFrames> {
     // The types of NAL units with the slices of IDR pictures and of other pictures (table 7-1 of H.264).
     let (slices, read) = tool::both(
         || ["5", "1"].map(|unit| packets_with(tools, file, unit).ok()),
-        || read_video(tools, file, true, "nokey"),
+        || read_video(tools, file, true, &["-skip_frame", "nokey"]),
     );
     let (mut video, errors) = read.ok()?;
     let times = |key: bool| -> Option<Vec<i64>> {
@@ -404,13 +428,13 @@ fn packets_with(tools: &Tools, file: &Path, unit: &str) -> Result<Vec<i64>, Fail
     Ok(times)
 }
 
-/// Decodes the video stream without the `skipped` frames. If the container does not store all display times, ffprobe
-/// calculates them with `calculated_times`, but not always correctly.
+/// Decodes the video stream with these `options` of the decoder. If the container does not store all display times,
+/// ffprobe calculates them with `calculated_times`, but not always correctly.
 fn read_video(
     tools: &Tools,
     file: &Path,
     calculated_times: bool,
-    skipped: &str,
+    options: &[&str],
 ) -> Result<(VideoFrames, Errors), Failure> {
     // ffmpeg 6 renamed pkt_duration to duration.
     let entries = "packet=pts,duration,flags,pos:frame=best_effort_timestamp,pkt_duration,duration,\
@@ -419,7 +443,7 @@ fn read_video(
     if calculated_times {
         command.args(["-fflags", "+genpts"]);
     }
-    command.args(["-skip_frame", skipped]).arg(file);
+    command.args(options).arg(file);
     let mut video = VideoFrames::default();
     let mut without_time = 0_u64;
     let errors = tool::lines(command, |line| {
@@ -480,16 +504,20 @@ fn read_video(
     Ok((video, errors))
 }
 
-/// Decodes an audio track, and sets [`Track::changes_channels`].
+/// Decodes an audio track, and sets [`Track::changes_format`].
 fn read_audio(
     tools: &Tools,
     file: &Path,
     track: &mut Track,
 ) -> Result<(Option<AudioSpan>, Errors), Failure> {
-    let entries = "packet=pts_time,duration_time,flags:frame=channels";
+    // ffmpeg 6 renamed pkt_duration_time to duration_time.
+    let entries = "packet=pts_time,duration_time,flags:\
+                   frame=channels,channel_layout,nb_samples,pkt_duration_time,duration_time";
     let mut command = decode(tools, &track.index.to_string(), entries);
     command.arg(file);
-    let mut channels: BTreeSet<u32> = BTreeSet::new();
+    let mut layouts: BTreeSet<(u32, String)> = BTreeSet::new();
+    // ffprobe does not print the sample rate of a frame.
+    let mut rates: Vec<f64> = Vec::new();
     let (mut start_s, mut end_s) = (f64::INFINITY, f64::NEG_INFINITY);
     let errors = tool::lines(command, |line| {
         let discarded = field(line, "flags").is_some_and(|flags| flags.contains('D'));
@@ -498,10 +526,21 @@ fn read_audio(
             start_s = start_s.min(pts);
             end_s = end_s.max(pts + number("duration_time").unwrap_or(0.0));
         }
-        channels.extend(field(line, "channels").and_then(|it| it.parse::<u32>().ok()));
+        if let Some(channels) = field(line, "channels").and_then(|it| it.parse().ok()) {
+            let layout = field(line, "channel_layout").unwrap_or("unknown");
+            layouts.insert((channels, layout.to_owned()));
+            let length_s = number("duration_time").or_else(|| number("pkt_duration_time"));
+            let frame = number("nb_samples").zip(length_s.filter(|it| *it > 0.0));
+            rates.extend(frame.map(|(samples, length_s)| samples / length_s));
+        }
     })?;
-    if let (2.., Some(most)) = (channels.len(), channels.last()) {
-        (track.channels, track.changes_channels) = (*most, true);
+    // Containers shorten the first and the last frame.
+    let rates = rates.get(1..rates.len().saturating_sub(1)).unwrap_or(&[]);
+    let differ = |pair: &[f64]| pair[0].max(pair[1]) > pair[0].min(pair[1]) * RATE_CHANGE_MIN;
+    track.changes_format = layouts.len() > 1 || rates.windows(2).any(differ);
+    if layouts.len() > 1 {
+        track.channels = layouts.last().map_or(track.channels, |(most, _)| *most);
+        track.has_lfe = (layouts.iter()).any(|(channels, layout)| has_lfe(*channels, layout));
     }
     let span = (end_s >= start_s).then_some(AudioSpan { start_s, end_s });
     Ok((span, errors))

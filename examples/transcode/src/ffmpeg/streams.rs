@@ -393,6 +393,15 @@ impl Report {
     }
 }
 
+/// Whether one of these channels contains low-frequency effects. `layout` is named as by ffprobe.
+pub(super) fn has_lfe(channels: u32, layout: &str) -> bool {
+    match layout {
+        // ffmpeg assumes 2.1 for three channels.
+        "unknown" => channels == 3,
+        _ => layout.contains(".1") || layout.contains("LFE"),
+    }
+}
+
 impl StreamReport {
     fn track(&self, index: usize) -> Track {
         let tag = |name: &str| {
@@ -409,17 +418,14 @@ impl StreamReport {
         let title = tag("title").or(tag("handler_name").filter(is_name));
         let tags = [("language", tag("language")), ("title", title)].into_iter();
         let set = self.disposition.iter().filter(|(_, value)| **value == 1);
+        let layout = self.channel_layout.as_deref().unwrap_or("unknown");
         Track {
             index,
             codec: self.codec_name.clone(),
             channels: self.channels,
-            changes_channels: false,
+            changes_format: false,
             sample_rate: self.sample_rate.parse().ok(),
-            has_lfe: match self.channel_layout.as_deref() {
-                // ffmpeg assumes 2.1 for three channels.
-                None | Some("unknown") => self.channels == 3,
-                Some(layout) => layout.contains(".1") || layout.contains("LFE"),
-            },
+            has_lfe: has_lfe(self.channels, layout),
             overlap_us: None,
             tags: (tags.filter_map(|(name, tag)| Some((name.to_owned(), tag?.1.clone()))))
                 .collect(),

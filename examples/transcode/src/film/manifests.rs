@@ -297,7 +297,8 @@ fn alternative(
         )
     };
     let alike = (0..tracks.len()).filter(|it| properties(*it) == properties(at));
-    let selected = alike.min_by_key(|it| (default != Some(*it), tracks[*it].is("comment")));
+    let selectable = alike.filter(|it| default == Some(*it) || !tracks[*it].is("comment"));
+    let selected = selectable.min_by_key(|it| default != Some(*it));
     let purpose = characteristics(kind, &tracks[at]).map(|it| format!("CHARACTERISTICS=\"{it}\","));
     format!(
         "#EXT-X-MEDIA:TYPE={kind},GROUP-ID=\"{kind}\",NAME=\"{}\",{}DEFAULT={},AUTOSELECT={},{}{attribute},\

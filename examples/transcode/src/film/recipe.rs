@@ -101,10 +101,16 @@ pub fn check(streams: &Streams, settings: &Settings) -> Result<(), Failure> {
             small.width, small.height
         ));
     }
+    // The options of a repair that copy the other tracks. Matroska does not support the subtitles of MP4.
+    let others = match streams.subtitles.first().map(|it| &*it.codec) {
+        None => "-map 0:a? -c copy",
+        Some("mov_text") => "-map 0:a? -map 0:s -c copy -c:s srt",
+        Some(_) => "-map 0:a? -map 0:s -c copy",
+    };
     if streams.pictures > 1 {
         return refuse(format!(
             "the film has {} video streams, and the result has only one; copy the one that you want first: \
-             ffmpeg -i IN -map 0:V:0 -map 0:a? -map 0:s? -c copy OUT.mkv",
+             ffmpeg -i IN -map 0:V:0 {others} OUT.mkv",
             streams.pictures
         ));
     }
@@ -116,12 +122,11 @@ pub fn check(streams: &Streams, settings: &Settings) -> Result<(), Failure> {
         );
     }
     if streams.video.appearance.changes_aspect {
-        return refuse(
+        return refuse(format!(
             "the aspect ratio changes within the film, so a part of the result would be distorted; fit the pictures into \
-             one size first: ffmpeg -i IN -map 0:V -map 0:a? -map 0:s? -c copy -c:v ffv1 -vf \
+             one size first: ffmpeg -i IN -map 0:V {others} -c:v libx264 -qp 0 -vf \
              \"scale='min(1280,720*dar)':'min(720,1280/dar)':eval=frame,pad=1280:720:-1:-1:eval=frame,setsar=1\" OUT.mkv"
-                .to_owned(),
-        );
+        ));
     }
     let hdr = &streams.video.appearance.hdr;
     if hdr.needs_dolby_vision {
@@ -166,13 +171,13 @@ pub fn check(streams: &Streams, settings: &Settings) -> Result<(), Failure> {
     // ffmpeg 5.1 passes closed captions only to x264.
     if streams.has_captions && codec != Codec::H264 {
         return refuse(format!(
-            "the closed captions of the film cannot be kept in {name}; use --codec h264, or --subtitles none"
+            "the closed captions of the film cannot be kept in {name}; use --codec h264, or leave them out by choosing tracks or none with --subtitles"
         ));
     }
     if streams.covers.len() > COVERS_MAX {
         return refuse(format!(
             "the film has more than {COVERS_MAX} cover pictures; remove them first: \
-             ffmpeg -i IN -map 0:V -map 0:a? -map 0:s? -c copy OUT.mkv"
+             ffmpeg -i IN -map 0:V {others} OUT.mkv"
         ));
     }
     Ok(())

@@ -68,15 +68,21 @@ pub fn audio(
     for track in &plan.streams.audio {
         let mut map = format!("0:{}", track.index);
         let mut shift = format!("atrim=start={zero_s:.6},asetpts=PTS-{zero_s:.6}/TB");
-        // ffmpeg restarts its filters when the channels change, and would insert the silence since time 0 again.
-        if track.changes_channels {
+        // ffmpeg restarts its filters when the format changes, and would insert the silence since time 0 again.
+        if track.changes_format {
+            // The default layouts with an LFE channel are 5.1 and 7.1.
+            let channels = match (track.has_lfe, track.channels) {
+                (true, ..=6) => 6,
+                (true, _) => 8,
+                (false, channels) => channels,
+            };
             let copy = dir.join(format!("audio-{}.nut", track.index));
             let mut convert = tools.ffmpeg();
             convert
                 .args(["-copyts", "-i"])
                 .arg(source)
                 .args(["-map", &map, "-af", &shift])
-                .args(["-ac", &track.channels.to_string()])
+                .args(["-ac", &channels.to_string()])
                 .args(["-map_metadata", "-1", "-map_chapters", "-1"])
                 .args(["-c:a", "pcm_s16le", "-f", "nut"])
                 .arg(&copy);

@@ -17,9 +17,9 @@ pub struct Track {
     pub codec: String,
     /// The number of channels of sound.
     pub channels: u32,
-    /// Whether this number changes within the track, as in broadcasts. `channels` is then the highest one. The header does
-    /// not show it.
-    pub changes_channels: bool,
+    /// Whether the channels or the sample rate may change within the track, as in broadcasts. `channels` is then the highest
+    /// number. The header does not show it.
+    pub changes_format: bool,
     /// The samples of sound in one second, if they are known.
     pub sample_rate: Option<NonZeroU32>,
     /// Whether one of the channels contains low-frequency effects.

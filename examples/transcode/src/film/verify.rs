@@ -212,7 +212,7 @@ fn compare(
     if expected.streams.has_captions {
         let text = match seen.streams.has_captions {
             true => "kept",
-            false => "lost; use --codec h264, or --subtitles none",
+            false => "lost; use --codec h264, or leave them out with --subtitles",
         };
         checks.push(Check::new(
             "captions",

@@ -208,7 +208,17 @@ fn closed_captions_are_kept_in_h264_and_refused_for_other_codecs() {
         assert_eq!(data.matches("Closed Captions").count(), 10, "{name}");
         assert!(refusal(&film, "--codec hevc").contains("closed captions"));
     }
-    let mut work = transcode(&dir.path().join("film.mp4"), "--codec vp9 --subtitles none");
+    let (film, text) = (dir.path().join("film.mp4"), dir.path().join("text.srt"));
+    let subtitled = dir.path().join("subtitled.mkv");
+    let args = format!("-i {} -i {} -c copy", film.display(), text.display());
+    assert!(make(&args, &subtitled));
+    split_with(
+        &tools().unwrap(),
+        &subtitled,
+        settings_with("--codec vp9 --subtitles 1"),
+    )
+    .unwrap();
+    let mut work = transcode(&film, "--codec vp9 --subtitles none");
     work.recipe.settings.tracks.subtitles = "all".to_owned();
     assert_eq!(failed(&work.verify(false).unwrap()), ["captions"]);
 }
@@ -289,14 +299,43 @@ fn a_track_that_changes_its_channels_keeps_all_of_them_and_its_times() {
         let work = transcode(&film, "");
         assert_eq!(show(&work.film(), "stream=channel_layout"), "5.1");
     }
+    if let Some((_dir, film)) = broadcast("-af pan=4.0|c0=c0", "-af pan=3.1|LFE=c0") {
+        let work = transcode(&film, "");
+        assert_eq!(show(&work.film(), "stream=channel_layout"), "5.1");
+    }
+}
+
+#[test]
+fn a_track_that_changes_its_sample_rate_keeps_its_times() {
+    if let Some((_dir, film)) = broadcast("-ar 48000", "-ar 44100") {
+        transcode(&film, "");
+    }
+}
+
+#[test]
+fn a_film_that_changes_only_its_stored_width_is_transcoded() {
+    let Some((dir, recording)) = broadcast("-aspect 16:9", "-aspect 16:9 -s 96x96") else {
+        return;
+    };
+    let film = dir.path().join("film.mkv");
+    let args = format!("-fflags +genpts -i {} -c copy", recording.display());
+    assert!(make(&args, &film));
+    transcode(&film, "");
 }
 
 #[test]
 fn a_film_that_changes_its_aspect_ratio_is_refused() {
-    if let Some((_dir, film)) = broadcast("-aspect 4:3", "-aspect 16:9") {
-        let reason = refusal(&film, "");
-        assert!(reason.contains("aspect ratio changes"), "{reason}");
-    }
+    let Some((dir, film)) = broadcast("-aspect 4:3", "-aspect 16:9") else {
+        return;
+    };
+    let reason = refusal(&film, "");
+    assert!(reason.contains("aspect ratio changes"), "{reason}");
+    let (_, command) = reason.split_once("ffmpeg ").unwrap();
+    let small = command.replace("1280", "128").replace("720", "72");
+    let args = small.replace('"', "").replace("IN", film.to_str().unwrap());
+    let repaired = dir.path().join("repaired.mkv");
+    assert!(make(args.trim_end_matches(" OUT.mkv"), &repaired));
+    transcode(&repaired, "");
 }
 
 #[test]
@@ -328,7 +367,8 @@ fn the_manifest_lasts_as_long_as_the_sound_without_priming_and_padding() {
 fn playlists_and_manifests_state_the_purposes_of_tracks() {
     let args = format!(
         "{PICTURE} -f lavfi -i sine=d=3 -i DIR/text.srt -map 0 -map 1 -map 1 -map 1 -map 2 -map 2 -map 2 -preset ultrafast \
-         -c:a flac -c:s copy -disposition:a:0 comment -disposition:a:1 default -disposition:a:2 visual_impaired \
+         -c:a flac -c:s copy -metadata:s:a:0 language=ger \
+         -disposition:a:0 comment -disposition:a:1 default -disposition:a:2 visual_impaired \
          -disposition:s:0 forced -disposition:s:1 default+hearing_impaired -disposition:s:2 default"
     );
     let Some((_dir, film)) = source(&args, "film.mkv") else {
