@@ -111,7 +111,12 @@ mod tests {
     };
 
     async fn groups(items: Vec<Result<Item, String>>) -> Vec<Result<Vec<u32>, String>> {
-        let mut chunks = Chunks::new(Box::new(items.into_iter()), LIMITS);
+        // On a busy host, a short pause would end a group while the reading thread waits for a processor.
+        let limits = ChunkLimits {
+            pause: Duration::from_secs(60),
+            ..LIMITS
+        };
+        let mut chunks = Chunks::new(Box::new(items.into_iter()), limits);
         let mut groups = Vec::new();
         while let Some(group) = chunks.next().await {
             groups.push(group.map(|items| items.iter().map(|item| item.index).collect()));

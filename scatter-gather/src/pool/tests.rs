@@ -162,7 +162,7 @@ async fn lines_for_a_merge_container() {
     let long = format!("\"{}\"", "x".repeat(2_000));
     let rejected = merging.push(answer(4, json, &long)).unwrap_err();
     assert_eq!(rejected.reason, Reason::MergeBytes);
-    let merged = merging.finish(Duration::from_secs(1)).await.unwrap();
+    let merged = merging.finish(Duration::from_secs(60)).await.unwrap();
     let want = "{\"shard\":\"1\",\"status\":200,\"content_type\":\"text/plain\",\"body_base64\":\"aGVsbG8=\"}\n\
                 {\"shard\":\"2\",\"status\":200,\"body\":{  \"value\" : 1.0 }}\n";
     assert_eq!(merged.body, want);

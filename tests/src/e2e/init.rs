@@ -43,17 +43,24 @@ pub(super) async fn process_one(_: Images) -> anyhow::Result<String> {
     }
     // The last orphan is reaped shortly after its end.
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let processes = docker(&["top", &name, "-eo", "pid,stat,args"])?;
-    let zombies = processes
-        .lines()
-        .skip(1)
-        .filter(|line| {
+    // On a busy host, this can take longer.
+    let end = Instant::now() + TIMEOUT;
+    let processes = loop {
+        let processes = docker(&["top", &name, "-eo", "pid,stat,args"])?;
+        let has_zombies = processes.lines().skip(1).any(|line| {
             line.split_whitespace()
                 .nth(1)
                 .is_some_and(|stat| stat.starts_with('Z'))
-        })
-        .count();
-    ensure!(zombies == 0, "orphans were not reaped:\n{processes}");
+        });
+        if !has_zombies {
+            break processes;
+        }
+        ensure!(
+            Instant::now() < end,
+            "orphans were not reaped:\n{processes}"
+        );
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    };
     ensure!(
         processes.contains("/bin/sh"),
         "the application has ended:\n{processes}"

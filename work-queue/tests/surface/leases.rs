@@ -172,15 +172,19 @@ async fn a_client_that_is_gone_leases_no_job() {
     assert!(response.contains(job.as_str().unwrap()), "{response}");
 
     let gone = connect().await;
-    let parked = async |count| {
-        while backend.parked() != count {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    parked(1).await;
+    while backend.parked() != 1 {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
     drop(gone);
-    let ended = tokio::time::timeout(Duration::from_secs(1), parked(0)).await;
-    ended.expect("the request ends with its client");
+    // The request must end before its short poll does, so the limit is about a second. It is counted in steps, because a
+    // pause of the process then uses up only one of them.
+    for _ in 0..100 {
+        if backend.parked() == 0 {
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    assert_eq!(backend.parked(), 0, "the request ends with its client");
     let job = enqueue().await;
     let leased = lease_one(&http).await;
     assert_eq!(leased["leases"][0]["job_id"], job);
