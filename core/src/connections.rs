@@ -18,12 +18,12 @@ use crate::types::Principal;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use std::collections::HashMap;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
@@ -52,6 +52,22 @@ pub(crate) const MEMORY_SHARE: u64 = 16;
 
 /// The pause after a failed accept, for example without free file descriptors, where an immediate retry would fail too.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The length of the queue of new connections, which is the default limit of the kernel. With the usual 128, a burst fills the
+/// queue, and the next client waits a second before it tries again.
+pub(crate) const BACKLOG: u16 = 4096;
+
+/// Binds a listener whose queue has the length [`BACKLOG`].
+pub(crate) fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    // A restart can reuse a port in the state TIME_WAIT, but not a port of another listener.
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG.into())
+}
 
 /// The connections of one listener.
 #[derive(Debug)]

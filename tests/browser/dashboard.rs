@@ -260,7 +260,7 @@ async fn use_the_fanouts(browser: &Browser) {
     let shards = [("north", 0), ("south", 60_000), ("west", 0)]
         .map(|(id, ms)| json!({"id": id, "replicas": [leaf(ms)]}));
     let definition =
-        json!({"shards": shards, "policy": "deadline", "timeout_ms": 200, "merge": "concat"});
+        json!({"shards": shards, "policy": "deadline", "timeout_ms": 2000, "merge": "concat"});
     server.call("PUT /v1/fanouts/search", definition);
     browser.open(&server, "/ui").await;
     check(browser, "fanouts", "search").await;

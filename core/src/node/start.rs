@@ -25,7 +25,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
-use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, broadcast, watch};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -186,8 +185,7 @@ async fn start_on<M: StateMachine, D: Disk>(
     };
     let listener = match config.peer_listen {
         Some(address) => Some(
-            TcpListener::bind(address)
-                .await
+            crate::connections::listen(address)
                 .map_err(|error| StartError::Listen { address, error })?,
         ),
         None => None,

@@ -6,12 +6,10 @@
 
 use super::exit::Failure;
 use super::settings::{Address, Settings};
+use crate::connections::{self, BACKLOG};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use tokio::net::TcpListener;
-
-/// The length of the queue of new connections, which is the default limit of the kernel.
-const BACKLOG: i32 = 4096;
 
 /// The reaction to a listener that violates the bind rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,6 +94,8 @@ pub(super) fn open(
     let unusable = |error: std::io::Error| Failure::unavailable(format!("{name}: {error}"));
     let listener = match bound {
         Some(listener) => {
+            let socket = socket2::SockRef::from(&listener);
+            socket.listen(BACKLOG.into()).map_err(unusable)?;
             listener.set_nonblocking(true).map_err(unusable)?;
             TcpListener::from_std(listener).map_err(unusable)?
         }
@@ -109,18 +109,7 @@ pub(super) fn open(
 /// # Errors
 /// The address is in use or not available.
 pub fn bind(name: &str, address: SocketAddr) -> Result<TcpListener, Failure> {
-    let bound = || {
-        let domain = socket2::Domain::for_address(address);
-        let socket =
-            socket2::Socket::new(domain, socket2::Type::STREAM, Some(socket2::Protocol::TCP))?;
-        // A restart can reuse a port in the state TIME_WAIT, but not a port of another listener.
-        socket.set_reuse_address(true)?;
-        socket.set_nonblocking(true)?;
-        socket.bind(&address.into())?;
-        socket.listen(BACKLOG)?;
-        TcpListener::from_std(socket.into())
-    };
-    bound().map_err(|error: std::io::Error| {
+    connections::listen(address).map_err(|error| {
         let port = address.port();
         let reason = match error.kind() {
             ErrorKind::AddrInUse => format!(
@@ -173,6 +162,22 @@ mod tests {
         assert!(check_peer(open, &settings(&[]), BindPolicy::Enforce).is_err());
         let insecure = settings(&[("QUORATE_INSECURE_PEERS", "1")]);
         assert!(check_peer(open, &insecure, BindPolicy::Enforce).is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_burst_of_connections_waits_in_the_queue_of_each_listener() {
+        let limit = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
+        let burst = limit.trim().parse::<usize>().unwrap().min(200);
+        let given = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        for bound in [Some(given), None] {
+            let any_port = settings(&[("QUORATE_LISTEN", "127.0.0.1:0")]).listen;
+            let (address, _listener) = open("listen", bound, &any_port).unwrap();
+            // Nothing accepts, so a connection that does not fit into the queue is never established.
+            for _ in 0..burst {
+                let limit = std::time::Duration::from_secs(20);
+                std::net::TcpStream::connect_timeout(&address, limit).unwrap();
+            }
+        }
     }
 
     #[tokio::test]

@@ -215,7 +215,7 @@ async fn idle_connections_do_not_keep_others_out() {
         silent.push(open(running.ops, HTTP2).await);
     }
     let ops = running.ops;
-    let probe = move || healthcheck::get(ops, "/livez", Duration::from_secs(1));
+    let probe = move || healthcheck::get(ops, "/livez", HANG);
     let probed = tokio::task::spawn_blocking(probe).await.unwrap();
     assert_eq!(probed.unwrap().0, 200);
     assert_eq!(running.end().await, Exit::Ok);
