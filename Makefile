@@ -50,13 +50,13 @@ e2e: ## test real containers on the Docker engine of this host: faults, restarts
 demo: ## transcode a film with three queue nodes and three workers while some are killed; INPUT=film.mp4 uses your own
 	examples/transcode/need-ffmpeg
 	$(CARGO) build -p quorate -p transcode
-	exec $(TARGET)/debug/transcode demo --dir target/demo $${INPUT:+-- "$$INPUT"}
+	exec $(TARGET)/debug/transcode demo --dir target/demo $${INPUT:+--drop all -- "$$INPUT"}
 
 demo-ladder: ## the same with three renditions in HLS, a target for their quality, and a report
 	examples/transcode/need-ffmpeg
 	$(CARGO) build -p quorate -p transcode
 	exec $(TARGET)/debug/transcode demo --dir target/demo-ladder --ladder 360p,240p,144p --crf 28 --preset veryfast \
-	    --package hls --quality psnr=33 --no-compare --report target/demo-ladder/report.html $${INPUT:+-- "$$INPUT"}
+	    --package hls --quality psnr=33 --no-compare --report target/demo-ladder/report.html $${INPUT:+--drop all -- "$$INPUT"}
 
 test: ## run every test: units, models, sockets, killed processes, simulated clusters, planted bugs
 	examples/transcode/need-ffmpeg

@@ -8,6 +8,7 @@
 use super::streams::{Report, STEREO_3D, Streams, add_hdr, has_lfe};
 use super::tool::{self, Errors, Failure, Tools};
 use crate::film::appearance::FieldOrder;
+use crate::film::property::Property;
 use crate::film::ratio::Ratio;
 use crate::film::tracks::{Selection, Track};
 use std::collections::BTreeSet;
@@ -33,6 +34,8 @@ const ASPECT_CHANGE_MAX: f64 = 1.1;
 const RATE_CHANGE_MIN: f64 = 1.05;
 /// The name of the side data with the closed captions of a frame (CEA-608 and CEA-708).
 const CAPTIONS: &str = "ATSC A53 Part 4 Closed Captions";
+/// The alpha value, of 255, below which a pixel is transparent. Lossy codecs and conversions change 255 a little.
+const OPAQUE_MIN: u8 = 250;
 
 /// The number of frames between two reports of progress.
 const REPORT_FRAMES: usize = 250;
@@ -159,6 +162,10 @@ fn examine(
         appearance.fields = video.fields();
     }
     streams.has_captions = video.has_captions && tracks.subtitles == "all";
+    streams.properties.append(&mut video.properties);
+    if report.has_alpha() && is_transparent(tools, file)? {
+        streams.properties.insert(Property::Transparency);
+    }
     let incomplete_packets = video_errors.incomplete_packets;
     let start = video.start_packets();
     let (mut errors, mut damage, mut audio) = (Vec::new(), Vec::new(), Vec::new());
@@ -243,6 +250,36 @@ fn has_one_coded_aspect(tools: &Tools, file: &Path) -> Result<bool, Failure> {
     }
 }
 
+/// Whether a pixel of a film with an alpha channel is transparent. Many such films do not use the channel.
+fn is_transparent(tools: &Tools, file: &Path) -> Result<bool, Failure> {
+    let select = format!("select:key=lavfi.signalstats.YMIN:function=less:value={OPAQUE_MIN}");
+    let mut command = tools.ffmpeg();
+    command
+        .arg("-i")
+        .arg(file)
+        .args(["-map", "0:V:0", "-frames:v", "1", "-vf"])
+        .arg(format!(
+            "format=rgba,alphaextract,signalstats,metadata={select}"
+        ))
+        .args(["-fps_mode", "passthrough", "-f", "framecrc", "-"]);
+    let mut is_found = false;
+    tool::lines(command, |line| {
+        is_found |= tool::column(line, tool::CHECKSUM).is_some();
+    })?;
+    Ok(is_found)
+}
+
+/// Whether an active format description (table B.2 of ETSI TS 101 154) says more than that the whole picture is active.
+fn marks_a_part(active_format: i64, aspect: f64) -> bool {
+    let differs = |active: f64| aspect.max(active) > aspect.min(active) * ASPECT_CHANGE_MAX;
+    match active_format {
+        0 | 8 => false,
+        9 => differs(4.0 / 3.0),
+        10 => differs(16.0 / 9.0),
+        _ => true,
+    }
+}
+
 fn missing(what: &str, announced_s: Option<f64>, end_s: f64) -> Option<String> {
     let announced_s = announced_s?;
     (announced_s - end_s > ANNOUNCED_TOLERANCE_S).then(|| {
@@ -295,6 +332,8 @@ struct VideoFrames {
     is_3d: bool,
     /// Whether a frame has closed captions.
     has_captions: bool,
+    /// The properties that the side data of the frames describes.
+    properties: BTreeSet<Property>,
     /// The displayed width of the first frame, divided by its height.
     aspect: Option<f64>,
     /// Whether a later frame has another aspect ratio.
@@ -438,7 +477,8 @@ fn read_video(
 ) -> Result<(VideoFrames, Errors), Failure> {
     // ffmpeg 6 renamed pkt_duration to duration.
     let entries = "packet=pts,duration,flags,pos:frame=best_effort_timestamp,pkt_duration,duration,\
-                   width,height,sample_aspect_ratio,interlaced_frame,top_field_first:frame_side_data=side_data_type";
+                   width,height,sample_aspect_ratio,interlaced_frame,top_field_first:\
+                   frame_side_data=side_data_type,active_format";
     let mut command = decode(tools, "V:0", entries);
     if calculated_times {
         command.args(["-fflags", "+genpts"]);
@@ -467,6 +507,7 @@ fn read_video(
         }
         video.is_3d |= line.contains(STEREO_3D);
         video.has_captions |= line.contains(CAPTIONS);
+        video.properties.extend(Property::of_side_data(line));
         if field(line, "best_effort_timestamp").is_some() {
             // The last frames of AVI files with B-frames have no time either.
             let next = (video.frames.last()).map(|last| last + video.last_duration.max(1));
@@ -492,6 +533,10 @@ fn read_video(
                 video.interlaced += 1;
                 video.top_first += usize::from(number("top_field_first") == Some(1));
             }
+        }
+        let format = number("active_format").zip(video.aspect);
+        if format.is_some_and(|(format, aspect)| marks_a_part(format, aspect)) {
+            video.properties.insert(Property::Afd);
         }
     })?;
     if without_time > 0 {

@@ -2,28 +2,28 @@
 
 use super::tool::{self, Failure, Tools};
 use crate::film::appearance::{Appearance, FieldOrder, Hdr, Orientation};
+use crate::film::extras::is_cover_codec;
+use crate::film::property::Property;
 use crate::film::ratio::Ratio;
+use crate::film::tags::{self, Tags};
 use crate::film::tracks::{self, Selection, Track};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Command;
 
 /// Packet sizes of MPEG transport streams: plain, with time stamps (Blu-ray), and with error correction.
 const TRANSPORT_PACKET_BYTES: [u64; 3] = [188, 192, 204];
-/// Tags that describe the file itself. ffmpeg writes them.
-const REPLACED_TAGS: [&str; 6] = [
-    "duration",
-    "encoder",
-    "encoding_tool",
-    "major_brand",
-    "minor_version",
-    "compatible_brands",
-];
+/// Tags that describe the old file or its encoding, and are not true for the film.
+const REPLACED_TAGS: &str =
+    "compatible_brands duration encoder encoding_tool itunsmpb major_brand minor_version";
 /// The starts of the names of stream tags that describe the old encoding, or that are kept in another way.
-const REPLACED_STREAM_TAGS: &str = "_statistics alpha_mode bps creation_time duration encoder handler_name language \
-                                    number_of_ rotate source_id stereo_mode timecode title variant_bitrate vendor_id";
+const REPLACED_STREAM_TAGS: &str = "_statistics alpha_mode bps creation_time duration encoder mimetype number_of_ rotate \
+                                    source_id stereo_mode timecode variant_bitrate vendor_id waveformatextensible";
+/// The codecs and the codec tags of data streams that only describe the old file, or whose content is kept in another way:
+/// the timecode, hints for streaming, descriptors of MPEG-4 objects, and the navigation of a DVD.
+const REPLACED_DATA: [&str; 4] = ["tmcd", "rtp ", "mp4s", "dvd_nav_packet"];
 /// The name of the side data that marks a stream or a frame as 3D.
 pub(super) const STEREO_3D: &str = "Stereo 3D";
 /// Formats that name other files. A worker does not receive those, and would read its own files instead.
@@ -68,22 +68,18 @@ pub struct Streams {
     pub tags: Vec<(String, String)>,
     /// Language, name and other tags of the picture.
     #[serde(default)]
-    pub video_tags: BTreeMap<String, String>,
+    pub video_tags: Tags,
     /// The chapters.
     pub chapters: Vec<Chapter>,
+    /// The properties that a result can lose. The header does not show all of them.
+    #[serde(default)]
+    pub properties: BTreeSet<Property>,
 }
 
 impl Streams {
     /// Reads the picture and the chosen tracks from the header of a file, without decoding it.
     pub fn read(tools: &Tools, file: &Path, tracks: &Selection) -> Result<Self, Failure> {
         Report::read(tools, file)?.streams(file, tracks)
-    }
-
-    /// Returns the tags of the file, and those of the picture with the prefix `video:`.
-    pub fn all_tags(&self) -> impl Iterator<Item = (String, String)> {
-        let video = self.video_tags.iter();
-        let video = video.map(|(name, value)| (format!("video:{name}"), value.clone()));
-        self.tags.iter().cloned().chain(video)
     }
 
     /// Returns the title of the film.
@@ -102,9 +98,10 @@ pub struct Chapter {
     pub end_us: i64,
     /// Its title, which can be empty.
     pub title: String,
+    /// Its other tags.
+    #[serde(default)]
+    pub tags: Tags,
 }
-
-type Tags = BTreeMap<String, String>;
 
 /// The properties that the container and the decoders state, as ffprobe prints them in JSON.
 #[derive(Debug, Default, Deserialize)]
@@ -113,6 +110,15 @@ pub(super) struct Report {
     streams: Vec<StreamReport>,
     format: FormatReport,
     chapters: Vec<ChapterReport>,
+    programs: Vec<ProgramReport>,
+}
+
+/// A channel of a broadcast.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct ProgramReport {
+    streams: Vec<StreamReport>,
+    tags: Tags,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -126,10 +132,12 @@ struct ChapterReport {
 impl ChapterReport {
     fn chapter(&self) -> Option<Chapter> {
         let us = |text: &str| Some((text.parse::<f64>().ok()? * 1e6).round() as i64);
+        let mut tags = self.tags.clone();
         Some(Chapter {
             start_us: us(&self.start_time)?,
             end_us: us(&self.end_time)?,
-            title: self.tags.get("title").cloned().unwrap_or_default(),
+            title: take(&mut tags, "title").unwrap_or_default(),
+            tags,
         })
     }
 }
@@ -148,6 +156,7 @@ struct FormatReport {
 struct StreamReport {
     codec_type: String,
     codec_name: String,
+    codec_tag_string: String,
     channels: u32,
     channel_layout: Option<String>,
     sample_rate: String,
@@ -267,9 +276,59 @@ impl Report {
         let mut command = tools.ffprobe();
         command
             .args(["-of", "json", "-show_format", "-show_streams"])
-            .arg("-show_chapters")
+            .args(["-show_chapters", "-show_programs"])
             .arg(file);
-        json(command)
+        let mut report: Self = json(command)?;
+        if report.format.format_name.starts_with("mov,") {
+            report.return_tags_to_owners();
+        }
+        Ok(report)
+    }
+
+    /// Moves the tags of tracks and chapters from the list of the file, in which an MP4 result has them, to their owners.
+    fn return_tags_to_owners(&mut self) {
+        for (name, value) in std::mem::take(&mut self.format.tags) {
+            let owned = tags::owner(&name).and_then(|(kind, at, name)| {
+                let tags = match kind {
+                    "chapter" => &mut self.chapters.get_mut(at)?.tags,
+                    _ => {
+                        let (index, _) = self.of_type(kind.trim_end_matches('s')).nth(at)?;
+                        &mut self.streams[index].tags
+                    }
+                };
+                tags.insert(name.to_owned(), value.clone());
+                Some(())
+            });
+            if owned.is_none() {
+                self.format.tags.insert(name, value);
+            }
+        }
+    }
+
+    /// Whether the pixel format of the picture has an alpha channel or a palette, so that pixels can be transparent.
+    pub(super) fn has_alpha(&self) -> bool {
+        let format = (self.of_type("video").next()).and_then(|(_, it)| it.pix_fmt.as_deref());
+        let names = "yuva ayuv vuya ya8 ya16 rgba bgra argb abgr gbrap pal8";
+        format.is_some_and(|format| names.split(' ').any(|it| format.starts_with(it)))
+    }
+
+    /// The properties that the header shows.
+    fn properties(&self, video: &StreamReport) -> BTreeSet<Property> {
+        let is_data = |it: &StreamReport| {
+            let (name, tag) = (&*it.codec_name, &*it.codec_tag_string);
+            let is_chapters = !self.chapters.is_empty() && ["text", "tx3g"].contains(&tag);
+            let is_replaced = REPLACED_DATA.contains(&name) || REPLACED_DATA.contains(&tag);
+            ["data", "unknown", ""].contains(&&*it.codec_type) && !is_chapters && !is_replaced
+        };
+        // WebM stores the alpha channel separately, and the default decoder ignores it.
+        let has_alpha = take(&mut video.tags.clone(), "alpha_mode").is_some_and(|it| it == "1");
+        let has_attachments = self.of_type("attachment").next().is_some();
+        let side_data = video.side_data_list.iter();
+        (side_data.filter_map(|it| Property::of_side_data(&it.side_data_type)))
+            .chain(has_alpha.then_some(Property::Transparency))
+            .chain(self.streams.iter().any(is_data).then_some(Property::Data))
+            .chain(has_attachments.then_some(Property::Attachments))
+            .collect()
     }
 
     /// The streams of a type with their numbers. Cover pictures have the type `cover`.
@@ -371,7 +430,8 @@ impl Report {
             covers: all("cover"),
             attachments: self.of_type("attachment").count(),
             tags: self.tags(),
-            video_tags: video.video_tags(),
+            video_tags: video.kept_tags(),
+            properties: self.properties(video),
             chapters: self
                 .chapters
                 .iter()
@@ -380,14 +440,19 @@ impl Report {
         })
     }
 
-    /// The tags of the file that are also true for the film, with the timecode, which can be a tag of any stream.
+    /// The tags of the file and of its channel that are also true for the film, with the timecode, which can be a tag of
+    /// any stream.
     fn tags(&self) -> Vec<(String, String)> {
         let is_timecode = |(key, _): &(&String, &String)| key.eq_ignore_ascii_case("timecode");
         let timecode = (self.streams.iter().flat_map(|stream| &stream.tags)).find(is_timecode);
-        let is_kept =
-            |(key, _): &(&String, &String)| !REPLACED_TAGS.contains(&&*key.to_lowercase());
-        let kept = self.format.tags.iter().filter(is_kept);
-        kept.chain(timecode)
+        let is_kept = |(key, _): &(&String, &String)| {
+            let mut replaced = REPLACED_TAGS.split(' ');
+            !replaced.any(|it| it.eq_ignore_ascii_case(key))
+        };
+        let has_video = |it: &&ProgramReport| it.streams.iter().any(|it| it.codec_type == "video");
+        let channel = self.programs.iter().find(has_video).map(|it| &it.tags);
+        let kept = channel.into_iter().flatten().chain(&self.format.tags);
+        (kept.filter(is_kept).chain(timecode))
             .map(|(key, value)| (key.clone(), value.clone()))
             .collect()
     }
@@ -402,21 +467,20 @@ pub(super) fn has_lfe(channels: u32, layout: &str) -> bool {
     }
 }
 
+/// Removes a tag, whatever the case of its name, and returns its value.
+fn take(tags: &mut Tags, name: &str) -> Option<String> {
+    let key = tags.keys().find(|it| it.eq_ignore_ascii_case(name))?;
+    tags.remove(&key.clone())
+}
+
+/// Whether the handler of a track in MP4 is the name of the track. It otherwise names the program that wrote it.
+pub(crate) fn is_track_name(handler: &str) -> bool {
+    let programs = ["Handle", "Core Media", "ISO Media"];
+    !programs.iter().any(|it| handler.contains(it))
+}
+
 impl StreamReport {
     fn track(&self, index: usize) -> Track {
-        let tag = |name: &str| {
-            self.tags
-                .iter()
-                .find(|(it, _)| it.eq_ignore_ascii_case(name))
-        };
-        // MP4 has the name of a track in its handler, which otherwise names the program that wrote it.
-        let is_name = |(_, name): &(&String, &String)| {
-            !["Handler", "Handle", "Core Media", "ISO Media"]
-                .iter()
-                .any(|it| name.contains(it))
-        };
-        let title = tag("title").or(tag("handler_name").filter(is_name));
-        let tags = [("language", tag("language")), ("title", title)].into_iter();
         let set = self.disposition.iter().filter(|(_, value)| **value == 1);
         let layout = self.channel_layout.as_deref().unwrap_or("unknown");
         Track {
@@ -427,21 +491,26 @@ impl StreamReport {
             sample_rate: self.sample_rate.parse().ok(),
             has_lfe: has_lfe(self.channels, layout),
             overlap_us: None,
-            tags: (tags.filter_map(|(name, tag)| Some((name.to_owned(), tag?.1.clone()))))
-                .collect(),
+            tags: self.kept_tags(),
             dispositions: set.map(|(name, _)| name.clone()).collect(),
         }
     }
 
-    /// The tags of a video stream that are also true for the film.
-    fn video_tags(&self) -> Tags {
+    /// The tags that are also true for the film.
+    fn kept_tags(&self) -> Tags {
         let mut tags = self.tags.clone();
+        let handler = take(&mut tags, "handler_name").filter(|it| is_track_name(it));
+        let title = take(&mut tags, "title").or(handler);
+        let language = take(&mut tags, "language").filter(|it| it != "und");
+        // Other cover pictures are converted, so the extension of their file changes.
+        let file = take(&mut tags, "filename").filter(|_| is_cover_codec(&self.codec_name));
         tags.retain(|name, _| {
             let mut replaced = REPLACED_STREAM_TAGS.split(' ');
             !replaced.any(|it| name.to_lowercase().starts_with(it))
         });
-        let known = self.track(0).tags.into_iter();
-        tags.extend(known.filter(|(_, value)| value != "und"));
+        for (name, value) in [("title", title), ("language", language), ("filename", file)] {
+            tags.extend(value.map(|value| (name.to_owned(), value)));
+        }
         tags
     }
 
@@ -557,6 +626,22 @@ mod tests {
             let hdr = stream(&text).video().unwrap().appearance.hdr;
             assert_eq!(hdr.needs_dolby_vision, needed);
         }
+    }
+
+    #[test]
+    fn the_header_shows_dolby_vision_and_the_data_of_a_camera() {
+        let properties = |other: &str| {
+            let report = Report {
+                streams: vec![stream(other)],
+                ..Report::default()
+            };
+            Vec::from_iter(report.properties(&report.streams[0]))
+        };
+        let dolby = r#"{"codec_type":"video","side_data_list":[{"side_data_type":"DOVI configuration record"}]}"#;
+        assert_eq!(properties(dolby), [Property::DynamicHdr]);
+        let data = |tag| format!(r#"{{"codec_type":"data","codec_tag_string":"{tag}"}}"#);
+        assert_eq!(properties(&data("gpmd")), [Property::Data]);
+        assert_eq!(properties(&data("tmcd")), []);
     }
 
     #[test]

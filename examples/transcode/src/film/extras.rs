@@ -13,6 +13,11 @@ pub const ATTACHMENTS: &str = "attachments.mkv";
 /// The option that sets the time base of Matroska early. Otherwise, the filter `setts` calculates with that of the input.
 pub const MATROSKA_TIME: [&str; 2] = ["-time_base", "1/1000"];
 
+/// Whether all packages support cover pictures in this codec. The others are converted to PNG.
+pub fn is_cover_codec(codec: &str) -> bool {
+    ["mjpeg", "png"].contains(&codec)
+}
+
 /// Returns the file name and the media type of each cover picture.
 pub fn covers(streams: &Streams) -> Vec<(String, &'static str)> {
     let covers = streams.covers.iter().enumerate().map(|(at, cover)| {
@@ -80,7 +85,7 @@ pub fn extract(
         names.push(ATTACHMENTS.to_owned());
     }
     for (cover, (name, _)) in streams.covers.iter().zip(covers(streams)) {
-        let is_supported = ["mjpeg", "png"].contains(&&*cover.codec);
+        let is_supported = is_cover_codec(&cover.codec);
         command
             .args(["-map", &format!("0:{}", cover.index), "-frames:v", "1"])
             .args(["-c", if is_supported { "copy" } else { "png" }])

@@ -8,10 +8,10 @@ use super::plan::Plan;
 use super::recipe::Recipe;
 use super::segments;
 use super::settings::Package;
+use super::tags::{self, Tags};
 use super::tracks::Track;
 use crate::ffmpeg::tool::{self, cannot};
 use crate::ffmpeg::{Failure, Tools, probe};
-use std::fmt::Write as _;
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -83,7 +83,12 @@ struct Joiner<'a> {
 impl Joiner<'_> {
     fn files(&self, parts: &Parts) -> Result<(), Failure> {
         let (streams, package) = (&self.plan.streams, self.recipe.settings.package());
-        write(&self.scratch.join(METADATA), &metadata(self.plan))?;
+        let free_form = tags::free_form(match package {
+            Package::Mkv => Tags::new(),
+            _ => self.plan.tags(),
+        });
+        let metadata = metadata(self.plan, free_form.placeholder());
+        write(&self.scratch.join(METADATA), &metadata)?;
         let covers = extras::covers(streams);
         let mut inputs: Vec<(String, &str)> = Vec::new();
         inputs.extend((0..streams.audio.len()).map(|at| (audio_name(at), "a")));
@@ -113,13 +118,14 @@ impl Joiner<'_> {
             describe(&mut command, "a", &streams.audio, package);
             describe(&mut command, "s", &streams.subtitles, package);
             for (at, (name, media_type)) in covers.iter().enumerate() {
-                let tag = format!("-metadata:s:t:{}", streams.attachments + at);
-                match package {
-                    Package::Mkv => {
-                        command.args(["-attach", name, &tag, &format!("mimetype={media_type}")])
-                    }
-                    _ => command.args([&format!("-disposition:v:{}", at + 1), "attached_pic"]),
-                };
+                if package == Package::Mkv {
+                    let mut tags = streams.covers[at].tags.clone();
+                    tags.insert("mimetype".to_owned(), (*media_type).to_owned());
+                    command.args(["-attach", name]);
+                    set_tags(&mut command, "t", streams.attachments + at, &tags);
+                } else {
+                    command.args([&format!("-disposition:v:{}", at + 1), "attached_pic"]);
+                }
             }
             match package {
                 // The priming of AAC is before time 0, and would delay the picture.
@@ -129,7 +135,9 @@ impl Joiner<'_> {
                 _ => command.args(["-c:s", "mov_text", "-movflags", "+faststart"]),
             };
             let name = format!("{}.{}", rendition.name(), package.extension());
-            self.finish(command, &self.dir.join(name))?;
+            let file = self.dir.join(name);
+            self.finish(command, &file)?;
+            free_form.write(&file)?;
         }
         Ok(())
     }
@@ -258,16 +266,15 @@ fn write(file: &Path, text: &str) -> Result<(), Failure> {
 /// Sets the tags and purposes of the tracks of one kind.
 fn describe(command: &mut Command, kind: &str, tracks: &[Track], package: Package) {
     for (at, track) in tracks.iter().enumerate() {
-        let mut tags: Vec<_> = track.tags.iter().map(|(k, v)| (k.as_str(), v)).collect();
-        // Most players show this tag of MP4 as the name of a track.
-        let title = track.tags.get("title").filter(|_| package != Package::Mkv);
-        tags.extend(title.map(|title| ("handler_name", title)));
-        for (name, value) in tags {
-            command.args([
-                format!("-metadata:s:{kind}:{at}"),
-                format!("{name}={value}"),
-            ]);
+        let mut tags = track.tags.clone();
+        if package != Package::Mkv {
+            // Most players show this tag of MP4 as the name of a track.
+            let title = track.tags.get("title").cloned();
+            tags.extend(title.map(|title| ("handler_name".to_owned(), title)));
+            let language = track.language().map(tags::mp4_language);
+            tags.extend(language.map(|code| ("language".to_owned(), code)));
         }
+        set_tags(command, kind, at, &tags);
         let purposes = match track.dispositions.is_empty() {
             true => "0".to_owned(),
             false => track.dispositions.join("+"),
@@ -276,19 +283,25 @@ fn describe(command: &mut Command, kind: &str, tracks: &[Track], package: Packag
     }
 }
 
-/// The tags, and the chapters in the time of the film, in the format of ffmpeg.
-fn metadata(plan: &Plan) -> String {
+fn set_tags(command: &mut Command, kind: &str, at: usize, tags: &Tags) {
+    for (name, value) in tags {
+        command.arg(format!("-metadata:s:{kind}:{at}"));
+        command.arg(format!("{name}={value}"));
+    }
+}
+
+/// The tags of the file with a further one, and the chapters in the time of the film, in the format of ffmpeg.
+fn metadata(plan: &Plan, further: Option<(String, String)>) -> String {
+    let line = |name: &str, value: &str| format!("{}={}\n", escaped(name), escaped(value));
     let mut list = String::from(";FFMETADATA1\n");
-    for (name, value) in &plan.streams.tags {
-        // Writing to a string cannot fail.
-        let _written = writeln!(list, "{}={}", escaped(name), escaped(value));
+    for (name, value) in plan.streams.tags.iter().chain(&further) {
+        list += &line(name, value);
     }
     for chapter in plan.chapters() {
-        let (start_us, end_us, title) = (chapter.start_us, chapter.end_us, escaped(&chapter.title));
-        let _written = write!(
-            list,
-            "[CHAPTER]\nTIMEBASE=1/1000000\nSTART={start_us}\nEND={end_us}\ntitle={title}\n"
-        );
+        let (start_us, end_us) = (chapter.start_us, chapter.end_us);
+        list += &format!("[CHAPTER]\nTIMEBASE=1/1000000\nSTART={start_us}\nEND={end_us}\n");
+        list += &line("title", &chapter.title);
+        list.extend(chapter.tags.iter().map(|(name, value)| line(name, value)));
     }
     list
 }

@@ -3,22 +3,18 @@
 use super::extras;
 use super::manifests::{CHAPTERS, TAGS};
 use super::sync::{self, Miniature};
+use super::tags::{self, Tags};
 use super::verify::{Check, END_TOLERANCE_S, MINIATURE_DIFFERENCE_MAX};
 use crate::ffmpeg::probe::Contents;
 use crate::ffmpeg::streams::Streams;
 use crate::ffmpeg::{Failure, Tools};
 use serde_json::Value;
-use std::collections::BTreeMap;
 use std::path::Path;
-
-/// The tags that ffmpeg writes to MP4 as text. It converts or drops the others.
-const MP4_TAGS: &str = "album album_artist artist comment composer copyright date description episode_id genre \
-                        grouping keywords lyrics network show synopsis title";
 
 /// The data of a film that has no track.
 #[derive(Clone, Debug, Default)]
 pub struct Labels {
-    tags: BTreeMap<String, String>,
+    tags: Tags,
     /// The start of each chapter, in seconds from the first frame, and its title.
     chapters: Vec<(f64, String)>,
     covers: Vec<Miniature>,
@@ -31,8 +27,7 @@ impl Labels {
         let origin_s = contents.frame_times_s().first().copied().unwrap_or(0.0);
         let film_s = |us: i64| (us as f64 / 1e6 - origin_s).min(length_s).max(0.0);
         let chapters = (streams.chapters.iter())
-            .filter(|it| film_s(it.end_us) - film_s(it.start_us) > END_TOLERANCE_S)
-            .map(|it| (film_s(it.start_us), it.title.clone()));
+            .filter(|it| film_s(it.end_us) - film_s(it.start_us) > END_TOLERANCE_S);
         let mut covers = Vec::new();
         for cover in &streams.covers {
             let mut command = tools.ffmpeg();
@@ -41,8 +36,8 @@ impl Labels {
             covers.extend(sync::reduce(command, "")?.first());
         }
         Ok(Self {
-            tags: streams.all_tags().collect(),
-            chapters: chapters.collect(),
+            tags: tags::all(streams, chapters.clone().cloned()),
+            chapters: (chapters.map(|it| (film_s(it.start_us), it.title.clone()))).collect(),
             covers,
         })
     }
@@ -90,43 +85,31 @@ impl Labels {
         checks.into_iter().flatten().collect()
     }
 
-    /// Fails if a tag is lost or changed. A tag for which MP4 has no place is only named.
+    /// Fails if a tag is lost or changed.
     fn same_tags(&self, source: &Self, is_mp4: bool) -> Check {
-        // Matroska changes the case and the spaces of a name.
-        let plain = |name: &str| name.to_lowercase().replace(' ', "_");
-        let (mut wrong, mut left_out) = (Vec::new(), Vec::new());
-        for (name, value) in source.tags.iter().filter(|(_, value)| !value.is_empty()) {
+        let plain = |name: &str| {
+            let name = match tags::owner(name) {
+                // The numbers differ if only one side counts a very short chapter.
+                Some(("chapter", _, name)) => format!("chapter:{name}"),
+                _ => name.to_owned(),
+            };
+            // Matroska changes the case and the spaces of a name.
+            name.to_lowercase().replace(' ', "_")
+        };
+        let is_lost = |(name, value): &(&String, &String)| {
             let key = plain(name);
             let mut seen = self.tags.iter().filter(|(it, _)| plain(it) == key);
-            let is_text = match is_mp4 {
-                true => MP4_TAGS.split(' ').any(|it| it == key),
-                false => key != "creation_time",
-            };
-            if !seen.any(|(_, it)| !is_text || it.trim() == value.trim()) {
-                match is_mp4 && !is_text {
-                    true => left_out.push(name.as_str()),
-                    false => wrong.push(name.as_str()),
-                }
-            }
-        }
-        match (&*wrong.join(", "), &*left_out.join(", ")) {
-            ("", "") => Check::new("tags", true, format!("{} kept", source.tags.len())),
-            ("", names) => {
-                let text = format!("MP4 has no place for {names}; --package mkv has");
-                Check::not_applicable("tags", &text)
-            }
-            (names, _) => Check::new("tags", false, format!("lost or changed: {names}")),
+            // The containers store these as numbers.
+            let is_converted = key == "creation_time"
+                || is_mp4 && (key == "timecode" || key.starts_with("location"));
+            !seen.any(|(_, it)| is_converted || it.trim() == value.trim())
+        };
+        let lost = source.tags.iter().filter(is_lost).map(|(name, _)| &**name);
+        match &*Vec::from_iter(lost).join(", ") {
+            "" => Check::new("tags", true, format!("{} kept", source.tags.len())),
+            names => Check::new("tags", false, format!("lost or changed: {names}")),
         }
     }
-}
-
-/// Names the languages of tracks that an MP4 file has lost, if there are any. MP4 has only codes with three letters.
-pub(super) fn lost_languages(seen: &Streams, source: &Streams) -> Option<Check> {
-    let [seen, source] = [seen, source].map(|it| it.audio.iter().chain(&it.subtitles));
-    let lost = seen.zip(source).filter(|(it, _)| it.language().is_none());
-    let lost: Vec<&str> = lost.filter_map(|(_, it)| it.language()).collect();
-    let text = format!("MP4 has no code for {}; --package mkv has", lost.join(", "));
-    (!lost.is_empty()).then(|| Check::not_applicable("languages", &text))
 }
 
 /// Compares two lists in order, unless both are empty. `is_same` also receives the position.
@@ -164,7 +147,7 @@ mod tests {
         };
         for mp4 in [false, true] {
             assert_eq!(failed(mp4, |_| {}), "");
-            assert_eq!(failed(mp4, |it| drop(it.tags.remove("title"))), "tags");
+            assert_eq!(failed(mp4, |it| drop(it.tags.remove("camera"))), "tags");
             let change = |it: &mut Labels| it.tags.values_mut().for_each(|it| it.push('!'));
             assert_eq!(failed(mp4, change), "tags");
             assert_eq!(failed(mp4, |it| it.chapters.truncate(1)), "chapters");
@@ -173,7 +156,5 @@ mod tests {
             assert_eq!(failed(mp4, |it| it.covers.clear()), "covers");
             assert_eq!(failed(mp4, |it| it.covers[0].fill(90)), "covers");
         }
-        assert_eq!(failed(false, |it| drop(it.tags.remove("camera"))), "tags");
-        assert_eq!(failed(true, |it| drop(it.tags.remove("camera"))), "");
     }
 }

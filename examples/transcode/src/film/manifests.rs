@@ -130,8 +130,8 @@ impl Presentation<'_> {
         if plan.chapters().next().is_some() {
             add("com.apple.hls.chapters", CHAPTERS, chapters.collect());
         }
-        if plan.streams.all_tags().next().is_some() {
-            add("quorate.tags", TAGS, plan.streams.all_tags().collect());
+        if !plan.tags().is_empty() {
+            add("quorate.tags", TAGS, plan.tags().into_iter().collect());
         }
         files.push((MASTER.to_owned(), self.master(&data)));
         files.push((MANIFEST.to_owned(), self.manifest()));

@@ -1,6 +1,7 @@
-//! Reads the boxes (ISO/IEC 14496-12) of the MP4 files with one track that ffmpeg wrote for this program. Starting
+//! Reads the boxes (ISO/IEC 14496-12) of the MP4 files that ffmpeg wrote for this program, and adds tags to them. Starting
 //! ffprobe for each chunk would take longer than encoding a short one.
 
+use super::tags::Tags;
 use crate::ffmpeg::{Failure, tool};
 use std::fs::File;
 use std::ops::Range;
@@ -11,6 +12,8 @@ use std::path::Path;
 const TABLE_BYTES_MAX: u64 = 256 << 20;
 /// The bytes of a visual sample entry before its boxes.
 const VISUAL_ENTRY_BYTES: usize = 78;
+/// The bytes of a tag before its text: two headers of boxes, the type of the value, and its locale.
+const TAG_HEADER_BYTES: usize = 24;
 
 type Kind = [u8; 4];
 
@@ -39,7 +42,7 @@ pub struct Fragment {
 }
 
 impl Header {
-    /// Reads the header of a file.
+    /// Reads the header of a file with one track.
     pub fn read(path: &Path) -> Result<Self, Failure> {
         parse(path, |file, bytes| {
             let (_, movie) = top_level(file, bytes).find(|(kind, _)| kind == b"moov")?;
@@ -108,6 +111,65 @@ pub fn fragments(path: &Path) -> Result<Vec<Fragment>, Failure> {
         }
         Some(fragments).filter(|it| !it.is_empty())
     })
+}
+
+/// Tags with any name, in the form that iTunes introduced and that ffprobe and most tag editors read.
+///
+/// ffmpeg cannot write them. Its own form for other names replaces the usual tags and the cover pictures. It therefore
+/// writes a placeholder of the same size, which is then overwritten, so that no offset in the file changes.
+#[derive(Debug)]
+pub struct FreeFormTags(Vec<u8>);
+
+impl FreeFormTags {
+    /// Encodes the tags.
+    pub fn new(tags: &Tags) -> Self {
+        let encode = |(name, value): (&String, &String)| {
+            let namespace = boxed(b"mean", &[&[0; 4], b"com.apple.iTunes"]);
+            let name = boxed(b"name", &[&[0; 4], name.as_bytes()]);
+            // Type 1 is UTF-8.
+            let value = boxed(b"data", &[&[0, 0, 0, 1], &[0; 4], value.as_bytes()]);
+            boxed(b"----", &[&namespace, &name, &value])
+        };
+        Self(tags.iter().flat_map(encode).collect())
+    }
+
+    /// Returns the name and the value of the tag that ffmpeg must write, unless there are no tags.
+    pub fn placeholder(&self) -> Option<(String, String)> {
+        let length = self.0.len().checked_sub(TAG_HEADER_BYTES)?;
+        Some(("encoding_tool".to_owned(), "-".repeat(length)))
+    }
+
+    /// Replaces the placeholder in a file with the tags.
+    pub fn write(&self, path: &Path) -> Result<(), Failure> {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        let list = parse(path, |file, bytes| Some(self.list(file, bytes)))?;
+        let (start, list) =
+            list.ok_or_else(|| Failure::machine("ffmpeg left no room for the tags"))?;
+        (File::options().write(true).open(path))
+            .and_then(|file| file.write_all_at(&list, start))
+            .map_err(tool::cannot("write", path))
+    }
+
+    /// Returns the offset and the new content of the list of tags in a file with this length.
+    fn list(&self, file: &File, bytes: u64) -> Option<(u64, Vec<u8>)> {
+        let (_, place) = top_level(file, bytes).find(|(kind, _)| kind == b"moov")?;
+        let movie = content(file, &place)?;
+        let old = find(find(find(&movie, b"udta")?, b"meta")?.get(4..)?, b"ilst")?;
+        let start = place.start + 8 + (old.as_ptr().addr() - movie.as_ptr().addr()) as u64;
+        // Of two tags with the same name, readers take the last, which is then not the converted one.
+        let kept = children(old).filter(|(kind, _)| kind != b"\xa9too");
+        let kept = kept.flat_map(|(kind, content)| boxed(&kind, &[content]));
+        let new: Vec<u8> = kept.chain(self.0.iter().copied()).collect();
+        (new.len() == old.len()).then_some((start, new))
+    }
+}
+
+fn boxed(kind: &Kind, parts: &[&[u8]]) -> Vec<u8> {
+    let content = parts.concat();
+    let size = 8 + content.len() as u32;
+    [&size.to_be_bytes(), kind, &content[..]].concat()
 }
 
 fn parse<T>(path: &Path, read: impl FnOnce(&File, u64) -> Option<T>) -> Result<T, Failure> {

@@ -7,6 +7,7 @@
 //! encoder counts frames and stops after its own.
 
 use super::ratio::Ratio;
+use super::tags::{self, Tags};
 use crate::ffmpeg::probe::{Contents, Packet};
 use crate::ffmpeg::streams::{Chapter, Streams};
 use serde::{Deserialize, Serialize};
@@ -87,9 +88,14 @@ impl Plan {
         let chapters = self.streams.chapters.iter().map(move |chapter| Chapter {
             start_us: film_us(chapter.start_us),
             end_us: film_us(chapter.end_us),
-            title: chapter.title.clone(),
+            ..chapter.clone()
         });
         chapters.filter(|chapter| chapter.start_us < chapter.end_us)
+    }
+
+    /// Returns all tags of the film in one list.
+    pub fn tags(&self) -> Tags {
+        tags::all(&self.streams, self.chapters())
     }
 
     /// Changes the packet numbers to those of a copy of the film that stores each frame in its own packet and as a key

@@ -3,6 +3,7 @@
 use super::codec::Codec;
 use super::ladder::{self, RUNGS_MAX, Rendition};
 use super::plan::Plan;
+use super::property::{self, Property};
 use super::ratio::Ratio;
 use super::settings::{Package, Settings};
 use crate::ffmpeg::Failure;
@@ -180,5 +181,24 @@ pub fn check(streams: &Streams, settings: &Settings) -> Result<(), Failure> {
              ffmpeg -i IN -map 0:V {others} OUT.mkv"
         ));
     }
-    Ok(())
+    check_properties(streams, settings)
+}
+
+/// Fails if the result would lose a property that `--drop` does not name.
+fn check_properties(streams: &Streams, settings: &Settings) -> Result<(), Failure> {
+    let is_kept = |it| it == Property::Attachments && settings.package() == Package::Mkv;
+    let mut lost = Vec::from_iter(streams.properties.iter().copied());
+    lost.retain(|it| !is_kept(*it) && !settings.tracks.may_drop(*it));
+    if lost.is_empty() {
+        return Ok(());
+    }
+    let matroska = match lost.contains(&Property::Attachments) {
+        true => "use --package mkv to keep the files, or ",
+        false => "",
+    };
+    Err(Failure::unreadable(format!(
+        "the result cannot keep the {} of the film; {matroska}add {} to accept this loss",
+        property::describe(&lost),
+        property::option(&lost)
+    )))
 }

@@ -15,7 +15,7 @@ pub const MANIFEST: &str = "manifest.mpd";
 
 /// Returns the options with which ffmpeg writes a track in fragments. The header waits for the first one, so that an
 /// edit list hides the delay of the encoder. With `cmaf` alone, ffmpeg writes none, and then reads the picture too late.
-pub fn options(is_video: bool) -> [&'static str; 8] {
+pub fn options(is_video: bool) -> [&'static str; 10] {
     let flags = "cmaf+dash+delay_moov+frag_keyframe+skip_trailer";
     // Sound has no key frames at which ffmpeg would cut.
     let duration = match is_video {
@@ -27,6 +27,9 @@ pub fn options(is_video: bool) -> [&'static str; 8] {
         flags,
         "-use_editlist",
         "1",
+        // A timecode would become a second track.
+        "-write_tmcd",
+        "0",
         duration,
         SEGMENT_US,
         "-f",

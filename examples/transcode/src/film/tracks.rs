@@ -1,7 +1,8 @@
 //! The audio and subtitle tracks of a film, and the choice among them.
 
+use super::property::Property;
+use super::tags::Tags;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 /// The subtitle codecs that ffmpeg converts to text. The others are pictures.
@@ -27,8 +28,8 @@ pub struct Track {
     /// The time in the source at which a cue first starts while another is displayed, in microseconds. The header does not
     /// show it.
     pub overlap_us: Option<i64>,
-    /// Its language and its name.
-    pub tags: BTreeMap<String, String>,
+    /// Its `language`, its `title` and its other tags.
+    pub tags: Tags,
     /// Its purposes, such as `default` and `forced`.
     pub dispositions: Vec<String>,
 }
@@ -36,8 +37,7 @@ pub struct Track {
 impl Track {
     /// Returns the language, if it is known.
     pub fn language(&self) -> Option<&str> {
-        let language = self.tags.get("language").map(String::as_str);
-        language.filter(|language| *language != "und")
+        self.tags.get("language").map(String::as_str)
     }
 
     /// Whether it has this purpose.
@@ -51,7 +51,7 @@ impl Track {
     }
 }
 
-/// The tracks to keep.
+/// The tracks to keep, and the properties that may be lost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, clap::Args)]
 #[serde(default)]
 pub struct Selection {
@@ -61,6 +61,16 @@ pub struct Selection {
     /// The subtitle tracks to keep: all, none, or languages and numbers such as eng,3
     #[arg(long, default_value = "all", value_name = "TRACKS")]
     pub subtitles: String,
+    /// Leave out these properties of the source if it has them; otherwise such a film is refused
+    #[arg(long, value_enum, value_delimiter = ',', value_name = "PROPERTIES")]
+    pub drop: Vec<Property>,
+}
+
+impl Selection {
+    /// Whether the result may lack a property of the source.
+    pub fn may_drop(&self, property: Property) -> bool {
+        self.drop.contains(&property) || self.drop.contains(&Property::All)
+    }
 }
 
 impl Default for Selection {
@@ -68,6 +78,7 @@ impl Default for Selection {
         Self {
             audio: "all".to_owned(),
             subtitles: "all".to_owned(),
+            drop: Vec::new(),
         }
     }
 }

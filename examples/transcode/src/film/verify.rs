@@ -3,7 +3,8 @@
 //! Both files are measured again and in the same way. Nothing here comes from the plan, because a fault in the plan is
 //! also in the film.
 
-use super::labels::{Labels, lost_languages};
+use super::labels::Labels;
+use super::property::{self, Property};
 use super::segments::{MASTER, Stream};
 use super::sync::{self, Beat, Miniature};
 use super::tracks::Selection;
@@ -98,7 +99,15 @@ pub fn verify(
     let labels = Labels::of_file(tools, source, &expected)?;
     let source_s = began.elapsed().as_secs_f64();
     let mut checks = vec![complete(&expected, accept_damage)];
-    match compare_all(tools, &expected, originals, &labels, film, &mut checks) {
+    match compare_all(
+        tools,
+        &expected,
+        originals,
+        &labels,
+        tracks,
+        film,
+        &mut checks,
+    ) {
         // A film that cannot be read has failed.
         Err(Failure::Unreadable(reason)) => checks.push(Check::new("readable", false, reason)),
         other => other?,
@@ -115,6 +124,7 @@ fn compare_all(
     expected: &Contents,
     originals: &[Miniature],
     labels: &Labels,
+    tracks: &Selection,
     film: &Path,
     checks: &mut Vec<Check>,
 ) -> Result<(), Failure> {
@@ -143,8 +153,9 @@ fn compare_all(
                 .extension()
                 .is_none_or(|it| !it.eq_ignore_ascii_case("mkv"));
             checks.extend(Labels::of_file(tools, &file, &seen)?.compare(labels, is_mp4));
-            checks.extend(lost_languages(&seen.streams, &expected.streams));
         }
+        let lost = (expected.streams.properties).difference(&seen.streams.properties);
+        checks.extend(properties(&Vec::from_iter(lost.copied()), tracks));
         for check in &mut checks[first..] {
             check.rendition.clone_from(&name);
         }
@@ -247,6 +258,18 @@ fn complete(source: &Contents, accept_damage: bool) -> Check {
         (false, true) => Check::not_applicable(name, &format!("accepted: {damage}")),
         (false, false) => Check::new(name, false, damage),
     }
+}
+
+/// Names the properties that a rendition has lost, if there are any. It fails unless `--drop` names them.
+fn properties(lost: &[Property], tracks: &Selection) -> Option<Check> {
+    let (name, text) = ("properties", property::describe(lost));
+    (!lost.is_empty()).then(|| match lost.iter().all(|it| tracks.may_drop(*it)) {
+        true => Check::not_applicable(name, &format!("left out: {text}")),
+        false => {
+            let advice = format!("lost: {text}; {} accepts this", property::option(lost));
+            Check::new(name, false, advice)
+        }
+    })
 }
 
 fn frame_times(times: &[f64], expected: &[f64]) -> Check {

@@ -202,6 +202,37 @@ pub(crate) fn transcode(args: &str, name: &str) -> Option<Work> {
     Some(work)
 }
 
+/// Creates a film in a directory that has subtitles, a font and a cover. `DIR` in `args` is this directory.
+pub(crate) fn source(args: &str, name: &str) -> Option<(tempfile::TempDir, PathBuf)> {
+    tools()?;
+    let dir = tempfile::tempdir().unwrap();
+    let cue = "1\n00:00:01,200 --> 00:00:02,000\nGrüße\n";
+    std::fs::write(dir.path().join("text.srt"), cue).unwrap();
+    std::fs::write(dir.path().join("font.ttf"), "a font").unwrap();
+    if args.contains("cover.png") {
+        let cover = "-f lavfi -i color=red:s=32x32 -frames:v 1";
+        assert!(make(cover, &dir.path().join("cover.png")));
+    }
+    let source = dir.path().join(name);
+    let args = args.replace("DIR", dir.path().to_str().unwrap());
+    assert!(make(&args, &source));
+    Some((dir, source))
+}
+
+/// Transcodes a film with these options. All checks must pass.
+pub(crate) fn transcode_with(source: &Path, options: &str) -> Work {
+    let work = split_with(&tools().unwrap(), source, settings_with(options)).unwrap();
+    let checks = work.finish(false).unwrap();
+    assert!(verify::all_passed(&checks), "{options}: {checks:#?}");
+    work
+}
+
+/// Returns the reason for which a film is refused with these options.
+pub(crate) fn refusal(source: &Path, options: &str) -> String {
+    let result = split_with(&tools().unwrap(), source, settings_with(options));
+    result.err().expect(options).to_string()
+}
+
 pub(crate) fn failed(checks: &[Check]) -> Vec<&str> {
     let failed = checks.iter().filter(|check| check.passed == Some(false));
     failed.map(|check| check.name).collect()

@@ -1,34 +1,12 @@
 //! Ladders, codecs, quality, tracks and packages.
 
-use crate::fixture::{PICTURE, SHORT, Work, failed, make, settings_with, show, split_with, tools};
+use crate::fixture::{
+    PICTURE, SHORT, failed, make, refusal, settings_with, show, source, split_with, tools,
+    transcode_with,
+};
 use std::fs;
 use std::path::{Path, PathBuf};
-use transcode::film::{encode, test_film, verify};
-
-/// Creates a film in a directory that has subtitles, a font and a cover. `DIR` in `args` is this directory.
-fn source(args: &str, name: &str) -> Option<(tempfile::TempDir, PathBuf)> {
-    tools()?;
-    let dir = tempfile::tempdir().unwrap();
-    let cue = "1\n00:00:01,200 --> 00:00:02,000\nGrüße\n";
-    fs::write(dir.path().join("text.srt"), cue).unwrap();
-    fs::write(dir.path().join("font.ttf"), "a font").unwrap();
-    if args.contains("cover.png") {
-        let cover = "-f lavfi -i color=red:s=32x32 -frames:v 1";
-        assert!(make(cover, &dir.path().join("cover.png")));
-    }
-    let source = dir.path().join(name);
-    let args = args.replace("DIR", dir.path().to_str().unwrap());
-    assert!(make(&args, &source));
-    Some((dir, source))
-}
-
-/// Transcodes a film. All checks must pass.
-fn transcode(source: &Path, options: &str) -> Work {
-    let work = split_with(&tools().unwrap(), source, settings_with(options)).unwrap();
-    let checks = work.finish(false).unwrap();
-    assert!(verify::all_passed(&checks), "{options}: {checks:#?}");
-    work
-}
+use transcode::film::{encode, test_film};
 
 /// Creates a recording of a broadcast with two programs, which have these options of ffmpeg.
 fn broadcast(first: &str, second: &str) -> Option<(tempfile::TempDir, PathBuf)> {
@@ -43,11 +21,6 @@ fn broadcast(first: &str, second: &str) -> Option<(tempfile::TempDir, PathBuf)> 
     Some((dir, film))
 }
 
-fn refusal(source: &Path, options: &str) -> String {
-    let result = split_with(&tools().unwrap(), source, settings_with(options));
-    result.err().expect(options).to_string()
-}
-
 /// Proves that the renditions have their sizes and bit rates and change at the same times, and that the checks read the
 /// segments.
 #[test]
@@ -57,7 +30,7 @@ fn a_ladder_in_segments() {
     let source = dir.path().join("film.mp4");
     test_film::make(&tools, 5, &source).unwrap();
     let options = "--package hls --ladder 180p:400k,90p:100k --chunk-seconds 3";
-    let work = transcode(&source, options);
+    let work = transcode_with(&source, options);
     let read = |name: &str| fs::read_to_string(work.film().join(name)).unwrap();
     assert_eq!(read("180p.m3u8").replace("180p", "90p"), read("90p.m3u8"));
     assert!(read("audio-1.m3u8").contains("audio-1-2.m4s"));
@@ -97,7 +70,7 @@ fn each_codec_raises_the_quality_of_a_difficult_chunk() {
         ("vp9", "--crf 55"),
     ] {
         let options = format!("--codec {codec} {rate} --quality psnr=38");
-        let work = transcode(&source, &options);
+        let work = transcode_with(&source, &options);
         assert_eq!(show(&work.film(), "stream=codec_name"), codec);
         let [easy, hard] = [0, 1].map(|at| work.encoded.borrow()[at][0]);
         assert!(easy.tries == 1 && hard.tries > 1, "{easy:?} {hard:?}");
@@ -114,7 +87,7 @@ fn each_codec_raises_the_quality_of_a_difficult_chunk() {
 #[test]
 fn tiny_renditions_pass_the_checks() {
     if let Some((_dir, film)) = source(SHORT, "film.mp4") {
-        transcode(&film, "--ladder 48p,24p,16p");
+        transcode_with(&film, "--ladder 48p,24p,16p");
     }
 }
 
@@ -122,7 +95,7 @@ fn tiny_renditions_pass_the_checks() {
 fn sound_with_long_blocks_passes_the_checks() {
     let args = format!("{SHORT} -f lavfi -i sine=d=1.03:r=8000 -c:a pcm_mulaw");
     if let Some((_dir, film)) = source(&args, "film.mov") {
-        transcode(&film, "--package mkv");
+        transcode_with(&film, "--package mkv");
     }
 }
 
@@ -134,7 +107,7 @@ fn chunks_start_at_scene_cuts_between_key_frames() {
     let Some((_dir, source)) = source(&args, "film.mp4") else {
         return;
     };
-    let chunks = transcode(&source, "--scene-cuts").plan.chunks;
+    let chunks = transcode_with(&source, "--scene-cuts").plan.chunks;
     let starts: Vec<u32> = chunks.iter().map(|chunk| chunk.first_frame).collect();
     assert_eq!(starts, [0, 30, 62]);
 }
@@ -154,7 +127,7 @@ fn all_tracks_keep_their_names_and_times_in_each_package() {
         let packets = show(film, "packet=codec_type,pts_time,duration_time");
         packets.contains("subtitle 1.200000 0.800000")
     };
-    let work = transcode(&source, "--package mkv");
+    let work = transcode_with(&source, "--package mkv");
     let entries =
         "stream=codec_name:stream_disposition=default:stream_tags=language,title,filename";
     let expected = "aac 0 eng aac 1 ger Kommentar subrip 0 ger ttf 0 font.ttf png 0 cover.png";
@@ -162,13 +135,13 @@ fn all_tracks_keep_their_names_and_times_in_each_package() {
     assert!(seen.ends_with(expected), "{seen}");
     assert!(has_cue(&work.film()));
 
-    let work = transcode(&source, "--audio ger");
+    let work = transcode_with(&source, "--audio ger --drop attachments");
     let seen = show(&work.film(), "stream=codec_name:stream_tags=handler_name");
     let expected = "h264 VideoHandler aac Kommentar mov_text SubtitleHandler png";
     assert_eq!(seen, expected);
     assert!(has_cue(&work.film()));
 
-    let work = transcode(&source, "--package dash");
+    let work = transcode_with(&source, "--package dash --drop attachments");
     let read = |name: &str| fs::read_to_string(work.film().join(name)).unwrap();
     assert!(read("subtitles-1.vtt").contains("00:01.200 --> 00:02.000\nGrüße"));
     assert!(read("master.m3u8").contains(r#"NAME="Kommentar",LANGUAGE="ger",DEFAULT=YES"#));
@@ -203,7 +176,7 @@ fn closed_captions_are_kept_in_h264_and_refused_for_other_codecs() {
             &format!("-r 25 -i {} {options}", raw.display()),
             &film
         ));
-        let work = transcode(&film, "");
+        let work = transcode_with(&film, "");
         let data = show(&work.film(), "frame_side_data=side_data_type");
         assert_eq!(data.matches("Closed Captions").count(), 10, "{name}");
         assert!(refusal(&film, "--codec hevc").contains("closed captions"));
@@ -218,7 +191,7 @@ fn closed_captions_are_kept_in_h264_and_refused_for_other_codecs() {
         settings_with("--codec vp9 --subtitles 1"),
     )
     .unwrap();
-    let mut work = transcode(&film, "--codec vp9 --subtitles none");
+    let mut work = transcode_with(&film, "--codec vp9 --subtitles none");
     work.recipe.settings.tracks.subtitles = "all".to_owned();
     assert_eq!(failed(&work.verify(false).unwrap()), ["captions"]);
 }
@@ -239,14 +212,14 @@ fn cues_that_overlap_by_more_than_rounding_are_refused_for_mp4() {
         assert!(make(&args, &film));
     };
     end_first_cue_at(405);
-    transcode(&film, "");
+    transcode_with(&film, "");
     end_first_cue_at(900);
     let reason = refusal(&film, "");
     assert!(reason.contains("overlap at 0.4 s"), "{reason}");
-    let work = transcode(&film, "--package mkv");
+    let work = transcode_with(&film, "--package mkv");
     let packets = show(&work.film(), "packet=codec_type,pts_time,duration_time");
     assert!(packets.contains("subtitle 0.100000 0.800000"), "{packets}");
-    let work = transcode(&film, "--package hls");
+    let work = transcode_with(&film, "--package hls");
     let cues = fs::read_to_string(work.film().join("subtitles-1.vtt")).unwrap();
     assert!(cues.contains("00:00.100 --> 00:00.900"), "{cues}");
 }
@@ -257,22 +230,9 @@ fn a_cue_that_starts_before_the_picture_keeps_its_end() {
         "-itsoffset 1.6 {SHORT} -i DIR/text.srt -fps_mode passthrough -preset ultrafast -c:s copy"
     );
     if let Some((_dir, film)) = source(&args, "film.mkv") {
-        let work = transcode(&film, "--package mkv");
+        let work = transcode_with(&film, "--package mkv");
         let packets = show(&work.film(), "packet=codec_type,pts_time,duration_time");
         assert!(packets.contains("subtitle 0.000000 0.400000"), "{packets}");
-    }
-}
-
-#[test]
-fn the_checks_name_the_languages_that_mp4_loses() {
-    let args = format!(
-        "{SHORT} -f lavfi -i sine=d=0.4 -map 0 -map 1 -map 1 -preset ultrafast -c:a flac \
-         -metadata:s:a:0 language=eng -metadata:s:a:1 language=pt-BR"
-    );
-    if let Some((_dir, film)) = source(&args, "film.mkv") {
-        let checks = transcode(&film, "").verify(false).unwrap();
-        let check = checks.iter().find(|it| it.name == "languages").unwrap();
-        assert!(check.seen.contains("for pt-BR;"), "{check:?}");
     }
 }
 
@@ -288,7 +248,7 @@ fn tags_keep_their_line_ends_and_do_not_swallow_each_other() {
         command.args(["-metadata", tag]);
     }
     assert!(command.arg(&film).status().unwrap().success());
-    let work = transcode(&film, "--package mkv");
+    let work = transcode_with(&film, "--package mkv");
     assert_eq!(show(&work.film(), "format_tags=ARTIST"), "me");
     assert_eq!(show(&work.film(), "format_tags=COMMENT"), "one two");
 }
@@ -296,11 +256,11 @@ fn tags_keep_their_line_ends_and_do_not_swallow_each_other() {
 #[test]
 fn a_track_that_changes_its_channels_keeps_all_of_them_and_its_times() {
     if let Some((_dir, film)) = broadcast("-ac 2", "-ac 6") {
-        let work = transcode(&film, "");
+        let work = transcode_with(&film, "");
         assert_eq!(show(&work.film(), "stream=channel_layout"), "5.1");
     }
     if let Some((_dir, film)) = broadcast("-af pan=4.0|c0=c0", "-af pan=3.1|LFE=c0") {
-        let work = transcode(&film, "");
+        let work = transcode_with(&film, "");
         assert_eq!(show(&work.film(), "stream=channel_layout"), "5.1");
     }
 }
@@ -308,7 +268,7 @@ fn a_track_that_changes_its_channels_keeps_all_of_them_and_its_times() {
 #[test]
 fn a_track_that_changes_its_sample_rate_keeps_its_times() {
     if let Some((_dir, film)) = broadcast("-ar 48000", "-ar 44100") {
-        transcode(&film, "");
+        transcode_with(&film, "");
     }
 }
 
@@ -320,7 +280,7 @@ fn a_film_that_changes_only_its_stored_width_is_transcoded() {
     let film = dir.path().join("film.mkv");
     let args = format!("-fflags +genpts -i {} -c copy", recording.display());
     assert!(make(&args, &film));
-    transcode(&film, "");
+    transcode_with(&film, "");
 }
 
 #[test]
@@ -335,7 +295,7 @@ fn a_film_that_changes_its_aspect_ratio_is_refused() {
     let args = small.replace('"', "").replace("IN", film.to_str().unwrap());
     let repaired = dir.path().join("repaired.mkv");
     assert!(make(args.trim_end_matches(" OUT.mkv"), &repaired));
-    transcode(&repaired, "");
+    transcode_with(&repaired, "");
 }
 
 #[test]
@@ -344,7 +304,7 @@ fn playlists_state_the_channels_of_the_result() {
     let Some((_dir, film)) = source(&args, "film.mkv") else {
         return;
     };
-    let work = transcode(&film, "--package hls");
+    let work = transcode_with(&film, "--package hls");
     let master = fs::read_to_string(work.film().join("master.m3u8")).unwrap();
     assert!(master.contains(r#"CHANNELS="8""#), "{master}");
 }
@@ -356,7 +316,7 @@ fn the_manifest_lasts_as_long_as_the_sound_without_priming_and_padding() {
         let Some((_dir, film)) = source(&args, "film.mkv") else {
             return;
         };
-        let work = transcode(&film, "--package dash");
+        let work = transcode_with(&film, "--package dash");
         let manifest = fs::read_to_string(work.film().join("manifest.mpd")).unwrap();
         let duration = format!("mediaPresentationDuration=\"{expected}\"");
         assert!(manifest.contains(&duration), "{manifest}");
@@ -374,7 +334,7 @@ fn playlists_and_manifests_state_the_purposes_of_tracks() {
     let Some((_dir, film)) = source(&args, "film.mkv") else {
         return;
     };
-    let work = transcode(&film, "--package hls");
+    let work = transcode_with(&film, "--package hls");
     let read = |name: &str| fs::read_to_string(work.film().join(name)).unwrap();
     let master = read("master.m3u8");
     for expected in [
@@ -436,5 +396,5 @@ fn what_cannot_be_kept_is_refused_with_advice() {
     let args = format!("{SHORT} -i {} -c:s copy", pictures.display());
     let (_dir, source) = source(&args, "film.mkv").unwrap();
     assert!(refusal(&source, "").contains("use --package mkv"));
-    transcode(&source, "--package mkv");
+    transcode_with(&source, "--package mkv");
 }

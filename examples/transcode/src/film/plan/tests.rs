@@ -23,6 +23,7 @@ fn contents(time_base: &str, frame_rate: &str, frames: &[i64], packets: &[Packet
             attachments: 0,
             tags: Vec::new(),
             video_tags: [].into(),
+            properties: [].into(),
             chapters: Vec::new(),
         },
         frames: frames.to_vec(),

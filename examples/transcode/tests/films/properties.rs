@@ -1,0 +1,160 @@
+//! Each tag of a source is kept, and a property that a result cannot have is refused unless `--drop` names it.
+
+use crate::fixture::{SHORT, failed, make, refusal, show, source, transcode_with};
+use std::fs;
+use std::path::Path;
+
+/// Asserts that the film is refused without `--drop NAME`, and that the checks name the loss.
+fn needs_drop(film: &Path, name: &str, description: &str) {
+    let reason = refusal(film, "");
+    let advice = format!("add --drop {name} to");
+    let is_clear = reason.contains(description) && reason.contains(&advice);
+    assert!(is_clear, "{film:?}: {reason}");
+    let mut work = transcode_with(film, &format!("--drop {name}"));
+    work.recipe.settings.tracks.drop.clear();
+    assert_eq!(failed(&work.verify(false).unwrap()), ["properties"]);
+}
+
+/// Creates a film from a raw stream in which `data` is inserted before each `marker`.
+fn with_data(
+    options: &str,
+    name: &str,
+    marker: &[u8],
+    data: &[u8],
+) -> Option<(tempfile::TempDir, std::path::PathBuf)> {
+    let (dir, raw) = source(&format!("{SHORT} {options}"), name)?;
+    let (plain, mut bytes) = (fs::read(&raw).unwrap(), Vec::new());
+    for (at, byte) in plain.iter().enumerate() {
+        if plain[at..].starts_with(marker) {
+            bytes.extend_from_slice(data);
+        }
+        bytes.push(*byte);
+    }
+    fs::write(&raw, bytes).unwrap();
+    let film = dir.path().join("film.mov");
+    let args = format!("-fflags +genpts -r 25 -i {} -c copy", raw.display());
+    assert!(make(&args, &film));
+    Some((dir, film))
+}
+
+#[test]
+fn dynamic_hdr_metadata_is_refused() {
+    // A message of HDR10+ with one window, before each slice of a picture that is not a key frame.
+    let message = b"\0\0\x01\x4e\x01\x04\x16\xb5\0\x3c\0\x01\x04\x01\
+                    \x40\x01\x01\x01\x01\x01\x01\x01\x01\x01\x01\x01\x80\x01\0\x80";
+    let options = "-pix_fmt yuv420p10le -color_trc smpte2084 -preset ultrafast \
+                   -x265-params log-level=none:bframes=0";
+    if let Some((_dir, film)) = with_data(options, "raw.hevc", b"\0\0\0\x01\x02\x01", message) {
+        needs_drop(&film, "dynamic-hdr", "dynamic HDR metadata");
+    }
+}
+
+#[test]
+fn a_color_profile_is_refused() {
+    let profile = b"\xff\xe2\0\x14ICC_PROFILE\0\x01\x01fake";
+    if let Some((_dir, film)) = with_data("-q:v 2", "raw.mjpeg", b"\xff\xdb", profile) {
+        needs_drop(&film, "icc-profile", "ICC profile");
+    }
+}
+
+#[test]
+fn an_active_format_is_refused_unless_it_is_the_whole_picture() {
+    let film = |format: u8| {
+        let data = [&b"\0\0\x01\xb2DTG1\x41"[..], &[0xf0 | format]].concat();
+        with_data("-aspect 4:3 -q:v 2", "raw.m2v", b"\0\0\x01\x01", &data)
+    };
+    if let Some(((_a, whole), (_b, letterbox))) = film(9).zip(film(10)) {
+        transcode_with(&whole, "");
+        needs_drop(&letterbox, "afd", "active format description");
+    }
+}
+
+#[test]
+fn an_alpha_channel_is_refused_only_if_a_pixel_is_transparent() {
+    let args = format!("{SHORT} -c:v prores_ks -pix_fmt yuva444p10le");
+    let Some((_dir, opaque)) = source(&args, "film.mov") else {
+        return;
+    };
+    transcode_with(&opaque, "");
+    let fade = "-vf format=rgba,fade=out:start_frame=8:nb_frames=20:alpha=1 -c:v png";
+    let (_dir, faded) = source(&format!("{SHORT} {fade}"), "film.mov").unwrap();
+    needs_drop(&faded, "transparency", "transparency");
+    let args = format!("{SHORT} -pix_fmt yuva420p -deadline realtime");
+    let (_dir, separate) = source(&args, "film.webm").unwrap();
+    assert!(refusal(&separate, "").contains("--drop transparency"));
+}
+
+#[test]
+fn data_streams_and_attached_files_are_refused() {
+    let args = format!("{SHORT} -f data -i DIR/font.ttf -map 0 -map 1 -c:d copy -q:v 2");
+    let Some((_dir, film)) = source(&args, "film.ts") else {
+        return;
+    };
+    needs_drop(&film, "data", "data streams");
+    let args = format!(
+        "{SHORT} -vf format=rgba,fade=alpha=1 -c:v ffv1 -attach DIR/font.ttf -metadata:s:t mimetype=font/ttf"
+    );
+    let (_dir, film) = source(&args, "film.mkv").unwrap();
+    let expected = "the result cannot keep the transparency and attached files of the film; use --package mkv to \
+                    keep the files, or add --drop transparency,attachments to accept this loss";
+    assert_eq!(refusal(&film, ""), expected);
+    assert!(refusal(&film, "--drop transparency").contains("add --drop attachments to"));
+    let checks = transcode_with(&film, "--drop all").verify(false).unwrap();
+    let check = checks.iter().find(|it| it.name == "properties").unwrap();
+    assert_eq!(check.seen, "left out: transparency and attached files");
+}
+
+#[test]
+fn each_package_keeps_all_tags_and_mp4_returns_them_to_their_owners() {
+    let Some((dir, plain)) = source(&format!("{SHORT} -preset ultrafast"), "plain.mkv") else {
+        return;
+    };
+    let file = |name: &str| dir.path().join(name);
+    let list = ";FFMETADATA1\ntitle=Summer\nCAMERA=Grüße\ntrack=03\nlocation=+48.1+11.5/\ntimecode=1:00:00:00\n\
+                [CHAPTER]\nTIMEBASE=1/10\nSTART=0\nEND=4\ntitle=One\nARTIST=Band\n";
+    fs::write(file("list.txt"), list).unwrap();
+    fs::write(file("cue.srt"), "1\n00:00:00,100 --> 00:00:00,300\nA\n").unwrap();
+    let args = format!(
+        "-i {} -i {} -i {} -f lavfi -i sine=d=0.4 -map 0 -map 3 -map 3 -map 2 -map_metadata 1 -c copy -c:a flac \
+         -metadata:s:v LENS=wide -metadata:s:a:0 language=ger -metadata:s:a:1 language=pt-BR \
+         -metadata:s:a:1 title=Handler -metadata:s:a:1 MIX=night -metadata:s:s AUTHOR=me \
+         -attach DIR/cover.png -metadata:s:t mimetype=image/png -metadata:s:t filename=cover_land.png",
+        plain.display(),
+        file("list.txt").display(),
+        file("cue.srt").display()
+    );
+    let (_dir, film) = source(&args, "film.mkv").unwrap();
+
+    let mp4 = transcode_with(&film, "");
+    let languages = show(&mp4.film(), "stream_tags=language");
+    assert!(languages.starts_with("und ger por"), "{languages}");
+    assert_eq!(show(&mp4.film(), "format_tags=CAMERA"), "Grüße");
+    let bytes = fs::read(mp4.film()).unwrap();
+    assert!(bytes.windows(4).any(|it| it == b"\xa9nam"));
+
+    let mkv = transcode_with(&mp4.film(), "--package mkv");
+    for (entries, expected) in [
+        ("format_tags=title,CAMERA,track", "Summer Grüße 03"),
+        ("chapter_tags=title,ARTIST", "One Band"),
+        ("stream_tags=language,title", "ger pt-BR Handler"),
+        ("stream_tags=LENS,MIX,AUTHOR", "wide night me"),
+        ("stream_tags=filename", "cover_land.png"),
+    ] {
+        assert_eq!(show(&mkv.film(), entries), expected);
+    }
+
+    let hls = transcode_with(&film, "--package hls");
+    let tags = fs::read_to_string(hls.film().join("tags.json")).unwrap();
+    assert!(tags.contains(r#""audio-2:MIX": "night""#), "{tags}");
+    fs::write(hls.film().join("tags.json"), tags.replace("Band", "Solo")).unwrap();
+    assert_eq!(failed(&hls.verify(false).unwrap()), ["tags"]);
+}
+
+#[test]
+fn a_recording_keeps_the_name_of_its_channel() {
+    let args = format!("{SHORT} -q:v 2 -metadata service_name=News");
+    if let Some((_dir, film)) = source(&args, "film.ts") {
+        let work = transcode_with(&film, "");
+        assert_eq!(show(&work.film(), "format_tags=service_name"), "News");
+    }
+}
