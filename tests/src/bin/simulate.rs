@@ -232,6 +232,29 @@ fn known(pattern: Pattern) -> Vec<Known> {
     }
 }
 
+/// Seeds that detect the bugs for which a search from seed 1 takes long. They are tried first, so a seed that no longer
+/// detects its bug only costs time. The output then shows the seed to enter here.
+#[cfg(feature = "planted-bugs")]
+const DETECTING_SEEDS: [(Pattern, &str, u64); 17] = [
+    (Pattern::Queue, "AnswerNotGated", 18),
+    (Pattern::Queue, "BehaviorNotGated", 13),
+    (Pattern::Queue, "CommandNotGated", 9),
+    (Pattern::Queue, "KeyFreedEarly", 7),
+    (Pattern::Queue, "MissedTickRuns", 15),
+    (Pattern::Queue, "StaleTokenAccepted", 6),
+    (Pattern::Queue, "WindowTooShort", 8),
+    (Pattern::Election, "AckAfterExpiryProposed", 273),
+    (Pattern::Election, "AckByOlderRound", 213),
+    (Pattern::Election, "AnswerNotGated", 9),
+    (Pattern::Election, "BehaviorNotGated", 13),
+    (Pattern::Election, "CandidacyIgnored", 46),
+    (Pattern::Election, "CommandNotGated", 9),
+    (Pattern::Election, "ExpiryCrossesTerm", 691),
+    (Pattern::Election, "LossUntold", 65),
+    (Pattern::Election, "NoSeal", 11),
+    (Pattern::Election, "TimeReadAfterAck", 289),
+];
+
 /// Runs seeds with each bug until a promise is broken. A bug is active in one thread, so `jobs` of them run in
 /// parallel.
 #[cfg(feature = "planted-bugs")]
@@ -254,8 +277,13 @@ fn planted(arguments: &Arguments, options: Options) -> ExitCode {
                 changes_members,
                 ..options
             };
+            let seeds = arguments.from..arguments.from.saturating_add(arguments.seeds);
+            let first = DETECTING_SEEDS.iter().find_map(|(pattern, known, seed)| {
+                let applies = *pattern == arguments.pattern && known == name;
+                (applies && seeds.contains(seed)).then_some(*seed)
+            });
             let caught = quorate_core::planted::with(*bug, || {
-                (arguments.from..arguments.from.saturating_add(arguments.seeds))
+                (first.into_iter().chain(seeds))
                     .map(|seed| run(seed, options))
                     .find_map(|report| Some((report.seed, report.violations.first()?.promise)))
             });
