@@ -271,7 +271,7 @@ impl Order {
             }
         }
         teller.line(format_args!("{}\n", report::speed(account, &baselines)));
-        for note in summary.recipe.notes() {
+        for note in summary.notes() {
             teller.fact(note);
         }
         teller.fact(format_args!("the film: {}", account.film.display()));

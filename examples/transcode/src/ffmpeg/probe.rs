@@ -274,8 +274,8 @@ fn marks_a_part(active_format: i64, aspect: f64) -> bool {
     let differs = |active: f64| aspect.max(active) > aspect.min(active) * ASPECT_CHANGE_MAX;
     match active_format {
         0 | 8 => false,
-        9 => differs(4.0 / 3.0),
-        10 => differs(16.0 / 9.0),
+        9 | 13 => differs(4.0 / 3.0),
+        2 | 10 | 14 | 15 => differs(16.0 / 9.0),
         _ => true,
     }
 }

@@ -3,6 +3,7 @@
 use super::tool::{self, Failure, Tools};
 use crate::film::appearance::{Appearance, FieldOrder, Hdr, Orientation};
 use crate::film::extras::is_cover_codec;
+use crate::film::mp4;
 use crate::film::property::Property;
 use crate::film::ratio::Ratio;
 use crate::film::tags::{self, Tags};
@@ -18,9 +19,11 @@ const TRANSPORT_PACKET_BYTES: [u64; 3] = [188, 192, 204];
 /// Tags that describe the old file or its encoding, and are not true for the film.
 const REPLACED_TAGS: &str =
     "compatible_brands duration encoder encoding_tool itunsmpb major_brand minor_version";
-/// The starts of the names of stream tags that describe the old encoding, or that are kept in another way.
-const REPLACED_STREAM_TAGS: &str = "_statistics alpha_mode bps creation_time duration encoder mimetype number_of_ rotate \
-                                    source_id stereo_mode timecode variant_bitrate vendor_id waveformatextensible";
+/// Stream tags that describe the old encoding, or that are kept in another way.
+const REPLACED_STREAM_TAGS: &str = "_statistics_tags _statistics_writing_app _statistics_writing_date_utc alpha_mode bps \
+                                    creation_time duration encoder encoder_options encoder_settings mimetype \
+                                    number_of_bytes number_of_frames rotate source_id stereo_mode timecode \
+                                    variant_bitrate vendor_id waveformatextensible_channel_mask";
 /// The codecs and the codec tags of data streams that only describe the old file, or whose content is kept in another way:
 /// the timecode, hints for streaming, descriptors of MPEG-4 objects, and the navigation of a DVD.
 const REPLACED_DATA: [&str; 4] = ["tmcd", "rtp ", "mp4s", "dvd_nav_packet"];
@@ -154,6 +157,7 @@ struct FormatReport {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct StreamReport {
+    id: String,
     codec_type: String,
     codec_name: String,
     codec_tag_string: String,
@@ -275,11 +279,17 @@ impl Report {
     pub(super) fn read(tools: &Tools, file: &Path) -> Result<Self, Failure> {
         let mut command = tools.ffprobe();
         command
-            .args(["-of", "json", "-show_format", "-show_streams"])
-            .args(["-show_chapters", "-show_programs"])
+            .args(["-of", "json=string_validation=ignore", "-show_format"])
+            .args(["-show_streams", "-show_chapters", "-show_programs"])
             .arg(file);
         let mut report: Self = json(command)?;
         if report.format.format_name.starts_with("mov,") {
+            for (id, name) in mp4::track_names(file) {
+                let mut streams = report.streams.iter_mut();
+                if let Some(stream) = streams.find(|it| it.id == format!("{id:#x}")) {
+                    stream.tags.insert("title".to_owned(), name);
+                }
+            }
             report.return_tags_to_owners();
         }
         Ok(report)
@@ -293,7 +303,12 @@ impl Report {
                     "chapter" => &mut self.chapters.get_mut(at)?.tags,
                     _ => {
                         let (index, _) = self.of_type(kind.trim_end_matches('s')).nth(at)?;
-                        &mut self.streams[index].tags
+                        let stream = &mut self.streams[index];
+                        if name == tags::ORIGINAL {
+                            stream.disposition.insert(name.to_owned(), 1);
+                            return Some(());
+                        }
+                        &mut stream.tags
                     }
                 };
                 tags.insert(name.to_owned(), value.clone());
@@ -318,7 +333,10 @@ impl Report {
             let (name, tag) = (&*it.codec_name, &*it.codec_tag_string);
             let is_chapters = !self.chapters.is_empty() && ["text", "tx3g"].contains(&tag);
             let is_replaced = REPLACED_DATA.contains(&name) || REPLACED_DATA.contains(&tag);
-            ["data", "unknown", ""].contains(&&*it.codec_type) && !is_chapters && !is_replaced
+            // Skeleton is the index of an Ogg file.
+            let is_index = self.format.format_name == "ogg" && ["", "unknown"].contains(&name);
+            let is_other = is_chapters || is_replaced || is_index;
+            ["data", "unknown", ""].contains(&&*it.codec_type) && !is_other
         };
         // WebM stores the alpha channel separately, and the default decoder ignores it.
         let has_alpha = take(&mut video.tags.clone(), "alpha_mode").is_some_and(|it| it == "1");
@@ -432,19 +450,30 @@ impl Report {
             tags: self.tags(),
             video_tags: video.kept_tags(),
             properties: self.properties(video),
-            chapters: self
-                .chapters
-                .iter()
-                .filter_map(ChapterReport::chapter)
-                .collect(),
+            chapters: self.chapters(),
         })
     }
 
-    /// The tags of the file and of its channel that are also true for the film, with the timecode, which can be a tag of
-    /// any stream.
+    /// The chapters. One that only marks a time lasts until the next one.
+    fn chapters(&self) -> Vec<Chapter> {
+        let mut chapters = Vec::from_iter(self.chapters.iter().filter_map(ChapterReport::chapter));
+        let mut next_us = i64::MAX;
+        for chapter in chapters.iter_mut().rev() {
+            if chapter.end_us <= chapter.start_us {
+                chapter.end_us = next_us;
+            }
+            next_us = chapter.start_us;
+        }
+        chapters
+    }
+
+    /// The tags of the file and of its channel that are also true for the film, with the timecode and its reel, which can
+    /// be tags of any stream.
     fn tags(&self) -> Vec<(String, String)> {
-        let is_timecode = |(key, _): &(&String, &String)| key.eq_ignore_ascii_case("timecode");
-        let timecode = (self.streams.iter().flat_map(|stream| &stream.tags)).find(is_timecode);
+        let timecode = ["timecode", "reel_name"].into_iter().filter_map(|name| {
+            let mut tags = self.streams.iter().flat_map(|stream| &stream.tags);
+            tags.find(|(key, _)| key.eq_ignore_ascii_case(name))
+        });
         let is_kept = |(key, _): &(&String, &String)| {
             let mut replaced = REPLACED_TAGS.split(' ');
             !replaced.any(|it| it.eq_ignore_ascii_case(key))
@@ -474,8 +503,8 @@ fn take(tags: &mut Tags, name: &str) -> Option<String> {
 }
 
 /// Whether the handler of a track in MP4 is the name of the track. It otherwise names the program that wrote it.
-pub(crate) fn is_track_name(handler: &str) -> bool {
-    let programs = ["Handle", "Core Media", "ISO Media"];
+fn is_track_name(handler: &str) -> bool {
+    let programs = ["Handle", "Core Media", "ISO Media", "GoPro"];
     !programs.iter().any(|it| handler.contains(it))
 }
 
@@ -501,12 +530,19 @@ impl StreamReport {
         let mut tags = self.tags.clone();
         let handler = take(&mut tags, "handler_name").filter(|it| is_track_name(it));
         let title = take(&mut tags, "title").or(handler);
-        let language = take(&mut tags, "language").filter(|it| it != "und");
+        let mut language = take(&mut tags, "language").filter(|it| it != "und");
+        // A broadcast can have a language in each channel, but the packages accept only one.
+        if let Some(all) = language.take_if(|it| it.contains(',')) {
+            language = all.split(',').next().map(str::to_owned);
+            tags.insert("languages".to_owned(), all);
+        }
         // Other cover pictures are converted, so the extension of their file changes.
         let file = take(&mut tags, "filename").filter(|_| is_cover_codec(&self.codec_name));
         tags.retain(|name, _| {
+            // A language can follow the name, as in BPS-eng.
+            let name = name.split('-').next().unwrap_or_default();
             let mut replaced = REPLACED_STREAM_TAGS.split(' ');
-            !replaced.any(|it| name.to_lowercase().starts_with(it))
+            !replaced.any(|it| it.eq_ignore_ascii_case(name))
         });
         for (name, value) in [("title", title), ("language", language), ("filename", file)] {
             tags.extend(value.map(|value| (name.to_owned(), value)));

@@ -207,10 +207,16 @@ pub fn lines(mut command: Command, mut line: impl FnMut(&str)) -> Result<Errors,
     command.stdout(Stdio::piped());
     stream(command, |out| {
         let mut reader = BufReader::new(out);
-        let mut text = String::new();
-        while reader.read_line(&mut text)? > 0 {
-            line(text.trim_end());
-            text.clear();
+        let mut bytes = Vec::new();
+        while reader.read_until(b'\n', &mut bytes)? > 0 {
+            match str::from_utf8(&bytes) {
+                Ok(text) => line(text.trim_end()),
+                // The tags of old files are usually in Latin-1.
+                Err(_) => {
+                    line(String::from_iter(bytes.iter().map(|it| char::from(*it))).trim_end())
+                }
+            }
+            bytes.clear();
         }
         Ok(())
     })

@@ -3,7 +3,7 @@
 use super::codec::Codec;
 use super::extras::{self, ATTACHMENTS, MATROSKA_TIME, SUBTITLES};
 use super::manifests::{self, Media, Presentation};
-use super::mp4::Header;
+use super::mp4::{self, Header};
 use super::plan::Plan;
 use super::recipe::Recipe;
 use super::segments;
@@ -87,7 +87,7 @@ impl Joiner<'_> {
             Package::Mkv => Tags::new(),
             _ => self.plan.tags(),
         });
-        let metadata = metadata(self.plan, free_form.placeholder());
+        let metadata = metadata(self.plan, package, free_form.placeholder());
         write(&self.scratch.join(METADATA), &metadata)?;
         let covers = extras::covers(streams);
         let mut inputs: Vec<(String, &str)> = Vec::new();
@@ -109,6 +109,28 @@ impl Joiner<'_> {
             for ((_, kind), number) in inputs.iter().zip(2..) {
                 command.args(["-map", &format!("{number}:{kind}")]);
             }
+            // The tags of tracks come from a file, because they can be longer than an argument.
+            let tracks = [
+                ("v", 1),
+                ("a", streams.audio.len()),
+                ("s", streams.subtitles.len()),
+            ];
+            let tracks = tracks
+                .iter()
+                .flat_map(|(kind, count)| (0..*count).map(move |at| (kind, at)));
+            for (number, (kind, at)) in tracks.enumerate() {
+                command.args([
+                    format!("-map_metadata:s:{kind}:{at}"),
+                    format!("1:s:{number}"),
+                ]);
+            }
+            for at in (0..streams.attachments).filter(|_| package == Package::Mkv) {
+                let input = inputs.len() + 1;
+                command.args([
+                    format!("-map_metadata:s:t:{at}"),
+                    format!("{input}:s:t:{at}"),
+                ]);
+            }
             let picture = Track {
                 tags: streams.video_tags.clone(),
                 dispositions: vec!["default".to_owned()],
@@ -119,10 +141,11 @@ impl Joiner<'_> {
             describe(&mut command, "s", &streams.subtitles, package);
             for (at, (name, media_type)) in covers.iter().enumerate() {
                 if package == Package::Mkv {
-                    let mut tags = streams.covers[at].tags.clone();
-                    tags.insert("mimetype".to_owned(), (*media_type).to_owned());
-                    command.args(["-attach", name]);
-                    set_tags(&mut command, "t", streams.attachments + at, &tags);
+                    let option = format!("-metadata:s:t:{}", streams.attachments + at);
+                    command.args(["-attach", name, &option, &format!("mimetype={media_type}")]);
+                    for (name, value) in &streams.covers[at].tags {
+                        command.args([&option, &format!("{}={value}", tags::matroska_name(name))]);
+                    }
                 } else {
                     command.args([&format!("-disposition:v:{}", at + 1), "attached_pic"]);
                 }
@@ -134,10 +157,21 @@ impl Joiner<'_> {
                     .args(MATROSKA_TIME),
                 _ => command.args(["-c:s", "mov_text", "-movflags", "+faststart"]),
             };
+            if package != Package::Mkv && self.plan.constant_rate.is_none() {
+                // A timecode track counts frames, so its time would be wrong.
+                command.args(["-write_tmcd", "0"]);
+            }
             let name = format!("{}.{}", rendition.name(), package.extension());
             let file = self.dir.join(name);
             self.finish(command, &file)?;
             free_form.write(&file)?;
+            let has_no_default = streams
+                .subtitles
+                .first()
+                .is_some_and(|it| !it.is("default"));
+            if package != Package::Mkv && has_no_default {
+                mp4::disable_track(&file, 1 + streams.audio.len())?;
+            }
         }
         Ok(())
     }
@@ -263,18 +297,24 @@ fn write(file: &Path, text: &str) -> Result<(), Failure> {
     fs::write(file, text).map_err(cannot("write", file))
 }
 
-/// Sets the tags and purposes of the tracks of one kind.
+/// Sets the purposes of the tracks of one kind, and their names and languages in MP4.
 fn describe(command: &mut Command, kind: &str, tracks: &[Track], package: Package) {
     for (at, track) in tracks.iter().enumerate() {
-        let mut tags = track.tags.clone();
-        if package != Package::Mkv {
-            // Most players show this tag of MP4 as the name of a track.
-            let title = track.tags.get("title").cloned();
-            tags.extend(title.map(|title| ("handler_name".to_owned(), title)));
-            let language = track.language().map(tags::mp4_language);
-            tags.extend(language.map(|code| ("language".to_owned(), code)));
+        let title = track.tags.get("title").cloned();
+        let language = track.language().map(tags::mp4_language);
+        // Most players show the handler as the name of a track.
+        for (name, value) in [
+            ("title", &title),
+            ("handler_name", &title),
+            ("language", &language),
+        ] {
+            if let (Some(value), false) = (value, package == Package::Mkv) {
+                command.args([
+                    format!("-metadata:s:{kind}:{at}"),
+                    format!("{name}={value}"),
+                ]);
+            }
         }
-        set_tags(command, kind, at, &tags);
         let purposes = match track.dispositions.is_empty() {
             true => "0".to_owned(),
             false => track.dispositions.join("+"),
@@ -283,19 +323,27 @@ fn describe(command: &mut Command, kind: &str, tracks: &[Track], package: Packag
     }
 }
 
-fn set_tags(command: &mut Command, kind: &str, at: usize, tags: &Tags) {
-    for (name, value) in tags {
-        command.arg(format!("-metadata:s:{kind}:{at}"));
-        command.arg(format!("{name}={value}"));
-    }
-}
-
-/// The tags of the file with a further one, and the chapters in the time of the film, in the format of ffmpeg.
-fn metadata(plan: &Plan, further: Option<(String, String)>) -> String {
-    let line = |name: &str, value: &str| format!("{}={}\n", escaped(name), escaped(value));
-    let mut list = String::from(";FFMETADATA1\n");
-    for (name, value) in plan.streams.tags.iter().chain(&further) {
+/// The tags of the file with a further one, those of its tracks, and the chapters in the time of the film, in the format
+/// of ffmpeg.
+fn metadata(plan: &Plan, package: Package, further: Option<(String, String)>) -> String {
+    let line = |name: &str, value: &str| {
+        let name = match package {
+            Package::Mkv => &tags::matroska_name(name),
+            _ => name,
+        };
+        format!("{}={}\n", escaped(name), escaped(value))
+    };
+    let (streams, mut list) = (&plan.streams, String::from(";FFMETADATA1\n"));
+    for (name, value) in streams.tags.iter().chain(&further) {
         list += &line(name, value);
+    }
+    let tracks = streams.audio.iter().chain(&streams.subtitles);
+    for tags in [&streams.video_tags]
+        .into_iter()
+        .chain(tracks.map(|it| &it.tags))
+    {
+        list += "[STREAM]\n";
+        list.extend(tags.iter().map(|(name, value)| line(name, value)));
     }
     for chapter in plan.chapters() {
         let (start_us, end_us) = (chapter.start_us, chapter.end_us);

@@ -93,8 +93,12 @@ impl Labels {
                 Some(("chapter", _, name)) => format!("chapter:{name}"),
                 _ => name.to_owned(),
             };
-            // Matroska changes the case and the spaces of a name.
-            name.to_lowercase().replace(' ', "_")
+            // Matroska changes the case and the spaces of a name, and the code of a language at its end.
+            let name = tags::matroska_name(&name).to_lowercase().replace(' ', "_");
+            match name.rsplit_once('-') {
+                Some((start, language)) if language.len() == 3 => format!("{start}-"),
+                _ => name,
+            }
         };
         let is_lost = |(name, value): &(&String, &String)| {
             let key = plain(name);

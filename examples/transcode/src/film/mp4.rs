@@ -1,4 +1,4 @@
-//! Reads the boxes (ISO/IEC 14496-12) of the MP4 files that ffmpeg wrote for this program, and adds tags to them. Starting
+//! Reads the boxes (ISO/IEC 14496-12) of the MP4 files that ffmpeg wrote for this program, and completes them. Starting
 //! ffprobe for each chunk would take longer than encoding a short one.
 
 use super::tags::Tags;
@@ -113,6 +113,21 @@ pub fn fragments(path: &Path) -> Result<Vec<Fragment>, Failure> {
     })
 }
 
+/// Returns the ID and the name of each track that has a name, in a file from any program. ffprobe 5.1 does not show them.
+pub fn track_names(path: &Path) -> Vec<(u32, String)> {
+    let name = |(_, track): (Kind, &[u8])| {
+        let header = find(track, b"tkhd")?;
+        // Version 1 has longer times before the ID.
+        let id = at(header, if header.first() == Some(&1) { 20 } else { 12 })?;
+        let name = str::from_utf8(find(find(track, b"udta")?, b"name")?).ok()?;
+        let name = name.split('\0').next().filter(|it| !it.is_empty())?;
+        Some((u32::from_be_bytes(id), name.to_owned()))
+    };
+    let (_, movie) = movie(path).unwrap_or_default();
+    let tracks = children(&movie).filter(|(kind, _)| kind == b"trak");
+    tracks.filter_map(name).collect()
+}
+
 /// Tags with any name, in the form that iTunes introduced and that ffprobe and most tag editors read.
 ///
 /// ffmpeg cannot write them. Its own form for other names replaces the usual tags and the cover pictures. It therefore
@@ -144,26 +159,48 @@ impl FreeFormTags {
         if self.0.is_empty() {
             return Ok(());
         }
-        let list = parse(path, |file, bytes| Some(self.list(file, bytes)))?;
-        let (start, list) =
-            list.ok_or_else(|| Failure::machine("ffmpeg left no room for the tags"))?;
-        (File::options().write(true).open(path))
-            .and_then(|file| file.write_all_at(&list, start))
-            .map_err(tool::cannot("write", path))
+        overwrite(path, |movie| {
+            let old = find(find(find(movie, b"udta")?, b"meta")?.get(4..)?, b"ilst")?;
+            // Of two tags with the same name, readers take the last, which is then not the converted one.
+            let kept = children(old).filter(|(kind, _)| kind != b"\xa9too");
+            let kept = kept.flat_map(|(kind, content)| boxed(&kind, &[content]));
+            Some((old, kept.chain(self.0.iter().copied()).collect()))
+        })
     }
+}
 
-    /// Returns the offset and the new content of the list of tags in a file with this length.
-    fn list(&self, file: &File, bytes: u64) -> Option<(u64, Vec<u8>)> {
+/// Marks the track at this position as one that players do not select by default. ffmpeg enables the first track of each
+/// kind if no other is the default.
+pub fn disable_track(path: &Path, position: usize) -> Result<(), Failure> {
+    overwrite(path, |movie| {
+        let (_, track) = children(movie)
+            .filter(|(kind, _)| kind == b"trak")
+            .nth(position)?;
+        let flags = find(track, b"tkhd")?.get(3..4)?;
+        Some((flags, vec![flags[0] & !1]))
+    })
+}
+
+/// Changes the movie box of a file. `change` receives its content, and returns a part of it and as many new bytes.
+fn overwrite(
+    path: &Path,
+    change: impl FnOnce(&[u8]) -> Option<(&[u8], Vec<u8>)>,
+) -> Result<(), Failure> {
+    let (start, movie) = movie(path)?;
+    let (old, new) = (change(&movie).filter(|(old, new)| old.len() == new.len()))
+        .ok_or_else(|| Failure::machine("ffmpeg wrote an unexpected header"))?;
+    let offset = start + (old.as_ptr().addr() - movie.as_ptr().addr()) as u64;
+    (File::options().write(true).open(path))
+        .and_then(|file| file.write_all_at(&new, offset))
+        .map_err(tool::cannot("write", path))
+}
+
+/// Returns the offset and the content of the movie box of a file.
+fn movie(path: &Path) -> Result<(u64, Vec<u8>), Failure> {
+    parse(path, |file, bytes| {
         let (_, place) = top_level(file, bytes).find(|(kind, _)| kind == b"moov")?;
-        let movie = content(file, &place)?;
-        let old = find(find(find(&movie, b"udta")?, b"meta")?.get(4..)?, b"ilst")?;
-        let start = place.start + 8 + (old.as_ptr().addr() - movie.as_ptr().addr()) as u64;
-        // Of two tags with the same name, readers take the last, which is then not the converted one.
-        let kept = children(old).filter(|(kind, _)| kind != b"\xa9too");
-        let kept = kept.flat_map(|(kind, content)| boxed(&kind, &[content]));
-        let new: Vec<u8> = kept.chain(self.0.iter().copied()).collect();
-        (new.len() == old.len()).then_some((start, new))
-    }
+        Some((place.start + 8, content(file, &place)?))
+    })
 }
 
 fn boxed(kind: &Kind, parts: &[&[u8]]) -> Vec<u8> {

@@ -58,7 +58,7 @@ impl Recipe {
         self.video.appearance.deep && !self.settings.eight_bit
     }
 
-    /// Returns a sentence for each way in which the result differs from the source or from the request.
+    /// Returns a sentence for each way in which the pictures differ from the source or from the request.
     pub fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
         for rung in &self.settings.ladder {
@@ -184,11 +184,16 @@ pub fn check(streams: &Streams, settings: &Settings) -> Result<(), Failure> {
     check_properties(streams, settings)
 }
 
+/// Returns the properties of a source that the result cannot keep.
+pub fn lost_properties(streams: &Streams, settings: &Settings) -> Vec<Property> {
+    let is_lost = |it: &_| *it != Property::Attachments || settings.package() != Package::Mkv;
+    streams.properties.iter().copied().filter(is_lost).collect()
+}
+
 /// Fails if the result would lose a property that `--drop` does not name.
 fn check_properties(streams: &Streams, settings: &Settings) -> Result<(), Failure> {
-    let is_kept = |it| it == Property::Attachments && settings.package() == Package::Mkv;
-    let mut lost = Vec::from_iter(streams.properties.iter().copied());
-    lost.retain(|it| !is_kept(*it) && !settings.tracks.may_drop(*it));
+    let mut lost = lost_properties(streams, settings);
+    lost.retain(|it| !settings.tracks.may_drop(*it));
     if lost.is_empty() {
         return Ok(());
     }

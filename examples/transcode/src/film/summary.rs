@@ -2,8 +2,9 @@
 
 use super::encode::Encoded;
 use super::plan::Plan;
+use super::property;
 use super::quality::Quality;
-use super::recipe::Recipe;
+use super::recipe::{self, Recipe};
 use super::verify::Check;
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +25,17 @@ impl Summary {
     /// Returns the length of the film.
     pub fn length_s(&self) -> f64 {
         self.plan.length_us as f64 / 1e6
+    }
+
+    /// Returns a sentence for each way in which the result differs from the source or from the request.
+    pub fn notes(&self) -> Vec<String> {
+        let lost = recipe::lost_properties(&self.plan.streams, &self.recipe.settings);
+        let loss = format!(
+            "The result lacks the {} of the source.",
+            property::describe(&lost)
+        );
+        let loss = (!lost.is_empty()).then_some(loss);
+        loss.into_iter().chain(self.recipe.notes()).collect()
     }
 
     /// Returns the average bit rate of the chunks of a rendition.

@@ -4,7 +4,7 @@
 //! it begins with its owner, as in `audio-2:artist`, unless it belongs to the file.
 
 use super::mp4;
-use crate::ffmpeg::streams::{Chapter, Streams, is_track_name};
+use crate::ffmpeg::streams::{Chapter, Streams};
 use std::collections::BTreeMap;
 
 /// Names and values.
@@ -13,6 +13,9 @@ pub type Tags = BTreeMap<String, String>;
 /// The tags of a file that ffmpeg writes to MP4 as text. It converts or drops the others.
 const MP4_TAGS: &str = "album album_artist artist comment composer copyright date description episode_id genre \
                         grouping keywords lyrics network show synopsis title";
+
+/// The purpose of a track in the original language. Only Matroska has a mark for it, so the list has it as a tag.
+pub const ORIGINAL: &str = "original";
 
 /// Returns the tags of the file, its tracks and these chapters in one list.
 pub fn all(streams: &Streams, chapters: impl Iterator<Item = Chapter>) -> Tags {
@@ -30,7 +33,13 @@ pub fn all(streams: &Streams, chapters: impl Iterator<Item = Chapter>) -> Tags {
         ("cover", &streams.covers),
     ] {
         for (track, number) in tracks.iter().zip(1..) {
-            add(&format!("{kind}-{number}"), &track.tags);
+            let mut tags = track.tags.clone();
+            tags.extend(
+                track
+                    .is(ORIGINAL)
+                    .then(|| (ORIGINAL.to_owned(), "1".to_owned())),
+            );
+            add(&format!("{kind}-{number}"), &tags);
         }
     }
     for (chapter, number) in chapters.zip(1..) {
@@ -57,10 +66,18 @@ pub fn free_form(mut tags: Tags) -> mp4::FreeFormTags {
     tags.retain(|name, value| match owner(name) {
         Some(("cover" | "chapter", ..)) => true,
         Some((.., "language")) => mp4_language(value) != *value,
-        Some((.., "title")) => !is_track_name(value),
+        Some((.., "title")) => false,
         _ => !MP4_TAGS.split(' ').any(|it| it.eq_ignore_ascii_case(name)),
     });
     mp4::FreeFormTags::new(&tags)
+}
+
+/// Returns the name under which Matroska stores a tag. ffmpeg would take the end of `content-id` for a language.
+pub fn matroska_name(name: &str) -> String {
+    match name.rsplit_once('-') {
+        Some((start, end)) if end.len() == 2 => format!("{start}_{end}"),
+        _ => name.to_owned(),
+    }
 }
 
 /// Returns the code with three letters that MP4 needs for a language such as `ger`, `en` or `pt-BR`.

@@ -55,13 +55,13 @@ impl Track {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, clap::Args)]
 #[serde(default)]
 pub struct Selection {
-    /// The audio tracks to keep: all, none, or languages and numbers such as eng,3
+    /// The audio tracks of the result: all, none, or languages as the film writes them and numbers from 1, such as eng,3
     #[arg(long, default_value = "all", value_name = "TRACKS")]
     pub audio: String,
-    /// The subtitle tracks to keep: all, none, or languages and numbers such as eng,3
+    /// The subtitle tracks of the result, in the same form as --audio
     #[arg(long, default_value = "all", value_name = "TRACKS")]
     pub subtitles: String,
-    /// Leave out these properties of the source if it has them; otherwise such a film is refused
+    /// Accept the loss of these properties of the source if the result cannot keep them
     #[arg(long, value_enum, value_delimiter = ',', value_name = "PROPERTIES")]
     pub drop: Vec<Property>,
 }

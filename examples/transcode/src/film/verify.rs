@@ -5,7 +5,7 @@
 
 use super::labels::Labels;
 use super::property::{self, Property};
-use super::segments::{MASTER, Stream};
+use super::segments::{MANIFEST, MASTER, Stream};
 use super::sync::{self, Beat, Miniature};
 use super::tracks::Selection;
 use crate::ffmpeg::probe::{self, AudioSpan, Contents};
@@ -82,9 +82,9 @@ pub struct Verified {
     pub film_s: f64,
 }
 
-/// Compares `film`, a file or a directory of renditions or segments, with the chosen tracks of `source`. Fails only if a
-/// tool cannot be run or if the source cannot be read. A wrong film results in failed checks. A damaged source is one
-/// too, unless `accept_damage` is set.
+/// Compares `film`, a file, a directory of renditions or segments, or its playlist, with the chosen tracks of `source`.
+/// Fails only if a tool cannot be run or if the source cannot be read. A wrong film results in failed checks. A damaged
+/// source is one too, unless `accept_damage` is set.
 pub fn verify(
     tools: &Tools,
     source: &Path,
@@ -93,6 +93,8 @@ pub fn verify(
     accept_damage: bool,
 ) -> Result<Verified, Failure> {
     let began = Instant::now();
+    let is_entry = [MASTER, MANIFEST].iter().any(|name| film.ends_with(name));
+    let film = film.parent().filter(|_| is_entry).unwrap_or(film);
     let expected = probe::read_tracks(tools, source, tracks)?;
     let originals = sync::miniatures(tools, source, &expected.streams)?;
     let originals = originals.get(expected.incomplete..).unwrap_or_default();
@@ -264,7 +266,7 @@ fn complete(source: &Contents, accept_damage: bool) -> Check {
 fn properties(lost: &[Property], tracks: &Selection) -> Option<Check> {
     let (name, text) = ("properties", property::describe(lost));
     (!lost.is_empty()).then(|| match lost.iter().all(|it| tracks.may_drop(*it)) {
-        true => Check::not_applicable(name, &format!("left out: {text}")),
+        true => Check::new(name, true, format!("left out as --drop allows: {text}")),
         false => {
             let advice = format!("lost: {text}; {} accepts this", property::option(lost));
             Check::new(name, false, advice)

@@ -126,9 +126,14 @@ impl Film {
         for id in view.stages.iter().flat_map(|stage| &stage.dead_jobs) {
             let job = self.queue.get(*id).await?;
             let (name, reason) = (history::name(&job), history::reason(&job));
+            let last = job.attempts.last();
+            let refusal = last.filter(|it| it.exit_code == Some(EXIT_UNREADABLE.into()));
+            let said = refusal.and_then(|it| it.log_tail.trim().lines().last());
+            if let (SPLIT, Some(said)) = (&*name, said) {
+                return Ok(Failure::unreadable(format!("the film is refused: {said}")).into());
+            }
             text += &format!("\n  {name} ({id}): {reason}");
-            let code = job.attempts.last().and_then(|attempt| attempt.exit_code);
-            is_unreadable |= code == Some(EXIT_UNREADABLE.into());
+            is_unreadable |= refusal.is_some();
         }
         Ok(match is_unreadable {
             true => Failure::Unreadable(text).into(),

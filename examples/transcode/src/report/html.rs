@@ -45,6 +45,11 @@ pub fn write(tools: &Tools, account: &Account, file: &Path) -> Result<(), Failur
     let body = [
         format!("<header><h1>{title}</h1>{verdict}</header>"),
         format!("<p>{}</p>", escape(&source(&name, summary))),
+        (summary
+            .notes()
+            .iter()
+            .map(|it| format!("<p><b>{}</b></p>", escape(it))))
+        .collect(),
         // The report is most useful for a film that cannot be read.
         pictures(tools, account).unwrap_or_default(),
         figures(account),
@@ -163,12 +168,11 @@ fn renditions(summary: &Summary) -> String {
         "Encoded again",
     ];
     let text = format!(
-        "{} with {} bits and the preset {}, packaged as {}. {}",
+        "{} with {} bits and the preset {}, packaged as {}.",
         settings.codec.name(),
         if recipe.is_deep() { 10 } else { 8 },
         settings.preset,
         format!("{:?}", settings.package()).to_uppercase(),
-        recipe.notes().join(" ")
     );
     section("Renditions", &escape(&text), &table(&head, rows))
 }

@@ -63,7 +63,7 @@ fn an_active_format_is_refused_unless_it_is_the_whole_picture() {
         let data = [&b"\0\0\x01\xb2DTG1\x41"[..], &[0xf0 | format]].concat();
         with_data("-aspect 4:3 -q:v 2", "raw.m2v", b"\0\0\x01\x01", &data)
     };
-    if let Some(((_a, whole), (_b, letterbox))) = film(9).zip(film(10)) {
+    if let Some(((_a, whole), (_b, letterbox))) = film(13).zip(film(10)) {
         transcode_with(&whole, "");
         needs_drop(&letterbox, "afd", "active format description");
     }
@@ -101,7 +101,11 @@ fn data_streams_and_attached_files_are_refused() {
     assert!(refusal(&film, "--drop transparency").contains("add --drop attachments to"));
     let checks = transcode_with(&film, "--drop all").verify(false).unwrap();
     let check = checks.iter().find(|it| it.name == "properties").unwrap();
-    assert_eq!(check.seen, "left out: transparency and attached files");
+    assert!(
+        check
+            .seen
+            .ends_with("allows: transparency and attached files")
+    );
 }
 
 #[test]
@@ -111,13 +115,14 @@ fn each_package_keeps_all_tags_and_mp4_returns_them_to_their_owners() {
     };
     let file = |name: &str| dir.path().join(name);
     let list = ";FFMETADATA1\ntitle=Summer\nCAMERA=Grüße\ntrack=03\nlocation=+48.1+11.5/\ntimecode=1:00:00:00\n\
-                [CHAPTER]\nTIMEBASE=1/10\nSTART=0\nEND=4\ntitle=One\nARTIST=Band\n";
+                [CHAPTER]\nTIMEBASE=1/10\nSTART=0\nEND=0\ntitle=One\nARTIST=Band\n";
     fs::write(file("list.txt"), list).unwrap();
     fs::write(file("cue.srt"), "1\n00:00:00,100 --> 00:00:00,300\nA\n").unwrap();
     let args = format!(
         "-i {} -i {} -i {} -f lavfi -i sine=d=0.4 -map 0 -map 3 -map 3 -map 2 -map_metadata 1 -c copy -c:a flac \
          -metadata:s:v LENS=wide -metadata:s:a:0 language=ger -metadata:s:a:1 language=pt-BR \
-         -metadata:s:a:1 title=Handler -metadata:s:a:1 MIX=night -metadata:s:s AUTHOR=me \
+         -metadata:s:a:1 title=Handler -metadata:s:a:1 MIX=night -metadata:s:a:0 NUMBER_OF_SPEAKERS=3 \
+         -disposition:a:0 original -metadata:s:s AUTHOR=me \
          -attach DIR/cover.png -metadata:s:t mimetype=image/png -metadata:s:t filename=cover_land.png",
         plain.display(),
         file("list.txt").display(),
@@ -137,7 +142,11 @@ fn each_package_keeps_all_tags_and_mp4_returns_them_to_their_owners() {
         ("format_tags=title,CAMERA,track", "Summer Grüße 03"),
         ("chapter_tags=title,ARTIST", "One Band"),
         ("stream_tags=language,title", "ger pt-BR Handler"),
-        ("stream_tags=LENS,MIX,AUTHOR", "wide night me"),
+        (
+            "stream_tags=LENS,NUMBER_OF_SPEAKERS,MIX,AUTHOR",
+            "wide 3 night me",
+        ),
+        ("stream_disposition=original", "0 1 0 0 0"),
         ("stream_tags=filename", "cover_land.png"),
     ] {
         assert_eq!(show(&mkv.film(), entries), expected);
@@ -151,10 +160,73 @@ fn each_package_keeps_all_tags_and_mp4_returns_them_to_their_owners() {
 }
 
 #[test]
-fn a_recording_keeps_the_name_of_its_channel() {
-    let args = format!("{SHORT} -q:v 2 -metadata service_name=News");
-    if let Some((_dir, film)) = source(&args, "film.ts") {
+fn tags_in_other_places_and_forms_are_kept() {
+    let sound = format!("{SHORT} -f lavfi -i sine=r=48000:d=0.4 -q:v 2 -preset ultrafast");
+    for (name, options, entries, expected) in [
+        (
+            "channel.ts",
+            "-metadata service_name=News",
+            "format_tags=service_name",
+            "News",
+        ),
+        (
+            "dual.ts",
+            "-metadata:s:a language=deu,eng",
+            "stream_tags=language,LANGUAGES",
+            "deu deu,eng",
+        ),
+        (
+            "name.mp4",
+            "-metadata:s:a title=Commentary",
+            "stream_tags=title",
+            "Commentary",
+        ),
+        (
+            "suffix.mp4",
+            "-movflags use_metadata_tags -metadata content-id=42 -metadata make-deu=A",
+            "format_tags=CONTENT_ID",
+            "42",
+        ),
+        (
+            "reel.mov",
+            "-timecode 01:00:00:00 -metadata:s:v reel_name=A1",
+            "format_tags=REEL_NAME",
+            "A1",
+        ),
+    ] {
+        if let Some((_dir, film)) = source(&format!("{sound} {options}"), name) {
+            let work = transcode_with(&film, "--package mkv");
+            assert_eq!(show(&work.film(), entries), expected);
+        }
+    }
+}
+
+#[test]
+fn a_tag_can_be_in_latin_1_or_longer_than_an_argument() {
+    let Some((dir, plain)) = source(&format!("{SHORT} -preset ultrafast"), "plain.mkv") else {
+        return;
+    };
+    let (list, film) = (dir.path().join("list.txt"), dir.path().join("film.mkv"));
+    let start = b";FFMETADATA1\ntitle=Caf\xe9\n[STREAM]\nART=";
+    fs::write(&list, [&start[..], &vec![b'x'; 200_000]].concat()).unwrap();
+    let (plain, list) = (plain.display(), list.display());
+    let args = format!("-i {plain} -i {list} -c copy -map_metadata 1 -map_metadata:s:v 1:s:0");
+    assert!(make(&args, &film));
+    let work = transcode_with(&film, "--package mkv");
+    assert_eq!(show(&work.film(), "format_tags=title"), "Café");
+    assert_eq!(show(&work.film(), "stream_tags=ART").len(), 200_000);
+}
+
+#[test]
+fn a_variable_rate_gets_no_timecode_track() {
+    let args = format!(
+        "{SHORT} -vf select=not(between(n\\,2\\,6)) -fps_mode vfr -preset ultrafast -metadata timecode=01:00:00:20"
+    );
+    if let Some((_dir, film)) = source(&args, "film.mkv") {
         let work = transcode_with(&film, "");
-        assert_eq!(show(&work.film(), "format_tags=service_name"), "News");
+        assert_eq!(
+            show(&work.film(), "stream=codec_type:format_tags=timecode"),
+            "video 01:00:00:20"
+        );
     }
 }

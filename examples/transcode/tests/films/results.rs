@@ -6,7 +6,8 @@ use crate::fixture::{
 };
 use std::fs;
 use std::path::{Path, PathBuf};
-use transcode::film::{encode, test_film};
+use transcode::film::tracks::Selection;
+use transcode::film::{encode, test_film, verify};
 
 /// Creates a recording of a broadcast with two programs, which have these options of ffmpeg.
 fn broadcast(first: &str, second: &str) -> Option<(tempfile::TempDir, PathBuf)> {
@@ -50,7 +51,15 @@ fn a_ladder_in_segments() {
     let widths = show(&work.film().join("manifest.mpd"), "stream=width");
     assert!(widths.starts_with("320 160"), "{widths}");
     fs::remove_file(work.film().join("90p-1.m4s")).unwrap();
-    assert_eq!(failed(&work.verify(false).unwrap()), ["readable"]);
+    let (playlist, tracks) = (work.film().join("master.m3u8"), Selection::default());
+    let verified = verify::verify(&tools, &source, &playlist, &tracks, false).unwrap();
+    assert!(
+        verified
+            .checks
+            .iter()
+            .any(|it| it.seen.contains("90p-1.m4s"))
+    );
+    assert_eq!(failed(&verified.checks), ["readable"]);
 }
 
 /// Proves that a chunk below the target is encoded again, and that it can be joined with the others.
@@ -138,6 +147,7 @@ fn all_tracks_keep_their_names_and_times_in_each_package() {
     let work = transcode_with(&source, "--audio ger --drop attachments");
     let seen = show(&work.film(), "stream=codec_name:stream_tags=handler_name");
     let expected = "h264 VideoHandler aac Kommentar mov_text SubtitleHandler png";
+    assert_eq!(show(&work.film(), "stream_disposition=default"), "1 1 0 0");
     assert_eq!(seen, expected);
     assert!(has_cue(&work.film()));
 
