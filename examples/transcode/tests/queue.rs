@@ -324,4 +324,13 @@ async fn an_unreadable_chunk_is_a_dead_letter_with_its_reason() {
             "one for each start: {dead:?}"
         );
     }
+
+    // A refusal by the split is the whole message.
+    let mut request = request;
+    request.settings.tracks.audio = "fre".to_owned();
+    let film = start::start(&queue, QUEUE, &source, &request, &[]).await;
+    let refused = film.unwrap().follow(Duration::from_secs(300), |_| {}).await;
+    let said = refused.unwrap_err().to_string();
+    let expected = "the film is refused: the film has no track";
+    assert!(said.starts_with(expected), "{said}");
 }

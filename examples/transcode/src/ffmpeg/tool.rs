@@ -213,7 +213,8 @@ pub fn lines(mut command: Command, mut line: impl FnMut(&str)) -> Result<Errors,
                 Ok(text) => line(text.trim_end()),
                 // The tags of old files are usually in Latin-1.
                 Err(_) => {
-                    line(String::from_iter(bytes.iter().map(|it| char::from(*it))).trim_end())
+                    let text: String = bytes.iter().copied().map(char::from).collect();
+                    line(text.trim_end());
                 }
             }
             bytes.clear();

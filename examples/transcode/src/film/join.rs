@@ -10,6 +10,7 @@ use super::segments;
 use super::settings::Package;
 use super::tags::{self, Tags};
 use super::tracks::Track;
+use crate::ffmpeg::streams::Streams;
 use crate::ffmpeg::tool::{self, cannot};
 use crate::ffmpeg::{Failure, Tools, probe};
 use std::fs;
@@ -87,7 +88,7 @@ impl Joiner<'_> {
             Package::Mkv => Tags::new(),
             _ => self.plan.tags(),
         });
-        let metadata = metadata(self.plan, package, free_form.placeholder());
+        let metadata = metadata(self.plan, package, free_form.placeholder().as_ref());
         write(&self.scratch.join(METADATA), &metadata)?;
         let covers = extras::covers(streams);
         let mut inputs: Vec<(String, &str)> = Vec::new();
@@ -109,28 +110,8 @@ impl Joiner<'_> {
             for ((_, kind), number) in inputs.iter().zip(2..) {
                 command.args(["-map", &format!("{number}:{kind}")]);
             }
-            // The tags of tracks come from a file, because they can be longer than an argument.
-            let tracks = [
-                ("v", 1),
-                ("a", streams.audio.len()),
-                ("s", streams.subtitles.len()),
-            ];
-            let tracks = tracks
-                .iter()
-                .flat_map(|(kind, count)| (0..*count).map(move |at| (kind, at)));
-            for (number, (kind, at)) in tracks.enumerate() {
-                command.args([
-                    format!("-map_metadata:s:{kind}:{at}"),
-                    format!("1:s:{number}"),
-                ]);
-            }
-            for at in (0..streams.attachments).filter(|_| package == Package::Mkv) {
-                let input = inputs.len() + 1;
-                command.args([
-                    format!("-map_metadata:s:t:{at}"),
-                    format!("{input}:s:t:{at}"),
-                ]);
-            }
+            let attachments = inputs.iter().position(|(_, kind)| *kind == "t");
+            map_tags(&mut command, streams, attachments.map(|at| at + 2));
             let picture = Track {
                 tags: streams.video_tags.clone(),
                 dispositions: vec!["default".to_owned()],
@@ -165,11 +146,8 @@ impl Joiner<'_> {
             let file = self.dir.join(name);
             self.finish(command, &file)?;
             free_form.write(&file)?;
-            let has_no_default = streams
-                .subtitles
-                .first()
-                .is_some_and(|it| !it.is("default"));
-            if package != Package::Mkv && has_no_default {
+            let first = streams.subtitles.first();
+            if package != Package::Mkv && first.is_some_and(|it| !it.is("default")) {
                 mp4::disable_track(&file, 1 + streams.audio.len())?;
             }
         }
@@ -297,6 +275,24 @@ fn write(file: &Path, text: &str) -> Result<(), Failure> {
     fs::write(file, text).map_err(cannot("write", file))
 }
 
+/// Takes the tags of the tracks from input 1, which is [`metadata`], because they can be longer than an argument. Attached
+/// files take theirs from the input with the number `attachments`.
+fn map_tags(command: &mut Command, streams: &Streams, attachments: Option<usize>) {
+    let mut map = |to: String, from: String| {
+        command.args([format!("-map_metadata:s:{to}"), from]);
+    };
+    let audio = (0..streams.audio.len()).map(|at| format!("a:{at}"));
+    let subtitles = (0..streams.subtitles.len()).map(|at| format!("s:{at}"));
+    let tracks = ["v:0".to_owned()].into_iter().chain(audio).chain(subtitles);
+    for (number, track) in tracks.enumerate() {
+        map(track, format!("1:s:{number}"));
+    }
+    let Some(input) = attachments else { return };
+    for at in 0..streams.attachments {
+        map(format!("t:{at}"), format!("{input}:s:t:{at}"));
+    }
+}
+
 /// Sets the purposes of the tracks of one kind, and their names and languages in MP4.
 fn describe(command: &mut Command, kind: &str, tracks: &[Track], package: Package) {
     for (at, track) in tracks.iter().enumerate() {
@@ -325,7 +321,7 @@ fn describe(command: &mut Command, kind: &str, tracks: &[Track], package: Packag
 
 /// The tags of the file with a further one, those of its tracks, and the chapters in the time of the film, in the format
 /// of ffmpeg.
-fn metadata(plan: &Plan, package: Package, further: Option<(String, String)>) -> String {
+fn metadata(plan: &Plan, package: Package, further: Option<&(String, String)>) -> String {
     let line = |name: &str, value: &str| {
         let name = match package {
             Package::Mkv => &tags::matroska_name(name),
@@ -334,7 +330,7 @@ fn metadata(plan: &Plan, package: Package, further: Option<(String, String)>) ->
         format!("{}={}\n", escaped(name), escaped(value))
     };
     let (streams, mut list) = (&plan.streams, String::from(";FFMETADATA1\n"));
-    for (name, value) in streams.tags.iter().chain(&further) {
+    for (name, value) in streams.tags.iter().chain(further) {
         list += &line(name, value);
     }
     let tracks = streams.audio.iter().chain(&streams.subtitles);

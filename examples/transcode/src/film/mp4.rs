@@ -1,5 +1,5 @@
-//! Reads the boxes (ISO/IEC 14496-12) of the MP4 files that ffmpeg wrote for this program, and completes them. Starting
-//! ffprobe for each chunk would take longer than encoding a short one.
+//! Reads and changes the boxes (ISO/IEC 14496-12) of MP4 files. Starting ffprobe for each chunk would take longer than
+//! encoding a short one, and ffmpeg cannot read or write all tags.
 
 use super::tags::Tags;
 use crate::ffmpeg::{Failure, tool};
