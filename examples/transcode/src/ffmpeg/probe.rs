@@ -11,7 +11,7 @@ use crate::film::appearance::FieldOrder;
 use crate::film::property::Property;
 use crate::film::ratio::Ratio;
 use crate::film::tracks::{Selection, Track};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Command;
 
@@ -34,8 +34,19 @@ const ASPECT_CHANGE_MAX: f64 = 1.1;
 const RATE_CHANGE_MIN: f64 = 1.05;
 /// The name of the side data with the closed captions of a frame (CEA-608 and CEA-708).
 const CAPTIONS: &str = "ATSC A53 Part 4 Closed Captions";
+/// The starts of messages (ITU-T T.35) with HDR10+, Dolby Vision, SMPTE ST 2094-10 in ATSC, and HDR Vivid.
+const DYNAMIC_HDR: [&[u8]; 4] = [
+    b"\xb5\0\x3c\0\x01\x04",
+    b"\xb5\0\x3b\0\0\x08\0",
+    b"\xb5\0\x31GA94\x09",
+    b"\x26\0\x04\0\x05",
+];
+/// The name of the side data that Matroska stores next to a frame.
+const ADDITIONS: &str = "Matroska BlockAdditional";
 /// The alpha value, of 255, below which a pixel is transparent. Lossy codecs and conversions change 255 a little.
 const OPAQUE_MIN: u8 = 250;
+/// The number of frames whose timecodes are read. The first complete picture is among them.
+const TIMECODES_MAX: usize = 1000;
 
 /// The number of frames between two reports of progress.
 const REPORT_FRAMES: usize = 250;
@@ -163,9 +174,7 @@ fn examine(
     }
     streams.has_captions = video.has_captions && tracks.subtitles == "all";
     streams.properties.append(&mut video.properties);
-    if report.has_alpha() && is_transparent(tools, file)? {
-        streams.properties.insert(Property::Transparency);
-    }
+    add_undecoded(tools, file, &report, &video, &mut streams)?;
     let incomplete_packets = video_errors.incomplete_packets;
     let start = video.start_packets();
     let (mut errors, mut damage, mut audio) = (Vec::new(), Vec::new(), Vec::new());
@@ -226,6 +235,63 @@ fn examine(
         skipped_s,
         damage,
     })
+}
+
+/// Adds the properties that neither the header nor the side data of the frames shows, and the timecode of the pictures.
+fn add_undecoded(
+    tools: &Tools,
+    file: &Path,
+    report: &Report,
+    video: &VideoFrames,
+    streams: &mut Streams,
+) -> Result<(), Failure> {
+    let is_hdr = streams.video.appearance.is_hdr();
+    if report.has_alpha() && is_transparent(tools, file)? {
+        streams.properties.insert(Property::Transparency);
+    }
+    if is_hdr && has_dynamic_hdr(tools, file, report.codec())? {
+        streams.properties.insert(Property::DynamicHdr);
+    }
+    if video.has_additions && !report.has_separate_alpha() {
+        // VP9 has no place for HDR10+ in its frames.
+        streams.properties.insert(match is_hdr {
+            true => Property::DynamicHdr,
+            false => Property::Data,
+        });
+    }
+    let has_timecode = (streams.tags.iter()).any(|(name, _)| name.eq_ignore_ascii_case("timecode"));
+    // Each MPEG-2 film has a timecode, and it starts at zero unless it was set.
+    let is_set = |it: &&String| it.contains(|digit| ('1'..='9').contains(&digit));
+    let first = video.frames.first().and_then(|it| video.timecodes.get(it));
+    if let (false, Some(timecode)) = (has_timecode, first.filter(is_set)) {
+        streams.tags.push(("timecode".to_owned(), timecode.clone()));
+    }
+    Ok(())
+}
+
+/// Whether the messages between the pictures contain dynamic HDR metadata. The decoders of ffmpeg 5.1 report only some of
+/// it, and only in HEVC.
+fn has_dynamic_hdr(tools: &Tools, file: &Path, codec: Option<&str>) -> Result<bool, Failure> {
+    // The types of the units that contain such messages.
+    let units = match codec {
+        Some("h264") => "6",
+        Some("hevc") => "39|40",
+        Some("av1") => "5",
+        _ => return Ok(false),
+    };
+    let mut command = tools.ffmpeg();
+    command
+        .arg("-i")
+        .arg(file)
+        .args(["-map", "0:V:0", "-c", "copy"])
+        .args(["-bsf:v", &format!("filter_units=pass_types={units}")])
+        .args(["-f", "data", "-"]);
+    let (mut last, mut is_found) = (0_u64, false);
+    tool::blocks(command, 1, |byte| {
+        last = last << 8 | u64::from(byte[0]);
+        is_found |= (DYNAMIC_HDR.iter()).any(|it| last.to_be_bytes().ends_with(it));
+    })?;
+    Ok(is_found)
 }
 
 /// Whether the key frames themselves state one aspect ratio. For MP4 and Matroska, ffprobe reports the shape of pixels that
@@ -332,6 +398,10 @@ struct VideoFrames {
     is_3d: bool,
     /// Whether a frame has closed captions.
     has_captions: bool,
+    /// Whether Matroska stores further data next to a frame.
+    has_additions: bool,
+    /// The timecode in each of the first frames that has one, by its display time.
+    timecodes: BTreeMap<i64, String>,
     /// The properties that the side data of the frames describes.
     properties: BTreeSet<Property>,
     /// The displayed width of the first frame, divided by its height.
@@ -478,7 +548,8 @@ fn read_video(
     // ffmpeg 6 renamed pkt_duration to duration.
     let entries = "packet=pts,duration,flags,pos:frame=best_effort_timestamp,pkt_duration,duration,\
                    width,height,sample_aspect_ratio,interlaced_frame,top_field_first:\
-                   frame_side_data=side_data_type,active_format";
+                   frame_side_data=side_data_type,active_format:frame_tags=timecode:\
+                   packet_side_data=side_data_type";
     let mut command = decode(tools, "V:0", entries);
     if calculated_times {
         command.args(["-fflags", "+genpts"]);
@@ -507,6 +578,7 @@ fn read_video(
         }
         video.is_3d |= line.contains(STEREO_3D);
         video.has_captions |= line.contains(CAPTIONS);
+        video.has_additions |= line.contains(ADDITIONS);
         video.properties.extend(Property::of_side_data(line));
         if field(line, "best_effort_timestamp").is_some() {
             // The last frames of AVI files with B-frames have no time either.
@@ -516,6 +588,10 @@ fn read_video(
                 Some(pts) => video.frames.push(pts),
                 None => without_time += 1,
             }
+            let timecode =
+                field(line, "tag:timecode").filter(|_| video.frames.len() < TIMECODES_MAX);
+            let timecode = video.frames.last().zip(timecode);
+            (video.timecodes).extend(timecode.map(|(pts, it)| (*pts, it.to_owned())));
             if video.frames.len().is_multiple_of(REPORT_FRAMES) {
                 tools.report(video.frames.len(), "frames read");
             }

@@ -1,12 +1,12 @@
 //! The streams of a file, as its container and the decoders describe them.
 
+mod unreported;
+
 use super::tool::{self, Failure, Tools};
-use crate::film::appearance::{Appearance, FieldOrder, Hdr, Orientation};
-use crate::film::extras::is_cover_codec;
-use crate::film::mp4;
+use crate::film::appearance::{Appearance, Crop, FieldOrder, Hdr, Orientation};
 use crate::film::property::Property;
 use crate::film::ratio::Ratio;
-use crate::film::tags::{self, Tags};
+use crate::film::tags::{self, Tags, take};
 use crate::film::tracks::{self, Selection, Track};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -16,14 +16,6 @@ use std::process::Command;
 
 /// Packet sizes of MPEG transport streams: plain, with time stamps (Blu-ray), and with error correction.
 const TRANSPORT_PACKET_BYTES: [u64; 3] = [188, 192, 204];
-/// Tags that describe the old file or its encoding, and are not true for the film.
-const REPLACED_TAGS: &str =
-    "compatible_brands duration encoder encoding_tool itunsmpb major_brand minor_version";
-/// Stream tags that describe the old encoding, or that are kept in another way.
-const REPLACED_STREAM_TAGS: &str = "_statistics_tags _statistics_writing_app _statistics_writing_date_utc alpha_mode bps \
-                                    creation_time duration encoder encoder_options encoder_settings mimetype \
-                                    number_of_bytes number_of_frames rotate source_id stereo_mode timecode \
-                                    variant_bitrate vendor_id waveformatextensible_channel_mask";
 /// The codecs and the codec tags of data streams that only describe the old file, or whose content is kept in another way:
 /// the timecode, hints for streaming, descriptors of MPEG-4 objects, and the navigation of a DVD.
 const REPLACED_DATA: [&str; 4] = ["tmcd", "rtp ", "mp4s", "dvd_nav_packet"];
@@ -31,15 +23,13 @@ const REPLACED_DATA: [&str; 4] = ["tmcd", "rtp ", "mp4s", "dvd_nav_packet"];
 pub(super) const STEREO_3D: &str = "Stereo 3D";
 /// Formats that name other files. A worker does not receive those, and would read its own files instead.
 const PLAYLISTS: [&str; 4] = ["concat", "dash", "hls", "imf"];
-/// The transfer functions of HDR: PQ and HLG.
-const HDR_TRANSFERS: [&str; 2] = ["smpte2084", "arib-std-b67"];
 
 /// The first video stream that is not a cover picture.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Video {
-    /// Stored width in pixels.
+    /// Width in pixels, without a cropped part and before a rotation.
     pub width: u32,
-    /// Stored height in pixels.
+    /// Height in the same sense.
     pub height: u32,
     /// Unit of its timestamps in seconds.
     pub time_base: Ratio,
@@ -114,6 +104,9 @@ pub(super) struct Report {
     format: FormatReport,
     chapters: Vec<ChapterReport>,
     programs: Vec<ProgramReport>,
+    /// Whether `chapters` does not describe the chapters of a Matroska file completely.
+    #[serde(skip)]
+    has_chapter_structure: bool,
 }
 
 /// A channel of a broadcast.
@@ -127,6 +120,7 @@ struct ProgramReport {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct ChapterReport {
+    id: i64,
     start_time: String,
     end_time: String,
     tags: Tags,
@@ -183,6 +177,11 @@ struct StreamReport {
     disposition: BTreeMap<String, u32>,
     side_data_list: Vec<SideData>,
     tags: Tags,
+    #[serde(skip)]
+    crop: Option<Crop>,
+    /// The orientation in a Matroska file, which ffmpeg knows since version 6.1.
+    #[serde(skip)]
+    orientation: Option<Orientation>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -240,7 +239,7 @@ pub(super) fn add_hdr(
         #[serde(default)]
         side_data_list: Vec<SideData>,
     }
-    if !(appearance.transfer.as_deref()).is_some_and(|name| HDR_TRANSFERS.contains(&name)) {
+    if !appearance.is_hdr() {
         return Ok(());
     }
     let mut command = tools.ffprobe();
@@ -283,41 +282,8 @@ impl Report {
             .args(["-show_streams", "-show_chapters", "-show_programs"])
             .arg(file);
         let mut report: Self = json(command)?;
-        if report.format.format_name.starts_with("mov,") {
-            for (id, name) in mp4::track_names(file) {
-                let mut streams = report.streams.iter_mut();
-                if let Some(stream) = streams.find(|it| it.id == format!("{id:#x}")) {
-                    stream.tags.insert("title".to_owned(), name);
-                }
-            }
-            report.return_tags_to_owners();
-        }
+        report.add_unreported(file);
         Ok(report)
-    }
-
-    /// Moves the tags of tracks and chapters from the list of the file, in which an MP4 result has them, to their owners.
-    fn return_tags_to_owners(&mut self) {
-        for (name, value) in std::mem::take(&mut self.format.tags) {
-            let owned = tags::owner(&name).and_then(|(kind, at, name)| {
-                let tags = match kind {
-                    "chapter" => &mut self.chapters.get_mut(at)?.tags,
-                    _ => {
-                        let (index, _) = self.of_type(kind.trim_end_matches('s')).nth(at)?;
-                        let stream = &mut self.streams[index];
-                        if name == tags::ORIGINAL {
-                            stream.disposition.insert(name.to_owned(), 1);
-                            return Some(());
-                        }
-                        &mut stream.tags
-                    }
-                };
-                tags.insert(name.to_owned(), value.clone());
-                Some(())
-            });
-            if owned.is_none() {
-                self.format.tags.insert(name, value);
-            }
-        }
     }
 
     /// Whether the pixel format of the picture has an alpha channel or a palette, so that pixels can be transparent.
@@ -327,25 +293,36 @@ impl Report {
         format.is_some_and(|format| names.split(' ').any(|it| format.starts_with(it)))
     }
 
+    /// Whether the picture has an alpha channel next to its frames, as in WebM. The default decoder ignores it.
+    pub(super) fn has_separate_alpha(&self) -> bool {
+        let tags = self.of_type("video").next().map(|(_, it)| it.tags.clone());
+        tags.and_then(|mut it| take(&mut it, "alpha_mode")) == Some("1".to_owned())
+    }
+
+    /// The codec of the picture.
+    pub(super) fn codec(&self) -> Option<&str> {
+        Some(&self.of_type("video").next()?.1.codec_name)
+    }
+
     /// The properties that the header shows.
     fn properties(&self, video: &StreamReport) -> BTreeSet<Property> {
         let is_data = |it: &StreamReport| {
             let (name, tag) = (&*it.codec_name, &*it.codec_tag_string);
             let is_chapters = !self.chapters.is_empty() && ["text", "tx3g"].contains(&tag);
             let is_replaced = REPLACED_DATA.contains(&name) || REPLACED_DATA.contains(&tag);
-            // Skeleton is the index of an Ogg file.
-            let is_index = self.format.format_name == "ogg" && ["", "unknown"].contains(&name);
+            // Skeleton is the index of an Ogg file. A stream that ffprobe does not know has no type there.
+            let is_index = self.format.format_name == "ogg" && it.codec_type == "data";
             let is_other = is_chapters || is_replaced || is_index;
             ["data", "unknown", ""].contains(&&*it.codec_type) && !is_other
         };
-        // WebM stores the alpha channel separately, and the default decoder ignores it.
-        let has_alpha = take(&mut video.tags.clone(), "alpha_mode").is_some_and(|it| it == "1");
+        let (has_alpha, has_structure) = (self.has_separate_alpha(), self.has_chapter_structure);
         let has_attachments = self.of_type("attachment").next().is_some();
         let side_data = video.side_data_list.iter();
         (side_data.filter_map(|it| Property::of_side_data(&it.side_data_type)))
             .chain(has_alpha.then_some(Property::Transparency))
             .chain(self.streams.iter().any(is_data).then_some(Property::Data))
             .chain(has_attachments.then_some(Property::Attachments))
+            .chain(has_structure.then_some(Property::ChapterStructure))
             .collect()
     }
 
@@ -448,7 +425,7 @@ impl Report {
             covers: all("cover"),
             attachments: self.of_type("attachment").count(),
             tags: self.tags(),
-            video_tags: video.kept_tags(),
+            video_tags: tags::kept_for_track(&video.tags, &video.codec_name),
             properties: self.properties(video),
             chapters: self.chapters(),
         })
@@ -474,10 +451,7 @@ impl Report {
             let mut tags = self.streams.iter().flat_map(|stream| &stream.tags);
             tags.find(|(key, _)| key.eq_ignore_ascii_case(name))
         });
-        let is_kept = |(key, _): &(&String, &String)| {
-            let mut replaced = REPLACED_TAGS.split(' ');
-            !replaced.any(|it| it.eq_ignore_ascii_case(key))
-        };
+        let is_kept = |(name, _): &(&String, &String)| tags::is_kept_for_file(name);
         let has_video = |it: &&ProgramReport| it.streams.iter().any(|it| it.codec_type == "video");
         let channel = self.programs.iter().find(has_video).map(|it| &it.tags);
         let kept = channel.into_iter().flatten().chain(&self.format.tags);
@@ -496,18 +470,6 @@ pub(super) fn has_lfe(channels: u32, layout: &str) -> bool {
     }
 }
 
-/// Removes a tag, whatever the case of its name, and returns its value.
-fn take(tags: &mut Tags, name: &str) -> Option<String> {
-    let key = tags.keys().find(|it| it.eq_ignore_ascii_case(name))?;
-    tags.remove(&key.clone())
-}
-
-/// Whether the handler of a track in MP4 is the name of the track. It otherwise names the program that wrote it.
-fn is_track_name(handler: &str) -> bool {
-    let programs = ["Handle", "Core Media", "ISO Media", "GoPro"];
-    !programs.iter().any(|it| handler.contains(it))
-}
-
 impl StreamReport {
     fn track(&self, index: usize) -> Track {
         let set = self.disposition.iter().filter(|(_, value)| **value == 1);
@@ -520,34 +482,9 @@ impl StreamReport {
             sample_rate: self.sample_rate.parse().ok(),
             has_lfe: has_lfe(self.channels, layout),
             overlap_us: None,
-            tags: self.kept_tags(),
+            tags: tags::kept_for_track(&self.tags, &self.codec_name),
             dispositions: set.map(|(name, _)| name.clone()).collect(),
         }
-    }
-
-    /// The tags that are also true for the film.
-    fn kept_tags(&self) -> Tags {
-        let mut tags = self.tags.clone();
-        let handler = take(&mut tags, "handler_name").filter(|it| is_track_name(it));
-        let title = take(&mut tags, "title").or(handler);
-        let mut language = take(&mut tags, "language").filter(|it| it != "und");
-        // A broadcast can have a language in each channel, but the packages accept only one.
-        if let Some(all) = language.take_if(|it| it.contains(',')) {
-            language = all.split(',').next().map(str::to_owned);
-            tags.insert("languages".to_owned(), all);
-        }
-        // Other cover pictures are converted, so the extension of their file changes.
-        let file = take(&mut tags, "filename").filter(|_| is_cover_codec(&self.codec_name));
-        tags.retain(|name, _| {
-            // A language can follow the name, as in BPS-eng.
-            let name = name.split('-').next().unwrap_or_default();
-            let mut replaced = REPLACED_STREAM_TAGS.split(' ');
-            !replaced.any(|it| it.eq_ignore_ascii_case(name))
-        });
-        for (name, value) in [("title", title), ("language", language), ("filename", file)] {
-            tags.extend(value.map(|value| (name.to_owned(), value)));
-        }
-        tags
     }
 
     /// The length that an AVI file announces as a number of frames or samples. If the file is incomplete, ffprobe
@@ -578,9 +515,13 @@ impl StreamReport {
             let mut list = self.side_data_list.iter();
             list.any(|it| it.side_data_type == name && it.r#type != "2D")
         };
+        let crop = self
+            .crop
+            .filter(|it| it.is_part_of(self.width, self.height));
+        let (width, height) = crop.map_or((self.width, self.height), |it| (it.width, it.height));
         Ok(Video {
-            width: Some(self.width).filter(|w| *w > 0).ok_or("width")?,
-            height: Some(self.height).filter(|h| *h > 0).ok_or("height")?,
+            width: Some(width).filter(|w| *w > 0).ok_or("width")?,
+            height: Some(height).filter(|h| *h > 0).ok_or("height")?,
             time_base: ratio(&self.time_base).ok_or("time base")?,
             frame_rate: ratio(&self.avg_frame_rate)
                 .or_else(|| ratio(&self.r_frame_rate))
@@ -593,9 +534,11 @@ impl StreamReport {
                 transfer: known(&self.color_transfer),
                 primaries: known(&self.color_primaries),
                 pixel_shape: self.sample_aspect_ratio.as_deref().and_then(ratio),
-                orientation: matrix
-                    .and_then(Orientation::from_matrix)
+                crop,
+                orientation: (matrix.and_then(Orientation::from_matrix))
+                    .or(self.orientation)
                     .unwrap_or_default(),
+                is_orientation_unreported: matrix.is_none() && self.orientation.is_some(),
                 // "tb" and "bt" name the order in which interleaved fields are stored.
                 fields: match self.field_order.as_deref() {
                     Some("tt" | "tb") => Some(FieldOrder::TopFirst),
@@ -678,6 +621,16 @@ mod tests {
         let data = |tag| format!(r#"{{"codec_type":"data","codec_tag_string":"{tag}"}}"#);
         assert_eq!(properties(&data("gpmd")), [Property::Data]);
         assert_eq!(properties(&data("tmcd")), []);
+    }
+
+    #[test]
+    fn only_the_index_of_an_ogg_file_is_no_data() {
+        for (other, is_data) in [(r#"{"codec_type":"data"}"#, false), ("{}", true)] {
+            let text = format!(r#"{{"format":{{"format_name":"ogg"}},"streams":[{other}]}}"#);
+            let report: Report = serde_json::from_str(&text).unwrap();
+            let properties = report.properties(&report.streams[0]);
+            assert_eq!(properties.contains(&Property::Data), is_data, "{other}");
+        }
     }
 
     #[test]

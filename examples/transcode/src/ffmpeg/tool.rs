@@ -4,6 +4,7 @@
 //! letter. If this host is the cause (full disk, no ffmpeg, killed), another attempt can succeed.
 
 use super::tether;
+use std::borrow::Cow;
 use std::ffi::OsString;
 use std::io::{BufRead as _, BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -209,18 +210,17 @@ pub fn lines(mut command: Command, mut line: impl FnMut(&str)) -> Result<Errors,
         let mut reader = BufReader::new(out);
         let mut bytes = Vec::new();
         while reader.read_until(b'\n', &mut bytes)? > 0 {
-            match str::from_utf8(&bytes) {
-                Ok(text) => line(text.trim_end()),
-                // The tags of old files are usually in Latin-1.
-                Err(_) => {
-                    let text: String = bytes.iter().copied().map(char::from).collect();
-                    line(text.trim_end());
-                }
-            }
+            line(text(&bytes).trim_end());
             bytes.clear();
         }
         Ok(())
     })
+}
+
+/// Reads text in UTF-8, or else in Latin-1, as the tags of old files usually are.
+pub fn text(bytes: &[u8]) -> Cow<'_, str> {
+    let latin_1 = |_| bytes.iter().copied().map(char::from).collect();
+    str::from_utf8(bytes).map_or_else(latin_1, Cow::Borrowed)
 }
 
 /// The column of the display time in the format `framecrc`.

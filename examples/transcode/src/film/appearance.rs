@@ -28,8 +28,14 @@ pub struct Appearance {
     pub primaries: Option<String>,
     /// Width of a pixel divided by its height.
     pub pixel_shape: Option<Ratio>,
+    /// The visible part of the pictures, if the container hides another.
+    #[serde(default)]
+    pub crop: Option<Crop>,
     /// Rotation and mirroring.
     pub orientation: Orientation,
+    /// Whether ffmpeg does not know the orientation, and therefore does not apply it by itself.
+    #[serde(default)]
+    pub is_orientation_unreported: bool,
     /// The field that is displayed first, if the pictures are interlaced.
     pub fields: Option<FieldOrder>,
     /// The metadata of an HDR film.
@@ -40,6 +46,39 @@ pub struct Appearance {
     /// Whether the aspect ratio changes within the film. The header does not show it.
     #[serde(default)]
     pub changes_aspect: bool,
+}
+
+/// The visible part of a picture, in pixels.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Crop {
+    /// The columns to its left.
+    pub left: u32,
+    /// The lines above it.
+    pub top: u32,
+    /// The visible columns.
+    pub width: u32,
+    /// The visible lines.
+    pub height: u32,
+}
+
+impl Crop {
+    /// Returns the part of a picture within these margins: left, top, right and bottom. Returns `None` if it is the whole
+    /// picture or nothing.
+    pub fn new([width, height]: [u32; 2], margins: [u32; 4]) -> Option<Self> {
+        let [left, top, right, bottom] = margins;
+        let rest = |side: u32, a, b| side.checked_sub(a)?.checked_sub(b).filter(|it| *it > 0);
+        (margins != [0; 4]).then_some(Self {
+            left,
+            top,
+            width: rest(width, left, right)?,
+            height: rest(height, top, bottom)?,
+        })
+    }
+
+    /// Whether it is within a picture of this size. It is not if the decoder has already removed the margins.
+    pub fn is_part_of(self, width: u32, height: u32) -> bool {
+        self.left + self.width <= width && self.top + self.height <= height
+    }
 }
 
 /// The static metadata of HDR10.
@@ -93,18 +132,31 @@ impl Orientation {
             let mut numbers = row.split_whitespace().map(str::parse::<i64>);
             Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
         });
-        // A point (x, y) is displayed at (ax + cy, bx + dy).
         let ((a, b), (c, d)) = (rows.next()?, rows.next()?);
-        let transposed = a.abs() < b.abs();
-        let (x, y) = if transposed { (c, b) } else { (a, d) };
-        Some(Self {
-            transposed,
-            mirrored: x < 0,
-            flipped: y < 0,
-        })
+        Some(Self::nearest([a, b, c, d].map(|it| it as f64)))
     }
 
-    fn filters(self) -> impl Iterator<Item = String> {
+    /// Reads the pose of Matroska, in degrees. Half a turn of `yaw` mirrors, and half a turn of `pitch` flips. `roll` then
+    /// rotates counterclockwise.
+    pub fn from_pose(yaw: f64, pitch: f64, roll: f64) -> Self {
+        let [x, y] = [yaw, pitch].map(|it| it.to_radians().cos().signum());
+        let (sin, cos) = roll.to_radians().sin_cos();
+        Self::nearest([x * cos, -x * sin, y * sin, y * cos])
+    }
+
+    /// Returns the orientation that is nearest to displaying the point (x, y) at (ax + cy, bx + dy).
+    fn nearest([a, b, c, d]: [f64; 4]) -> Self {
+        let transposed = a.abs() < b.abs();
+        let (x, y) = if transposed { (c, b) } else { (a, d) };
+        Self {
+            transposed,
+            mirrored: x < 0.0,
+            flipped: y < 0.0,
+        }
+    }
+
+    /// The filters that apply it.
+    pub fn filters(self) -> impl Iterator<Item = String> {
         [
             (self.transposed, "transpose=cclock_flip"),
             (self.mirrored, "hflip"),
@@ -117,10 +169,27 @@ impl Orientation {
 }
 
 impl Appearance {
+    /// Whether the transfer function is one of HDR: PQ or HLG.
+    pub fn is_hdr(&self) -> bool {
+        matches!(self.transfer.as_deref(), Some("smpte2084" | "arib-std-b67"))
+    }
+
+    /// The filter that crops. It does nothing if ffmpeg 7.1 or newer has already cropped, because it moves the area into
+    /// the picture.
+    pub fn crop_filter(&self) -> Option<String> {
+        let crop = self.crop?;
+        let (width, height, left) = (crop.width, crop.height, crop.left);
+        // The lines must stay in their fields, also those of the colors.
+        let top = self.fields.map_or(crop.top, |_| crop.top & !3);
+        Some(format!(
+            "crop='min(iw,{width})':'min(ih,{height})':{left}:{top}:exact=1"
+        ))
+    }
+
     /// The filters that convert pictures to a rendition, with 10 bits if it is `deep`.
     pub fn filters(&self, rendition: &Rendition, deep: bool) -> Vec<String> {
         let (width, height, kept) = (rendition.width, rendition.height, rendition.fields);
-        let mut filters = Vec::new();
+        let mut filters = Vec::from_iter(self.crop_filter());
         if let (Some(order), None) = (self.fields, kept) {
             filters.push(format!("setfield={},bwdif=send_frame", order.name()));
         }

@@ -284,14 +284,14 @@ fn alternative(
 ) -> String {
     // HLS cannot escape characters.
     let quoted = |text: &str| text.replace('"', "'").replace(char::is_control, " ");
-    let language = tracks[at].language();
+    let language = tracks[at].exact_language();
     let language = language.map(|it| format!("LANGUAGE=\"{}\",", quoted(it)));
     // The tracks that a player selects by itself should differ in these properties (RFC 8216, section 4.3.4.1.1). The
     // default must be one of them.
     let properties = |at: usize| {
         let track = &tracks[at];
         (
-            track.language(),
+            track.exact_language(),
             track.is("forced"),
             characteristics(kind, track),
         )
@@ -332,7 +332,7 @@ fn adaptation_set(
     at: usize,
     content: &str,
 ) -> String {
-    let language = escape(tracks[at].language().unwrap_or("und"));
+    let language = escape(tracks[at].exact_language().unwrap_or("und"));
     let label = escape(&label(tracks, at));
     let mut elements = String::new();
     for (role, _) in roles.iter().filter(|(_, applies)| *applies) {
@@ -351,7 +351,7 @@ fn adaptation_set(
 fn label(tracks: &[Track], at: usize) -> String {
     fn name(track: &Track) -> &str {
         let title = track.tags.get("title").map(String::as_str);
-        title.or(track.language()).unwrap_or("Track")
+        title.or(track.exact_language()).unwrap_or("Track")
     }
     let own = name(&tracks[at]);
     match tracks.iter().filter(|it| name(it) == own).count() {

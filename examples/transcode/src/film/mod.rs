@@ -8,6 +8,7 @@ pub mod join;
 pub mod labels;
 pub mod ladder;
 pub mod manifests;
+pub mod matroska;
 pub mod mp4;
 pub mod plan;
 pub mod property;
@@ -43,7 +44,7 @@ pub fn plan_film(tools: &Tools, source: &Path, settings: &Settings) -> Result<Pl
     }
     let mut scenes = Vec::new();
     if settings.scene_cuts {
-        let miniatures = sync::miniatures(tools, source, &film.streams)?;
+        let miniatures = sync::miniatures(tools, source, &film.streams.video.appearance)?;
         scenes = scenes::cuts(miniatures.get(film.incomplete..).unwrap_or_default());
     }
     plan::plan(&film, settings.chunk_seconds, &scenes)

@@ -1,8 +1,10 @@
 //! Reads and changes the boxes (ISO/IEC 14496-12) of MP4 files. Starting ffprobe for each chunk would take longer than
 //! encoding a short one, and ffmpeg cannot read or write all tags.
 
-use super::tags::Tags;
+use super::appearance::Crop;
+use super::tags::{self, Tags};
 use crate::ffmpeg::{Failure, tool};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
@@ -14,6 +16,31 @@ const TABLE_BYTES_MAX: u64 = 256 << 20;
 const VISUAL_ENTRY_BYTES: usize = 78;
 /// The bytes of a tag before its text: two headers of boxes, the type of the value, and its locale.
 const TAG_HEADER_BYTES: usize = 24;
+/// The kinds of tags that ffprobe 5.1 reports.
+const REPORTED_TAGS: &str = "---- @PRM @PRQ aART akID apID atID catg cnID cpil cprt desc disk egid gnre hdvd keyw ldes pcst \
+                             pgap purd rtng soaa soal soar soco sonm sosn stik trkn tven tves tvnn tvsh tvsn ©ART ©PRD \
+                             ©alb ©aut ©chp ©cmt ©com ©cpy ©day ©dir ©dis ©ed1 ©enc ©fmt ©gen ©grp ©hst ©inf ©lyr ©mak \
+                             ©mod ©nam ©ope ©prd ©prf ©req ©src ©st3 ©swr ©too ©trk ©url ©wrn ©wrt ©xyz";
+/// The names of common kinds of tags. The name of another tag is its kind.
+const TAG_NAMES: [(&str, &str); 15] = [
+    ("©ART", "artist"),
+    ("aART", "album_artist"),
+    ("©cmt", "comment"),
+    ("©dir", "director"),
+    ("©gen", "genre"),
+    ("©nam", "title"),
+    ("©swr", "encoder"),
+    ("©too", "encoder"),
+    ("©wrt", "composer"),
+    ("XMP_", "xmp"),
+    ("albm", "album"),
+    ("auth", "author"),
+    ("dscp", "comment"),
+    ("perf", "artist"),
+    ("titl", "title"),
+];
+/// The type of the box in which MP4 stores XMP.
+const XMP_UUID: u128 = 0xbe7a_cfcb_97a9_42e8_9c71_9994_91e3_afac;
 
 type Kind = [u8; 4];
 
@@ -113,19 +140,108 @@ pub fn fragments(path: &Path) -> Result<Vec<Fragment>, Failure> {
     })
 }
 
-/// Returns the ID and the name of each track that has a name, in a file from any program. ffprobe 5.1 does not show them.
-pub fn track_names(path: &Path) -> Vec<(u32, String)> {
-    let name = |(_, track): (Kind, &[u8])| {
+/// The properties of a track that ffprobe 5.1 does not report.
+#[derive(Debug)]
+pub struct Track {
+    /// The number that ffprobe shows as `id`.
+    pub id: u32,
+    /// The name in the menu of a player.
+    pub name: Option<String>,
+    /// The visible part of its pictures.
+    pub crop: Option<Crop>,
+}
+
+/// Returns the tags that ffprobe leaves out or of which it reports only one value, and the tracks. The file can be from any
+/// program.
+pub fn unreported(path: &Path) -> (Tags, Vec<Track>) {
+    let track = |(_, track): (Kind, &[u8])| {
         let header = find(track, b"tkhd")?;
         // Version 1 has longer times before the ID.
         let id = at(header, if header.first() == Some(&1) { 20 } else { 12 })?;
-        let name = str::from_utf8(find(find(track, b"udta")?, b"name")?).ok()?;
-        let name = name.split('\0').next().filter(|it| !it.is_empty())?;
-        Some((u32::from_be_bytes(id), name.to_owned()))
+        let name = find(track, b"udta").and_then(|it| find(it, b"name"));
+        Some(Track {
+            id: u32::from_be_bytes(id),
+            name: name.and_then(text),
+            crop: clean_aperture(track),
+        })
     };
     let (_, movie) = movie(path).unwrap_or_default();
+    let mut tags = unreported_tags(find(&movie, b"udta").unwrap_or_default());
+    let xmp = parse(path, |file, bytes| {
+        let boxes = top_level(file, bytes).filter(|(kind, _)| kind == b"uuid");
+        (boxes.filter_map(|(_, place)| content(file, &place)))
+            .find_map(|it| text(it.strip_prefix(&XMP_UUID.to_be_bytes())?))
+    });
+    tags.extend(xmp.ok().map(|it| ("xmp".to_owned(), it)));
     let tracks = children(&movie).filter(|(kind, _)| kind == b"trak");
-    tracks.filter_map(name).collect()
+    (tags, tracks.filter_map(track).collect())
+}
+
+fn clean_aperture(track: &[u8]) -> Option<Crop> {
+    let mut path = [b"mdia", b"minf", b"stbl", b"stsd"].into_iter();
+    let (_, entry) = children(path.try_fold(track, find)?.get(8..)?).next()?;
+    let aperture = find(entry.get(VISUAL_ENTRY_BYTES..)?, b"clap")?;
+    let number = |at_byte| at(aperture, at_byte).map(|it| f64::from(i32::from_be_bytes(it)));
+    let fraction = |at| Some(number(at * 8)? / number(at * 8 + 4)?).filter(|it| it.is_finite());
+    // The box has the visible width and height, and then the offsets of the center.
+    let side = |axis: usize| {
+        let stored = u32::from(u16::from_be_bytes(at(entry, 24 + 2 * axis)?));
+        let hidden = stored.saturating_sub(fraction(axis)?.round() as u32);
+        let before = ((f64::from(hidden) / 2.0 + fraction(axis + 2)?) as u32).min(hidden);
+        Some((stored, before, hidden - before))
+    };
+    let ((width, left, right), (height, top, bottom)) = (side(0)?, side(1)?);
+    Crop::new([width, height], [left, top, right, bottom])
+}
+
+/// Returns the tags in a box of user data that ffprobe does not know, and those with several values.
+fn unreported_tags(data: &[u8]) -> Tags {
+    let mut lists: BTreeMap<(Kind, String), Vec<String>> = BTreeMap::new();
+    let mut add = |kind: Kind, name: Option<String>, value: Option<String>| {
+        let code = tool::text(&kind).into_owned();
+        let known = TAG_NAMES.iter().find(|(it, _)| *it == code);
+        let name = name.unwrap_or(known.map_or(code, |(_, name)| (*name).to_owned()));
+        lists.entry((kind, name)).or_default().extend(value);
+    };
+    for (kind, content) in children(data) {
+        let value = match &kind {
+            b"XMP_" => Some(content),
+            // QuickTime has a length and a language before the text, and 3GPP a version and a language.
+            [0xa9, ..] => at(content, 0)
+                .and_then(|length| content.get(4..4 + usize::from(u16::from_be_bytes(length)))),
+            b"titl" | b"auth" | b"perf" | b"dscp" | b"albm" => content.get(6..),
+            _ => None,
+        };
+        add(kind, None, value.and_then(text));
+    }
+    let list = find(data, b"meta").and_then(|it| find(it.get(4..)?, b"ilst"));
+    // A kind that starts with 0 is a number in a list of names, which ffprobe reads.
+    for (kind, item) in children(list.unwrap_or_default()).filter(|(kind, _)| kind[0] != 0) {
+        let name = find(item, b"name").and_then(|it| text(it.get(4..)?));
+        for (_, data) in children(item).filter(|(kind, _)| kind == b"data") {
+            let value = data.split_at_checked(8).and_then(|(head, value)| {
+                let number = (value.iter()).fold(0, |sum, it| sum << 8 | u64::from(*it));
+                match head[3] {
+                    1 => text(value),
+                    21 | 22 => Some(number.to_string()),
+                    _ => None,
+                }
+            });
+            add(kind, name.clone(), value);
+        }
+    }
+    lists.retain(|(kind, _), values| {
+        values.len() > 1 || !REPORTED_TAGS.split(' ').any(|it| it == tool::text(kind))
+    });
+    let values = (lists.into_iter())
+        .flat_map(|((_, name), values)| values.into_iter().map(move |it| (name.clone(), it)));
+    tags::joined(values)
+}
+
+/// Returns the text before the first zero, unless it is empty or not UTF-8.
+fn text(bytes: &[u8]) -> Option<String> {
+    let text = str::from_utf8(bytes.split(|it| *it == 0).next()?).ok()?;
+    (!text.is_empty()).then(|| text.to_owned())
 }
 
 /// Tags with any name, in the form that iTunes introduced and that ffprobe and most tag editors read.

@@ -20,6 +20,8 @@ pub enum Property {
     Data,
     /// Attached files other than cover pictures, such as fonts; only Matroska keeps them
     Attachments,
+    /// Editions of Matroska, and its nested, hidden or ordered chapters; one plain list of chapters remains
+    ChapterStructure,
     /// All of these
     All,
 }
@@ -44,6 +46,7 @@ impl Property {
             Self::Afd => "active format description",
             Self::Data => "data streams",
             Self::Attachments => "attached files",
+            Self::ChapterStructure => "structure of the chapters",
             Self::All => "other properties",
         }
     }

@@ -1,5 +1,6 @@
 //! Finds flashes and beeps, and measures the time between them.
 
+use super::appearance::Appearance;
 use super::test_film;
 use crate::ffmpeg::streams::Streams;
 use crate::ffmpeg::{Failure, Tools, tool};
@@ -48,19 +49,26 @@ pub fn is_test_film(streams: &Streams) -> bool {
     streams.title() == Some(test_film::TITLE)
 }
 
-/// Reduces every frame to a miniature, in the order of display. If `source` is interlaced, interlaced frames are
-/// deinterlaced first, so that a film which keeps its fields and one which does not both resemble the source.
-pub fn miniatures(tools: &Tools, file: &Path, source: &Streams) -> Result<Vec<Miniature>, Failure> {
-    let appearance = &source.video.appearance;
-    // ffmpeg rotates the source before this filter.
-    let is_upright = !appearance.orientation.transposed && !appearance.orientation.flipped;
-    let deinterlace = match appearance.fields.filter(|_| is_upright) {
-        Some(_) => "bwdif=send_frame:deint=interlaced,",
-        None => "",
-    };
-    let mut command = tools.ffmpeg();
+/// Reduces every frame of a file with this appearance to a miniature, in the order of display. If it has fields, interlaced
+/// frames are deinterlaced first, so that a film which keeps its fields and one which does not both resemble the source.
+pub fn miniatures(
+    tools: &Tools,
+    file: &Path,
+    appearance: &Appearance,
+) -> Result<Vec<Miniature>, Failure> {
+    let (mut command, orientation) = (tools.ffmpeg(), appearance.orientation);
+    let mut filters = Vec::from_iter(appearance.crop_filter());
+    // Where it can, ffmpeg rotates by itself, so that the checks do not depend on the filters of the encoder.
+    if appearance.crop.is_some() || appearance.is_orientation_unreported {
+        command.arg("-noautorotate");
+        filters.extend(orientation.filters());
+    }
+    if appearance.fields.is_some() && !orientation.transposed && !orientation.flipped {
+        filters.push("bwdif=send_frame:deint=interlaced".to_owned());
+    }
+    filters.push(String::new());
     command.arg("-i").arg(file).args(["-map", "0:V:0"]);
-    reduce(command, deinterlace)
+    reduce(command, &filters.join(","))
 }
 
 /// Returns the miniatures of the stream that an ffmpeg command selects. `filters` is empty or ends with a comma.

@@ -1,8 +1,9 @@
-//! The tags of a film, and their places in MP4.
+//! The tags of a film: which of them are kept, and their places in MP4.
 //!
 //! Matroska stores any tag with the file, a track or a chapter. MP4 and segments have only one list. The name of a tag in
 //! it begins with its owner, as in `audio-2:artist`, unless it belongs to the file.
 
+use super::extras::is_cover_codec;
 use super::mp4;
 use crate::ffmpeg::streams::{Chapter, Streams};
 use std::collections::BTreeMap;
@@ -10,12 +11,92 @@ use std::collections::BTreeMap;
 /// Names and values.
 pub type Tags = BTreeMap<String, String>;
 
+/// Tags that describe the old file or its encoding, and are not true for the film.
+const REPLACED_TAGS: &str =
+    "compatible_brands duration encoder encoding_tool itunsmpb major_brand minor_version";
+/// Stream tags that describe the old encoding, or that are kept in another way.
+const REPLACED_STREAM_TAGS: &str = "_statistics_tags _statistics_writing_app _statistics_writing_date_utc alpha_mode bps \
+                                    creation_time duration encoder encoder_options encoder_settings mimetype \
+                                    number_of_bytes number_of_frames rotate source_id stereo_mode timecode \
+                                    variant_bitrate vendor_id waveformatextensible_channel_mask";
 /// The tags of a file that ffmpeg writes to MP4 as text. It converts or drops the others.
 const MP4_TAGS: &str = "album album_artist artist comment composer copyright date description episode_id genre \
                         grouping keywords lyrics network show synopsis title";
 
 /// The purpose of a track in the original language. Only Matroska has a mark for it, so the list has it as a tag.
 pub const ORIGINAL: &str = "original";
+
+/// The tag for the language of a track in Matroska if it says more than `language`, as `pt-BR` does.
+pub const EXACT_LANGUAGE: &str = "LANGUAGE_BCP47";
+
+/// Whether a tag of the source file is also true for the film.
+pub fn is_kept_for_file(name: &str) -> bool {
+    !is_listed(REPLACED_TAGS, name)
+}
+
+/// Returns those tags of a track with this codec that are also true for the film.
+pub fn kept_for_track(tags: &Tags, codec: &str) -> Tags {
+    let mut tags = tags.clone();
+    let handler = take(&mut tags, "handler_name").filter(|it| is_track_name(it));
+    let title = take(&mut tags, "title").or(handler);
+    let mut language = take(&mut tags, "language").filter(|it| it != "und");
+    // A broadcast can have a language in each channel, but the packages accept only one.
+    if let Some(all) = language.take_if(|it| it.contains(',')) {
+        language = all.split(',').next().map(str::to_owned);
+        tags.insert("languages".to_owned(), all);
+    }
+    // Other cover pictures are converted, so the extension of their file changes.
+    let file = take(&mut tags, "filename").filter(|_| is_cover_codec(codec));
+    tags.retain(|name, _| !is_listed(REPLACED_STREAM_TAGS, name));
+    for (name, value) in [("title", title), ("language", language), ("filename", file)] {
+        tags.extend(value.map(|value| (name.to_owned(), value)));
+    }
+    tags
+}
+
+/// Whether a list of names contains this one. A language can follow it, as in `BPS-eng`.
+fn is_listed(list: &str, name: &str) -> bool {
+    let plain = name.rsplit_once('-').filter(|(_, it)| it.len() == 3);
+    let name = plain.map_or(name, |(name, _)| name);
+    list.split(' ').any(|it| it.eq_ignore_ascii_case(name))
+}
+
+/// Removes a tag, whatever the case of its name, and returns its value.
+pub fn take(tags: &mut Tags, name: &str) -> Option<String> {
+    let key = tags.keys().find(|it| it.eq_ignore_ascii_case(name))?;
+    tags.remove(&key.clone())
+}
+
+/// Whether the handler of a track in MP4 is the name of the track. It otherwise names the program that wrote it.
+fn is_track_name(handler: &str) -> bool {
+    let programs = ["Handle", "Core Media", "ISO Media", "GoPro"];
+    !programs.iter().any(|it| handler.contains(it))
+}
+
+/// Joins the values of tags with the same name, because ffmpeg has only one value for each name.
+pub fn joined(tags: impl IntoIterator<Item = (String, String)>) -> Tags {
+    let mut lists: BTreeMap<String, (String, Vec<String>)> = BTreeMap::new();
+    for (name, value) in tags {
+        let (_, list) = lists.entry(name.to_lowercase()).or_insert((name, vec![]));
+        if !value.is_empty() && list.last() != Some(&value) {
+            list.push(value);
+        }
+    }
+    let join = |(name, list): (String, Vec<String>)| (name, list.join("; "));
+    lists.into_values().map(join).collect()
+}
+
+/// Replaces tags with those of `new` that have the same name in any case, and adds the others. An empty one is removed.
+pub fn replace(tags: &mut Tags, new: Tags) {
+    for (name, value) in new {
+        let old = tags.keys().find(|it| it.eq_ignore_ascii_case(&name));
+        let name = old.cloned().unwrap_or(name);
+        match value.is_empty() {
+            true => tags.remove(&name),
+            false => tags.insert(name, value),
+        };
+    }
+}
 
 /// Returns the tags of the file, its tracks and these chapters in one list.
 pub fn all(streams: &Streams, chapters: impl Iterator<Item = Chapter>) -> Tags {
@@ -94,6 +175,14 @@ pub fn mp4_language(language: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_language_can_follow_the_name_of_a_replaced_tag() {
+        let names = ["ENCODER", "BPS-eng", "encoder-note"];
+        let tags = names.map(|it| (it.to_owned(), "1".to_owned())).into();
+        let kept = kept_for_track(&tags, "aac").into_keys();
+        assert_eq!(Vec::from_iter(kept), ["encoder-note"]);
+    }
 
     #[test]
     fn each_language_has_a_code_for_mp4() {

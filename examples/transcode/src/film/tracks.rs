@@ -1,7 +1,7 @@
 //! The audio and subtitle tracks of a film, and the choice among them.
 
 use super::property::Property;
-use super::tags::Tags;
+use super::tags::{EXACT_LANGUAGE, Tags};
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU32;
 
@@ -38,6 +38,11 @@ impl Track {
     /// Returns the language, if it is known.
     pub fn language(&self) -> Option<&str> {
         self.tags.get("language").map(String::as_str)
+    }
+
+    /// Returns the language with its region or script, if these are known.
+    pub fn exact_language(&self) -> Option<&str> {
+        (self.tags.get(EXACT_LANGUAGE).map(String::as_str)).or(self.language())
     }
 
     /// Whether it has this purpose.
@@ -92,7 +97,8 @@ pub fn choose(tracks: Vec<Track>, choice: &str, option: &str) -> Result<Vec<Trac
         _ => {}
     }
     let names = |track: &Track, number: usize, name: &str| {
-        name.parse() == Ok(number) || track.language().unwrap_or("und") == name
+        let languages = [track.language(), track.exact_language()];
+        name.parse() == Ok(number) || languages.map(|it| it.unwrap_or("und")).contains(&name)
     };
     let numbered = || tracks.iter().zip(1..);
     let mut wanted = choice.split(',');

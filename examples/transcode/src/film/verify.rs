@@ -3,6 +3,7 @@
 //! Both files are measured again and in the same way. Nothing here comes from the plan, because a fault in the plan is
 //! also in the film.
 
+use super::appearance::Appearance;
 use super::labels::Labels;
 use super::property::{self, Property};
 use super::segments::{MANIFEST, MASTER, Stream};
@@ -96,7 +97,7 @@ pub fn verify(
     let is_entry = [MASTER, MANIFEST].iter().any(|name| film.ends_with(name));
     let film = film.parent().filter(|_| is_entry).unwrap_or(film);
     let expected = probe::read_tracks(tools, source, tracks)?;
-    let originals = sync::miniatures(tools, source, &expected.streams)?;
+    let originals = sync::miniatures(tools, source, &expected.streams.video.appearance)?;
     let originals = originals.get(expected.incomplete..).unwrap_or_default();
     let labels = Labels::of_file(tools, source, &expected)?;
     let source_s = began.elapsed().as_secs_f64();
@@ -234,7 +235,12 @@ fn compare(
         ));
     }
     let size = (seen.streams.video.width, seen.streams.video.height);
-    let pictures = sync::miniatures(tools, film, &expected.streams)?;
+    let appearance = Appearance {
+        crop: None,
+        is_orientation_unreported: false,
+        ..expected.streams.video.appearance.clone()
+    };
+    let pictures = sync::miniatures(tools, film, &appearance)?;
     checks.push(same_pictures(&pictures, originals, size));
     checks.push(same_colors(&pictures, originals, size));
     if sync::is_test_film(&expected.streams) && !seen.audio.is_empty() {

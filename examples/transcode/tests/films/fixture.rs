@@ -189,17 +189,14 @@ impl Work {
 
 /// Transcodes the film that `args` create. All checks must pass.
 pub(crate) fn transcode(args: &str, name: &str) -> Option<Work> {
-    let tools = tools()?;
+    tools()?;
     let dir = tempfile::tempdir().unwrap();
     let source = dir.path().join(name);
     if !make(args, &source) {
         eprintln!("skipped: this ffmpeg cannot make {name}");
         return None;
     }
-    let work = split_with(&tools, &source, settings_with("")).unwrap();
-    let checks = work.finish(false).unwrap();
-    assert!(verify::all_passed(&checks), "{name}: {checks:#?}");
-    Some(work)
+    Some(transcode_with(&source, ""))
 }
 
 /// Creates a film in a directory that has subtitles, a font and a cover. `DIR` in `args` is this directory.
@@ -223,7 +220,10 @@ pub(crate) fn source(args: &str, name: &str) -> Option<(tempfile::TempDir, PathB
 pub(crate) fn transcode_with(source: &Path, options: &str) -> Work {
     let work = split_with(&tools().unwrap(), source, settings_with(options)).unwrap();
     let checks = work.finish(false).unwrap();
-    assert!(verify::all_passed(&checks), "{options}: {checks:#?}");
+    assert!(
+        verify::all_passed(&checks),
+        "{source:?} {options}: {checks:#?}"
+    );
     work
 }
 
@@ -231,6 +231,29 @@ pub(crate) fn transcode_with(source: &Path, options: &str) -> Work {
 pub(crate) fn refusal(source: &Path, options: &str) -> String {
     let result = split_with(&tools().unwrap(), source, settings_with(options));
     result.err().expect(options).to_string()
+}
+
+/// Asserts that the film is refused without `--drop NAME`, and that the checks name the loss.
+pub(crate) fn needs_drop(film: &Path, name: &str, description: &str) {
+    let reason = refusal(film, "");
+    let advice = format!("add --drop {name} to");
+    let is_clear = reason.contains(description) && reason.contains(&advice);
+    assert!(is_clear, "{film:?}: {reason}");
+    let mut work = transcode_with(film, &format!("--drop {name}"));
+    work.recipe.settings.tracks.drop.clear();
+    assert_eq!(failed(&work.verify(false).unwrap()), ["properties"]);
+}
+
+/// Inserts `data` into a file at each place where `is_place` accepts the rest of the file.
+pub(crate) fn insert(file: &Path, data: &[u8], is_place: impl Fn(&[u8]) -> bool) {
+    let (plain, mut bytes) = (std::fs::read(file).unwrap(), Vec::new());
+    for (at, byte) in plain.iter().enumerate() {
+        if is_place(&plain[at..]) {
+            bytes.extend_from_slice(data);
+        }
+        bytes.push(*byte);
+    }
+    std::fs::write(file, bytes).unwrap();
 }
 
 pub(crate) fn failed(checks: &[Check]) -> Vec<&str> {

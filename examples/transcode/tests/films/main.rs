@@ -6,6 +6,7 @@
 mod corpus;
 mod fixture;
 mod inspect;
+mod matroska;
 mod properties;
 mod results;
 

@@ -1,19 +1,9 @@
 //! Each tag of a source is kept, and a property that a result cannot have is refused unless `--drop` names it.
 
-use crate::fixture::{SHORT, failed, make, refusal, show, source, transcode_with};
+use crate::fixture::{
+    SHORT, failed, insert, make, needs_drop, refusal, show, source, transcode_with,
+};
 use std::fs;
-use std::path::Path;
-
-/// Asserts that the film is refused without `--drop NAME`, and that the checks name the loss.
-fn needs_drop(film: &Path, name: &str, description: &str) {
-    let reason = refusal(film, "");
-    let advice = format!("add --drop {name} to");
-    let is_clear = reason.contains(description) && reason.contains(&advice);
-    assert!(is_clear, "{film:?}: {reason}");
-    let mut work = transcode_with(film, &format!("--drop {name}"));
-    work.recipe.settings.tracks.drop.clear();
-    assert_eq!(failed(&work.verify(false).unwrap()), ["properties"]);
-}
 
 /// Creates a film from a raw stream in which `data` is inserted before each `marker`.
 fn with_data(
@@ -23,15 +13,12 @@ fn with_data(
     data: &[u8],
 ) -> Option<(tempfile::TempDir, std::path::PathBuf)> {
     let (dir, raw) = source(&format!("{SHORT} {options}"), name)?;
-    let (plain, mut bytes) = (fs::read(&raw).unwrap(), Vec::new());
-    for (at, byte) in plain.iter().enumerate() {
-        if plain[at..].starts_with(marker) {
-            bytes.extend_from_slice(data);
-        }
-        bytes.push(*byte);
-    }
-    fs::write(&raw, bytes).unwrap();
-    let film = dir.path().join("film.mov");
+    insert(&raw, data, |rest| rest.starts_with(marker));
+    let film = dir.path().join(if name.ends_with("obu") {
+        "film.mp4"
+    } else {
+        "film.mov"
+    });
     let args = format!("-fflags +genpts -r 25 -i {} -c copy", raw.display());
     assert!(make(&args, &film));
     Some((dir, film))
@@ -47,6 +34,32 @@ fn dynamic_hdr_metadata_is_refused() {
     if let Some((_dir, film)) = with_data(options, "raw.hevc", b"\0\0\0\x01\x02\x01", message) {
         needs_drop(&film, "dynamic-hdr", "dynamic HDR metadata");
     }
+}
+
+#[test]
+fn dynamic_hdr_metadata_that_the_decoder_ignores_is_refused() {
+    let hdr = "-pix_fmt yuv420p10le -color_trc smpte2084";
+    let film = |message: &[u8]| {
+        let unit = [&[0, 0, 1, 6, 4, 8][..], message, &[0x80]].concat();
+        let options = format!("{hdr} -preset ultrafast");
+        with_data(&options, "raw.h264", b"\0\0\0\x01\x41", &unit)
+    };
+    let Some((_dir, other)) = film(b"\xb5\0\x3c\0\x02\x04\x01\x40") else {
+        return;
+    };
+    transcode_with(&other, "");
+    for message in [
+        b"\xb5\0\x3c\0\x01\x04\x01\x40",
+        b"\x26\0\x04\0\x05\x01\x01\x01",
+    ] {
+        let (_dir, film) = film(message).unwrap();
+        needs_drop(&film, "dynamic-hdr", "dynamic HDR metadata");
+    }
+    // A unit with Dolby Vision precedes that with the brightness.
+    let options = format!("{hdr} -c:v libsvtav1 -preset 12 -svtav1-params content-light=100,50");
+    let unit = b"\x2a\x0a\x04\xb5\0\x3b\0\0\x08\0\x37\x80";
+    let (_dir, film) = with_data(&options, "raw.obu", b"\x2a\x06\x01\0\x64", unit).unwrap();
+    needs_drop(&film, "dynamic-hdr", "dynamic HDR metadata");
 }
 
 #[test]
@@ -188,6 +201,21 @@ fn tags_in_other_places_and_forms_are_kept() {
             "42",
         ),
         (
+            "phone.3gp",
+            "-c:v libx264 -c:a aac -metadata author=Me",
+            "format_tags=AUTHOR",
+            "Me",
+        ),
+        ("press.mov", "-metadata xmp=<x/>", "format_tags=XMP", "<x/>"),
+        ("dance.mp4", "-metadata tmpo=120", "format_tags=TMPO", "120"),
+        (
+            "tape.ts",
+            "-gop_timecode 10:00:00:00",
+            "format_tags=TIMECODE",
+            "10:00:00:00",
+        ),
+        ("plain.ts", "", "format_tags=TIMECODE", ""),
+        (
             "reel.mov",
             "-timecode 01:00:00:00 -metadata:s:v reel_name=A1",
             "format_tags=REEL_NAME",
@@ -199,6 +227,33 @@ fn tags_in_other_places_and_forms_are_kept() {
             assert_eq!(show(&work.film(), entries), expected);
         }
     }
+}
+
+#[test]
+fn the_clean_aperture_and_repeated_tags_of_quicktime_are_kept() {
+    let args =
+        format!("{SHORT} -c:v v210 -metadata artist=A -metadata album=B -metadata comment=C");
+    let Some((_dir, film)) = source(&args, "film.mov") else {
+        return;
+    };
+    let mut bytes = fs::read(&film).unwrap();
+    let aperture = [128, 1, 64, 1, -16, 1, 32, 2]
+        .map(i32::to_be_bytes)
+        .concat();
+    for (old, new) in [
+        (b"clap", [b"clap", &aperture[..]].concat()),
+        (b"\xa9alb", b"\xa9ART".to_vec()),
+        (b"\xa9cmt", b"\xa9pub".to_vec()),
+    ] {
+        let at = bytes.windows(4).rposition(|it| it == old).unwrap();
+        bytes[at..][..new.len()].copy_from_slice(&new);
+    }
+    fs::write(&film, bytes).unwrap();
+    let work = transcode_with(&film, "");
+    let crop = work.plan.streams.video.appearance.crop.unwrap();
+    assert_eq!((crop.left, crop.top), (0, 32));
+    assert_eq!(show(&work.film(), "stream=width,height"), "128 64");
+    assert_eq!(show(&work.film(), "format_tags=artist,©pub"), "A; B C");
 }
 
 #[test]

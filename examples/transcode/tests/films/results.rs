@@ -1,7 +1,7 @@
 //! Ladders, codecs, quality, tracks and packages.
 
 use crate::fixture::{
-    PICTURE, SHORT, failed, make, refusal, settings_with, show, source, split_with, tools,
+    PICTURE, SHORT, failed, insert, make, refusal, settings_with, show, source, split_with, tools,
     transcode_with,
 };
 use std::fs;
@@ -170,15 +170,12 @@ fn closed_captions_are_kept_in_h264_and_refused_for_other_codecs() {
     let Some((dir, raw)) = source(&args, "film.h264") else {
         return;
     };
-    let (plain, mut bytes) = (fs::read(&raw).unwrap(), Vec::new());
-    for (at, byte) in plain.iter().enumerate() {
-        // A message with a caption precedes each slice.
-        if matches!(plain[at..], [0, 0, 1, unit, ..] if [1, 5].contains(&(unit & 31))) {
-            bytes.extend_from_slice(CAPTION);
-        }
-        bytes.push(*byte);
-    }
-    fs::write(&raw, bytes).unwrap();
+    // A message with a caption precedes each slice.
+    insert(
+        &raw,
+        CAPTION,
+        |rest| matches!(rest, [0, 0, 1, unit, ..] if [1, 5].contains(&(unit & 31))),
+    );
     // Only the key frames of the first film are decoded for its plan. The second is converted before it is split.
     for (name, options) in [("film.mp4", "-c copy"), ("film.avi", "-c:v libx264 -bf 3")] {
         let film = dir.path().join(name);

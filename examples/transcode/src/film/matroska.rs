@@ -1,0 +1,397 @@
+//! Reads the parts of a Matroska file (RFC 9559) that ffprobe does not report, or reports only in newer versions.
+//!
+//! ffprobe has already accepted the file, so a part that cannot be read counts as absent.
+
+use super::appearance::{Crop, Orientation};
+use super::ratio::Ratio;
+use super::tags::{self, Tags};
+use crate::ffmpeg::tool;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+/// Maximum size of all elements that are read.
+const BYTES_MAX: u64 = 64 << 20;
+/// Maximum number of elements that are visited in the search for them.
+const ELEMENTS_MAX: usize = 1024;
+/// Maximum length of the name of a tag with those of its parents, as in ffmpeg.
+const NAME_BYTES_MAX: usize = 1024;
+/// The names of the levels to which a tag of the file can apply. A tag of the film itself has the level 50.
+const LEVELS: [(u64, &str); 6] = [
+    (70, "COLLECTION"),
+    (60, "SEASON"),
+    (40, "PART"),
+    (30, "CHAPTER"),
+    (20, "SCENE"),
+    (10, "SHOT"),
+];
+
+/// The IDs of elements, with their names in the standard.
+mod id {
+    pub(super) const SEGMENT: u64 = 0x1853_8067;
+    pub(super) const CLUSTER: u64 = 0x1f43_b675;
+    pub(super) const SEEK_HEAD: u64 = 0x114d_9b74;
+    pub(super) const SEEK_ID: u64 = 0x53ab;
+    pub(super) const SEEK_POSITION: u64 = 0x53ac;
+    pub(super) const INFO: u64 = 0x1549_a966;
+    pub(super) const TITLE: u64 = 0x7ba9;
+
+    pub(super) const TRACKS: u64 = 0x1654_ae6b;
+    pub(super) const TRACK_UID: u64 = 0x73c5;
+    pub(super) const TRACK_TYPE: u64 = 0x83;
+    pub(super) const NAME: u64 = 0x536e;
+    pub(super) const LANGUAGE: u64 = 0x22_b59c;
+    pub(super) const LANGUAGE_BCP47: u64 = 0x22_b59d;
+    pub(super) const VIDEO: u64 = 0xe0;
+    /// Width and height.
+    pub(super) const PIXEL_SIZE: [u64; 2] = [0xb0, 0xba];
+    pub(super) const DISPLAY_SIZE: [u64; 2] = [0x54b0, 0x54ba];
+    /// Left, top, right and bottom.
+    pub(super) const PIXEL_CROP: [u64; 4] = [0x54cc, 0x54bb, 0x54dd, 0x54aa];
+    pub(super) const PROJECTION: u64 = 0x7670;
+    /// Yaw, pitch and roll.
+    pub(super) const PROJECTION_POSE: [u64; 3] = [0x7673, 0x7674, 0x7675];
+
+    pub(super) const CHAPTERS: u64 = 0x1043_a770;
+    pub(super) const EDITION_ENTRY: u64 = 0x45b9;
+    pub(super) const EDITION_FLAG_ORDERED: u64 = 0x45dd;
+    pub(super) const CHAPTER_ATOM: u64 = 0xb6;
+    pub(super) const CHAPTER_UID: u64 = 0x73c4;
+    pub(super) const CHAPTER_FLAG_HIDDEN: u64 = 0x98;
+    pub(super) const CHAPTER_FLAG_ENABLED: u64 = 0x4598;
+    pub(super) const CHAPTER_DISPLAY: u64 = 0x80;
+    pub(super) const CHAP_STRING: u64 = 0x85;
+    pub(super) const CHAP_LANGUAGE: u64 = 0x437c;
+
+    pub(super) const TAGS: u64 = 0x1254_c367;
+    pub(super) const TARGETS: u64 = 0x63c0;
+    pub(super) const TARGET_TYPE_VALUE: u64 = 0x68ca;
+    pub(super) const TARGET_TYPE: u64 = 0x63ca;
+    pub(super) const TAG_TRACK_UID: u64 = 0x63c5;
+    pub(super) const TAG_CHAPTER_UID: u64 = 0x63c4;
+    pub(super) const TAG_ATTACHMENT_UID: u64 = 0x63c6;
+    pub(super) const SIMPLE_TAG: u64 = 0x67c8;
+    pub(super) const TAG_NAME: u64 = 0x45a3;
+    pub(super) const TAG_LANGUAGE: u64 = 0x447a;
+    pub(super) const TAG_STRING: u64 = 0x4487;
+    pub(super) const TAG_BINARY: u64 = 0x4485;
+}
+
+/// The description of a file. An empty tag replaces one that ffprobe reports under a wrong name.
+#[derive(Debug)]
+pub struct Header {
+    /// The tags of the file.
+    pub tags: Tags,
+    /// The tracks, in the order of ffprobe's streams.
+    pub tracks: Vec<Track>,
+    /// The ID and the tags of each chapter that is not within another.
+    pub chapters: Vec<(u64, Tags)>,
+    /// Whether the chapters are more than one list of visible marks.
+    pub has_chapter_structure: bool,
+}
+
+/// The description of a track.
+#[derive(Debug)]
+pub struct Track {
+    /// Its tags, with its name as `title`.
+    pub tags: Tags,
+    /// The visible part of its pictures, and the shape of their pixels if the file states it.
+    pub crop: Option<(Crop, Option<Ratio>)>,
+    /// The rotation and mirroring of its pictures.
+    pub orientation: Option<Orientation>,
+}
+
+impl Header {
+    /// Reads the header of a file from any program.
+    pub fn read(path: &Path) -> Option<Self> {
+        let parts = top_level(&File::open(path).ok()?)?;
+        let part = |id| Element(parts.get(&id).map_or(&[], Vec::as_slice));
+        let mut owners = Owners::read(part(id::TAGS));
+        // ffprobe has a stream for each track with pictures, sound, subtitles or metadata.
+        let has_stream =
+            |it: &Element<'_>| matches!(it.number(id::TRACK_TYPE), Some(1 | 2 | 17 | 33));
+        let tracks = part(id::TRACKS).children().map(|(_, it)| it);
+        let tracks = tracks.filter(has_stream).map(|it| track(it, &mut owners));
+        let tracks = tracks.collect();
+        let editions = Vec::from_iter(part(id::CHAPTERS).all(id::EDITION_ENTRY));
+        let atoms = editions.iter().flat_map(|it| it.all(id::CHAPTER_ATOM));
+        let is_plain = |atom: Element<'_>| {
+            atom.first(id::CHAPTER_ATOM).is_none()
+                && atom.number(id::CHAPTER_FLAG_HIDDEN) != Some(1)
+                && atom.number(id::CHAPTER_FLAG_ENABLED) != Some(0)
+        };
+        let is_ordered = |it: &Element<'_>| it.number(id::EDITION_FLAG_ORDERED) == Some(1);
+        Some(Self {
+            tags: owners.take((id::SEGMENT, 0), part(id::INFO).text(id::TITLE)),
+            tracks,
+            has_chapter_structure: editions.len() > 1
+                || editions.iter().any(is_ordered)
+                || !atoms.clone().all(is_plain),
+            chapters: atoms.map(|it| chapter(it, &mut owners)).collect(),
+        })
+    }
+}
+
+fn track(entry: Element<'_>, owners: &mut Owners) -> Track {
+    let uid = entry.number(id::TRACK_UID).unwrap_or(0);
+    let mut tags = owners.take((id::TAG_TRACK_UID, uid), entry.text(id::NAME));
+    if let Some(exact) = entry.text(id::LANGUAGE_BCP47) {
+        let language = (entry.text(id::LANGUAGE)).unwrap_or_else(|| tags::mp4_language(&exact));
+        // A code with two letters says no more than that with three.
+        if exact.len() > 2 && exact != language {
+            tags.insert(tags::EXACT_LANGUAGE.to_owned(), exact);
+        }
+        tags.insert("language".to_owned(), language);
+    }
+    let video = entry.first(id::VIDEO).unwrap_or_default();
+    let orientation = video.first(id::PROJECTION).map(|projection| {
+        let degrees = |id| projection.float(id).unwrap_or(0.0);
+        let [yaw, pitch, roll] = id::PROJECTION_POSE.map(degrees);
+        Orientation::from_pose(yaw, pitch, roll)
+    });
+    Track {
+        tags,
+        crop: crop(video),
+        orientation,
+    }
+}
+
+fn crop(video: Element<'_>) -> Option<(Crop, Option<Ratio>)> {
+    let pixels = |id| u32::try_from(video.number(id).unwrap_or(0)).unwrap_or(u32::MAX);
+    let size = id::PIXEL_SIZE.map(pixels);
+    let crop = Crop::new(size, id::PIXEL_CROP.map(pixels))?;
+    // The display size is that of the visible part, but mkvmerge leaves it at the size of the whole picture.
+    let shape = match id::DISPLAY_SIZE.map(pixels) {
+        display if display == size => None,
+        [width, height] => (width.checked_mul(crop.height))
+            .zip(height.checked_mul(crop.width))
+            .and_then(|(width, height)| Ratio::new(width, height)),
+    };
+    Some((crop, shape))
+}
+
+/// Returns the ID and the tags of a chapter. Its further titles have names such as `title_ger`.
+fn chapter(atom: Element<'_>, owners: &mut Owners) -> (u64, Tags) {
+    let uid = atom.number(id::CHAPTER_UID).unwrap_or(0);
+    let mut titles = atom.all(id::CHAPTER_DISPLAY).filter_map(|display| {
+        let language = display.text(id::CHAP_LANGUAGE);
+        let name = format!("title_{}", language.as_deref().unwrap_or("eng"));
+        Some((name, display.text(id::CHAP_STRING)?))
+    });
+    let first = titles.next().map(|(_, title)| title);
+    let mut tags = owners.take((id::TAG_CHAPTER_UID, uid), first);
+    tags.append(&mut tags::joined(titles));
+    (uid, tags)
+}
+
+/// A tag with the name that ffprobe gives it.
+#[derive(Clone)]
+struct Tag {
+    name: String,
+    language: Option<String>,
+    value: String,
+}
+
+/// The tags of each owner, which is the ID of its kind and its own ID.
+struct Owners(BTreeMap<(u64, u64), Vec<Tag>>);
+
+impl Owners {
+    fn read(all: Element<'_>) -> Self {
+        let mut found: BTreeMap<_, Vec<Tag>> = BTreeMap::new();
+        for (_, group) in all.children() {
+            let targets = group.first(id::TARGETS).unwrap_or_default();
+            let kinds = [
+                id::TAG_ATTACHMENT_UID,
+                id::TAG_CHAPTER_UID,
+                id::TAG_TRACK_UID,
+            ];
+            let owners = kinds.into_iter().find_map(|kind| {
+                let uids = targets.all(kind).map(Element::value).filter(|it| *it != 0);
+                Some(Vec::from_iter(uids.map(|uid| (kind, uid)))).filter(|it| !it.is_empty())
+            });
+            let mut list = Vec::new();
+            simple_tags(group, "", &mut list);
+            if owners.is_none() {
+                list = at_level(targets, list);
+            }
+            for owner in owners.unwrap_or_else(|| vec![(id::SEGMENT, 0)]) {
+                found.entry(owner).or_default().extend_from_slice(&list);
+            }
+        }
+        Self(found)
+    }
+
+    /// Returns the tags of an owner with this title. A tag in a language has a name such as `COMMENT-ger`, and the first
+    /// language also gives the value of `COMMENT` if there is no other.
+    fn take(&mut self, owner: (u64, u64), title: Option<String>) -> Tags {
+        let list = self.0.remove(&owner).unwrap_or_default();
+        let mut languages: BTreeMap<String, Option<&str>> = BTreeMap::new();
+        languages.extend(title.as_ref().map(|_| ("title".to_owned(), None)));
+        for tag in list.iter().filter(|it| !it.value.is_empty()) {
+            let language = tag.language.as_deref();
+            let first = languages.entry(tag.name.to_lowercase()).or_insert(language);
+            *first = language.and(*first);
+        }
+        let mut values = Vec::from_iter(title.map(|it| ("title".to_owned(), it)));
+        for tag in &list {
+            let name = match &*tag.name {
+                "PART_NUMBER" => "track",
+                "LEAD_PERFORMER" => "performer",
+                name => name,
+            };
+            let first = languages.get(&tag.name.to_lowercase());
+            if first.is_none_or(|first| *first == tag.language.as_deref()) {
+                values.push((name.to_owned(), tag.value.clone()));
+            }
+            if let Some(language) = &tag.language {
+                values.push((format!("{}-{language}", tag.name), tag.value.clone()));
+            }
+        }
+        tags::joined(values)
+    }
+}
+
+/// Adds the tags within `parent` to `list`. A nested one has a name such as `ACTOR/CHARACTER`.
+fn simple_tags(parent: Element<'_>, prefix: &str, list: &mut Vec<Tag>) {
+    for tag in parent.all(id::SIMPLE_TAG) {
+        let name = tag.text(id::TAG_NAME).map(|it| format!("{prefix}{it}"));
+        let Some(name) = name.filter(|it| it.len() < NAME_BYTES_MAX) else {
+            continue;
+        };
+        let binary = || Some(BASE64_STANDARD.encode(tag.first(id::TAG_BINARY)?.0));
+        list.push(Tag {
+            name: name.clone(),
+            language: tag.text(id::TAG_LANGUAGE).filter(|it| it != "und"),
+            value: tag.text(id::TAG_STRING).or_else(binary).unwrap_or_default(),
+        });
+        simple_tags(tag, &format!("{name}/"), list);
+    }
+}
+
+/// Gives tags of the file names such as `SEASON/TITLE`. ffprobe does so only if the file names the level.
+fn at_level(targets: Element<'_>, mut list: Vec<Tag>) -> Vec<Tag> {
+    let number = targets.number(id::TARGET_TYPE_VALUE);
+    let level = LEVELS.iter().find(|(it, _)| Some(*it) == number);
+    let level = (targets.text(id::TARGET_TYPE)).or(level.map(|(_, name)| (*name).to_owned()));
+    let Some(level) = level else { return list };
+    let moved = Vec::from_iter(list.iter_mut().map(|tag| Tag {
+        name: format!("{level}/{}", tag.name),
+        language: tag.language.clone(),
+        value: std::mem::take(&mut tag.value),
+    }));
+    [list, moved].concat()
+}
+
+/// Returns the content of the elements that describe the film. They are before its frames, or in the index of the file.
+fn top_level(file: &File) -> Option<BTreeMap<u64, Vec<u8>>> {
+    const WANTED: [u64; 5] = [id::SEEK_HEAD, id::INFO, id::TRACKS, id::CHAPTERS, id::TAGS];
+    let (mut pending, mut visited) = (BTreeSet::from([0]), BTreeSet::new());
+    let (mut parts, mut segment, mut budget) = (BTreeMap::<_, Vec<_>>::new(), None, BYTES_MAX);
+    while let Some(position) = pending.pop_first() {
+        let mut bytes = [0; 12];
+        let is_new = visited.len() < ELEMENTS_MAX && visited.insert(position);
+        let is_read = is_new && file.read_at(&mut bytes, position).is_ok();
+        let Some((id, size, head_bytes)) = head(&bytes).filter(|_| is_read) else {
+            continue;
+        };
+        let start = position + head_bytes as u64;
+        match id {
+            id::CLUSTER => continue,
+            id::SEGMENT => pending.insert(*segment.get_or_insert(start)),
+            _ => pending.insert(start.saturating_add(size)),
+        };
+        if !WANTED.contains(&id) || size > budget {
+            continue;
+        }
+        budget -= size;
+        let mut content = vec![0; size as usize];
+        if file.read_exact_at(&mut content, start).is_err() {
+            continue;
+        }
+        for (_, seek) in Element(&content).children().filter(|_| id == id::SEEK_HEAD) {
+            if (seek.number(id::SEEK_ID)).is_some_and(|it| WANTED.contains(&it)) {
+                let offset = seek.number(id::SEEK_POSITION).unwrap_or(0);
+                pending.insert(segment?.saturating_add(offset));
+            }
+        }
+        parts.entry(id).or_default().append(&mut content);
+    }
+    Some(parts)
+}
+
+/// Returns the ID of the element at the start of `bytes`, the size of its content, and the bytes that both take.
+fn head(bytes: &[u8]) -> Option<(u64, u64, usize)> {
+    // The leading zeros of a number are the count of its further bytes.
+    let number = |at: usize| {
+        let length = 1 + bytes.get(at).filter(|it| **it != 0)?.leading_zeros() as usize;
+        Some((Element(bytes.get(at..at + length)?).value(), length))
+    };
+    let (id, id_bytes) = number(0)?;
+    let (size, size_bytes) = number(id_bytes)?;
+    Some((id, size ^ (1 << (7 * size_bytes)), id_bytes + size_bytes))
+}
+
+/// The content of an element.
+#[derive(Clone, Copy, Default)]
+struct Element<'a>(&'a [u8]);
+
+impl Element<'_> {
+    fn children(mut self) -> impl Iterator<Item = (u64, Self)> + Clone {
+        std::iter::from_fn(move || {
+            let (id, size, start) = head(self.0)?;
+            let (content, rest) = self.0[start..].split_at_checked(size.try_into().ok()?)?;
+            self.0 = rest;
+            Some((id, Self(content)))
+        })
+    }
+
+    fn all(self, id: u64) -> impl Iterator<Item = Self> + Clone {
+        (self.children()).filter_map(move |(found, it)| (found == id).then_some(it))
+    }
+
+    fn first(self, id: u64) -> Option<Self> {
+        self.all(id).next()
+    }
+
+    fn value(self) -> u64 {
+        (self.0.iter()).fold(0, |sum, byte| sum << 8 | u64::from(*byte))
+    }
+
+    fn number(self, id: u64) -> Option<u64> {
+        self.first(id).map(Self::value)
+    }
+
+    fn float(self, id: u64) -> Option<f64> {
+        let bytes = self.first(id)?.0;
+        let short = bytes.try_into().map(|it| f32::from_be_bytes(it).into());
+        short.or(bytes.try_into().map(f64::from_be_bytes)).ok()
+    }
+
+    fn text(self, id: u64) -> Option<String> {
+        let bytes = self.first(id)?.0.split(|it| *it == 0).next()?;
+        (!bytes.is_empty()).then(|| tool::text(bytes).into_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn a_damaged_header_causes_no_panic(
+            parts in prop::collection::vec(prop_oneof![
+                Just(id::SEEK_HEAD), Just(id::TAGS), Just(id::TRACKS), Just(id::CHAPTERS), Just(id::SIMPLE_TAG),
+                Just(id::SEEK_POSITION), Just(id::SEGMENT), Just(u64::MAX), 0x80..0xa0_u64, any::<u64>(),
+            ], 0..64)
+        ) {
+            let bytes = parts.iter().flat_map(|it| it.to_be_bytes().into_iter().skip_while(|it| *it == 0));
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&file, Vec::from_iter(bytes)).unwrap();
+            Header::read(file.path());
+        }
+    }
+}
