@@ -249,7 +249,8 @@ fn add_undecoded(
     if report.has_alpha() && is_transparent(tools, file)? {
         streams.properties.insert(Property::Transparency);
     }
-    if is_hdr && has_dynamic_hdr(tools, file, report.codec())? {
+    let is_known = streams.properties.contains(&Property::DynamicHdr);
+    if is_hdr && !is_known && has_dynamic_hdr(tools, file, report.codec())? {
         streams.properties.insert(Property::DynamicHdr);
     }
     if video.has_additions && !report.has_separate_alpha() {
@@ -588,8 +589,7 @@ fn read_video(
                 Some(pts) => video.frames.push(pts),
                 None => without_time += 1,
             }
-            let timecode =
-                field(line, "tag:timecode").filter(|_| video.frames.len() < TIMECODES_MAX);
+            let timecode = field(line, "timecode").filter(|_| video.frames.len() < TIMECODES_MAX);
             let timecode = video.frames.last().zip(timecode);
             (video.timecodes).extend(timecode.map(|(pts, it)| (*pts, it.to_owned())));
             if video.frames.len().is_multiple_of(REPORT_FRAMES) {
@@ -713,9 +713,9 @@ pub fn channels(tools: &Tools, file: &Path) -> Result<u32, Failure> {
     channels.ok_or_else(|| Failure::unreadable("an encoded audio track has no channels"))
 }
 
-/// The value of `name` in a line of `key=value|key=value`.
+/// The value of `name` in a line of `key=value|section:key=value`.
 fn field<'a>(line: &'a str, name: &str) -> Option<&'a str> {
     line.split('|')
         .filter_map(|pair| pair.split_once('='))
-        .find_map(|(key, value)| (key == name).then_some(value))
+        .find_map(|(key, value)| (key.rsplit(':').next() == Some(name)).then_some(value))
 }

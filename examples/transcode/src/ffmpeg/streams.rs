@@ -120,7 +120,6 @@ struct ProgramReport {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct ChapterReport {
-    id: i64,
     start_time: String,
     end_time: String,
     tags: Tags,
@@ -282,7 +281,7 @@ impl Report {
             .args(["-show_streams", "-show_chapters", "-show_programs"])
             .arg(file);
         let mut report: Self = json(command)?;
-        report.add_unreported(file);
+        report.add_unreported(tools, file)?;
         Ok(report)
     }
 
@@ -517,7 +516,7 @@ impl StreamReport {
         };
         let crop = self
             .crop
-            .filter(|it| it.is_part_of(self.width, self.height));
+            .filter(|it| it.is_part_of([self.width, self.height]));
         let (width, height) = crop.map_or((self.width, self.height), |it| (it.width, it.height));
         Ok(Video {
             width: Some(width).filter(|w| *w > 0).ok_or("width")?,

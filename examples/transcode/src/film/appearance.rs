@@ -51,10 +51,8 @@ pub struct Appearance {
 /// The visible part of a picture, in pixels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Crop {
-    /// The columns to its left.
-    pub left: u32,
-    /// The lines above it.
-    pub top: u32,
+    /// The hidden columns and lines: left, top, right and bottom.
+    pub margins: [u32; 4],
     /// The visible columns.
     pub width: u32,
     /// The visible lines.
@@ -68,16 +66,32 @@ impl Crop {
         let [left, top, right, bottom] = margins;
         let rest = |side: u32, a, b| side.checked_sub(a)?.checked_sub(b).filter(|it| *it > 0);
         (margins != [0; 4]).then_some(Self {
-            left,
-            top,
+            margins,
             width: rest(width, left, right)?,
             height: rest(height, top, bottom)?,
         })
     }
 
+    /// Returns the width and the height of the whole picture.
+    pub fn stored(self) -> [u32; 2] {
+        let [left, top, right, bottom] = self.margins;
+        [left + self.width + right, top + self.height + bottom]
+    }
+
     /// Whether it is within a picture of this size. It is not if the decoder has already removed the margins.
-    pub fn is_part_of(self, width: u32, height: u32) -> bool {
-        self.left + self.width <= width && self.top + self.height <= height
+    pub fn is_part_of(self, [width, height]: [u32; 2]) -> bool {
+        self.margins[0] + self.width <= width
+            && self.margins[1] + self.height <= height
+            && (self.width, self.height) != (width, height)
+    }
+
+    /// The filter that removes the margins, unless ffmpeg 7.1 or newer has already done so.
+    pub fn filter(self) -> String {
+        let [left, top, right, bottom] = self.margins;
+        let is_whole = format!("gte(iw,{})*gte(ih,{})", self.stored()[0], self.stored()[1]);
+        let (columns, lines) = (left + right, top + bottom);
+        // The filter moves the area into the picture.
+        format!("crop='iw-{is_whole}*{columns}':'ih-{is_whole}*{lines}':{left}:{top}:exact=1")
     }
 }
 
@@ -174,25 +188,14 @@ impl Appearance {
         matches!(self.transfer.as_deref(), Some("smpte2084" | "arib-std-b67"))
     }
 
-    /// The filter that crops. It does nothing if ffmpeg 7.1 or newer has already cropped, because it moves the area into
-    /// the picture.
-    pub fn crop_filter(&self) -> Option<String> {
-        let crop = self.crop?;
-        let (width, height, left) = (crop.width, crop.height, crop.left);
-        // The lines must stay in their fields, also those of the colors.
-        let top = self.fields.map_or(crop.top, |_| crop.top & !3);
-        Some(format!(
-            "crop='min(iw,{width})':'min(ih,{height})':{left}:{top}:exact=1"
-        ))
-    }
-
     /// The filters that convert pictures to a rendition, with 10 bits if it is `deep`.
     pub fn filters(&self, rendition: &Rendition, deep: bool) -> Vec<String> {
         let (width, height, kept) = (rendition.width, rendition.height, rendition.fields);
-        let mut filters = Vec::from_iter(self.crop_filter());
+        let mut filters = Vec::new();
         if let (Some(order), None) = (self.fields, kept) {
             filters.push(format!("setfield={},bwdif=send_frame", order.name()));
         }
+        filters.extend(self.crop.map(Crop::filter));
         filters.extend(self.orientation.filters());
         // The fast conversions of ffmpeg, which bitexact excludes, blur the colors of small films in 4:1:0.
         let mut scale = format!("scale={width}:{height}:flags=bicubic+bitexact:out_range=tv");
@@ -238,7 +241,9 @@ impl Appearance {
     /// The order of the fields, if a film with this height can keep them. Pictures are deinterlaced if their lines move,
     /// or if H.264 cannot store them as fields, which need an even number of lines each.
     pub fn kept_fields(&self, height: u32) -> Option<FieldOrder> {
-        let moved = self.orientation.transposed || self.orientation.flipped;
+        // The colors of both fields repeat after four lines.
+        let is_shifted = self.crop.is_some_and(|it| it.margins[1] % 4 != 0);
+        let moved = self.orientation.transposed || self.orientation.flipped || is_shifted;
         self.fields.filter(|_| !moved && height.is_multiple_of(4))
     }
 
@@ -265,6 +270,19 @@ mod tests {
             c * one,
             d * one
         )
+    }
+
+    #[test]
+    fn a_crop_that_moves_lines_to_other_fields_needs_deinterlacing() {
+        let kept = |top| {
+            let appearance = Appearance {
+                fields: Some(FieldOrder::TopFirst),
+                crop: Crop::new([720, 488], [0, top, 0, 8 - top]),
+                ..Appearance::default()
+            };
+            appearance.kept_fields(480).is_some()
+        };
+        assert_eq!([0, 1, 2, 4].map(kept), [true, false, false, true]);
     }
 
     #[test]

@@ -1,9 +1,10 @@
 //! Encodes one chunk in all renditions, or one audio track.
 
+use super::appearance::Orientation;
 use super::codec::{self, Rate};
 use super::damaged;
 use super::ladder::Rendition;
-use super::mp4::Header;
+use super::mp4::{self, Header};
 use super::plan::Chunk;
 use super::quality::{self, Quality};
 use super::recipe::Recipe;
@@ -72,6 +73,10 @@ pub fn chunk(
                     true => damaged(&sign),
                     false => Failure::unreadable(format!("{sign}: its data is damaged")),
                 });
+            }
+            if recipe.video.appearance.orientation != Orientation::default() {
+                // The filters have applied it, but ffmpeg 6.1 also copies it from a chunk in Matroska.
+                mp4::set_upright(&file)?;
             }
             results[*at].bytes = header.bytes;
             results[*at].tries += 1;

@@ -366,12 +366,14 @@ fn escaped(text: &str) -> String {
 }
 
 /// The filter that sets the duration of the last frame. With B-frames, this is not the last packet. MP4 takes its own
-/// duration from the one and the end of the display from the other.
+/// duration from the one and the end of the display from the other. No other frame may end later, although the duration
+/// that ffmpeg reads for it is the time until the next packet.
 fn last_duration(plan: &Plan) -> String {
     let last_s = (plan.length_us - plan.last_frame_us) as f64 / 1e6;
     let duration_s = plan.last_frame_us as f64 / 1e6;
+    let length_s = plan.length_us as f64 / 1e6;
     let last_packet = plan.frames.saturating_sub(1);
     format!(
-        r"setts=pts=PTS:dts=DTS:duration=if(gte(PTS*TB\,{last_s:.6}-0.0005)+eq(N\,{last_packet})\,{duration_s:.6}/TB\,DURATION)"
+        r"setts=pts=PTS:dts=DTS:duration=if(gte(PTS*TB\,{last_s:.6}-0.0005)+eq(N\,{last_packet})\,{duration_s:.6}/TB\,min(DURATION\,{length_s:.6}/TB-PTS))"
     )
 }

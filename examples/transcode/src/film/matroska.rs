@@ -4,7 +4,7 @@
 
 use super::appearance::{Crop, Orientation};
 use super::ratio::Ratio;
-use super::tags::{self, Tags};
+use super::tags::{self, Tags, Value};
 use crate::ffmpeg::tool;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,8 +57,11 @@ mod id {
     pub(super) const CHAPTERS: u64 = 0x1043_a770;
     pub(super) const EDITION_ENTRY: u64 = 0x45b9;
     pub(super) const EDITION_FLAG_ORDERED: u64 = 0x45dd;
+    pub(super) const EDITION_FLAG_DEFAULT: u64 = 0x45db;
     pub(super) const CHAPTER_ATOM: u64 = 0xb6;
     pub(super) const CHAPTER_UID: u64 = 0x73c4;
+    /// Start and end.
+    pub(super) const CHAPTER_TIMES: [u64; 2] = [0x91, 0x92];
     pub(super) const CHAPTER_FLAG_HIDDEN: u64 = 0x98;
     pub(super) const CHAPTER_FLAG_ENABLED: u64 = 0x4598;
     pub(super) const CHAPTER_DISPLAY: u64 = 0x80;
@@ -75,6 +78,7 @@ mod id {
     pub(super) const SIMPLE_TAG: u64 = 0x67c8;
     pub(super) const TAG_NAME: u64 = 0x45a3;
     pub(super) const TAG_LANGUAGE: u64 = 0x447a;
+    pub(super) const TAG_LANGUAGE_BCP47: u64 = 0x447b;
     pub(super) const TAG_STRING: u64 = 0x4487;
     pub(super) const TAG_BINARY: u64 = 0x4485;
 }
@@ -86,10 +90,19 @@ pub struct Header {
     pub tags: Tags,
     /// The tracks, in the order of ffprobe's streams.
     pub tracks: Vec<Track>,
-    /// The ID and the tags of each chapter that is not within another.
-    pub chapters: Vec<(u64, Tags)>,
-    /// Whether the chapters are more than one list of visible marks.
+    /// The visible chapters of the default edition that are not within another, in the order of their starts.
+    pub chapters: Vec<Chapter>,
+    /// Whether there are other chapters, or whether they determine the order of playback.
     pub has_chapter_structure: bool,
+}
+
+/// The description of a chapter.
+#[derive(Debug)]
+pub struct Chapter {
+    /// Its start, and its end or 0.
+    pub times_s: [f64; 2],
+    /// Its tags, with its title.
+    pub tags: Tags,
 }
 
 /// The description of a track.
@@ -97,7 +110,7 @@ pub struct Header {
 pub struct Track {
     /// Its tags, with its name as `title`.
     pub tags: Tags,
-    /// The visible part of its pictures, and the shape of their pixels if the file states it.
+    /// The visible part of its pictures, and the aspect ratio of the display if the file states it.
     pub crop: Option<(Crop, Option<Ratio>)>,
     /// The rotation and mirroring of its pictures.
     pub orientation: Option<Orientation>,
@@ -116,20 +129,24 @@ impl Header {
         let tracks = tracks.filter(has_stream).map(|it| track(it, &mut owners));
         let tracks = tracks.collect();
         let editions = Vec::from_iter(part(id::CHAPTERS).all(id::EDITION_ENTRY));
-        let atoms = editions.iter().flat_map(|it| it.all(id::CHAPTER_ATOM));
-        let is_plain = |atom: Element<'_>| {
-            atom.first(id::CHAPTER_ATOM).is_none()
-                && atom.number(id::CHAPTER_FLAG_HIDDEN) != Some(1)
+        let default = (editions.iter()).find(|it| it.number(id::EDITION_FLAG_DEFAULT) == Some(1));
+        let edition = default.or(editions.first()).copied().unwrap_or_default();
+        let is_visible = |atom: &Element<'_>| {
+            atom.number(id::CHAPTER_FLAG_HIDDEN) != Some(1)
                 && atom.number(id::CHAPTER_FLAG_ENABLED) != Some(0)
         };
-        let is_ordered = |it: &Element<'_>| it.number(id::EDITION_FLAG_ORDERED) == Some(1);
+        let is_plain = |it: Element<'_>| is_visible(&it) && it.first(id::CHAPTER_ATOM).is_none();
+        let atoms = edition.all(id::CHAPTER_ATOM).filter(is_visible);
+        let mut chapters = Vec::from_iter(atoms.map(|it| chapter(it, &mut owners)));
+        chapters.sort_by(|a, b| a.times_s[0].total_cmp(&b.times_s[0]));
         Some(Self {
             tags: owners.take((id::SEGMENT, 0), part(id::INFO).text(id::TITLE)),
             tracks,
             has_chapter_structure: editions.len() > 1
-                || editions.iter().any(is_ordered)
-                || !atoms.clone().all(is_plain),
-            chapters: atoms.map(|it| chapter(it, &mut owners)).collect(),
+                || edition.number(id::EDITION_FLAG_ORDERED) == Some(1)
+                || !edition.all(id::CHAPTER_ATOM).all(is_plain)
+                || (chapters.windows(2)).any(|it| it[0].times_s[0] >= it[1].times_s[0]),
+            chapters,
         })
     }
 }
@@ -160,46 +177,39 @@ fn track(entry: Element<'_>, owners: &mut Owners) -> Track {
 
 fn crop(video: Element<'_>) -> Option<(Crop, Option<Ratio>)> {
     let pixels = |id| u32::try_from(video.number(id).unwrap_or(0)).unwrap_or(u32::MAX);
-    let size = id::PIXEL_SIZE.map(pixels);
-    let crop = Crop::new(size, id::PIXEL_CROP.map(pixels))?;
-    // The display size is that of the visible part, but mkvmerge leaves it at the size of the whole picture.
-    let shape = match id::DISPLAY_SIZE.map(pixels) {
-        display if display == size => None,
-        [width, height] => (width.checked_mul(crop.height))
-            .zip(height.checked_mul(crop.width))
-            .and_then(|(width, height)| Ratio::new(width, height)),
-    };
-    Some((crop, shape))
+    let crop = Crop::new(id::PIXEL_SIZE.map(pixels), id::PIXEL_CROP.map(pixels))?;
+    let [width, height] = id::DISPLAY_SIZE.map(pixels);
+    Some((crop, Ratio::new(width, height)))
 }
 
-/// Returns the ID and the tags of a chapter. Its further titles have names such as `title_ger`.
-fn chapter(atom: Element<'_>, owners: &mut Owners) -> (u64, Tags) {
+/// Reads a chapter. Its further titles have names such as `title_ger`, because ffmpeg would take `title-ger` for its title.
+fn chapter(atom: Element<'_>, owners: &mut Owners) -> Chapter {
     let uid = atom.number(id::CHAPTER_UID).unwrap_or(0);
     let mut titles = atom.all(id::CHAPTER_DISPLAY).filter_map(|display| {
         let language = display.text(id::CHAP_LANGUAGE);
-        let name = format!("title_{}", language.as_deref().unwrap_or("eng"));
-        Some((name, display.text(id::CHAP_STRING)?))
+        Some(Value {
+            name: format!("title_{}", language.as_deref().unwrap_or("eng")),
+            language: None,
+            place: 0,
+            text: display.text(id::CHAP_STRING)?,
+        })
     });
-    let first = titles.next().map(|(_, title)| title);
+    let first = titles.next().map(|it| it.text);
     let mut tags = owners.take((id::TAG_CHAPTER_UID, uid), first);
-    tags.append(&mut tags::joined(titles));
-    (uid, tags)
-}
-
-/// A tag with the name that ffprobe gives it.
-#[derive(Clone)]
-struct Tag {
-    name: String,
-    language: Option<String>,
-    value: String,
+    tags.append(&mut tags::flatten(&Vec::from_iter(titles)));
+    let seconds = |id| atom.number(id).unwrap_or(0) as f64 / 1e9;
+    Chapter {
+        times_s: id::CHAPTER_TIMES.map(seconds),
+        tags,
+    }
 }
 
 /// The tags of each owner, which is the ID of its kind and its own ID.
-struct Owners(BTreeMap<(u64, u64), Vec<Tag>>);
+struct Owners(BTreeMap<(u64, u64), Vec<Value>>);
 
 impl Owners {
     fn read(all: Element<'_>) -> Self {
-        let mut found: BTreeMap<_, Vec<Tag>> = BTreeMap::new();
+        let mut found: BTreeMap<_, Vec<Value>> = BTreeMap::new();
         for (_, group) in all.children() {
             let targets = group.first(id::TARGETS).unwrap_or_default();
             let kinds = [
@@ -212,7 +222,7 @@ impl Owners {
                 Some(Vec::from_iter(uids.map(|uid| (kind, uid)))).filter(|it| !it.is_empty())
             });
             let mut list = Vec::new();
-            simple_tags(group, "", &mut list);
+            simple_tags(group, [""; 2], &mut list);
             if owners.is_none() {
                 list = at_level(targets, list);
             }
@@ -223,63 +233,69 @@ impl Owners {
         Self(found)
     }
 
-    /// Returns the tags of an owner with this title. A tag in a language has a name such as `COMMENT-ger`, and the first
-    /// language also gives the value of `COMMENT` if there is no other.
+    /// Returns the tags of an owner that has this title outside of them.
     fn take(&mut self, owner: (u64, u64), title: Option<String>) -> Tags {
-        let list = self.0.remove(&owner).unwrap_or_default();
-        let mut languages: BTreeMap<String, Option<&str>> = BTreeMap::new();
-        languages.extend(title.as_ref().map(|_| ("title".to_owned(), None)));
-        for tag in list.iter().filter(|it| !it.value.is_empty()) {
-            let language = tag.language.as_deref();
-            let first = languages.entry(tag.name.to_lowercase()).or_insert(language);
-            *first = language.and(*first);
-        }
-        let mut values = Vec::from_iter(title.map(|it| ("title".to_owned(), it)));
-        for tag in &list {
-            let name = match &*tag.name {
-                "PART_NUMBER" => "track",
-                "LEAD_PERFORMER" => "performer",
-                name => name,
-            };
-            let first = languages.get(&tag.name.to_lowercase());
-            if first.is_none_or(|first| *first == tag.language.as_deref()) {
-                values.push((name.to_owned(), tag.value.clone()));
-            }
-            if let Some(language) = &tag.language {
-                values.push((format!("{}-{language}", tag.name), tag.value.clone()));
+        let title = title.map(|text| Value {
+            name: "title".to_owned(),
+            language: None,
+            place: 1,
+            text,
+        });
+        let mut list = Vec::from_iter(title);
+        list.extend(self.0.remove(&owner).unwrap_or_default());
+        for value in &mut list {
+            match &*value.name {
+                "PART_NUMBER" => "track".clone_into(&mut value.name),
+                "LEAD_PERFORMER" => "performer".clone_into(&mut value.name),
+                _ => {}
             }
         }
-        tags::joined(values)
+        tags::flatten(&list)
     }
 }
 
-/// Adds the tags within `parent` to `list`. A nested one has a name such as `ACTOR/CHARACTER`.
-fn simple_tags(parent: Element<'_>, prefix: &str, list: &mut Vec<Tag>) {
+/// Adds the tags within `parent` to `list`. A nested one has a name such as `ACTOR/CHARACTER`. If several tags have the name
+/// of its parent, its text begins with that of the parent.
+fn simple_tags(parent: Element<'_>, [prefix, label]: [&str; 2], list: &mut Vec<Value>) {
+    let mut counts: BTreeMap<Option<String>, usize> = BTreeMap::new();
     for tag in parent.all(id::SIMPLE_TAG) {
-        let name = tag.text(id::TAG_NAME).map(|it| format!("{prefix}{it}"));
+        *counts.entry(tag.text(id::TAG_NAME)).or_default() += 1;
+    }
+    for tag in parent.all(id::SIMPLE_TAG) {
+        let own = tag.text(id::TAG_NAME);
+        let name = own.as_ref().map(|it| format!("{prefix}{it}"));
         let Some(name) = name.filter(|it| it.len() < NAME_BYTES_MAX) else {
             continue;
         };
         let binary = || Some(BASE64_STANDARD.encode(tag.first(id::TAG_BINARY)?.0));
-        list.push(Tag {
+        let text = tag.text(id::TAG_STRING).or_else(binary);
+        let text = text.map_or_else(String::new, |it| format!("{label}{it}"));
+        let inner = match counts[&own] > 1 && (1..NAME_BYTES_MAX).contains(&text.len()) {
+            true => &format!("{text}: "),
+            false => label,
+        };
+        let exact = (tag.text(id::TAG_LANGUAGE_BCP47)).filter(|it| it.contains('-'));
+        let language = exact.or_else(|| tag.text(id::TAG_LANGUAGE));
+        list.push(Value {
             name: name.clone(),
-            language: tag.text(id::TAG_LANGUAGE).filter(|it| it != "und"),
-            value: tag.text(id::TAG_STRING).or_else(binary).unwrap_or_default(),
+            language: language.filter(|it| it != "und"),
+            place: 0,
+            text,
         });
-        simple_tags(tag, &format!("{name}/"), list);
+        simple_tags(tag, [&format!("{name}/"), inner], list);
     }
 }
 
 /// Gives tags of the file names such as `SEASON/TITLE`. ffprobe does so only if the file names the level.
-fn at_level(targets: Element<'_>, mut list: Vec<Tag>) -> Vec<Tag> {
+fn at_level(targets: Element<'_>, mut list: Vec<Value>) -> Vec<Value> {
     let number = targets.number(id::TARGET_TYPE_VALUE);
     let level = LEVELS.iter().find(|(it, _)| Some(*it) == number);
     let level = (targets.text(id::TARGET_TYPE)).or(level.map(|(_, name)| (*name).to_owned()));
     let Some(level) = level else { return list };
-    let moved = Vec::from_iter(list.iter_mut().map(|tag| Tag {
-        name: format!("{level}/{}", tag.name),
-        language: tag.language.clone(),
-        value: std::mem::take(&mut tag.value),
+    let moved = Vec::from_iter(list.iter_mut().map(|value| Value {
+        name: format!("{level}/{}", value.name),
+        text: std::mem::take(&mut value.text),
+        ..value.clone()
     }));
     [list, moved].concat()
 }
@@ -338,7 +354,7 @@ fn head(bytes: &[u8]) -> Option<(u64, u64, usize)> {
 struct Element<'a>(&'a [u8]);
 
 impl Element<'_> {
-    fn children(mut self) -> impl Iterator<Item = (u64, Self)> + Clone {
+    fn children(mut self) -> impl Iterator<Item = (u64, Self)> {
         std::iter::from_fn(move || {
             let (id, size, start) = head(self.0)?;
             let (content, rest) = self.0[start..].split_at_checked(size.try_into().ok()?)?;
@@ -347,7 +363,7 @@ impl Element<'_> {
         })
     }
 
-    fn all(self, id: u64) -> impl Iterator<Item = Self> + Clone {
+    fn all(self, id: u64) -> impl Iterator<Item = Self> {
         (self.children()).filter_map(move |(found, it)| (found == id).then_some(it))
     }
 

@@ -2,7 +2,7 @@
 //! encoding a short one, and ffmpeg cannot read or write all tags.
 
 use super::appearance::Crop;
-use super::tags::{self, Tags};
+use super::tags::{self, Tags, Value};
 use crate::ffmpeg::{Failure, tool};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -16,29 +16,20 @@ const TABLE_BYTES_MAX: u64 = 256 << 20;
 const VISUAL_ENTRY_BYTES: usize = 78;
 /// The bytes of a tag before its text: two headers of boxes, the type of the value, and its locale.
 const TAG_HEADER_BYTES: usize = 24;
-/// The kinds of tags that ffprobe 5.1 reports.
-const REPORTED_TAGS: &str = "---- @PRM @PRQ aART akID apID atID catg cnID cpil cprt desc disk egid gnre hdvd keyw ldes pcst \
-                             pgap purd rtng soaa soal soar soco sonm sosn stik trkn tven tves tvnn tvsh tvsn ©ART ©PRD \
-                             ©alb ©aut ©chp ©cmt ©com ©cpy ©day ©dir ©dis ©ed1 ©enc ©fmt ©gen ©grp ©hst ©inf ©lyr ©mak \
-                             ©mod ©nam ©ope ©prd ©prf ©req ©src ©st3 ©swr ©too ©trk ©url ©wrn ©wrt ©xyz";
-/// The names of common kinds of tags. The name of another tag is its kind.
-const TAG_NAMES: [(&str, &str); 15] = [
-    ("©ART", "artist"),
-    ("aART", "album_artist"),
-    ("©cmt", "comment"),
-    ("©dir", "director"),
-    ("©gen", "genre"),
-    ("©nam", "title"),
-    ("©swr", "encoder"),
-    ("©too", "encoder"),
-    ("©wrt", "composer"),
-    ("XMP_", "xmp"),
-    ("albm", "album"),
-    ("auth", "author"),
-    ("dscp", "comment"),
-    ("perf", "artist"),
-    ("titl", "title"),
-];
+/// The kinds of tags, each followed by the name that ffprobe or this program gives it. Another tag has its kind as its name.
+const TAG_NAMES: &str = "\
+    @PRM premiere_version @PRQ quicktime_version XMP_ xmp aART album_artist akID account_type albm album apID account_id \
+    auth author catg category cpil compilation cprt copyright desc description dscp comment egid episode_uid hdvd hd_video \
+    keyw keywords ldes synopsis pcst podcast perf artist pgap gapless_playback purd purchase_date rtng rating \
+    soaa sort_album_artist soal sort_album soar sort_artist soco sort_composer sonm sort_name sosn sort_show stik media_type \
+    titl title tven episode_id tves episode_sort tvnn network tvsh show tvsn season_number ©ART artist ©PRD producer \
+    ©alb album ©aut artist ©chp chapter ©cmt comment ©com composer ©cpy copyright ©day date ©des comment ©dir director \
+    ©dis disclaimer ©ed1 edit_date ©enc encoder ©fmt original_format ©gen genre ©grp grouping ©hst host_computer \
+    ©inf comment ©key keywords ©lyr lyrics ©mak make ©mod model ©nam title ©ope original_artist ©prd producer \
+    ©prf performers ©req playback_requirements ©src original_source ©st3 subtitle ©swr encoder ©too encoder ©trk track \
+    ©url URL ©wrn warning ©wrt composer ©xyz location";
+/// The place of the values of free-form tags.
+const FREE_FORM: usize = u32::from_be_bytes(*b"----") as usize;
 /// The type of the box in which MP4 stores XMP.
 const XMP_UUID: u128 = 0xbe7a_cfcb_97a9_42e8_9c71_9994_91e3_afac;
 
@@ -153,7 +144,7 @@ pub struct Track {
 
 /// Returns the tags that ffprobe leaves out or of which it reports only one value, and the tracks. The file can be from any
 /// program.
-pub fn unreported(path: &Path) -> (Tags, Vec<Track>) {
+pub fn unreported(path: &Path, reported: &Tags) -> (Tags, Vec<Track>) {
     let track = |(_, track): (Kind, &[u8])| {
         let header = find(track, b"tkhd")?;
         // Version 1 has longer times before the ID.
@@ -166,7 +157,7 @@ pub fn unreported(path: &Path) -> (Tags, Vec<Track>) {
         })
     };
     let (_, movie) = movie(path).unwrap_or_default();
-    let mut tags = unreported_tags(find(&movie, b"udta").unwrap_or_default());
+    let mut tags = unreported_tags(find(&movie, b"udta").unwrap_or_default(), reported);
     let xmp = parse(path, |file, bytes| {
         let boxes = top_level(file, bytes).filter(|(kind, _)| kind == b"uuid");
         (boxes.filter_map(|(_, place)| content(file, &place)))
@@ -194,30 +185,51 @@ fn clean_aperture(track: &[u8]) -> Option<Crop> {
     Crop::new([width, height], [left, top, right, bottom])
 }
 
-/// Returns the tags in a box of user data that ffprobe does not know, and those with several values.
-fn unreported_tags(data: &[u8]) -> Tags {
-    let mut lists: BTreeMap<(Kind, String), Vec<String>> = BTreeMap::new();
-    let mut add = |kind: Kind, name: Option<String>, value: Option<String>| {
-        let code = tool::text(&kind).into_owned();
-        let known = TAG_NAMES.iter().find(|(it, _)| *it == code);
-        let name = name.unwrap_or(known.map_or(code, |(_, name)| (*name).to_owned()));
-        lists.entry((kind, name)).or_default().extend(value);
-    };
-    for (kind, content) in children(data) {
-        let value = match &kind {
-            b"XMP_" => Some(content),
-            // QuickTime has a length and a language before the text, and 3GPP a version and a language.
-            [0xa9, ..] => at(content, 0)
-                .and_then(|length| content.get(4..4 + usize::from(u16::from_be_bytes(length)))),
-            b"titl" | b"auth" | b"perf" | b"dscp" | b"albm" => content.get(6..),
-            _ => None,
-        };
-        add(kind, None, value.and_then(text));
+/// Returns the tags in a box of user data that are not among the `reported` ones, or that have several values.
+fn unreported_tags(data: &[u8], reported: &Tags) -> Tags {
+    let mut by_name: BTreeMap<String, Vec<Value>> = BTreeMap::new();
+    for value in user_data(data)
+        .into_iter()
+        .filter(|it| it.name != "encoder")
+    {
+        let list = by_name.entry(value.name.to_lowercase()).or_default();
+        list.push(value);
     }
+    let mut unreported = Tags::new();
+    for (name, mut list) in by_name {
+        // A result has the exact text in a free-form tag, and ffmpeg's conversion of it in another.
+        if list.iter().any(|it| it.place == FREE_FORM) {
+            list.retain(|it| it.place == FREE_FORM);
+        }
+        let is_reported = reported.keys().any(|it| it.eq_ignore_ascii_case(&name));
+        if !is_reported || list.iter().any(|it| it.text != list[0].text) {
+            unreported.append(&mut tags::flatten(&list));
+        }
+    }
+    unreported
+}
+
+/// Returns the values of the tags of iTunes, and then those of QuickTime and 3GPP.
+fn user_data(data: &[u8]) -> Vec<Value> {
+    let mut values = Vec::new();
+    let mut add = |place, name: String, language: Option<[u8; 2]>, text: Option<String>| {
+        // Each letter has five bits. Lower numbers are the languages of old Macs.
+        let code = language.map(u16::from_be_bytes).filter(|it| *it >= 0x400);
+        let letters = |code: u16| [10, 5, 0].map(|at| char::from(0x60 | (code >> at & 31) as u8));
+        let language = code.map(|it| String::from_iter(letters(it)));
+        values.extend(text.map(|text| Value {
+            name,
+            language: language.filter(|it| it != "und"),
+            place,
+            text,
+        }));
+    };
+    let place = |kind: Kind| u32::from_be_bytes(kind) as usize;
     let list = find(data, b"meta").and_then(|it| find(it.get(4..)?, b"ilst"));
     // A kind that starts with 0 is a number in a list of names, which ffprobe reads.
     for (kind, item) in children(list.unwrap_or_default()).filter(|(kind, _)| kind[0] != 0) {
         let name = find(item, b"name").and_then(|it| text(it.get(4..)?));
+        let name = name.unwrap_or_else(|| tag_name(kind));
         for (_, data) in children(item).filter(|(kind, _)| kind == b"data") {
             let value = data.split_at_checked(8).and_then(|(head, value)| {
                 let number = (value.iter()).fold(0, |sum, it| sum << 8 | u64::from(*it));
@@ -227,21 +239,36 @@ fn unreported_tags(data: &[u8]) -> Tags {
                     _ => None,
                 }
             });
-            add(kind, name.clone(), value);
+            add(place(kind), name.clone(), at(data, 6), value);
         }
     }
-    lists.retain(|(kind, _), values| {
-        values.len() > 1 || !REPORTED_TAGS.split(' ').any(|it| it == tool::text(kind))
-    });
-    let values = (lists.into_iter())
-        .flat_map(|((_, name), values)| values.into_iter().map(move |it| (name.clone(), it)));
-    tags::joined(values)
+    for (kind, content) in children(data) {
+        let length = at(content, 0).map_or(0, u16::from_be_bytes);
+        let (language, value) = match &kind {
+            b"XMP_" => (None, Some(content)),
+            // QuickTime has a length and a language before the text, and 3GPP a version and a language.
+            [0xa9, ..] => (at(content, 2), content.get(4..4 + usize::from(length))),
+            b"titl" | b"auth" | b"perf" | b"dscp" | b"albm" => (None, content.get(6..)),
+            _ => continue,
+        };
+        add(!place(kind), tag_name(kind), language, value.and_then(text));
+    }
+    values
 }
 
-/// Returns the text before the first zero, unless it is empty or not UTF-8.
+fn tag_name(kind: Kind) -> String {
+    let code = tool::text(&kind);
+    let mut words = TAG_NAMES.split(' ');
+    let mut pairs = std::iter::from_fn(|| words.next().zip(words.next()));
+    let known = pairs.find(|(it, _)| *it == code);
+    known.map_or(&*code, |(_, name)| name).to_owned()
+}
+
+/// Returns the text before the first zero, unless it is empty or binary data.
 fn text(bytes: &[u8]) -> Option<String> {
-    let text = str::from_utf8(bytes.split(|it| *it == 0).next()?).ok()?;
-    (!text.is_empty()).then(|| text.to_owned())
+    let text = tool::text(bytes.split(|it| *it == 0).next()?);
+    let is_binary = text.contains(|it: char| it.is_ascii_control() && !it.is_whitespace());
+    (!text.is_empty() && !is_binary).then(|| text.into_owned())
 }
 
 /// Tags with any name, in the form that iTunes introduced and that ffprobe and most tag editors read.
@@ -294,6 +321,17 @@ pub fn disable_track(path: &Path, position: usize) -> Result<(), Failure> {
             .nth(position)?;
         let flags = find(track, b"tkhd")?.get(3..4)?;
         Some((flags, vec![flags[0] & !1]))
+    })
+}
+
+/// Removes the rotation and mirroring of the first track.
+pub fn set_upright(path: &Path) -> Result<(), Failure> {
+    const IDENTITY: [u32; 9] = [1 << 16, 0, 0, 0, 1 << 16, 0, 0, 0, 1 << 30];
+    overwrite(path, |movie| {
+        // Only the width and the height follow the matrix.
+        let (header, _) = find(find(movie, b"trak")?, b"tkhd")?.split_last_chunk::<8>()?;
+        let matrix = header.last_chunk::<36>()?;
+        Some((matrix, IDENTITY.map(u32::to_be_bytes).concat()))
     })
 }
 

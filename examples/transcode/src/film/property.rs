@@ -20,7 +20,7 @@ pub enum Property {
     Data,
     /// Attached files other than cover pictures, such as fonts; only Matroska keeps them
     Attachments,
-    /// Editions of Matroska, and its nested, hidden or ordered chapters; one plain list of chapters remains
+    /// Further editions in Matroska, and nested, hidden or ordered chapters; the main chapters of the default edition remain
     ChapterStructure,
     /// All of these
     All,
@@ -46,7 +46,7 @@ impl Property {
             Self::Afd => "active format description",
             Self::Data => "data streams",
             Self::Attachments => "attached files",
-            Self::ChapterStructure => "structure of the chapters",
+            Self::ChapterStructure => "editions and nested, hidden or ordered chapters",
             Self::All => "other properties",
         }
     }

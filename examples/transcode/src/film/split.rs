@@ -119,9 +119,11 @@ fn convert_video(tools: &Tools, source: &Path, plan: &Plan, output: &Path) -> Re
     let mut command = tools.ffmpeg();
     let guard_us = plan.chunks.first().map_or(0, |chunk| chunk.guard_us);
     let mut filters = trim(plan.origin_us as f64 / 1e6, guard_us);
-    let appearance = &plan.streams.video.appearance;
+    // Without the option, ffmpeg 7 converts the full range again for the encoder.
+    let (appearance, mut range_option) = (&plan.streams.video.appearance, Vec::new());
     if let (false, Some(range)) = (appearance.rgb, &appearance.range) {
         filters.push_str(&format!(",scale=out_range={range}"));
+        range_option = vec!["-color_range", range];
     }
     // FFV1 supports more pixel formats, but has no closed captions.
     let encoder: &[&str] = match plan.streams.has_captions {
@@ -138,6 +140,7 @@ fn convert_video(tools: &Tools, source: &Path, plan: &Plan, output: &Path) -> Re
         .args(["-vf", &filters])
         .args(["-enc_time_base", &plan.streams.video.time_base.to_string()])
         .args(encoder)
+        .args(range_option)
         .args(["-g", "1", "-f", "nut"])
         .arg(output);
     run_decoder(command, plan.from_packets)

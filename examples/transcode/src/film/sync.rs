@@ -1,6 +1,6 @@
 //! Finds flashes and beeps, and measures the time between them.
 
-use super::appearance::Appearance;
+use super::appearance::{Appearance, Crop};
 use super::test_film;
 use crate::ffmpeg::streams::Streams;
 use crate::ffmpeg::{Failure, Tools, tool};
@@ -57,14 +57,15 @@ pub fn miniatures(
     appearance: &Appearance,
 ) -> Result<Vec<Miniature>, Failure> {
     let (mut command, orientation) = (tools.ffmpeg(), appearance.orientation);
-    let mut filters = Vec::from_iter(appearance.crop_filter());
+    let mut filters = Vec::new();
+    if appearance.fields.is_some() && !orientation.transposed && !orientation.flipped {
+        filters.push("bwdif=send_frame:deint=interlaced".to_owned());
+    }
     // Where it can, ffmpeg rotates by itself, so that the checks do not depend on the filters of the encoder.
     if appearance.crop.is_some() || appearance.is_orientation_unreported {
         command.arg("-noautorotate");
+        filters.extend(appearance.crop.map(Crop::filter));
         filters.extend(orientation.filters());
-    }
-    if appearance.fields.is_some() && !orientation.transposed && !orientation.flipped {
-        filters.push("bwdif=send_frame:deint=interlaced".to_owned());
     }
     filters.push(String::new());
     command.arg("-i").arg(file).args(["-map", "0:V:0"]);

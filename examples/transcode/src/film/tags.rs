@@ -73,16 +73,49 @@ fn is_track_name(handler: &str) -> bool {
     !programs.iter().any(|it| handler.contains(it))
 }
 
-/// Joins the values of tags with the same name, because ffmpeg has only one value for each name.
-pub fn joined(tags: impl IntoIterator<Item = (String, String)>) -> Tags {
-    let mut lists: BTreeMap<String, (String, Vec<String>)> = BTreeMap::new();
-    for (name, value) in tags {
-        let (_, list) = lists.entry(name.to_lowercase()).or_insert((name, vec![]));
-        if !value.is_empty() && list.last() != Some(&value) {
-            list.push(value);
+/// One value of a tag in a source.
+#[derive(Clone, Debug)]
+pub struct Value {
+    /// The name of the tag.
+    pub name: String,
+    /// The language of the text, if the source states one.
+    pub language: Option<String>,
+    /// A number for the part of the file that contains it. A file can have a title in several places.
+    pub place: usize,
+    /// The text. It is empty if ffprobe reports a tag under this name that belongs to another.
+    pub text: String,
+}
+
+/// Returns one text for each name, as ffmpeg needs. The values of one place and language are joined. The first ones without
+/// a language, or else the first ones, have the name itself. Further ones have names like `title-ger` and `other_title`.
+pub fn flatten(values: &[Value]) -> Tags {
+    let mut firsts: BTreeMap<String, &Value> = BTreeMap::new();
+    for value in values.iter().filter(|it| !it.text.is_empty()) {
+        let first = firsts.entry(value.name.to_lowercase()).or_insert(value);
+        if first.language.is_some() && value.language.is_none() {
+            *first = value;
         }
     }
-    let join = |(name, list): (String, Vec<String>)| (name, list.join("; "));
+    let mut lists: BTreeMap<String, (String, Vec<&str>)> = BTreeMap::new();
+    for value in values {
+        let mut add = |name: String| {
+            let (_, list) = lists.entry(name.to_lowercase()).or_insert((name, vec![]));
+            if !value.text.is_empty() && list.last() != Some(&&*value.text) {
+                list.push(&value.text);
+            }
+        };
+        let (name, language) = (&value.name, &value.language);
+        let first = firsts.get(&name.to_lowercase()).unwrap_or(&value);
+        if (first.place, &first.language) == (value.place, language) {
+            add(name.clone());
+        } else if language.is_none() && first.text != value.text {
+            add(format!("other_{name}"));
+        }
+        if let Some(language) = language {
+            add(format!("{name}-{language}"));
+        }
+    }
+    let join = |(name, list): (String, Vec<&str>)| (name, list.join("; "));
     lists.into_values().map(join).collect()
 }
 
@@ -182,6 +215,25 @@ mod tests {
         let tags = names.map(|it| (it.to_owned(), "1".to_owned())).into();
         let kept = kept_for_track(&tags, "aac").into_keys();
         assert_eq!(Vec::from_iter(kept), ["encoder-note"]);
+    }
+
+    #[test]
+    fn only_the_values_of_one_place_and_language_are_joined() {
+        let value = |(text, language, place): (&str, Option<&str>, usize)| Value {
+            name: "title".to_owned(),
+            language: language.map(str::to_owned),
+            place,
+            text: text.to_owned(),
+        };
+        let values = [
+            ("Eins", Some("ger"), 0),
+            ("A", None, 0),
+            ("B", None, 0),
+            ("A", None, 1),
+            ("C", None, 2),
+        ];
+        let expected = r#"{"other_title": "C", "title": "A; B", "title-ger": "Eins"}"#;
+        assert_eq!(format!("{:?}", flatten(&values.map(value))), expected);
     }
 
     #[test]

@@ -127,7 +127,7 @@ fn ffmpeg(tools: &Tools, source: &Source, header: &Header, from_s: i64) -> Comma
     // If the offset is exactly the start of a transport stream, ffmpeg replaces it with the start of the streams that it
     // reads. Picture and sound would then have different times.
     let offset = format!("{}us", 1_i64.saturating_sub(header.start_us));
-    command.args(["-threads", "1", "-filter_complex_threads", "1"]);
+    command.args(["-threads", "1", "-filter_threads", "1"]);
     command.args(["-copyts", "-itsoffset", &offset]);
     if from_s > 0 {
         command.args(["-noaccurate_seek", "-ss", &from_s.to_string()]);
@@ -150,17 +150,24 @@ async fn picture(
     let step_us = header.thumbnail_step_ms() * 1_000;
     // Frames before the first key frame are incomplete.
     let intact = if seek_s > 0 { "key+selected_n" } else { "1" };
-    let graph = format!(
-        "[0:V:0]select={intact},settb=AVTB,trim=end={end},split[all][some];\
-         [all]scale=160:90:flags=area,format=yuv420p,scdet,blackframe,metadata=print:file=-[frames];\
-         [some]select='gte(pts,{from_us})*not(eq(floor(pts/{step_us}),floor(prev_pts/{step_us})))',\
-         scale='max(2,256*min(1,dar*9/16))':'max(2,144*min(1,16/9/dar))',setsar=1,format=yuvj420p[thumbnails]"
+    let start = format!("select={intact},settb=AVTB,trim=end={end}");
+    let all = format!(
+        "{start},scale=160:90:flags=area,format=yuv420p,scdet,blackframe,metadata=print:file=-"
     );
-    let outputs = "-map [frames] -fps_mode passthrough -f null - \
-                   -map [thumbnails] -fps_mode passthrough -enc_time_base 1:1000 -frame_pts 1 -q:v 5 %d.jpg";
+    let some = format!(
+        "{start},select='gte(pts,{from_us})*not(eq(floor(pts/{step_us}),floor(prev_pts/{step_us})))',\
+         scale='max(2,256*min(1,dar*9/16))':'max(2,144*min(1,16/9/dar))',setsar=1,format=yuvj420p"
+    );
     let mut command = ffmpeg(tools, source, header, seek_s);
-    command.args(["-filter_complex", &graph]);
-    command.args(outputs.split(' ')).current_dir(dir.path());
+    // With one graph for both, ffmpeg 7 fails for a range that has no thumbnail.
+    for (filters, output) in [
+        (&all, "-f null -"),
+        (&some, "-enc_time_base 1:1000 -frame_pts 1 -q:v 5 %d.jpg"),
+    ] {
+        command.args(["-map", "0:V:0", "-vf", filters, "-fps_mode", "passthrough"]);
+        command.args(output.split(' '));
+    }
+    command.current_dir(dir.path());
     let frames = frames(&run(command, source).await?);
     let before = frames.iter().take_while(|it| it.at_ms < range.from_ms);
     if seek_s > 0 && before.count() < 2 {

@@ -1,7 +1,7 @@
 //! A corpus of small films with unusual times, coding, pictures, streams and names. Each gives the right result or the right
 //! error.
 
-use crate::fixture::{SHORT, make, settings_with, show, split_with, tools};
+use crate::fixture::{SHORT, make, rotate, settings_with, show, split_with, tools};
 use std::path::{Path, PathBuf};
 use transcode::ffmpeg::Failure;
 use transcode::film::{segments, verify};
@@ -38,12 +38,12 @@ fn corpus() -> Vec<Film> {
         // Coding
         film("open.ts", &[format!("{PICTURE} -c:v mpeg2video -g 12 -bf 2 -b:v 1M")], (types, "video")),
         film("edit list.mp4", &[format!("{plain} -bf 3"), "-ss 0.2 -i IN -c copy".to_owned()], (types, "video audio")),
-        film("deep.mkv", &[format!("{PICTURE} {X264} -pix_fmt yuv420p10le -colorspace bt2020nc -color_trc arib-std-b67 -color_primaries bt2020")],
+        film("deep.mkv", &[format!("{PICTURE} {X264} -pix_fmt yuv420p10le -vf setparams=colorspace=bt2020nc:color_trc=arib-std-b67:color_primaries=bt2020")],
             ("stream=pix_fmt,color_space,color_transfer,color_primaries", "yuv420p10le bt2020nc arib-std-b67 bt2020")),
         film("interlaced.ts", &[format!("{PICTURE} {X264} -flags +ilme+ildct -x264-params tff=1")], (size, "128 96 1:1")),
         // Picture
         film("odd.mkv", &[format!("{PICTURE} -vf scale=129:97,setsar=1 -c:v ffv1 -g 1")], (size, "130 98 1:1")),
-        film("rotated.mp4", &[format!("{PICTURE} {X264}"), "-i IN -c copy -metadata:s:v rotate=90".to_owned()], (size, "96 128 1:1")),
+        film("rotated.mp4", &[format!("{PICTURE} {X264}")], (size, "96 128 1:1")),
         film("anamorphic.mp4", &[format!("{PICTURE} -vf setsar=64/45 {X264}")], (size, "128 96 64:45")),
         film("3d.mkv", &[format!("{SHORT} {X264} -metadata:s:v stereo_mode=left_right")], ("", "3D or 360°")),
         film("3d.ts", &[format!("{SHORT} {X264} -x264-params frame-packing=3")], ("", "3D or 360°")),
@@ -75,6 +75,9 @@ impl Film {
             let step = step.replace("IN", previous.to_str().unwrap());
             let step = step.replace("DIR/", &format!("{}/", dir.display()));
             assert!(make(&step, &source), "{}", self.name);
+        }
+        if self.name == "rotated.mp4" {
+            rotate(&source);
         }
         if self.name == "360.mp4" {
             // ffmpeg cannot create the box of Spherical Video V1.

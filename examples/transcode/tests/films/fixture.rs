@@ -256,6 +256,15 @@ pub(crate) fn insert(file: &Path, data: &[u8], is_place: impl Fn(&[u8]) -> bool)
     std::fs::write(file, bytes).unwrap();
 }
 
+/// Marks the last track of an MP4 file as rotated by a quarter turn. No option does so in all versions of ffmpeg.
+pub(crate) fn rotate(film: &Path) {
+    let mut bytes = std::fs::read(film).unwrap();
+    let matrix = [0, -1 << 16, 0, 1 << 16, 0].map(i32::to_be_bytes).concat();
+    let header = bytes.windows(4).rposition(|it| it == b"tkhd").unwrap();
+    bytes[header + 44..][..matrix.len()].copy_from_slice(&matrix);
+    std::fs::write(film, bytes).unwrap();
+}
+
 pub(crate) fn failed(checks: &[Check]) -> Vec<&str> {
     let failed = checks.iter().filter(|check| check.passed == Some(false));
     failed.map(|check| check.name).collect()

@@ -132,12 +132,10 @@ fn vp9_in_webm_with_opus() {
 fn a_film_of_odd_size_that_stands_on_its_side() {
     let Some(tools) = tools() else { return };
     let dir = tempfile::tempdir().unwrap();
-    let upright = dir.path().join("upright.mov");
-    let args = "-f lavfi -i testsrc2=s=161x97:r=25:d=1 -c:v mjpeg -pix_fmt yuvj444p";
-    assert!(make(args, &upright));
     let source = dir.path().join("film.mov");
-    let turn = format!("-i {} -c copy -metadata:s:v rotate=90", upright.display());
-    assert!(make(&turn, &source));
+    let args = "-f lavfi -i testsrc2=s=161x97:r=25:d=1 -c:v mjpeg -pix_fmt yuvj444p";
+    assert!(make(args, &source));
+    fixture::rotate(&source);
     let work = split_film(&tools, &source).unwrap();
     let checks = work.finish(false).unwrap();
     assert!(verify::all_passed(&checks), "{checks:#?}");
@@ -344,7 +342,9 @@ fn labels_that_stay_true_are_kept() {
         ("stream_tags=timecode", "01:02:03:04 01:02:03:04"),
         ("stream_tags=language", "und ger eng"),
     ] {
-        assert_eq!(show(&film, entries), expected, "{entries}");
+        // Newer versions of ffprobe repeat the picture in a group with its timecode.
+        let seen = show(&film, entries);
+        assert!(seen.ends_with(expected), "{entries}: {seen}");
     }
 }
 

@@ -1,9 +1,10 @@
 //! The parts of Matroska that ffmpeg 5.1 neither writes nor reports are kept or refused too.
 
-use crate::fixture::{SHORT, needs_drop, show, source, transcode_with};
+use crate::fixture::{SHORT, needs_drop, refusal, show, source, transcode_with};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use transcode::film::appearance::Crop;
 
 fn element(id: u32, content: impl AsRef<[u8]>) -> Vec<u8> {
     let id = id.to_be_bytes().into_iter().skip_while(|it| *it == 0);
@@ -141,6 +142,17 @@ fn the_crop_and_the_rotation_are_applied() {
 }
 
 #[test]
+fn the_margins_are_removed_once_also_from_larger_pictures() {
+    let filter = Crop::new([160, 96], [0, 8, 0, 8]).unwrap().filter();
+    for (size, expected) in [("320:192", "320 176"), ("160:80", "160 80")] {
+        let args = format!("{SHORT} -vf scale={size},{filter} -frames:v 1");
+        if let Some((_dir, film)) = source(&args, "picture.png") {
+            assert_eq!(show(&film, "stream=width,height"), expected);
+        }
+    }
+}
+
+#[test]
 fn repeated_tags_levels_and_languages_are_kept() {
     let level = |number| element(0x63c0, element(0x68ca, [number]));
     let actor = |name, role| {
@@ -150,7 +162,16 @@ fn repeated_tags_levels_and_languages_are_kept() {
     let key = parent(0x67c8, [element(0x45a3, "KEY"), element(0x4485, [1, 2, 3])]);
     let track = element(0x63c0, element(0x63c5, [1]));
     let tags = [
-        parent(0x7373, [level(50), actor("A", "X"), actor("B", "Y"), key]),
+        parent(
+            0x7373,
+            [
+                level(50),
+                actor("A", "X"),
+                actor("B", "Y"),
+                key,
+                tag("TITLE", "Episode"),
+            ],
+        ),
         parent(0x7373, [level(60), tag("PART_NUMBER", "2")]),
         parent(0x7373, [level(70), tag("TITLE", "Series")]),
         parent(0x7373, [track, tag("LENS", "wide"), tag("LENS", "long")]),
@@ -170,8 +191,9 @@ fn repeated_tags_levels_and_languages_are_kept() {
         for (entries, expected) in [
             ("format_tags=title,track", "Pilot"),
             ("format_tags=ACTOR", "A; B"),
-            ("format_tags=ACTOR/CHARACTER", "X; Y"),
+            ("format_tags=ACTOR/CHARACTER", "A: X; B: Y"),
             ("format_tags=KEY", "AQID"),
+            ("format_tags=OTHER_TITLE", "Episode"),
             ("format_tags=SEASON/PART_NUMBER", "2"),
             ("format_tags=COLLECTION/TITLE", "Series"),
             ("chapter_tags=title", "One"),
@@ -189,33 +211,39 @@ fn repeated_tags_levels_and_languages_are_kept() {
 fn chapters_that_are_more_than_one_list_are_refused() {
     let plain = |id| chapter(id, &[("eng", "Part")], vec![]);
     let edition = |further| parent(0x45b9, [plain(1), further]);
-    for editions in [
-        [edition(vec![]), element(0x45b9, plain(2))].concat(),
-        edition(element(0x45dd, [1])),
-        edition(chapter(2, &[], plain(3))),
-        edition(chapter(2, &[], element(0x98, [1]))),
-        edition([plain(3), plain(2)].concat()),
+    let default = parent(0x45b9, [element(0x45db, [1]), plain(2), plain(4)]);
+    for (editions, starts) in [
+        ([edition(plain(3)), default].concat(), "0.100000 0.300000"),
+        (edition(element(0x45dd, [1])), "0.000000"),
+        (edition(chapter(2, &[], plain(3))), "0.000000 0.100000"),
+        (edition(chapter(2, &[], element(0x98, [1]))), "0.000000"),
     ] {
         let film = Film {
             editions,
             ..Film::default()
         };
         if let Some((_dir, film)) = film.write() {
-            needs_drop(&film, "chapter-structure", "structure of the chapters");
+            assert!(refusal(&film, "").contains("add --drop chapter-structure"));
+            let work = transcode_with(&film, "--drop chapter-structure --package mkv");
+            assert_eq!(show(&work.film(), "chapter=start_time"), starts);
         }
     }
 }
 
 #[test]
 fn data_next_to_the_frames_is_refused() {
-    let more = parent(0xa6, [element(0xee, [4]), element(0xa5, "data")]);
+    let hdr_10_plus = [&b"\xb5\0\x3c\0\x01\x04\x01\x40"[..], &[0; 64]].concat();
     let pq = element(0x55b0, element(0x55ba, [16]));
-    for (video, name, description) in [(pq, "dynamic-hdr", "dynamic HDR"), (vec![], "data", "data")]
-    {
+    for (video, id, name, description) in [
+        (pq, 4, "dynamic-hdr", "dynamic HDR"),
+        (vec![], 2, "data", "data"),
+    ] {
+        let mapping = parent(0x41e4, [element(0x41f0, [id]), element(0x41e7, [id])]);
+        let more = parent(0xa6, [element(0xee, [id]), element(0xa5, &hdr_10_plus)]);
         let film = Film {
             video,
-            track: element(0x55ee, [4]),
-            block: element(0x75a1, &more),
+            track: [element(0x55ee, [4]), mapping].concat(),
+            block: element(0x75a1, more),
             ..Film::default()
         };
         if let Some((_dir, film)) = film.write() {

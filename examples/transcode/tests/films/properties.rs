@@ -29,7 +29,7 @@ fn dynamic_hdr_metadata_is_refused() {
     // A message of HDR10+ with one window, before each slice of a picture that is not a key frame.
     let message = b"\0\0\x01\x4e\x01\x04\x16\xb5\0\x3c\0\x01\x04\x01\
                     \x40\x01\x01\x01\x01\x01\x01\x01\x01\x01\x01\x01\x80\x01\0\x80";
-    let options = "-pix_fmt yuv420p10le -color_trc smpte2084 -preset ultrafast \
+    let options = "-pix_fmt yuv420p10le -vf setparams=color_trc=smpte2084 -preset ultrafast \
                    -x265-params log-level=none:bframes=0";
     if let Some((_dir, film)) = with_data(options, "raw.hevc", b"\0\0\0\x01\x02\x01", message) {
         needs_drop(&film, "dynamic-hdr", "dynamic HDR metadata");
@@ -38,7 +38,7 @@ fn dynamic_hdr_metadata_is_refused() {
 
 #[test]
 fn dynamic_hdr_metadata_that_the_decoder_ignores_is_refused() {
-    let hdr = "-pix_fmt yuv420p10le -color_trc smpte2084";
+    let hdr = "-pix_fmt yuv420p10le -vf setparams=color_trc=smpte2084";
     let film = |message: &[u8]| {
         let unit = [&[0, 0, 1, 6, 4, 8][..], message, &[0x80]].concat();
         let options = format!("{hdr} -preset ultrafast");
@@ -66,7 +66,9 @@ fn dynamic_hdr_metadata_that_the_decoder_ignores_is_refused() {
 fn a_color_profile_is_refused() {
     let profile = b"\xff\xe2\0\x14ICC_PROFILE\0\x01\x01fake";
     if let Some((_dir, film)) = with_data("-q:v 2", "raw.mjpeg", b"\xff\xdb", profile) {
-        needs_drop(&film, "icc-profile", "ICC profile");
+        // Newer versions of ffmpeg pass it to the result, so the checks may find no loss.
+        assert!(refusal(&film, "").contains("ICC profile of the film; add --drop icc-profile"));
+        transcode_with(&film, "--drop icc-profile");
     }
 }
 
@@ -251,7 +253,7 @@ fn the_clean_aperture_and_repeated_tags_of_quicktime_are_kept() {
     fs::write(&film, bytes).unwrap();
     let work = transcode_with(&film, "");
     let crop = work.plan.streams.video.appearance.crop.unwrap();
-    assert_eq!((crop.left, crop.top), (0, 32));
+    assert_eq!(crop.margins, [0, 32, 32, 0]);
     assert_eq!(show(&work.film(), "stream=width,height"), "128 64");
     assert_eq!(show(&work.film(), "format_tags=artist,©pub"), "A; B C");
 }

@@ -1,44 +1,54 @@
 //! Adds to the report of ffprobe what only the header of an MP4 or Matroska file shows.
 
-use super::Report;
+use super::{ChapterReport, Report};
+use crate::ffmpeg::tool::{self, Failure, Tools};
+use crate::film::appearance::Crop;
+use crate::film::ratio::Ratio;
 use crate::film::{matroska, mp4, tags};
 use std::path::Path;
 
+/// The largest share by which an aspect ratio changes when its width or height is rounded to pixels.
+const ROUNDING_MAX: f64 = 0.005;
+
 impl Report {
-    pub(super) fn add_unreported(&mut self, file: &Path) {
+    pub(super) fn add_unreported(&mut self, tools: &Tools, file: &Path) -> Result<(), Failure> {
         match self.format.format_name.split(',').next() {
             Some("mov") => self.add_mp4(file),
-            Some("matroska") => self.add_matroska(file),
+            Some("matroska") => self.add_matroska(tools, file)?,
             _ => {}
         }
+        Ok(())
     }
 
-    fn add_matroska(&mut self, file: &Path) {
+    fn add_matroska(&mut self, tools: &Tools, file: &Path) -> Result<(), Failure> {
         let Some(header) = matroska::Header::read(file) else {
-            return;
+            return Ok(());
         };
         tags::replace(&mut self.format.tags, header.tags);
         for (stream, track) in self.streams.iter_mut().zip(header.tracks) {
             tags::replace(&mut stream.tags, track.tags);
             stream.orientation = track.orientation;
-            if let Some((crop, shape)) = track.crop {
+            if let Some((crop, display)) = track.crop {
+                let shape = pixel_shape(crop, display, coded_shape(tools, file)?);
                 stream.crop = Some(crop);
                 stream.sample_aspect_ratio = shape.map(|it| it.to_string());
             }
         }
-        // ffprobe leaves out a chapter that does not start after the one before it.
-        self.has_chapter_structure =
-            header.has_chapter_structure || header.chapters.len() > self.chapters.len();
-        for (id, own) in header.chapters {
-            let mut chapters = self.chapters.iter_mut();
-            if let Some(chapter) = chapters.find(|it| it.id.cast_unsigned() == id) {
-                tags::replace(&mut chapter.tags, own);
-            }
+        // ffprobe mixes the editions, and leaves out a chapter that does not start after the one before it.
+        self.has_chapter_structure = header.has_chapter_structure;
+        if header.has_chapter_structure || header.chapters.len() >= self.chapters.len() {
+            let report = |it: matroska::Chapter| ChapterReport {
+                start_time: it.times_s[0].to_string(),
+                end_time: it.times_s[1].to_string(),
+                tags: it.tags,
+            };
+            self.chapters = header.chapters.into_iter().map(report).collect();
         }
+        Ok(())
     }
 
     fn add_mp4(&mut self, file: &Path) {
-        let (own, tracks) = mp4::unreported(file);
+        let (own, tracks) = mp4::unreported(file, &self.format.tags);
         tags::replace(&mut self.format.tags, own);
         for track in tracks {
             let mut streams = self.streams.iter_mut();
@@ -73,5 +83,54 @@ impl Report {
                 self.format.tags.insert(name, value);
             }
         }
+    }
+}
+
+/// Returns the shape of the pixels of a cropped film. The aspect ratio of the `display` should be that of the visible part,
+/// but mkvmerge states that of the whole picture, with the `coded` shape of its pixels.
+fn pixel_shape(crop: Crop, display: Option<Ratio>, coded: Option<Ratio>) -> Option<Ratio> {
+    let [width, height] = crop.stored().map(f64::from);
+    let whole = width / height * coded.map_or(1.0, Ratio::value);
+    let Some(display) = display.filter(|it| (it.value() / whole - 1.0).abs() > ROUNDING_MAX) else {
+        return coded;
+    };
+    let (width, height) = display.parts();
+    Ratio::new(
+        width.checked_mul(crop.height)?,
+        height.checked_mul(crop.width)?,
+    )
+}
+
+/// Returns the shape of the pixels that the first picture itself states. ffprobe prefers that of the container, but a
+/// transport stream states none.
+fn coded_shape(tools: &Tools, file: &Path) -> Result<Option<Ratio>, Failure> {
+    let dir = tool::scratch()?;
+    let copy = dir.path().join("first.ts");
+    let mut command = tools.ffmpeg();
+    command.arg("-i").arg(file);
+    command.args(["-map", "0:V:0", "-c", "copy", "-frames:v", "8"]);
+    command.arg(&copy);
+    match tool::run(command).and_then(|()| Report::read(tools, &copy)) {
+        Ok(report) => {
+            let video = report.of_type("video").next();
+            Ok(video.and_then(|(_, it)| it.sample_aspect_ratio.as_ref()?.parse().ok()))
+        }
+        // Transport streams do not support the codec.
+        Err(Failure::Unreadable(_)) => Ok(None),
+        Err(failure) => Err(failure),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_display_of_a_cropped_film_can_be_that_of_the_whole_picture() {
+        let crop = Crop::new([720, 480], [0, 60, 0, 60]).unwrap();
+        let wide = Ratio::new(32, 27);
+        let shape = |width, height| pixel_shape(crop, Ratio::new(width, height), wide);
+        assert_eq!([shape(853, 480), shape(0, 0)], [wide; 2]);
+        assert_eq!(shape(3, 1), Ratio::new(3 * 360, 720));
     }
 }
