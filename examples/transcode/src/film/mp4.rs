@@ -131,6 +131,16 @@ pub fn fragments(path: &Path) -> Result<Vec<Fragment>, Failure> {
     })
 }
 
+/// Whether the first fragment of a file can display a frame before the time of its decoding. ffmpeg 7 writes this instead
+/// of an edit.
+pub fn has_negative_offsets(path: &Path) -> Result<bool, Failure> {
+    parse(path, |file, bytes| {
+        let (_, place) = top_level(file, bytes).find(|(kind, _)| kind == b"moof")?;
+        let fragment = content(file, &place)?;
+        Some(find(find(&fragment, b"traf")?, b"trun")?.first() == Some(&1))
+    })
+}
+
 /// The properties of a track that ffprobe 5.1 does not report.
 #[derive(Debug)]
 pub struct Track {

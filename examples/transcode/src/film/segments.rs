@@ -105,6 +105,12 @@ impl Stream {
         for input in 0..=self.others.len() {
             command.args(["-map", &input.to_string()]);
         }
+        if mp4::has_negative_offsets(rendition)? {
+            // Unlike a browser, ffmpeg delays all frames of such a track.
+            let delay = "(STARTPTS-STARTDTS)";
+            let filter = format!("setts=pts=PTS-{delay}:dts=DTS-{delay}");
+            command.args(["-bsf:v:0", &filter]);
+        }
         command.args(["-c", "copy", "-c:s", "mov_text", "-f", "mp4"]);
         command.arg(film);
         tool::run(command)
