@@ -173,10 +173,15 @@ impl Joiner<'_> {
             audio: Vec::new(),
         };
         for (rendition, chunks) in self.recipe.renditions.iter().zip(&parts.renditions) {
-            let mut command = self.concatenate(&rendition.name(), chunks)?;
-            self.copy_picture(&mut command);
-            command.args(segments::options(true));
-            self.finish(command, whole)?;
+            for further in [&[][..], &segments::WITH_EDIT] {
+                let mut command = self.concatenate(&rendition.name(), chunks)?;
+                self.copy_picture(&mut command);
+                command.args(segments::options(true)).args(further);
+                self.finish(command, whole)?;
+                if !mp4::has_negative_offsets(whole)? {
+                    break;
+                }
+            }
             let codec = Header::read(whole)?.codec();
             let codec = codec.ok_or_else(|| Failure::machine("ffmpeg wrote an invalid header"))?;
             presentation.video.push((cut(rendition.name())?, codec));
@@ -214,6 +219,7 @@ impl Joiner<'_> {
     /// Gives a file a simple name, because ffmpeg reads some names as URLs or patterns.
     fn link(&self, file: &Path, name: &str) -> Result<(), Failure> {
         let link = self.scratch.join(name);
+        let _absent = fs::remove_file(&link);
         symlink(tool::absolute(file)?, &link).map_err(cannot("write", &link))
     }
 

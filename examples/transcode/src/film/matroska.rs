@@ -66,6 +66,7 @@ mod id {
     pub(super) const CHAPTER_FLAG_ENABLED: u64 = 0x4598;
     pub(super) const CHAPTER_DISPLAY: u64 = 0x80;
     pub(super) const CHAP_STRING: u64 = 0x85;
+    pub(super) const CHAP_LANGUAGE_BCP47: u64 = 0x437d;
     pub(super) const CHAP_LANGUAGE: u64 = 0x437c;
 
     pub(super) const TAGS: u64 = 0x1254_c367;
@@ -186,7 +187,7 @@ fn crop(video: Element<'_>) -> Option<(Crop, Option<Ratio>)> {
 fn chapter(atom: Element<'_>, owners: &mut Owners) -> Chapter {
     let uid = atom.number(id::CHAPTER_UID).unwrap_or(0);
     let mut titles = atom.all(id::CHAPTER_DISPLAY).filter_map(|display| {
-        let language = display.text(id::CHAP_LANGUAGE);
+        let language = display.language(id::CHAP_LANGUAGE, id::CHAP_LANGUAGE_BCP47);
         Some(Value {
             name: format!("title_{}", language.as_deref().unwrap_or("eng")),
             language: None,
@@ -197,6 +198,12 @@ fn chapter(atom: Element<'_>, owners: &mut Owners) -> Chapter {
     let first = titles.next().map(|it| it.text);
     let mut tags = owners.take((id::TAG_CHAPTER_UID, uid), first);
     tags.append(&mut tags::flatten(&Vec::from_iter(titles)));
+    let language = atom
+        .first(id::CHAPTER_DISPLAY)
+        .and_then(|it| it.language(id::CHAP_LANGUAGE, id::CHAP_LANGUAGE_BCP47));
+    // English is the default, which most files state without meaning it.
+    let language = language.filter(|it| it != "eng" && it != "und");
+    tags.extend(language.map(|it| ("title_language".to_owned(), it)));
     let seconds = |id| atom.number(id).unwrap_or(0) as f64 / 1e9;
     Chapter {
         times_s: id::CHAPTER_TIMES.map(seconds),
@@ -274,8 +281,7 @@ fn simple_tags(parent: Element<'_>, [prefix, label]: [&str; 2], list: &mut Vec<V
             true => &format!("{text}: "),
             false => label,
         };
-        let exact = (tag.text(id::TAG_LANGUAGE_BCP47)).filter(|it| it.contains('-'));
-        let language = exact.or_else(|| tag.text(id::TAG_LANGUAGE));
+        let language = tag.language(id::TAG_LANGUAGE, id::TAG_LANGUAGE_BCP47);
         list.push(Value {
             name: name.clone(),
             language: language.filter(|it| it != "und"),
@@ -383,6 +389,11 @@ impl Element<'_> {
         let bytes = self.first(id)?.0;
         let short = bytes.try_into().map(|it| f32::from_be_bytes(it).into());
         short.or(bytes.try_into().map(f64::from_be_bytes)).ok()
+    }
+
+    /// Returns a language in its `exact` form if this has a region or a script.
+    fn language(self, plain: u64, exact: u64) -> Option<String> {
+        (self.text(exact).filter(|it| it.contains('-'))).or_else(|| self.text(plain))
     }
 
     fn text(self, id: u64) -> Option<String> {

@@ -132,7 +132,7 @@ pub fn fragments(path: &Path) -> Result<Vec<Fragment>, Failure> {
 }
 
 /// Whether the first fragment of a file can display a frame before the time of its decoding. ffmpeg 7 writes this instead
-/// of an edit.
+/// of an edit, and players that are based on ffmpeg then delay the pictures.
 pub fn has_negative_offsets(path: &Path) -> Result<bool, Failure> {
     parse(path, |file, bytes| {
         let (_, place) = top_level(file, bytes).find(|(kind, _)| kind == b"moof")?;

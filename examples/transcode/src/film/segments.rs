@@ -37,6 +37,14 @@ pub fn options(is_video: bool) -> [&'static str; 10] {
     ]
 }
 
+/// The further options for ffmpeg 7, which writes no edit with `cmaf`. They keep only the brand of CMAF.
+pub const WITH_EDIT: [&str; 4] = [
+    "-movflags",
+    "dash+delay_moov+frag_keyframe+skip_trailer",
+    "-brand",
+    "cmfc",
+];
+
 /// Returns the name of the segment that initializes the decoder of a track.
 pub fn init(track: &str) -> String {
     format!("{track}-init.mp4")
@@ -104,12 +112,6 @@ impl Stream {
         }
         for input in 0..=self.others.len() {
             command.args(["-map", &input.to_string()]);
-        }
-        if mp4::has_negative_offsets(rendition)? {
-            // Unlike a browser, ffmpeg delays all frames of such a track.
-            let delay = "(STARTPTS-STARTDTS)";
-            let filter = format!("setts=pts=PTS-{delay}:dts=DTS-{delay}");
-            command.args(["-bsf:v:0", &filter]);
         }
         command.args(["-c", "copy", "-c:s", "mov_text", "-f", "mp4"]);
         command.arg(film);

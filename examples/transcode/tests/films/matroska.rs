@@ -13,7 +13,7 @@ fn element(id: u32, content: impl AsRef<[u8]>) -> Vec<u8> {
 }
 
 fn parent<const N: usize>(id: u32, children: [Vec<u8>; N]) -> Vec<u8> {
-    element(id, children.concat())
+    element(id, Vec::from_iter(children.into_iter().flatten()))
 }
 
 fn tag(name: &str, value: &str) -> Vec<u8> {
@@ -176,7 +176,7 @@ fn repeated_tags_levels_and_languages_are_kept() {
         parent(0x7373, [level(70), tag("TITLE", "Series")]),
         parent(0x7373, [track, tag("LENS", "wide"), tag("LENS", "long")]),
     ];
-    let titles = [("eng", "One"), ("ger", "Eins")];
+    let titles = [("gle", "One"), ("ger", "Eins")];
     let film = Film {
         track: element(0x22_b59d, "pt-BR"),
         editions: element(0x45b9, chapter(1, &titles, vec![])),
@@ -201,7 +201,7 @@ fn repeated_tags_levels_and_languages_are_kept() {
             assert_eq!(show(&work.film(), entries), expected, "{package}");
         }
         let all = show(&work.film(), "format_tags:stream_tags:chapter_tags");
-        for value in ["wide; long", "por", "pt-BR", "Eins"] {
+        for value in ["wide; long", "por", "pt-BR", "Eins", "gle"] {
             assert!(all.contains(value), "{package}: {all}");
         }
     }
