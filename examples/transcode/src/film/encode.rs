@@ -75,7 +75,7 @@ pub fn chunk(
                 });
             }
             if recipe.video.appearance.orientation != Orientation::default() {
-                // The filters have applied it, but ffmpeg 6.1 also copies it from a chunk in Matroska.
+                // The filters have applied it, but newer versions of ffmpeg also copy it from a chunk in Matroska.
                 mp4::set_upright(&file)?;
             }
             results[*at].bytes = header.bytes;

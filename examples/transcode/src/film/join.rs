@@ -219,6 +219,7 @@ impl Joiner<'_> {
     /// Gives a file a simple name, because ffmpeg reads some names as URLs or patterns.
     fn link(&self, file: &Path, name: &str) -> Result<(), Failure> {
         let link = self.scratch.join(name);
+        // A rendition in segments can be joined twice.
         let _absent = fs::remove_file(&link);
         symlink(tool::absolute(file)?, &link).map_err(cannot("write", &link))
     }

@@ -119,7 +119,7 @@ fn convert_video(tools: &Tools, source: &Path, plan: &Plan, output: &Path) -> Re
     let mut command = tools.ffmpeg();
     let guard_us = plan.chunks.first().map_or(0, |chunk| chunk.guard_us);
     let mut filters = trim(plan.origin_us as f64 / 1e6, guard_us);
-    // Without the option, ffmpeg 7 converts the full range again for the encoder.
+    // Without the option, newer versions of ffmpeg convert the full range again for the encoder.
     let (appearance, mut range_option) = (&plan.streams.video.appearance, Vec::new());
     if let (false, Some(range)) = (appearance.rgb, &appearance.range) {
         filters.push_str(&format!(",scale=out_range={range}"));
