@@ -5,6 +5,8 @@
 //! differ: a packet may contain half a frame, or a frame that an edit list hides. Only [`read_for_plan`] takes the frames
 //! from the packets, for films in which the two agree.
 
+mod undecoded;
+
 use super::streams::{Report, STEREO_3D, Streams, add_hdr, has_lfe};
 use super::tool::{self, Errors, Failure, Tools};
 use crate::film::appearance::FieldOrder;
@@ -34,17 +36,8 @@ const ASPECT_CHANGE_MAX: f64 = 1.1;
 const RATE_CHANGE_MIN: f64 = 1.05;
 /// The name of the side data with the closed captions of a frame (CEA-608 and CEA-708).
 const CAPTIONS: &str = "ATSC A53 Part 4 Closed Captions";
-/// The starts of messages (ITU-T T.35) with HDR10+, Dolby Vision, SMPTE ST 2094-10 in ATSC, and HDR Vivid.
-const DYNAMIC_HDR: [&[u8]; 4] = [
-    b"\xb5\0\x3c\0\x01\x04",
-    b"\xb5\0\x3b\0\0\x08\0",
-    b"\xb5\0\x31GA94\x09",
-    b"\x26\0\x04\0\x05",
-];
 /// The name of the side data that Matroska stores next to a frame.
 const ADDITIONS: &str = "Matroska BlockAdditional";
-/// The alpha value, of 255, below which a pixel is transparent. Lossy codecs and conversions change 255 a little.
-const OPAQUE_MIN: u8 = 250;
 /// The number of frames whose timecodes are read. The first complete picture is among them.
 const TIMECODES_MAX: usize = 1000;
 
@@ -174,7 +167,7 @@ fn examine(
     }
     streams.has_captions = video.has_captions && tracks.subtitles == "all";
     streams.properties.append(&mut video.properties);
-    add_undecoded(tools, file, &report, &video, &mut streams)?;
+    undecoded::add(tools, file, &report, &video, &mut streams)?;
     let incomplete_packets = video_errors.incomplete_packets;
     let start = video.start_packets();
     let (mut errors, mut damage, mut audio) = (Vec::new(), Vec::new(), Vec::new());
@@ -237,103 +230,34 @@ fn examine(
     })
 }
 
-/// Adds the properties that neither the header nor the side data of the frames shows, and the timecode of the pictures.
-fn add_undecoded(
+/// Whether the key frames themselves state one aspect ratio. That of the container is only true for the first size of the
+/// picture.
+fn has_one_coded_aspect(tools: &Tools, file: &Path) -> Result<bool, Failure> {
+    let key_frames = ["-bsf:v", "noise=amount=0:drop=not(key)"];
+    // The decoder of MPEG-2 would drop a delayed frame when the size changes.
+    let read = |copy: &Path| read_video(tools, copy, false, &["-flags", "low_delay"]);
+    let video = without_container_shape(tools, file, key_frames, read)?;
+    Ok(video.is_some_and(|(video, _)| video.frames.len() > 1 && !video.changes_aspect))
+}
+
+/// Copies the pictures that an option of ffmpeg selects into a transport stream, and reads it. Unlike MP4 and Matroska, it
+/// states no shape of the pixels, so ffprobe reports that of the pictures. Returns `None` if it does not support the codec.
+pub(super) fn without_container_shape<T>(
     tools: &Tools,
     file: &Path,
-    report: &Report,
-    video: &VideoFrames,
-    streams: &mut Streams,
-) -> Result<(), Failure> {
-    let is_hdr = streams.video.appearance.is_hdr();
-    if report.has_alpha() && is_transparent(tools, file)? {
-        streams.properties.insert(Property::Transparency);
-    }
-    let is_known = streams.properties.contains(&Property::DynamicHdr);
-    if is_hdr && !is_known && has_dynamic_hdr(tools, file, report.codec())? {
-        streams.properties.insert(Property::DynamicHdr);
-    }
-    if video.has_additions && !report.has_separate_alpha() {
-        // VP9 has no place for HDR10+ in its frames.
-        streams.properties.insert(match is_hdr {
-            true => Property::DynamicHdr,
-            false => Property::Data,
-        });
-    }
-    let has_timecode = (streams.tags.iter()).any(|(name, _)| name.eq_ignore_ascii_case("timecode"));
-    // Each MPEG-2 film has a timecode, and it starts at zero unless it was set.
-    let is_set = |it: &&String| it.contains(|digit| ('1'..='9').contains(&digit));
-    let first = video.frames.first().and_then(|it| video.timecodes.get(it));
-    if let (false, Some(timecode)) = (has_timecode, first.filter(is_set)) {
-        streams.tags.push(("timecode".to_owned(), timecode.clone()));
-    }
-    Ok(())
-}
-
-/// Whether the messages between the pictures contain dynamic HDR metadata. The decoders of ffmpeg 5.1 report only some of
-/// it, and only in HEVC.
-fn has_dynamic_hdr(tools: &Tools, file: &Path, codec: Option<&str>) -> Result<bool, Failure> {
-    // The types of the units that contain such messages.
-    let units = match codec {
-        Some("h264") => "6",
-        Some("hevc") => "39|40",
-        Some("av1") => "5",
-        _ => return Ok(false),
-    };
-    let mut command = tools.ffmpeg();
-    command
-        .arg("-i")
-        .arg(file)
-        .args(["-map", "0:V:0", "-c", "copy"])
-        .args(["-bsf:v", &format!("filter_units=pass_types={units}")])
-        .args(["-f", "data", "-"]);
-    let (mut last, mut is_found) = (0_u64, false);
-    tool::blocks(command, 1, |byte| {
-        last = last << 8 | u64::from(byte[0]);
-        is_found |= (DYNAMIC_HDR.iter()).any(|it| last.to_be_bytes().ends_with(it));
-    })?;
-    Ok(is_found)
-}
-
-/// Whether the key frames themselves state one aspect ratio. For MP4 and Matroska, ffprobe reports the shape of pixels that
-/// the container states, which is only true for the first size of the picture. A transport stream states none.
-fn has_one_coded_aspect(tools: &Tools, file: &Path) -> Result<bool, Failure> {
+    selection: [&str; 2],
+    read: impl FnOnce(&Path) -> Result<T, Failure>,
+) -> Result<Option<T>, Failure> {
     let dir = tool::scratch()?;
-    let copy = dir.path().join("key-frames.ts");
+    let copy = dir.path().join("pictures.ts");
     let mut command = tools.ffmpeg();
-    command
-        .arg("-i")
-        .arg(file)
-        .args(["-map", "0:V:0", "-c", "copy"])
-        .args(["-bsf:v", "noise=amount=0:drop=not(key)"])
-        .arg(&copy);
-    // The decoder of MPEG-2 would drop a delayed frame when the size changes.
-    let read = |()| read_video(tools, &copy, false, &["-flags", "low_delay"]);
-    match tool::run(command).and_then(read) {
-        Ok((video, _)) => Ok(video.frames.len() > 1 && !video.changes_aspect),
-        // Transport streams do not support the codec.
-        Err(Failure::Unreadable(_)) => Ok(false),
-        Err(failure) => Err(failure),
+    command.arg("-i").arg(file);
+    command.args(["-map", "0:V:0", "-c", "copy"]);
+    command.args(selection).arg(&copy);
+    match tool::run(command).and_then(|()| read(&copy)) {
+        Err(Failure::Unreadable(_)) => Ok(None),
+        result => result.map(Some),
     }
-}
-
-/// Whether a pixel of a film with an alpha channel is transparent. Many such films do not use the channel.
-fn is_transparent(tools: &Tools, file: &Path) -> Result<bool, Failure> {
-    let select = format!("select:key=lavfi.signalstats.YMIN:function=less:value={OPAQUE_MIN}");
-    let mut command = tools.ffmpeg();
-    command
-        .arg("-i")
-        .arg(file)
-        .args(["-map", "0:V:0", "-frames:v", "1", "-vf"])
-        .arg(format!(
-            "format=rgba,alphaextract,signalstats,metadata={select}"
-        ))
-        .args(["-fps_mode", "passthrough", "-f", "framecrc", "-"]);
-    let mut is_found = false;
-    tool::lines(command, |line| {
-        is_found |= tool::column(line, tool::CHECKSUM).is_some();
-    })?;
-    Ok(is_found)
 }
 
 /// Whether an active format description (table B.2 of ETSI TS 101 154) says more than that the whole picture is active.

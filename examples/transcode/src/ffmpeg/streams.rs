@@ -55,8 +55,8 @@ pub struct Streams {
     pub has_captions: bool,
     /// The cover pictures.
     pub covers: Vec<Track>,
-    /// The number of attached files, such as fonts.
-    pub attachments: usize,
+    /// The tags of each attached file, such as a font.
+    pub attachments: Vec<Tags>,
     /// Title, artist, timecode of the first frame, and other tags of the file.
     pub tags: Vec<(String, String)>,
     /// Language, name and other tags of the picture.
@@ -422,7 +422,7 @@ impl Report {
             subtitles: choose("subtitle", &chosen.subtitles, "--subtitles")?,
             has_captions: false,
             covers: all("cover"),
-            attachments: self.of_type("attachment").count(),
+            attachments: (self.of_type("attachment").map(|(_, it)| it.tags.clone())).collect(),
             tags: self.tags(),
             video_tags: tags::kept_for_track(&video.tags, &video.codec_name),
             properties: self.properties(video),

@@ -77,7 +77,7 @@ pub fn extract(
             .arg(SUBTITLES);
         names.push(SUBTITLES.to_owned());
     }
-    if streams.attachments > 0 && package == Package::Mkv {
+    if !streams.attachments.is_empty() && package == Package::Mkv {
         // ffmpeg does not read a file without a track.
         command.args(["-map", "0:V:0", "-map", "0:t", "-c", "copy", "-c:v", "ffv1"]);
         command.args(["-s", "16x16", "-frames:v", "1", "-fps_mode", "passthrough"]);

@@ -10,7 +10,7 @@ use super::segments;
 use super::settings::Package;
 use super::tags::{self, Tags};
 use super::tracks::Track;
-use crate::ffmpeg::streams::Streams;
+use crate::ffmpeg::streams::{self, Streams};
 use crate::ffmpeg::tool::{self, cannot};
 use crate::ffmpeg::{Failure, Tools, probe};
 use std::fs;
@@ -95,7 +95,9 @@ impl Joiner<'_> {
         inputs.extend((0..streams.audio.len()).map(|at| (audio_name(at), "a")));
         inputs.extend((!streams.subtitles.is_empty()).then(|| (SUBTITLES.to_owned(), "s")));
         match package {
-            Package::Mkv if streams.attachments > 0 => inputs.push((ATTACHMENTS.to_owned(), "t")),
+            Package::Mkv if !streams.attachments.is_empty() => {
+                inputs.push((ATTACHMENTS.to_owned(), "t"));
+            }
             Package::Mkv => {}
             _ => inputs.extend(covers.iter().map(|(name, _)| (name.clone(), "v"))),
         }
@@ -110,8 +112,7 @@ impl Joiner<'_> {
             for ((_, kind), number) in inputs.iter().zip(2..) {
                 command.args(["-map", &format!("{number}:{kind}")]);
             }
-            let attachments = inputs.iter().position(|(_, kind)| *kind == "t");
-            map_tags(&mut command, streams, attachments.map(|at| at + 2));
+            map_tags(&mut command, streams, package);
             let picture = Track {
                 tags: streams.video_tags.clone(),
                 dispositions: vec!["default".to_owned()],
@@ -122,7 +123,7 @@ impl Joiner<'_> {
             describe(&mut command, "s", &streams.subtitles, package);
             for (at, (name, media_type)) in covers.iter().enumerate() {
                 if package == Package::Mkv {
-                    let option = format!("-metadata:s:t:{}", streams.attachments + at);
+                    let option = format!("-metadata:s:t:{}", streams.attachments.len() + at);
                     command.args(["-attach", name, &option, &format!("mimetype={media_type}")]);
                     for (name, value) in &streams.covers[at].tags {
                         command.args([&option, &format!("{}={value}", tags::matroska_name(name))]);
@@ -171,12 +172,13 @@ impl Joiner<'_> {
             recipe: self.recipe,
             video: Vec::new(),
             audio: Vec::new(),
+            audio_ends_s: Vec::new(),
         };
         for (rendition, chunks) in self.recipe.renditions.iter().zip(&parts.renditions) {
-            for further in [&[][..], &segments::WITH_EDIT] {
+            for flags in [segments::CMAF, segments::CMAF_BRAND] {
                 let mut command = self.concatenate(&rendition.name(), chunks)?;
                 self.copy_picture(&mut command);
-                command.args(segments::options(true)).args(further);
+                command.args(segments::options(true)).args(flags);
                 self.finish(command, whole)?;
                 if !mp4::has_negative_offsets(whole)? {
                     break;
@@ -190,9 +192,14 @@ impl Joiner<'_> {
             let mut command = self.ffmpeg();
             command.args(["-i", &audio_name(at), "-c", "copy"]);
             describe(&mut command, "a", std::slice::from_ref(track), Package::Mp4);
-            command.args(segments::options(false)).arg(whole);
+            command
+                .args(segments::options(false))
+                .args(segments::CMAF)
+                .arg(whole);
             tool::run(command)?;
             presentation.audio.push(cut(audio_name(at))?);
+            let end_s = streams::duration_s(self.tools, &self.scratch.join(audio_name(at)))?;
+            presentation.audio_ends_s.push(end_s.unwrap_or(0.0));
         }
         for at in 0..streams.subtitles.len() {
             let mut command = self.ffmpeg();
@@ -282,21 +289,22 @@ fn write(file: &Path, text: &str) -> Result<(), Failure> {
     fs::write(file, text).map_err(cannot("write", file))
 }
 
-/// Takes the tags of the tracks from input 1, which is [`metadata`], because they can be longer than an argument. Attached
-/// files take theirs from the input with the number `attachments`.
-fn map_tags(command: &mut Command, streams: &Streams, attachments: Option<usize>) {
-    let mut map = |to: String, from: String| {
-        command.args([format!("-map_metadata:s:{to}"), from]);
-    };
-    let audio = (0..streams.audio.len()).map(|at| format!("a:{at}"));
-    let subtitles = (0..streams.subtitles.len()).map(|at| format!("s:{at}"));
-    let tracks = ["v:0".to_owned()].into_iter().chain(audio).chain(subtitles);
-    for (number, track) in tracks.enumerate() {
-        map(track, format!("1:s:{number}"));
-    }
-    let Some(input) = attachments else { return };
-    for at in 0..streams.attachments {
-        map(format!("t:{at}"), format!("{input}:s:t:{at}"));
+/// Takes the tags of the tracks and the attached files from input 1, which is [`metadata`], because they can be longer than
+/// an argument.
+fn map_tags(command: &mut Command, streams: &Streams, package: Package) {
+    let files = streams.attachments.len() * usize::from(package == Package::Mkv);
+    let counts = [
+        ("v", 1),
+        ("a", streams.audio.len()),
+        ("s", streams.subtitles.len()),
+        ("t", files),
+    ];
+    let owners = (counts.iter()).flat_map(|(kind, count)| (0..*count).map(move |at| (kind, at)));
+    for (number, (kind, at)) in owners.enumerate() {
+        command.args([
+            format!("-map_metadata:s:{kind}:{at}"),
+            format!("1:s:{number}"),
+        ]);
     }
 }
 
@@ -326,7 +334,7 @@ fn describe(command: &mut Command, kind: &str, tracks: &[Track], package: Packag
     }
 }
 
-/// The tags of the file with a further one, those of its tracks, and the chapters in the time of the film, in the format
+/// The tags of the file with a further one, those of its streams, and the chapters in the time of the film, in the format
 /// of ffmpeg.
 fn metadata(plan: &Plan, package: Package, further: Option<&(String, String)>) -> String {
     let line = |name: &str, value: &str| {
@@ -344,6 +352,7 @@ fn metadata(plan: &Plan, package: Package, further: Option<&(String, String)>) -
     for tags in [&streams.video_tags]
         .into_iter()
         .chain(tracks.map(|it| &it.tags))
+        .chain(&streams.attachments)
     {
         list += "[STREAM]\n";
         list.extend(tags.iter().map(|(name, value)| line(name, value)));

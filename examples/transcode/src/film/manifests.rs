@@ -18,8 +18,8 @@ pub const CHAPTERS: &str = "chapters.json";
 pub const TAGS: &str = "tags.json";
 /// AAC with low complexity.
 const AUDIO_CODEC: &str = "mp4a.40.2";
-/// The samples in a frame of AAC. The encoder adds one frame of priming, which the edit list hides.
-const AAC_FRAME_SAMPLES: u64 = 1024;
+/// The samples in a frame of AAC.
+const AAC_FRAME_SAMPLES: f64 = 1024.0;
 
 /// A track in segments.
 #[derive(Clone, Debug)]
@@ -98,6 +98,8 @@ pub struct Presentation<'a> {
     pub video: Vec<(Media, String)>,
     /// The segments of each audio track.
     pub audio: Vec<Media>,
+    /// The end of each audio track. The times of its segments include the priming in some versions of ffmpeg.
+    pub audio_ends_s: Vec<f64>,
 }
 
 /// Returns the name of a subtitle track. They are numbered from 1, and the file has the extension `vtt`.
@@ -142,15 +144,12 @@ impl Presentation<'_> {
     /// padding of the source.
     fn length_s(&self) -> f64 {
         let picture_s = self.plan.length_us as f64 / 1e6;
-        let later_end_s = |media: &Media| {
-            let last = media.fragments.last()?;
+        let later_end_s = |(media, end_s): (&Media, &f64)| {
             // The timescale of sound is its sample rate.
-            let seconds = |samples: u64| samples as f64 / f64::from(last.timescale);
-            let frame_s = seconds(AAC_FRAME_SAMPLES);
-            let end_s = seconds(last.start + last.duration) - frame_s;
-            (end_s > picture_s + frame_s).then_some(end_s)
+            let frame_s = AAC_FRAME_SAMPLES / f64::from(media.fragments.last()?.timescale);
+            (*end_s > picture_s + frame_s).then_some(*end_s)
         };
-        let ends_s = self.audio.iter().filter_map(later_end_s);
+        let ends_s = (self.audio.iter().zip(&self.audio_ends_s)).filter_map(later_end_s);
         ends_s.fold(picture_s, f64::max)
     }
 

@@ -9,6 +9,7 @@ use crate::ffmpeg::tool;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
+use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
@@ -69,6 +70,13 @@ mod id {
     pub(super) const CHAP_LANGUAGE_BCP47: u64 = 0x437d;
     pub(super) const CHAP_LANGUAGE: u64 = 0x437c;
 
+    pub(super) const ATTACHMENTS: u64 = 0x1941_a469;
+    pub(super) const FILE_DESCRIPTION: u64 = 0x467e;
+    pub(super) const FILE_UID: u64 = 0x46ae;
+    pub(super) const FILE_DATA: u64 = 0x465c;
+    /// The name, the media type and the data, without which ffprobe skips a file.
+    pub(super) const FILE_PARTS: [u64; 3] = [0x466e, 0x4660, FILE_DATA];
+
     pub(super) const TAGS: u64 = 0x1254_c367;
     pub(super) const TARGETS: u64 = 0x63c0;
     pub(super) const TARGET_TYPE_VALUE: u64 = 0x68ca;
@@ -91,6 +99,8 @@ pub struct Header {
     pub tags: Tags,
     /// The tracks, in the order of ffprobe's streams.
     pub tracks: Vec<Track>,
+    /// The tags of each attached file, with its description as `title`.
+    pub attachments: Vec<Tags>,
     /// The visible chapters of the default edition that are not within another, in the order of their starts.
     pub chapters: Vec<Chapter>,
     /// Whether there are other chapters, or whether they determine the order of playback.
@@ -129,6 +139,12 @@ impl Header {
         let tracks = part(id::TRACKS).children().map(|(_, it)| it);
         let tracks = tracks.filter(has_stream).map(|it| track(it, &mut owners));
         let tracks = tracks.collect();
+        let files = part(id::ATTACHMENTS).children().map(|(_, it)| it);
+        let files = files.filter(|it| id::FILE_PARTS.iter().all(|id| it.first(*id).is_some()));
+        let attachments = Vec::from_iter(files.map(|it| {
+            let uid = it.number(id::FILE_UID).unwrap_or(0);
+            owners.take((id::TAG_ATTACHMENT_UID, uid), it.text(id::FILE_DESCRIPTION))
+        }));
         let editions = Vec::from_iter(part(id::CHAPTERS).all(id::EDITION_ENTRY));
         let default = (editions.iter()).find(|it| it.number(id::EDITION_FLAG_DEFAULT) == Some(1));
         let edition = default.or(editions.first()).copied().unwrap_or_default();
@@ -143,6 +159,7 @@ impl Header {
         Some(Self {
             tags: owners.take((id::SEGMENT, 0), part(id::INFO).text(id::TITLE)),
             tracks,
+            attachments,
             has_chapter_structure: editions.len() > 1
                 || edition.number(id::EDITION_FLAG_ORDERED) == Some(1)
                 || !edition.all(id::CHAPTER_ATOM).all(is_plain)
@@ -308,30 +325,32 @@ fn at_level(targets: Element<'_>, mut list: Vec<Value>) -> Vec<Value> {
 
 /// Returns the content of the elements that describe the film. They are before its frames, or in the index of the file.
 fn top_level(file: &File) -> Option<BTreeMap<u64, Vec<u8>>> {
-    const WANTED: [u64; 5] = [id::SEEK_HEAD, id::INFO, id::TRACKS, id::CHAPTERS, id::TAGS];
+    const WANTED: [u64; 6] = [
+        id::SEEK_HEAD,
+        id::INFO,
+        id::TRACKS,
+        id::ATTACHMENTS,
+        id::CHAPTERS,
+        id::TAGS,
+    ];
     let (mut pending, mut visited) = (BTreeSet::from([0]), BTreeSet::new());
     let (mut parts, mut segment, mut budget) = (BTreeMap::<_, Vec<_>>::new(), None, BYTES_MAX);
     while let Some(position) = pending.pop_first() {
-        let mut bytes = [0; 12];
         let is_new = visited.len() < ELEMENTS_MAX && visited.insert(position);
-        let is_read = is_new && file.read_at(&mut bytes, position).is_ok();
-        let Some((id, size, head_bytes)) = head(&bytes).filter(|_| is_read) else {
+        let Some((id, place)) = place_at(file, position).filter(|_| is_new) else {
             continue;
         };
-        let start = position + head_bytes as u64;
         match id {
             id::CLUSTER => continue,
-            id::SEGMENT => pending.insert(*segment.get_or_insert(start)),
-            _ => pending.insert(start.saturating_add(size)),
+            id::SEGMENT => pending.insert(*segment.get_or_insert(place.start)),
+            _ => pending.insert(place.end),
         };
-        if !WANTED.contains(&id) || size > budget {
-            continue;
-        }
-        budget -= size;
-        let mut content = vec![0; size as usize];
-        if file.read_exact_at(&mut content, start).is_err() {
-            continue;
-        }
+        let content = match id {
+            id::ATTACHMENTS => without_data(file, place, &mut budget),
+            _ if WANTED.contains(&id) => read(file, place, &mut budget),
+            _ => None,
+        };
+        let Some(mut content) = content else { continue };
         for (_, seek) in Element(&content).children().filter(|_| id == id::SEEK_HEAD) {
             if (seek.number(id::SEEK_ID)).is_some_and(|it| WANTED.contains(&it)) {
                 let offset = seek.number(id::SEEK_POSITION).unwrap_or(0);
@@ -341,6 +360,56 @@ fn top_level(file: &File) -> Option<BTreeMap<u64, Vec<u8>>> {
         parts.entry(id).or_default().append(&mut content);
     }
     Some(parts)
+}
+
+/// Returns the content of the element with the attached files, but with empty data, because fonts can be large.
+fn without_data(file: &File, all: Range<u64>, budget: &mut u64) -> Option<Vec<u8>> {
+    let mut files = Vec::new();
+    for (id, attached) in places(file, all) {
+        let mut content = Vec::new();
+        for (id, place) in places(file, attached) {
+            match id {
+                id::FILE_DATA if place.is_empty() => {}
+                id::FILE_DATA => content.extend(encode(id, &[])),
+                _ => content.extend(encode(id, &read(file, place, budget)?)),
+            }
+        }
+        files.extend(encode(id, &content));
+    }
+    Some(files)
+}
+
+fn encode(id: u64, content: &[u8]) -> Vec<u8> {
+    let size = (1 << 56 | content.len() as u64).to_be_bytes();
+    [
+        &id.to_be_bytes()[id.leading_zeros() as usize / 8..],
+        &size,
+        content,
+    ]
+    .concat()
+}
+
+/// Returns the ID and the place of the content of each element within `parent`.
+fn places(file: &File, parent: Range<u64>) -> impl Iterator<Item = (u64, Range<u64>)> {
+    let next = |(_, place): &(u64, Range<u64>)| place_at(file, place.end);
+    let all = std::iter::successors(place_at(file, parent.start), next);
+    all.take(ELEMENTS_MAX)
+        .take_while(move |(_, it)| it.end <= parent.end)
+}
+
+fn place_at(file: &File, position: u64) -> Option<(u64, Range<u64>)> {
+    let mut bytes = [0; 12];
+    file.read_at(&mut bytes, position).ok()?;
+    let (id, size, head_bytes) = head(&bytes)?;
+    let start = position + head_bytes as u64;
+    Some((id, start..start.saturating_add(size)))
+}
+
+fn read(file: &File, place: Range<u64>, budget: &mut u64) -> Option<Vec<u8>> {
+    *budget = budget.checked_sub(place.end - place.start)?;
+    let mut content = vec![0; (place.end - place.start) as usize];
+    file.read_exact_at(&mut content, place.start).ok()?;
+    Some(content)
 }
 
 /// Returns the ID of the element at the start of `bytes`, the size of its content, and the bytes that both take.
@@ -407,17 +476,51 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
+    /// Returns elements that are nested to any depth, and whose IDs and values are often those that the reader uses.
+    fn elements() -> impl Strategy<Value = Vec<u8>> {
+        let ids = [
+            &[
+                id::SEEK_HEAD,
+                id::SEEK_ID,
+                id::SEEK_POSITION,
+                id::SEGMENT,
+                id::TRACKS,
+                id::TRACK_TYPE,
+                id::VIDEO,
+            ][..],
+            &[
+                id::CHAPTERS,
+                id::EDITION_ENTRY,
+                id::CHAPTER_ATOM,
+                id::CHAPTER_DISPLAY,
+                id::ATTACHMENTS,
+            ],
+            &[
+                id::TAGS,
+                id::TARGETS,
+                id::SIMPLE_TAG,
+                id::TAG_NAME,
+                id::TAG_BINARY,
+            ],
+            &id::PIXEL_SIZE,
+            &id::PIXEL_CROP,
+            &id::FILE_PARTS,
+        ];
+        let value = prop_oneof![Just(vec![1]), Just(vec![0xff; 8]), any::<Vec<u8>>()];
+        value.prop_recursive(6, 256, 8, move |content| {
+            let child =
+                (prop::sample::select(ids.concat()), content).prop_map(|(id, it)| encode(id, &it));
+            prop::collection::vec(child, 1..8).prop_map(|it| it.concat())
+        })
+    }
+
     proptest! {
         #[test]
-        fn a_damaged_header_causes_no_panic(
-            parts in prop::collection::vec(prop_oneof![
-                Just(id::SEEK_HEAD), Just(id::TAGS), Just(id::TRACKS), Just(id::CHAPTERS), Just(id::SIMPLE_TAG),
-                Just(id::SEEK_POSITION), Just(id::SEGMENT), Just(u64::MAX), 0x80..0xa0_u64, any::<u64>(),
-            ], 0..64)
-        ) {
-            let bytes = parts.iter().flat_map(|it| it.to_be_bytes().into_iter().skip_while(|it| *it == 0));
+        fn a_damaged_header_causes_no_panic(content in elements(), at: prop::sample::Index, byte: u8) {
+            let mut bytes = encode(id::SEGMENT, &content);
+            *at.get_mut(&mut bytes) = byte;
             let file = tempfile::NamedTempFile::new().unwrap();
-            std::fs::write(&file, Vec::from_iter(bytes)).unwrap();
+            std::fs::write(&file, bytes).unwrap();
             Header::read(file.path());
         }
     }

@@ -1,10 +1,14 @@
 //! Reads and changes the boxes (ISO/IEC 14496-12) of MP4 files. Starting ffprobe for each chunk would take longer than
 //! encoding a short one, and ffmpeg cannot read or write all tags.
 
+mod metadata;
+
+pub use metadata::FreeFormTags;
+
 use super::appearance::Crop;
-use super::tags::{self, Tags, Value};
+use super::tags::{self, Tags};
 use crate::ffmpeg::{Failure, tool};
-use std::collections::BTreeMap;
+use metadata::text;
 use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
@@ -14,22 +18,6 @@ use std::path::Path;
 const TABLE_BYTES_MAX: u64 = 256 << 20;
 /// The bytes of a visual sample entry before its boxes.
 const VISUAL_ENTRY_BYTES: usize = 78;
-/// The bytes of a tag before its text: two headers of boxes, the type of the value, and its locale.
-const TAG_HEADER_BYTES: usize = 24;
-/// The kinds of tags, each followed by the name that ffprobe or this program gives it. Another tag has its kind as its name.
-const TAG_NAMES: &str = "\
-    @PRM premiere_version @PRQ quicktime_version XMP_ xmp aART album_artist akID account_type albm album apID account_id \
-    auth author catg category cpil compilation cprt copyright desc description dscp comment egid episode_uid hdvd hd_video \
-    keyw keywords ldes synopsis pcst podcast perf artist pgap gapless_playback purd purchase_date rtng rating \
-    soaa sort_album_artist soal sort_album soar sort_artist soco sort_composer sonm sort_name sosn sort_show stik media_type \
-    titl title tven episode_id tves episode_sort tvnn network tvsh show tvsn season_number ©ART artist ©PRD producer \
-    ©alb album ©aut artist ©chp chapter ©cmt comment ©com composer ©cpy copyright ©day date ©des comment ©dir director \
-    ©dis disclaimer ©ed1 edit_date ©enc encoder ©fmt original_format ©gen genre ©grp grouping ©hst host_computer \
-    ©inf comment ©key keywords ©lyr lyrics ©mak make ©mod model ©nam title ©ope original_artist ©prd producer \
-    ©prf performers ©req playback_requirements ©src original_source ©st3 subtitle ©swr encoder ©too encoder ©trk track \
-    ©url URL ©wrn warning ©wrt composer ©xyz location";
-/// The place of the values of free-form tags.
-const FREE_FORM: usize = u32::from_be_bytes(*b"----") as usize;
 /// The type of the box in which MP4 stores XMP.
 const XMP_UUID: u128 = 0xbe7a_cfcb_97a9_42e8_9c71_9994_91e3_afac;
 
@@ -146,36 +134,51 @@ pub fn has_negative_offsets(path: &Path) -> Result<bool, Failure> {
 pub struct Track {
     /// The number that ffprobe shows as `id`.
     pub id: u32,
-    /// The name in the menu of a player.
-    pub name: Option<String>,
+    /// Its tags, with its name as `title`.
+    pub tags: Tags,
     /// The visible part of its pictures.
     pub crop: Option<Crop>,
 }
 
-/// Returns the tags that ffprobe leaves out or of which it reports only one value, and the tracks. The file can be from any
-/// program.
-pub fn unreported(path: &Path, reported: &Tags) -> (Tags, Vec<Track>) {
-    let track = |(_, track): (Kind, &[u8])| {
+/// Returns the tags and the tracks of a file from any program. An empty tag replaces one that ffprobe reports by mistake.
+pub fn describe(path: &Path) -> (Tags, Vec<Track>) {
+    let (_, movie) = movie(path).unwrap_or_default();
+    let mut values = metadata::values(&movie);
+    let mut xmp = None;
+    // A file that ends early has the tags before its end.
+    let _complete = parse(path, |file, bytes| {
+        let boxes = top_level(file, bytes).filter(|(kind, _)| kind == b"uuid" || kind == b"meta");
+        for (kind, place) in boxes {
+            let content = content(file, &place)?;
+            match content.strip_prefix(&XMP_UUID.to_be_bytes()) {
+                Some(packet) => xmp = text(packet),
+                None => values.extend(metadata::values(&boxed(&kind, &[&content]))),
+            }
+        }
+        Some(())
+    });
+    let mut tags = tags::flatten(&values);
+    tags.extend(xmp.map(|it| ("xmp".to_owned(), it)));
+    let tracks = children(&movie).filter(|(kind, _)| kind == b"trak");
+    (tags, tracks.filter_map(|(_, it)| Track::read(it)).collect())
+}
+
+impl Track {
+    fn read(track: &[u8]) -> Option<Self> {
+        let mut tags = tags::flatten(&metadata::values(track));
         let header = find(track, b"tkhd")?;
         // Version 1 has longer times before the ID.
         let id = at(header, if header.first() == Some(&1) { 20 } else { 12 })?;
-        let name = find(track, b"udta").and_then(|it| find(it, b"name"));
-        Some(Track {
+        let language = find(track, b"mdia").and_then(|it| text(find(it, b"elng")?.get(4..)?));
+        // A code without a region or a script says no more than that in the header.
+        let language = language.filter(|it| it.contains('-'));
+        tags.extend(language.map(|it| (tags::EXACT_LANGUAGE.to_owned(), it)));
+        Some(Self {
             id: u32::from_be_bytes(id),
-            name: name.and_then(text),
+            tags,
             crop: clean_aperture(track),
         })
-    };
-    let (_, movie) = movie(path).unwrap_or_default();
-    let mut tags = unreported_tags(find(&movie, b"udta").unwrap_or_default(), reported);
-    let xmp = parse(path, |file, bytes| {
-        let boxes = top_level(file, bytes).filter(|(kind, _)| kind == b"uuid");
-        (boxes.filter_map(|(_, place)| content(file, &place)))
-            .find_map(|it| text(it.strip_prefix(&XMP_UUID.to_be_bytes())?))
-    });
-    tags.extend(xmp.ok().map(|it| ("xmp".to_owned(), it)));
-    let tracks = children(&movie).filter(|(kind, _)| kind == b"trak");
-    (tags, tracks.filter_map(track).collect())
+    }
 }
 
 fn clean_aperture(track: &[u8]) -> Option<Crop> {
@@ -193,133 +196,6 @@ fn clean_aperture(track: &[u8]) -> Option<Crop> {
     };
     let ((width, left, right), (height, top, bottom)) = (side(0)?, side(1)?);
     Crop::new([width, height], [left, top, right, bottom])
-}
-
-/// Returns the tags in a box of user data that are not among the `reported` ones, or that have several values.
-fn unreported_tags(data: &[u8], reported: &Tags) -> Tags {
-    let mut by_name: BTreeMap<String, Vec<Value>> = BTreeMap::new();
-    for value in user_data(data)
-        .into_iter()
-        .filter(|it| it.name != "encoder")
-    {
-        let list = by_name.entry(value.name.to_lowercase()).or_default();
-        list.push(value);
-    }
-    let mut unreported = Tags::new();
-    for (name, mut list) in by_name {
-        // A result has the exact text in a free-form tag, and ffmpeg's conversion of it in another.
-        if list.iter().any(|it| it.place == FREE_FORM) {
-            list.retain(|it| it.place == FREE_FORM);
-        }
-        let is_reported = reported.keys().any(|it| it.eq_ignore_ascii_case(&name));
-        if !is_reported || list.iter().any(|it| it.text != list[0].text) {
-            unreported.append(&mut tags::flatten(&list));
-        }
-    }
-    unreported
-}
-
-/// Returns the values of the tags of iTunes, and then those of QuickTime and 3GPP.
-fn user_data(data: &[u8]) -> Vec<Value> {
-    let mut values = Vec::new();
-    let mut add = |place, name: String, language: Option<[u8; 2]>, text: Option<String>| {
-        // Each letter has five bits. Lower numbers are the languages of old Macs.
-        let code = language.map(u16::from_be_bytes).filter(|it| *it >= 0x400);
-        let letters = |code: u16| [10, 5, 0].map(|at| char::from(0x60 | (code >> at & 31) as u8));
-        let language = code.map(|it| String::from_iter(letters(it)));
-        values.extend(text.map(|text| Value {
-            name,
-            language: language.filter(|it| it != "und"),
-            place,
-            text,
-        }));
-    };
-    let place = |kind: Kind| u32::from_be_bytes(kind) as usize;
-    let list = find(data, b"meta").and_then(|it| find(it.get(4..)?, b"ilst"));
-    // A kind that starts with 0 is a number in a list of names, which ffprobe reads.
-    for (kind, item) in children(list.unwrap_or_default()).filter(|(kind, _)| kind[0] != 0) {
-        let name = find(item, b"name").and_then(|it| text(it.get(4..)?));
-        let name = name.unwrap_or_else(|| tag_name(kind));
-        for (_, data) in children(item).filter(|(kind, _)| kind == b"data") {
-            let value = data.split_at_checked(8).and_then(|(head, value)| {
-                let number = (value.iter()).fold(0, |sum, it| sum << 8 | u64::from(*it));
-                match head[3] {
-                    1 => text(value),
-                    21 | 22 => Some(number.to_string()),
-                    _ => None,
-                }
-            });
-            add(place(kind), name.clone(), at(data, 6), value);
-        }
-    }
-    for (kind, content) in children(data) {
-        let length = at(content, 0).map_or(0, u16::from_be_bytes);
-        let (language, value) = match &kind {
-            b"XMP_" => (None, Some(content)),
-            // QuickTime has a length and a language before the text, and 3GPP a version and a language.
-            [0xa9, ..] => (at(content, 2), content.get(4..4 + usize::from(length))),
-            b"titl" | b"auth" | b"perf" | b"dscp" | b"albm" => (None, content.get(6..)),
-            _ => continue,
-        };
-        add(!place(kind), tag_name(kind), language, value.and_then(text));
-    }
-    values
-}
-
-fn tag_name(kind: Kind) -> String {
-    let code = tool::text(&kind);
-    let mut words = TAG_NAMES.split(' ');
-    let mut pairs = std::iter::from_fn(|| words.next().zip(words.next()));
-    let known = pairs.find(|(it, _)| *it == code);
-    known.map_or(&*code, |(_, name)| name).to_owned()
-}
-
-/// Returns the text before the first zero, unless it is empty or binary data.
-fn text(bytes: &[u8]) -> Option<String> {
-    let text = tool::text(bytes.split(|it| *it == 0).next()?);
-    let is_binary = text.contains(|it: char| it.is_ascii_control() && !it.is_whitespace());
-    (!text.is_empty() && !is_binary).then(|| text.into_owned())
-}
-
-/// Tags with any name, in the form that iTunes introduced and that ffprobe and most tag editors read.
-///
-/// ffmpeg cannot write them. Its own form for other names replaces the usual tags and the cover pictures. It therefore
-/// writes a placeholder of the same size, which is then overwritten, so that no offset in the file changes.
-#[derive(Debug)]
-pub struct FreeFormTags(Vec<u8>);
-
-impl FreeFormTags {
-    /// Encodes the tags.
-    pub fn new(tags: &Tags) -> Self {
-        let encode = |(name, value): (&String, &String)| {
-            let namespace = boxed(b"mean", &[&[0; 4], b"com.apple.iTunes"]);
-            let name = boxed(b"name", &[&[0; 4], name.as_bytes()]);
-            // Type 1 is UTF-8.
-            let value = boxed(b"data", &[&[0, 0, 0, 1], &[0; 4], value.as_bytes()]);
-            boxed(b"----", &[&namespace, &name, &value])
-        };
-        Self(tags.iter().flat_map(encode).collect())
-    }
-
-    /// Returns the name and the value of the tag that ffmpeg must write, unless there are no tags.
-    pub fn placeholder(&self) -> Option<(String, String)> {
-        let length = self.0.len().checked_sub(TAG_HEADER_BYTES)?;
-        Some(("encoding_tool".to_owned(), "-".repeat(length)))
-    }
-
-    /// Replaces the placeholder in a file with the tags.
-    pub fn write(&self, path: &Path) -> Result<(), Failure> {
-        if self.0.is_empty() {
-            return Ok(());
-        }
-        overwrite(path, |movie| {
-            let old = find(find(find(movie, b"udta")?, b"meta")?.get(4..)?, b"ilst")?;
-            // Of two tags with the same name, readers take the last, which is then not the converted one.
-            let kept = children(old).filter(|(kind, _)| kind != b"\xa9too");
-            let kept = kept.flat_map(|(kind, content)| boxed(&kind, &[content]));
-            Some((old, kept.chain(self.0.iter().copied()).collect()))
-        })
-    }
 }
 
 /// Marks the track at this position as one that players do not select by default. ffmpeg enables the first track of each

@@ -14,9 +14,9 @@ pub const MASTER: &str = "master.m3u8";
 pub const MANIFEST: &str = "manifest.mpd";
 
 /// Returns the options with which ffmpeg writes a track in fragments. The header waits for the first one, so that an
-/// edit list hides the delay of the encoder. With `cmaf` alone, ffmpeg writes none, and then reads the picture too late.
+/// edit list hides the delay of the encoder. With [`CMAF`] alone, ffmpeg writes none, and then reads the picture too late.
 pub fn options(is_video: bool) -> [&'static str; 10] {
-    let flags = "cmaf+dash+delay_moov+frag_keyframe+skip_trailer";
+    let flags = "dash+delay_moov+frag_keyframe+skip_trailer";
     // Sound has no key frames at which ffmpeg would cut.
     let duration = match is_video {
         true => "-min_frag_duration",
@@ -37,13 +37,10 @@ pub fn options(is_video: bool) -> [&'static str; 10] {
     ]
 }
 
-/// The further options for ffmpeg 7, which writes no edit with `cmaf`. They keep only the brand of CMAF.
-pub const WITH_EDIT: [&str; 4] = [
-    "-movflags",
-    "dash+delay_moov+frag_keyframe+skip_trailer",
-    "-brand",
-    "cmfc",
-];
+/// The further options that select CMAF.
+pub const CMAF: [&str; 2] = ["-movflags", "+cmaf"];
+/// The further options for ffmpeg 7, which writes no edit with [`CMAF`]. They select only its brand.
+pub const CMAF_BRAND: [&str; 2] = ["-brand", "cmfc"];
 
 /// Returns the name of the segment that initializes the decoder of a track.
 pub fn init(track: &str) -> String {

@@ -181,9 +181,14 @@ pub fn free_form(mut tags: Tags) -> mp4::FreeFormTags {
         Some(("cover" | "chapter", ..)) => true,
         Some((.., "language")) => mp4_language(value) != *value,
         Some((.., "title")) => false,
-        _ => !MP4_TAGS.split(' ').any(|it| it.eq_ignore_ascii_case(name)),
+        _ => !is_written_to_mp4(name),
     });
     mp4::FreeFormTags::new(&tags)
+}
+
+/// Whether ffmpeg writes a tag of the file to MP4 without changing it.
+pub fn is_written_to_mp4(name: &str) -> bool {
+    MP4_TAGS.split(' ').any(|it| it.eq_ignore_ascii_case(name))
 }
 
 /// Returns the name under which Matroska stores a tag. ffmpeg would take the end of `content-id` for a language.

@@ -24,6 +24,13 @@ pub(crate) fn tools() -> Option<Tools> {
     tools.ok()
 }
 
+/// Returns the major version of the installed ffmpeg. A build without a number counts as the newest.
+pub(crate) fn ffmpeg_version() -> u32 {
+    let version = tools().unwrap().version().unwrap();
+    let major = version.trim_start_matches('n').split('.').next().unwrap();
+    major.parse().unwrap_or(u32::MAX)
+}
+
 /// Returns fast settings with these further options.
 pub(crate) fn settings_with(options: &str) -> Settings {
     let command = Settings::augment_args(clap::Command::new("run")).args_override_self(true);

@@ -283,7 +283,9 @@ fn the_time_after_the_last_picture_is_not_frozen() {
     for film in ["still.mp4", "still.mkv"] {
         let timeline = scene.inspect("", &format!("{film} --range-seconds 2"), 0);
         // Newer versions of ffprobe do not count subtitles in the duration of MP4.
-        assert!(timeline["film"]["duration_ms"] == 5_000 || film == "still.mp4");
+        let ignores_cues = film == "still.mp4" && crate::fixture::ffmpeg_version() >= 8;
+        let expected = if ignores_cues { 2_500 } else { 5_000 };
+        assert_eq!(timeline["film"]["duration_ms"], expected, "{film}");
         assert_eq!(timeline["frozen"], json!([span(0, 2_500)]), "{film}");
     }
 }

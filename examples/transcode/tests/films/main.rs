@@ -7,6 +7,7 @@ mod corpus;
 mod fixture;
 mod inspect;
 mod matroska;
+mod mp4;
 mod properties;
 mod results;
 
@@ -344,7 +345,8 @@ fn labels_that_stay_true_are_kept() {
     ] {
         // Newer versions of ffprobe repeat the picture in a group with its timecode.
         let seen = show(&film, entries);
-        assert!(seen.ends_with(expected), "{entries}: {seen}");
+        let has_group = fixture::ffmpeg_version() >= 8 && seen.ends_with(expected);
+        assert!(seen == expected || has_group, "{entries}: {seen}");
     }
 }
 

@@ -37,6 +37,7 @@ struct Film {
     video: Vec<u8>,
     block: Vec<u8>,
     editions: Vec<u8>,
+    files: Vec<u8>,
     /// They are after the frames, so only the index leads to them.
     tags: Vec<u8>,
 }
@@ -73,6 +74,7 @@ impl Film {
             parent(0x1549_a966, [element(0x7ba9, "Pilot"), length]),
             element(0x1654_ae6b, track),
             element(0x1043_a770, self.editions),
+            element(0x1941_a469, self.files),
             element(0x1f43_b675, cluster),
         ]
         .concat();
@@ -204,6 +206,54 @@ fn repeated_tags_levels_and_languages_are_kept() {
         for value in ["wide; long", "por", "pt-BR", "Eins", "gle"] {
             assert!(all.contains(value), "{package}: {all}");
         }
+    }
+}
+
+#[test]
+fn repeated_tags_of_attached_files_and_covers_are_kept() {
+    let Some((_dir, picture)) = source("-f lavfi -i color=s=32x32 -frames:v 1", "a.png") else {
+        return;
+    };
+    let file = |id, name, media_type, data: &[u8]| {
+        let (id, name) = (element(0x46ae, [id]), element(0x466e, name));
+        parent(
+            0x61a7,
+            [name, element(0x4660, media_type), element(0x465c, data), id],
+        )
+    };
+    let files = [
+        file(1, "cover.png", "image/png", &fs::read(picture).unwrap()),
+        file(2, "a.ttf", "font/ttf", b"a font"),
+    ];
+    let artists = |id, [first, second]: [&str; 2]| {
+        let target = element(0x63c0, element(0x63c6, [id]));
+        parent(
+            0x7373,
+            [target, tag("ARTIST", first), tag("ARTIST", second)],
+        )
+    };
+    let film = Film {
+        files: files.concat(),
+        tags: [artists(1, ["A", "B"]), artists(2, ["C", "D"])].concat(),
+        ..Film::default()
+    };
+    let (_dir, film) = film.write().unwrap();
+    let work = transcode_with(&film, "--package mkv");
+    let seen = show(&work.film(), "stream_tags=filename,ARTIST");
+    assert_eq!(seen, "a.ttf C; D cover.png A; B");
+}
+
+#[test]
+fn a_language_with_a_region_selects_its_track_and_is_in_the_playlist() {
+    let args = format!(
+        "{SHORT} -f lavfi -i sine=d=0.4 -map 0 -map 1 -map 1 -preset ultrafast -c:a flac -metadata:s:a language=por \
+         -metadata:s:a:0 LANGUAGE_BCP47=pt-PT -metadata:s:a:1 LANGUAGE_BCP47=pt-BR"
+    );
+    if let Some((_dir, film)) = source(&args, "film.mkv") {
+        let work = transcode_with(&film, "--package hls --audio pt-BR");
+        let master = fs::read_to_string(work.film().join("master.m3u8")).unwrap();
+        assert_eq!(master.matches("TYPE=AUDIO").count(), 1, "{master}");
+        assert!(master.contains(r#"LANGUAGE="pt-BR""#), "{master}");
     }
 }
 

@@ -1,7 +1,7 @@
 //! Each tag of a source is kept, and a property that a result cannot have is refused unless `--drop` names it.
 
 use crate::fixture::{
-    SHORT, failed, insert, make, needs_drop, refusal, show, source, transcode_with,
+    SHORT, failed, ffmpeg_version, insert, make, needs_drop, refusal, show, source, transcode_with,
 };
 use std::fs;
 
@@ -66,7 +66,10 @@ fn dynamic_hdr_metadata_that_the_decoder_ignores_is_refused() {
 fn a_color_profile_is_refused() {
     let profile = b"\xff\xe2\0\x14ICC_PROFILE\0\x01\x01fake";
     if let Some((_dir, film)) = with_data("-q:v 2", "raw.mjpeg", b"\xff\xdb", profile) {
-        // Newer versions of ffmpeg pass it to the result, so the checks may find no loss.
+        if ffmpeg_version() < 7 {
+            return needs_drop(&film, "icc-profile", "ICC profile");
+        }
+        // Newer versions pass it to the result, so the checks find no loss.
         assert!(refusal(&film, "").contains("ICC profile of the film; add --drop icc-profile"));
         transcode_with(&film, "--drop icc-profile");
     }
@@ -204,9 +207,9 @@ fn tags_in_other_places_and_forms_are_kept() {
         ),
         (
             "phone.3gp",
-            "-c:v libx264 -c:a aac -metadata author=Me",
-            "format_tags=AUTHOR",
-            "Me",
+            "-c:v libx264 -c:a aac -metadata author=Me -metadata date=1999 -metadata genre=Doc -metadata copyright=Us",
+            "format_tags=AUTHOR,DATE,GENRE,COPYRIGHT",
+            "Me Us 1999 Doc",
         ),
         ("press.mov", "-metadata xmp=<x/>", "format_tags=XMP", "<x/>"),
         ("dance.mp4", "-metadata tmpo=120", "format_tags=TMPO", "120"),

@@ -318,17 +318,19 @@ fn playlists_state_the_channels_of_the_result() {
 
 #[test]
 fn the_manifest_lasts_as_long_as_the_sound_without_priming_and_padding() {
-    // Newer versions of ffmpeg leave the priming out by themselves, so that one more frame is missing.
-    for (sound_s, expected) in [("0.41", 0.4..=0.4), ("4.5", 4.479..=4.5)] {
+    for (sound_s, expected) in [
+        ("0.41", "PT0.400S"),
+        ("2.5", "PT2.500S"),
+        ("4.5", "PT4.500S"),
+    ] {
         let args = format!("{SHORT} -f lavfi -i sine=r=48000:d={sound_s} -c:a flac");
         let Some((_dir, film)) = source(&args, "film.mkv") else {
             return;
         };
         let work = transcode_with(&film, "--package dash");
         let manifest = fs::read_to_string(work.film().join("manifest.mpd")).unwrap();
-        let (_, rest) = manifest.split_once("PresentationDuration=\"PT").unwrap();
-        let seconds: f64 = rest.split('S').next().unwrap().parse().unwrap();
-        assert!(expected.contains(&seconds), "{manifest}");
+        let attribute = format!("mediaPresentationDuration=\"{expected}\"");
+        assert!(manifest.contains(&attribute), "{manifest}");
     }
 }
 

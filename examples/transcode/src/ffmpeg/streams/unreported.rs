@@ -1,7 +1,8 @@
 //! Adds to the report of ffprobe what only the header of an MP4 or Matroska file shows.
 
 use super::{ChapterReport, Report};
-use crate::ffmpeg::tool::{self, Failure, Tools};
+use crate::ffmpeg::probe::without_container_shape;
+use crate::ffmpeg::tool::{Failure, Tools};
 use crate::film::appearance::Crop;
 use crate::film::ratio::Ratio;
 use crate::film::{matroska, mp4, tags};
@@ -34,6 +35,11 @@ impl Report {
                 stream.sample_aspect_ratio = shape.map(|it| it.to_string());
             }
         }
+        // The streams of attached files and covers follow those of the tracks.
+        let files = header.attachments.into_iter().rev();
+        for (stream, own) in self.streams.iter_mut().rev().zip(files) {
+            tags::replace(&mut stream.tags, own);
+        }
         // ffprobe mixes the editions, and leaves out a chapter that does not start after the one before it.
         self.has_chapter_structure = header.has_chapter_structure;
         if header.has_chapter_structure || header.chapters.len() >= self.chapters.len() {
@@ -48,12 +54,19 @@ impl Report {
     }
 
     fn add_mp4(&mut self, file: &Path) {
-        let (own, tracks) = mp4::unreported(file, &self.format.tags);
+        let (own, tracks) = mp4::describe(file);
+        // ffprobe gives the tags of a track to the file, and reports the last of several values.
+        self.format.tags.retain(|name, value| {
+            let mut texts = tracks.iter().filter_map(|it| it.tags.get(name));
+            !texts.any(|it| it.ends_with(&*value))
+        });
         tags::replace(&mut self.format.tags, own);
         for track in tracks {
             let mut streams = self.streams.iter_mut();
             if let Some(stream) = streams.find(|it| it.id == format!("{:#x}", track.id)) {
-                (stream.tags).extend(track.name.map(|it| ("title".to_owned(), it)));
+                // Newer versions of ffprobe report the title under this name.
+                stream.tags.remove("name");
+                tags::replace(&mut stream.tags, track.tags);
                 stream.crop = track.crop;
             }
         }
@@ -101,24 +114,12 @@ fn pixel_shape(crop: Crop, display: Option<Ratio>, coded: Option<Ratio>) -> Opti
     )
 }
 
-/// Returns the shape of the pixels that the first picture itself states. ffprobe prefers that of the container, but a
-/// transport stream states none.
+/// Returns the shape of the pixels that the first picture itself states.
 fn coded_shape(tools: &Tools, file: &Path) -> Result<Option<Ratio>, Failure> {
-    let dir = tool::scratch()?;
-    let copy = dir.path().join("first.ts");
-    let mut command = tools.ffmpeg();
-    command.arg("-i").arg(file);
-    command.args(["-map", "0:V:0", "-c", "copy", "-frames:v", "8"]);
-    command.arg(&copy);
-    match tool::run(command).and_then(|()| Report::read(tools, &copy)) {
-        Ok(report) => {
-            let video = report.of_type("video").next();
-            Ok(video.and_then(|(_, it)| it.sample_aspect_ratio.as_ref()?.parse().ok()))
-        }
-        // Transport streams do not support the codec.
-        Err(Failure::Unreadable(_)) => Ok(None),
-        Err(failure) => Err(failure),
-    }
+    let read = |copy: &Path| Report::read(tools, copy);
+    let report = without_container_shape(tools, file, ["-frames:v", "8"], read)?;
+    let video = report.as_ref().and_then(|it| it.of_type("video").next());
+    Ok(video.and_then(|(_, it)| it.sample_aspect_ratio.as_ref()?.parse().ok()))
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ fn contents(time_base: &str, frame_rate: &str, frames: &[i64], packets: &[Packet
             subtitles: Vec::new(),
             has_captions: false,
             covers: Vec::new(),
-            attachments: 0,
+            attachments: Vec::new(),
             tags: Vec::new(),
             video_tags: [].into(),
             properties: [].into(),

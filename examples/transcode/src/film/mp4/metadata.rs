@@ -1,0 +1,271 @@
+//! The tags of MP4 files, in the forms of iTunes, QuickTime and 3GPP (TS 26.244).
+//!
+//! ffprobe skips tags that it does not know, misreads those of 3GPP, keeps one value of each, and gives those of a track to
+//! the file. ffmpeg writes only a few of them.
+
+use super::{Kind, at, boxed, children, find, overwrite};
+use crate::ffmpeg::{Failure, tool};
+use crate::film::tags::{self, Tags, Value};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use std::collections::BTreeSet;
+use std::path::Path;
+
+/// The bytes of a tag before its text: two headers of boxes, the type of the value, and its locale.
+const TAG_HEADER_BYTES: usize = 24;
+/// The kinds of tags, each followed by the name that ffprobe or this program gives it. Another tag has its kind as its name.
+const TAG_NAMES: &str = "\
+    @PRM premiere_version @PRQ quicktime_version XMP_ xmp aART album_artist akID account_type albm album apID account_id \
+    auth author catg category clsf classification coll collection cpil compilation cprt copyright desc description \
+    dscp comment egid episode_uid gnre genre hdvd hd_video keyw keywords kywd keywords ldes synopsis loci location \
+    name title pcst podcast perf artist pgap gapless_playback purd purchase_date rtng rating soaa sort_album_artist soal sort_album \
+    soar sort_artist soco sort_composer sonm sort_name sosn sort_show stik media_type titl title tven episode_id \
+    tves episode_sort tvnn network tvsh show tvsn season_number urat user_rating yrrc date ©ART artist ©PRD producer \
+    ©alb album ©aut artist ©chp chapter ©cmt comment ©com composer ©cpy copyright ©day date ©des comment ©dir director \
+    ©dis disclaimer ©ed1 edit_date ©enc encoder ©fmt original_format ©gen genre ©grp grouping ©hst host_computer \
+    ©inf comment ©key keywords ©lyr lyrics ©mak make ©mod model ©nam title ©ope original_artist ©prd producer \
+    ©prf performers ©req playback_requirements ©src original_source ©st3 subtitle ©swr encoder ©too encoder ©trk track \
+    ©url URL ©wrn warning ©wrt composer ©xyz location";
+/// The tags of iTunes that ffprobe converts: covers, the numbers of the track and the disk, and a genre from a list.
+const CONVERTED: [&Kind; 4] = [b"covr", b"trkn", b"disk", b"gnre"];
+/// The name of a cover in QuickTime.
+const ARTWORK: &str = "com.apple.quicktime.artwork";
+/// The place of the values of free-form tags.
+const FREE_FORM: usize = u32::from_be_bytes(*b"----") as usize;
+/// The lowest code of a language that consists of letters. Lower ones are the languages of old Macs.
+const LETTER_CODE_MIN: u16 = 0x400;
+
+/// Returns the values of the tags of a movie or a track with this content, in the order of their precedence.
+pub(super) fn values(owner: &[u8]) -> Vec<Value> {
+    let data = children(owner).filter(|(kind, _)| kind == b"udta");
+    let data = Vec::from_iter(data.flat_map(|(_, it)| children(it)));
+    let lists = data.iter().copied().chain(children(owner));
+    let mut values = Vec::new();
+    for (_, meta) in lists.filter(|(kind, _)| kind == b"meta") {
+        add_items(meta, &mut values);
+    }
+    for (kind, content) in data {
+        // A box that ends early has the values before its end.
+        let _complete = add_user_data(kind, content, &mut values);
+    }
+    // A result has the exact text in a free-form tag, and ffmpeg's conversion of it in another.
+    let exact = values.iter().filter(|it| it.place == FREE_FORM);
+    let exact = exact.filter(|it| !tags::is_written_to_mp4(&it.name));
+    let exact = BTreeSet::from_iter(exact.map(|it| it.name.to_lowercase()));
+    values.retain(|it| it.place == FREE_FORM || !exact.contains(&it.name.to_lowercase()));
+    values
+}
+
+/// Adds the tags of iTunes, or those of QuickTime whose names are in a list of keys.
+fn add_items(meta: &[u8], values: &mut Vec<Value>) {
+    // QuickTime has no version before the boxes.
+    let meta = meta.strip_prefix(&[0; 4]).unwrap_or(meta);
+    let keys = find(meta, b"keys").and_then(|it| it.get(8..));
+    let keys = Vec::from_iter(children(keys.unwrap_or_default()));
+    for (kind, item) in children(find(meta, b"ilst").unwrap_or_default()) {
+        let place = u32::from_be_bytes(kind) as usize;
+        let key = keys.get(place.wrapping_sub(1)).map(|(_, name)| *name);
+        let name = key.or_else(|| find(item, b"name")?.get(4..)).and_then(text);
+        let name = name.or_else(|| (kind[0] != 0).then(|| tag_name(kind)));
+        let Some(name) = name.filter(|it| it != ARTWORK && !CONVERTED.contains(&&kind)) else {
+            continue;
+        };
+        for (_, data) in children(item).filter(|(kind, _)| kind == b"data") {
+            let typed = |(head, value): (&[u8; 8], _)| typed_text(head[3], value);
+            values.extend(data.split_first_chunk().and_then(typed).map(|text| Value {
+                name: name.clone(),
+                language: at(data, 6).and_then(language),
+                place,
+                text,
+            }));
+        }
+    }
+}
+
+/// Returns a value with one of the well-known types of QuickTime as text. Binary data becomes Base64.
+fn typed_text(kind: u8, value: &[u8]) -> Option<String> {
+    let first = *value.first()?;
+    let unsigned = || (value.iter()).fold(0_i128, |sum, it| sum << 8 | i128::from(*it));
+    let is_number = value.len() <= 8;
+    Some(match kind {
+        1 | 4 => tool::text(value.split(|it| *it == 0).next()?).into_owned(),
+        2 | 5 => text(&[b"\xfe\xff", value].concat())?,
+        21 | 65..=67 | 74 if is_number => {
+            (unsigned() - (i128::from(first >> 7) << (8 * value.len()))).to_string()
+        }
+        // Type 0 is text or a number, depending on the tag.
+        0 if is_number && first < b' ' => unsigned().to_string(),
+        0 => text(value).unwrap_or_else(|| BASE64_STANDARD.encode(value)),
+        22 | 75..=78 if is_number => unsigned().to_string(),
+        23 if value.len() == 4 => f32::from_be_bytes(at(value, 0)?).to_string(),
+        24 if value.len() == 8 => f64::from_be_bytes(at(value, 0)?).to_string(),
+        _ => BASE64_STANDARD.encode(value),
+    })
+}
+
+/// Adds the values of a box of user data, if it is a tag.
+fn add_user_data(kind: Kind, content: &[u8], values: &mut Vec<Value>) -> Option<()> {
+    let mut add = |suffix: &str, code: Option<[u8; 2]>, text: Option<String>| {
+        values.push(Value {
+            name: tag_name(kind) + suffix,
+            language: code.and_then(language),
+            place: !u32::from_be_bytes(kind) as usize,
+            text: text.unwrap_or_default(),
+        });
+    };
+    let number = |offset| at(content, offset).map(|it| u16::from_be_bytes(it).to_string());
+    let code = |offset| text(&at::<4>(content, offset)?).map(|it| it.trim().to_owned());
+    match &kind {
+        // Some cameras write only the text, whose start would be too large a length.
+        [0xa9, ..] if usize::from(u16::from_be_bytes(at(content, 0)?)) > content.len() => {
+            add("", None, Some(text(content)?));
+        }
+        // QuickTime has a text for each language, after its length and this language.
+        [0xa9, ..] => {
+            let mut rest = content;
+            while let Some(length) = at(rest, 0).map(u16::from_be_bytes).filter(|it| *it > 0) {
+                let (code, bytes) = (at(rest, 2)?, rest.get(4..4 + usize::from(length))?);
+                rest = &rest[4 + bytes.len()..];
+                let is_mac = u16::from_be_bytes(code) < LETTER_CODE_MIN;
+                let decoded = match is_mac && str::from_utf8(bytes).is_err() {
+                    true => text(encoding_rs::MACINTOSH.decode(bytes).0.as_bytes()),
+                    false => text(bytes),
+                };
+                add("", Some(code), Some(decoded?));
+            }
+        }
+        b"name" | b"XMP_" => add("", None, Some(text(content)?)),
+        // The others are boxes of 3GPP, which start with four bytes for a version.
+        b"titl" | b"auth" | b"perf" | b"dscp" | b"cprt" | b"gnre" | b"coll" | b"albm" => {
+            let (value, rest) = split_text(content.get(6..)?);
+            add("", at(content, 4), value);
+            if let (b"albm", [track]) = (&kind, rest) {
+                add("_track", None, Some(track.to_string()));
+            }
+        }
+        b"yrrc" => add("", None, number(4)),
+        b"urat" => add("", None, number(6)),
+        b"kywd" => {
+            let mut rest = content.get(7..)?;
+            while let Some((length, words)) = rest.split_first() {
+                let word;
+                (word, rest) = words.split_at_checked(usize::from(*length))?;
+                add("", at(content, 4), text(word));
+            }
+        }
+        b"rtng" => {
+            add("", at(content, 12), text(content.get(14..)?));
+            add("_entity", None, code(4));
+            add("_criteria", None, code(8));
+        }
+        b"clsf" => {
+            add("", at(content, 10), text(content.get(12..)?));
+            add("_entity", None, code(4));
+            add("_table", None, number(8));
+        }
+        // ffprobe reports the name of the place and its coordinates.
+        b"loci" => {
+            let (_, rest) = split_text(content.get(6..)?);
+            let role = ["", "real", "fictional"].get(usize::from(*rest.first()?));
+            let (body, rest) = split_text(rest.get(13..)?);
+            let body = body.filter(|it| !it.eq_ignore_ascii_case("earth"));
+            add("_role", None, role.map(|it| (*it).to_owned()));
+            add("_body", None, body);
+            add("_notes", None, text(rest));
+        }
+        b"thmb" | b"orie" => add("", None, Some(BASE64_STANDARD.encode(content.get(4..)?))),
+        _ => {}
+    }
+    Some(())
+}
+
+fn tag_name(kind: Kind) -> String {
+    let code = tool::text(&kind);
+    let mut words = TAG_NAMES.split(' ');
+    let mut pairs = std::iter::from_fn(|| words.next().zip(words.next()));
+    let known = pairs.find(|(it, _)| *it == code);
+    known.map_or(&*code, |(_, name)| name).to_owned()
+}
+
+/// Returns the language whose three letters have five bits each in this code, unless it is undetermined.
+fn language(code: [u8; 2]) -> Option<String> {
+    let code = Some(u16::from_be_bytes(code)).filter(|it| *it >= LETTER_CODE_MIN)?;
+    let letters = [10, 5, 0].map(|at| char::from(0x60 | (code >> at & 31) as u8));
+    Some(String::from_iter(letters)).filter(|it| it != "und")
+}
+
+/// Returns the text before the first zero, unless it is empty or binary data.
+pub(super) fn text(bytes: &[u8]) -> Option<String> {
+    split_text(bytes).0
+}
+
+/// Returns the [`text`] and the bytes after its zero. A text in UTF-16 starts with a byte order mark.
+fn split_text(bytes: &[u8]) -> (Option<String>, &[u8]) {
+    let encoding = encoding_rs::Encoding::for_bom(bytes).map(|(it, _)| it);
+    let wide = encoding.filter(|it| !it.is_ascii_compatible());
+    let zero: &[u8] = if wide.is_some() { &[0, 0] } else { &[0] };
+    let units = bytes.chunks(zero.len()).take_while(|it| *it != zero);
+    let (bytes, rest) = bytes.split_at(units.map(<[u8]>::len).sum());
+    let text = encoding.map_or_else(|| tool::text(bytes), |it| it.decode(bytes).0);
+    let is_binary = text.contains(|it: char| it.is_ascii_control() && !it.is_whitespace());
+    let text = (!text.is_empty() && !is_binary).then(|| text.into_owned());
+    (text, rest.get(zero.len()..).unwrap_or_default())
+}
+
+/// Tags with any name, in the form that iTunes introduced and that ffprobe and most tag editors read.
+///
+/// ffmpeg cannot write them. Its own form for other names replaces the usual tags and the cover pictures. It therefore
+/// writes a placeholder of the same size, which is then overwritten, so that no offset in the file changes.
+#[derive(Debug)]
+pub struct FreeFormTags(Vec<u8>);
+
+impl FreeFormTags {
+    /// Encodes the tags.
+    pub fn new(tags: &Tags) -> Self {
+        let encode = |(name, value): (&String, &String)| {
+            let namespace = boxed(b"mean", &[&[0; 4], b"com.apple.iTunes"]);
+            let name = boxed(b"name", &[&[0; 4], name.as_bytes()]);
+            // Type 1 is UTF-8.
+            let value = boxed(b"data", &[&[0, 0, 0, 1], &[0; 4], value.as_bytes()]);
+            boxed(b"----", &[&namespace, &name, &value])
+        };
+        Self(tags.iter().flat_map(encode).collect())
+    }
+
+    /// Returns the name and the value of the tag that ffmpeg must write, unless there are no tags.
+    pub fn placeholder(&self) -> Option<(String, String)> {
+        let length = self.0.len().checked_sub(TAG_HEADER_BYTES)?;
+        Some(("encoding_tool".to_owned(), "-".repeat(length)))
+    }
+
+    /// Replaces the placeholder in a file with the tags.
+    pub fn write(&self, path: &Path) -> Result<(), Failure> {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        overwrite(path, |movie| {
+            let old = find(find(find(movie, b"udta")?, b"meta")?.get(4..)?, b"ilst")?;
+            // Of two tags with the same name, readers take the last, which is then not the converted one.
+            let kept = children(old).filter(|(kind, _)| kind != b"\xa9too");
+            let kept = kept.flat_map(|(kind, content)| boxed(&kind, &[content]));
+            Some((old, kept.chain(self.0.iter().copied()).collect()))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn a_damaged_tag_causes_no_panic(
+            kind in prop::sample::select(&[b"\xa9nam", b"albm", b"kywd", b"rtng", b"clsf", b"loci", b"thmb"]),
+            content in prop::collection::vec(prop_oneof![0..8_u8, 0xfe..=0xff_u8, any::<u8>()], 0..48),
+            value_type in 0..80_u8,
+        ) {
+            add_user_data(*kind, &content, &mut Vec::new());
+            typed_text(value_type, &content);
+        }
+    }
+}
