@@ -17,10 +17,12 @@ use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::runtime::{self, Pattern};
 use quorate_work_queue::{Blobs, Queue};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The name of the test film in the current directory.
 const TEST_FILM: &str = "quorate-test-film.mp4";
+/// The time without a worker after which the command says how to start one.
+const ADVICE_DELAY: Duration = Duration::from_secs(3);
 
 /// The options of `transcode run`.
 #[derive(Clone, Debug, clap::Args)]
@@ -121,7 +123,19 @@ pub async fn transcode(
     teller.step("Transcoding");
     teller.start_bar();
     let patience = Duration::from_secs(options.patience);
-    let followed = film.follow(patience, |it| show(&teller, it)).await;
+    let mut advice_time = Some(Instant::now() + ADVICE_DELAY);
+    let on_progress = |progress: FilmProgress| {
+        if progress != FilmProgress::default() {
+            advice_time = None;
+        } else if advice_time.take_if(|it| *it <= Instant::now()).is_some() {
+            teller.fact(format_args!(
+                "no worker has taken the film yet; if none is running, {}",
+                film.worker_advice()
+            ));
+        }
+        show(&teller, progress);
+    };
+    let followed = film.follow(patience, on_progress).await;
     teller.end_bar();
     followed?;
 

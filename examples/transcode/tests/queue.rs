@@ -283,6 +283,7 @@ async fn a_ladder_with_a_report() {
     for text in [
         "checks failed",
         "3 of 3 chunks miss psnr=42",
+        "kbit/s instead of the requested 40.",
         "join: completed",
         "image/jpeg",
     ] {

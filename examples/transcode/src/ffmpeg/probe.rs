@@ -135,6 +135,15 @@ fn examine(
     let mut streams = report.streams(file, tracks)?;
     let base = streams.video.time_base;
     let delay = report.h264_delay();
+    let read_all = |calculated_times| {
+        let (video, errors) = read_video(tools, file, calculated_times, &[])?;
+        // After an error in the last packets, ffprobe discards the frames that its other threads hold. A damaged film is
+        // refused without them if `try_packets` is set.
+        match errors.count > 0 && !try_packets && video.lacks_last_frame() {
+            true => read_video(tools, file, calculated_times, &["-threads", "1"]),
+            false => Ok((video, errors)),
+        }
+    };
     let read_sound = |track: &mut Track| read_audio(tools, file, track);
     let (sounds, pictures) = tool::both(
         || Vec::from_iter(streams.audio.iter_mut().map(read_sound)),
@@ -142,14 +151,14 @@ fn examine(
             let delay = delay.filter(|_| try_packets);
             match delay.and_then(|delay| list_video(tools, file, delay)) {
                 Some(video) => Ok(((video, Errors::default()), true)),
-                None => read_video(tools, file, true, &[]).map(|read| (read, false)),
+                None => read_all(true).map(|read| (read, false)),
             }
         },
     );
     let ((mut video, mut video_errors), from_packets) = pictures?;
     let untimed = !video.is_in_order() || delay.is_some_and(|delay| video.exceeds(delay));
     if untimed {
-        (video, video_errors) = read_video(tools, file, false, &[])?;
+        (video, video_errors) = read_all(false)?;
         let copy = video.frames.iter().map(|pts| Packet {
             pts: Some(*pts),
             key: true,
@@ -353,6 +362,11 @@ impl VideoFrames {
                 false => FieldOrder::BottomFirst,
             },
         )
+    }
+
+    /// Whether the packet that is displayed last has no frame.
+    fn lacks_last_frame(&self) -> bool {
+        (self.last_packet).is_none_or(|(pts, _)| self.frames.last() != Some(&pts))
     }
 
     /// Whether each frame is displayed after the one before it.

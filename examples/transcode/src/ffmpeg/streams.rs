@@ -400,6 +400,13 @@ impl Report {
                 file.display()
             )));
         }
+        if let Some((index, _)) = self.of_type("cover").find(|(_, it)| it.width == 0) {
+            return Err(Failure::unreadable(format!(
+                "a cover picture of {} is damaged or has the wrong media type; correct it, or remove it: \
+                 ffmpeg -i IN -map 0 -map -0:{index} -c copy OUT.mkv",
+                file.display()
+            )));
+        }
         let all = |codec_type| -> Vec<Track> {
             let streams = self.of_type(codec_type);
             streams.map(|(index, it)| it.track(index)).collect()
@@ -450,11 +457,15 @@ impl Report {
             let mut tags = self.streams.iter().flat_map(|stream| &stream.tags);
             tags.find(|(key, _)| key.eq_ignore_ascii_case(name))
         });
-        let is_kept = |(name, _): &(&String, &String)| tags::is_kept_for_file(name);
+        let timecode = Vec::from_iter(timecode);
+        let is_kept = |(name, _): &(&String, &String)| {
+            tags::is_kept_for_file(name)
+                && !timecode.iter().any(|(it, _)| it.eq_ignore_ascii_case(name))
+        };
         let has_video = |it: &&ProgramReport| it.streams.iter().any(|it| it.codec_type == "video");
         let channel = self.programs.iter().find(has_video).map(|it| &it.tags);
         let kept = channel.into_iter().flatten().chain(&self.format.tags);
-        (kept.filter(is_kept).chain(timecode))
+        (kept.filter(is_kept).chain(timecode.iter().copied()))
             .map(|(key, value)| (key.clone(), value.clone()))
             .collect()
     }

@@ -15,7 +15,7 @@ pub struct Settings {
     /// The renditions, such as 1080p:5M,720p:3M or 720p,480p; by default one in the size of the source
     ///
     /// With bit rates, each chunk is encoded in two passes. With --crf and with AV1, it is encoded with constant
-    /// quality, and the bit rates are upper limits. Pictures are never enlarged.
+    /// quality, which the encoder lowers to stay near the bit rate. Pictures are never enlarged.
     #[arg(long, value_delimiter = ',', value_name = "LINESp[:RATE]")]
     pub ladder: Vec<Rung>,
     /// The video codec

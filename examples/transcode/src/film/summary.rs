@@ -8,6 +8,9 @@ use super::recipe::{self, Recipe};
 use super::verify::Check;
 use serde::{Deserialize, Serialize};
 
+/// The largest factor by which a rendition exceeds its bit rate without a note.
+const BIT_RATE_EXCESS_MAX: f64 = 1.1;
+
 /// How a film was cut and encoded.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Summary {
@@ -35,7 +38,15 @@ impl Summary {
             property::describe(&lost)
         );
         let loss = (!lost.is_empty()).then_some(loss);
-        loss.into_iter().chain(self.recipe.notes()).collect()
+        let renditions = self.recipe.renditions.iter().zip(&self.encoded);
+        let excesses = renditions.filter_map(|(rendition, chunks)| {
+            let (name, requested, kbps) =
+                (rendition.name(), rendition.rung.kbps?, self.kbps(chunks));
+            (kbps > f64::from(requested) * BIT_RATE_EXCESS_MAX).then(|| {
+                format!("{name} has {kbps:.0} kbit/s instead of the requested {requested}.")
+            })
+        });
+        (loss.into_iter().chain(self.recipe.notes()).chain(excesses)).collect()
     }
 
     /// Returns the average bit rate of the chunks of a rendition.

@@ -54,11 +54,15 @@ pub fn kept_for_track(tags: &Tags, codec: &str) -> Tags {
     tags
 }
 
-/// Whether a list of names contains this one. A language can follow it, as in `BPS-eng`.
+/// Whether a list of names contains this one in any language.
 fn is_listed(list: &str, name: &str) -> bool {
-    let plain = name.rsplit_once('-').filter(|(_, it)| it.len() == 3);
-    let name = plain.map_or(name, |(name, _)| name);
-    list.split(' ').any(|it| it.eq_ignore_ascii_case(name))
+    list.split(' ').any(|it| is_named(name, it))
+}
+
+/// Whether `name` is `plain`, in any case. A language can follow it, as in `BPS-eng`.
+pub fn is_named(name: &str, plain: &str) -> bool {
+    let start = name.rsplit_once('-').filter(|(_, it)| it.len() == 3);
+    start.map_or(name, |(it, _)| it).eq_ignore_ascii_case(plain)
 }
 
 /// Removes a tag, whatever the case of its name, and returns its value.
@@ -181,14 +185,9 @@ pub fn free_form(mut tags: Tags) -> mp4::FreeFormTags {
         Some(("cover" | "chapter", ..)) => true,
         Some((.., "language")) => mp4_language(value) != *value,
         Some((.., "title")) => false,
-        _ => !is_written_to_mp4(name),
+        _ => !MP4_TAGS.split(' ').any(|it| it.eq_ignore_ascii_case(name)),
     });
     mp4::FreeFormTags::new(&tags)
-}
-
-/// Whether ffmpeg writes a tag of the file to MP4 without changing it.
-pub fn is_written_to_mp4(name: &str) -> bool {
-    MP4_TAGS.split(' ').any(|it| it.eq_ignore_ascii_case(name))
 }
 
 /// Returns the name under which Matroska stores a tag. ffmpeg would take the end of `content-id` for a language.

@@ -370,7 +370,13 @@ async fn run(command: Command, source: &Source) -> Result<String, Failure> {
         .strip_prefix(&format!("{}: ", source.name))
         .unwrap_or(reason);
     let name = &source.name;
-    Err(Failure::unreadable(format!("cannot read {name}: {reason}")))
+    let advice = match source.version.is_none() && reason.contains("partial file") {
+        true => "; the film is incomplete, or its web server does not support range requests",
+        false => "",
+    };
+    Err(Failure::unreadable(format!(
+        "cannot read {name}: {reason}{advice}"
+    )))
 }
 
 /// Reads a pipe to its end, and returns the first bytes.

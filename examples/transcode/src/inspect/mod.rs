@@ -116,9 +116,9 @@ async fn inspect(options: &Options) -> Result<ExitCode> {
     let name = Path::new(&film).file_name().unwrap_or_default();
     let output = options.output.clone();
     let output = output.unwrap_or_else(|| Path::new(name).with_extension("inspect.svg"));
-    check_extension(&output, "svg")?;
+    check_output(&output, "svg")?;
     if let Some(json) = &options.json {
-        check_extension(json, "json")?;
+        check_output(json, "json")?;
     }
     let leaves = if options.leaves.is_empty() {
         let (tools, cache) = (tethered_tools()?, Cache::open(&options.cache)?);
@@ -166,10 +166,19 @@ fn duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Prevents that a mistake overwrites a film.
-fn check_extension(file: &Path, extension: &str) -> Result<()> {
+/// Fails before the inspection if a result has no directory, or if a mistake could overwrite a film.
+fn check_output(file: &Path, extension: &str) -> Result<()> {
     if file.extension().is_none_or(|found| found != extension) {
         bail!("{} must end in .{extension}", file.display());
+    }
+    if !std::path::absolute(file)?
+        .parent()
+        .is_some_and(Path::is_dir)
+    {
+        bail!(
+            "the directory of {} does not exist; create it",
+            file.display()
+        );
     }
     Ok(())
 }

@@ -3,9 +3,10 @@
 //! The key of the film identifies the run, so the start can be repeated: by this process after a lost response, or by
 //! another one for the same film.
 
+use crate::ffmpeg::Failure;
 use crate::film::settings::Settings;
 use crate::item::Request;
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use quorate_work_queue::{Code, NewRun, PipelineSpec, Queue, Run, RunState};
 use sha2::{Digest as _, Sha256};
 use std::path::{Path, PathBuf};
@@ -30,12 +31,12 @@ pub struct Film {
 
 /// Returns the absolute path of a film. The film is read several times, so it cannot be a pipe.
 pub fn find_film(film: &Path) -> anyhow::Result<PathBuf> {
-    let found = film
-        .canonicalize()
-        .with_context(|| format!("cannot find the film {}", film.display()))?;
+    let refuse =
+        |reason| Failure::unreadable(format!("cannot use the film {}: {reason}", film.display()));
+    let found = film.canonicalize().map_err(|it| refuse(it.to_string()))?;
     match found.is_file() {
         true => Ok(found),
-        false => bail!("{} is not a regular file; name a film", film.display()),
+        false => Err(refuse("it is not a regular file".to_owned()).into()),
     }
 }
 

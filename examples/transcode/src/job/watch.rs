@@ -85,11 +85,11 @@ impl Film {
             } else if last.1.elapsed() > patience {
                 bail!(
                     "no job of the run {} was completed for {} s, and {} are running; increase --patience, or \
-                     start workers with: quorate work {} -- transcode item",
+                     {}",
                     self.run.id(),
                     patience.as_secs(),
                     progress.running,
-                    self.name
+                    self.worker_advice()
                 );
             }
             tokio::time::sleep(INTERVAL).await;
@@ -100,6 +100,14 @@ impl Film {
                 Err(_) => self.run.view().await?,
             };
         }
+    }
+
+    /// Returns the advice for a run without workers.
+    pub fn worker_advice(&self) -> String {
+        format!(
+            "start workers with: quorate work {} -- transcode item",
+            self.name
+        )
     }
 
     /// Copies the files of a completed run to `dir`, and returns its summary.

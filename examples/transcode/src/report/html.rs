@@ -217,12 +217,13 @@ fn quality(summary: &Summary) -> String {
         };
     let (lines, legend) = series(summary, decimals, |it, _| it.quality.map(metric));
     if lines.iter().any(Vec::is_empty) {
-        let text = "It was not measured, because the film was first started without a report.";
+        let text = "It was not measured, because the film was first started without a report. --again measures it.";
         return section(heading, text, "");
     }
-    let marks = target.map_or("", |_| {
-        " The dashed line is the target, and a dot marks a chunk that was encoded again to meet it."
-    });
+    let marks = target.map_or(
+        "",
+        |_| " The dashed line is the target, and a dot marks a chunk that was encoded again.",
+    );
     let text = format!("{name} against the source in the same size.{marks}<br>{legend}");
     section(heading, &text, &plot::steps(heading, &lines, target, false))
 }
@@ -295,7 +296,8 @@ fn workers(jobs: &[JobView]) -> String {
         ([name.to_owned(), total], stacked)
     });
     let plot = plot::bars(heading, &rows.collect::<Vec<_>>());
-    section(heading, &legend, &plot)
+    let text = format!("The sum for each kind of job.<br>{legend}");
+    section(heading, &text, &plot)
 }
 
 fn attempts(jobs: &[JobView]) -> String {

@@ -54,7 +54,10 @@ pub fn renditions(summary: &Summary) -> String {
 pub fn jobs(jobs: &[JobView]) -> String {
     let interesting = |job: &&JobView| jobs.len() <= ROWS_MAX || job.attempts.len() > 1;
     let rows: Vec<Vec<String>> = jobs.iter().filter(interesting).map(row).collect();
-    let mut text = say::table(&["job", "attempts", "worker", "seconds", "before"], &rows);
+    let mut text = say::table(
+        &["job", "attempts", "worker", "seconds", "earlier attempts"],
+        &rows,
+    );
     let hidden = jobs.len() - rows.len();
     if hidden > 0 {
         text.push_str(&format!(

@@ -233,7 +233,7 @@ fn failures_and_the_deadline_leave_exactly_their_ranges_missing() {
     let failing = format!("{SECOND_RANGE}) echo bad luck >&2; exit 1;;");
     let failed = scene.inspect(&failing, args, 75);
     let reason = failed["missing"][0]["reason"].as_str().unwrap();
-    assert!(reason.ends_with("bad luck"), "{reason}");
+    assert_eq!(reason, "cannot read films/film.mp4: bad luck");
 
     // The other ranges are in the cache now, so the test does not depend on the speed of ffmpeg.
     let late = format!("{args} --deadline 4s");
@@ -283,7 +283,7 @@ fn the_time_after_the_last_picture_is_not_frozen() {
     for film in ["still.mp4", "still.mkv"] {
         let timeline = scene.inspect("", &format!("{film} --range-seconds 2"), 0);
         // Newer versions of ffprobe do not count subtitles in the duration of MP4.
-        let ignores_cues = film == "still.mp4" && crate::fixture::ffmpeg_version() >= 8;
+        let ignores_cues = film == "still.mp4" && crate::fixture::ffmpeg_version() >= 6;
         let expected = if ignores_cues { 2_500 } else { 5_000 };
         assert_eq!(timeline["film"]["duration_ms"], expected, "{film}");
         assert_eq!(timeline["frozen"], json!([span(0, 2_500)]), "{film}");
@@ -307,7 +307,11 @@ fn a_leaf_reads_nothing_outside_its_directory() {
     ] {
         let output = scene.run("", &format!("{name} --leaf {}", leaf.url));
         let message = String::from_utf8_lossy(&output.stderr);
-        assert!(message.contains(expected), "{name}: {message}");
+        let expected = format!("transcode: no leaf opened the film: {expected}");
+        assert!(
+            message.starts_with(&expected) && !message.contains("fan-out"),
+            "{name}: {message}"
+        );
         assert!(!scene.path("out.svg").exists());
     }
 }

@@ -522,6 +522,21 @@ fn an_incomplete_upload_is_rejected_unless_it_is_accepted() {
     }
 }
 
+#[test]
+fn an_incomplete_film_keeps_the_frames_that_the_decoder_delays() {
+    let args = "-f lavfi -i testsrc2=s=160x90:r=12:d=2 -g 12 -movflags +faststart";
+    let Some((_dir, film)) = fixture::source(args, "film.mp4") else {
+        return;
+    };
+    let whole = std::fs::read(&film).unwrap();
+    for tenths in [4, 8] {
+        std::fs::write(&film, &whole[..whole.len() * tenths / 10]).unwrap();
+        let work = split_film(&tools().unwrap(), &film).unwrap();
+        let checks = work.finish(true).unwrap();
+        assert!(verify::all_passed(&checks), "{tenths}: {checks:#?}");
+    }
+}
+
 /// Proves that a recording can start anywhere, and that damage after its first frame is still detected.
 #[test]
 fn a_recording_can_start_within_a_group_of_pictures() {

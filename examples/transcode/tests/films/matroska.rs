@@ -244,6 +244,16 @@ fn repeated_tags_of_attached_files_and_covers_are_kept() {
 }
 
 #[test]
+fn a_cover_with_the_wrong_media_type_is_refused_with_advice() {
+    let args = format!(
+        "{SHORT} -preset ultrafast -attach DIR/cover.png -metadata:s:t mimetype=image/jpeg"
+    );
+    if let Some((_dir, film)) = source(&args, "film.mkv") {
+        assert!(refusal(&film, "").contains("remove it: ffmpeg -i IN -map 0 -map -0:1"));
+    }
+}
+
+#[test]
 fn a_language_with_a_region_selects_its_track_and_is_in_the_playlist() {
     let args = format!(
         "{SHORT} -f lavfi -i sine=d=0.4 -map 0 -map 1 -map 1 -preset ultrafast -c:a flac -metadata:s:a language=por \

@@ -165,3 +165,53 @@ fn values_of_each_type_and_in_each_language_are_kept() {
     ];
     assert_tags([&boxed(b"udta", &[&data.concat()]), &[], &[]], &expected);
 }
+
+#[test]
+fn similar_tags_and_odd_languages_stay_apart() {
+    let free_form = |name: &[u8], value: &[u8]| {
+        let data = boxed(b"data", &[&[0, 0, 0, 1], &[0; 4], value]);
+        boxed(
+            b"----",
+            &[
+                &full(b"mean", &[b"com.apple.iTunes"]),
+                &full(b"name", &[name]),
+                &data,
+            ],
+        )
+    };
+    let items = [
+        // An editor has changed the number of the track in a result.
+        free_form(b"track", b"03"),
+        item(b"trkn", 0, &[0, 0, 0, 7, 0, 0, 0, 0]),
+        free_form(b"season_number", b"300th"),
+        item(b"perf", 1, b"Band"),
+        item(b"\xa9ART", 1, b"Ann"),
+        item(b"\xa9des", 1, b"Waves"),
+        item(b"\xa9enc", 1, b"Jane"),
+        item(b"parm", 0, b"vers\0\0\0\x01"),
+    ];
+    let handler = full(b"hdlr", &[&[0; 4], b"mdirappl", &[0; 9]]);
+    let data = [
+        full(b"meta", &[&handler, &boxed(b"ilst", &[&items.concat()])]),
+        boxed(b"\xa9xsp", &[b"\0\x05\xff\x7f+0.00"]),
+        boxed(b"\xa9alb", &[b"\0\x04\0\0Caf\x8e\0\x03\0\x02Bar"]),
+    ];
+    let track = boxed(b"udta", &[&full(b"rtng", &[b"MPAAPG13", NONE, b"R\0"])]);
+    let expected = [
+        ("album", "Café"),
+        ("album-deu", "Bar"),
+        ("artist", "Ann"),
+        ("audio-1:rating", "R"),
+        ("audio-1:rating_criteria", "PG13"),
+        ("audio-1:rating_entity", "MPAA"),
+        ("description", "Waves"),
+        ("encoded_by", "Jane"),
+        ("other_artist", "Band"),
+        ("other_track", "03"),
+        ("parm", "dmVycwAAAAE="),
+        ("season_number", "300th"),
+        ("track", "7"),
+        ("©xsp", "+0.00"),
+    ];
+    assert_tags([&boxed(b"udta", &[&data.concat()]), &track, &[]], &expected);
+}

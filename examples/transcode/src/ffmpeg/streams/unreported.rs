@@ -55,10 +55,12 @@ impl Report {
 
     fn add_mp4(&mut self, file: &Path) {
         let (own, tracks) = mp4::describe(file);
-        // ffprobe gives the tags of a track to the file, and reports the last of several values.
-        self.format.tags.retain(|name, value| {
-            let mut texts = tracks.iter().filter_map(|it| it.tags.get(name));
-            !texts.any(|it| it.ends_with(&*value))
+        // ffprobe gives the tags of a track to the file, and misreads some texts and languages.
+        self.format.tags.retain(|name, _| {
+            let mut read = own
+                .keys()
+                .chain(tracks.iter().flat_map(|it| it.tags.keys()));
+            !read.any(|it| tags::is_named(name, it))
         });
         tags::replace(&mut self.format.tags, own);
         for track in tracks {

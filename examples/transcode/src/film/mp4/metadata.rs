@@ -5,9 +5,8 @@
 
 use super::{Kind, at, boxed, children, find, overwrite};
 use crate::ffmpeg::{Failure, tool};
-use crate::film::tags::{self, Tags, Value};
+use crate::film::tags::{Tags, Value};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use std::collections::BTreeSet;
 use std::path::Path;
 
 /// The bytes of a tag before its text: two headers of boxes, the type of the value, and its locale.
@@ -15,29 +14,39 @@ const TAG_HEADER_BYTES: usize = 24;
 /// The kinds of tags, each followed by the name that ffprobe or this program gives it. Another tag has its kind as its name.
 const TAG_NAMES: &str = "\
     @PRM premiere_version @PRQ quicktime_version XMP_ xmp aART album_artist akID account_type albm album apID account_id \
-    auth author catg category clsf classification coll collection cpil compilation cprt copyright desc description \
-    dscp comment egid episode_uid gnre genre hdvd hd_video keyw keywords kywd keywords ldes synopsis loci location \
-    name title pcst podcast perf artist pgap gapless_playback purd purchase_date rtng rating soaa sort_album_artist soal sort_album \
-    soar sort_artist soco sort_composer sonm sort_name sosn sort_show stik media_type titl title tven episode_id \
-    tves episode_sort tvnn network tvsh show tvsn season_number urat user_rating yrrc date ©ART artist ©PRD producer \
-    ©alb album ©aut artist ©chp chapter ©cmt comment ©com composer ©cpy copyright ©day date ©des comment ©dir director \
-    ©dis disclaimer ©ed1 edit_date ©enc encoder ©fmt original_format ©gen genre ©grp grouping ©hst host_computer \
-    ©inf comment ©key keywords ©lyr lyrics ©mak make ©mod model ©nam title ©ope original_artist ©prd producer \
-    ©prf performers ©req playback_requirements ©src original_source ©st3 subtitle ©swr encoder ©too encoder ©trk track \
-    ©url URL ©wrn warning ©wrt composer ©xyz location";
-/// The tags of iTunes that ffprobe converts: covers, the numbers of the track and the disk, and a genre from a list.
-const CONVERTED: [&Kind; 4] = [b"covr", b"trkn", b"disk", b"gnre"];
+    auth author catg category clsf classification coll collection cpil compilation cprt copyright date original_date \
+    desc description disk disc dscp comment egid episode_uid gnre genre hdvd hd_video keyw keywords kywd keywords \
+    ldes synopsis loci location name title pcst podcast perf artist pgap gapless_playback purd purchase_date rtng rating \
+    soaa sort_album_artist soal sort_album soar sort_artist soco sort_composer sonm sort_name sosn sort_show \
+    stik media_type titl title trkn track tven episode_id tves episode_sort tvnn network tvsh show tvsn season_number \
+    urat user_rating yrrc date ©ART artist ©PRD producer ©alb album ©aut author ©chp chapter ©cmt comment ©com composer \
+    ©cpy copyright ©day date ©des description ©dir director ©dis disclaimer ©ed1 edit_date ©enc encoded_by \
+    ©fmt original_format ©gen genre ©grp grouping ©hst host_computer ©inf information ©key keywords ©lyr lyrics ©mak make \
+    ©mod model ©nam title ©ope original_artist ©prd producer ©prf performers ©req playback_requirements \
+    ©src original_source ©st3 subtitle ©swr encoder ©too encoder ©trk track_name ©url URL ©wrn warning ©wrt composer \
+    ©xyz location";
+/// The kinds of tags that ffprobe reports under the name of another tag, each followed by that name.
+const MISNAMED: &str = "©aut artist ©des comment ©inf comment ©trk track";
+/// The tags of iTunes that ffprobe converts: covers, and a genre from a list.
+const CONVERTED: [&Kind; 2] = [b"covr", b"gnre"];
 /// The name of a cover in QuickTime.
 const ARTWORK: &str = "com.apple.quicktime.artwork";
 /// The place of the values of free-form tags.
 const FREE_FORM: usize = u32::from_be_bytes(*b"----") as usize;
 /// The lowest code of a language that consists of letters. Lower ones are the languages of old Macs.
 const LETTER_CODE_MIN: u16 = 0x400;
+/// The languages of old Macs from code 1 on. Code 0 is English, but programs write it for any language.
+const MAC_LANGUAGES: &str =
+    "fra deu ita nld swe spa dan por nor heb jpn ara fin ell isl mlt tur hrv zho urd hin tha kor";
+/// The length of the longest integer in a text, with its sign.
+const NUMBER_BYTES_MAX: usize = 20;
+/// The largest difference between a coordinate and its form in a `loci` box, in degrees.
+const COORDINATE_TOLERANCE: f64 = 0.0002;
 
 /// Returns the values of the tags of a movie or a track with this content, in the order of their precedence.
 pub(super) fn values(owner: &[u8]) -> Vec<Value> {
     let data = children(owner).filter(|(kind, _)| kind == b"udta");
-    let data = Vec::from_iter(data.flat_map(|(_, it)| children(it)));
+    let data = by_precedence(data.flat_map(|(_, it)| children(it)));
     let lists = data.iter().copied().chain(children(owner));
     let mut values = Vec::new();
     for (_, meta) in lists.filter(|(kind, _)| kind == b"meta") {
@@ -47,12 +56,59 @@ pub(super) fn values(owner: &[u8]) -> Vec<Value> {
         // A box that ends early has the values before its end.
         let _complete = add_user_data(kind, content, &mut values);
     }
-    // A result has the exact text in a free-form tag, and ffmpeg's conversion of it in another.
-    let exact = values.iter().filter(|it| it.place == FREE_FORM);
-    let exact = exact.filter(|it| !tags::is_written_to_mp4(&it.name));
-    let exact = BTreeSet::from_iter(exact.map(|it| it.name.to_lowercase()));
-    values.retain(|it| it.place == FREE_FORM || !exact.contains(&it.name.to_lowercase()));
+    // A result has the exact text in a free-form tag, and ffmpeg's conversion of it in another. If an editor changes that
+    // one, it takes precedence.
+    let (exact, mut values): (Vec<_>, Vec<_>) =
+        values.into_iter().partition(|it| it.place == FREE_FORM);
+    values.retain(|value| !exact.iter().any(|it| is_conversion(value, it)));
+    values.extend(exact);
     values
+}
+
+/// Puts the tags first whose kinds start with ©, because players prefer them.
+fn by_precedence<'a>(boxes: impl Iterator<Item = (Kind, &'a [u8])>) -> Vec<(Kind, &'a [u8])> {
+    let mut boxes = Vec::from_iter(boxes);
+    boxes.sort_by_key(|(kind, _)| kind[0] != 0xa9);
+    boxes
+}
+
+/// Whether ffmpeg writes `value` for the text of `exact`. It rounds coordinates, and keeps only the digits at the start of
+/// other numbers, in as little as one byte.
+fn is_conversion(value: &Value, exact: &Value) -> bool {
+    if !value.name.eq_ignore_ascii_case(&exact.name) {
+        return false;
+    }
+    if value.name == "location" {
+        let [value, exact] = [value, exact].map(|it| {
+            let text = it.text.replace('-', " -");
+            let numbers = text
+                .split([' ', '+', '/'])
+                .filter_map(|it| it.parse::<f64>().ok());
+            Vec::from_iter(numbers.take(2))
+        });
+        let is_near = |(a, b): (&f64, &f64)| (a - b).abs() <= COORDINATE_TOLERANCE;
+        return exact.len() == 2 && value.iter().zip(&exact).all(is_near);
+    }
+    let start = |text: &str| {
+        let text = text.trim_start();
+        let longest = |end| text.get(..end)?.parse::<i64>().ok();
+        (1..=NUMBER_BYTES_MAX).rev().find_map(longest).unwrap_or(0)
+    };
+    let mut parts = exact.text.split('/');
+    value.text.split('/').all(|it| {
+        let expected = parts.next().map_or(0, start);
+        it.parse::<i64>().is_ok_and(|it| it as u8 == expected as u8)
+    })
+}
+
+/// Returns the empty value that removes ffprobe's report of a tag with this kind, if it has a wrong name.
+fn correction(kind: Kind) -> Option<Value> {
+    Some(Value {
+        name: name_in(MISNAMED, kind)?.to_owned(),
+        language: None,
+        place: 0,
+        text: String::new(),
+    })
 }
 
 /// Adds the tags of iTunes, or those of QuickTime whose names are in a list of keys.
@@ -61,16 +117,20 @@ fn add_items(meta: &[u8], values: &mut Vec<Value>) {
     let meta = meta.strip_prefix(&[0; 4]).unwrap_or(meta);
     let keys = find(meta, b"keys").and_then(|it| it.get(8..));
     let keys = Vec::from_iter(children(keys.unwrap_or_default()));
-    for (kind, item) in children(find(meta, b"ilst").unwrap_or_default()) {
+    for (kind, item) in by_precedence(children(find(meta, b"ilst").unwrap_or_default())) {
         let place = u32::from_be_bytes(kind) as usize;
         let key = keys.get(place.wrapping_sub(1)).map(|(_, name)| *name);
         let name = key.or_else(|| find(item, b"name")?.get(4..)).and_then(text);
+        values.extend(correction(kind));
         let name = name.or_else(|| (kind[0] != 0).then(|| tag_name(kind)));
         let Some(name) = name.filter(|it| it != ARTWORK && !CONVERTED.contains(&&kind)) else {
             continue;
         };
         for (_, data) in children(item).filter(|(kind, _)| kind == b"data") {
-            let typed = |(head, value): (&[u8; 8], _)| typed_text(head[3], value);
+            let typed = |(head, value): (&[u8; 8], _)| match &kind {
+                b"trkn" | b"disk" => position(value),
+                _ => typed_text(head[3], value),
+            };
             values.extend(data.split_first_chunk().and_then(typed).map(|text| Value {
                 name: name.clone(),
                 language: at(data, 6).and_then(language),
@@ -79,6 +139,13 @@ fn add_items(meta: &[u8], values: &mut Vec<Value>) {
             }));
         }
     }
+}
+
+/// Returns the number of a track or a disk, and their count if it is known, as in `3/8`.
+fn position(value: &[u8]) -> Option<String> {
+    let number = |offset| at(value, offset).map(u16::from_be_bytes);
+    let count = number(4).filter(|it| *it > 0).map(|it| format!("/{it}"));
+    Some(format!("{}{}", number(2)?, count.unwrap_or_default()))
 }
 
 /// Returns a value with one of the well-known types of QuickTime as text. Binary data becomes Base64.
@@ -94,7 +161,10 @@ fn typed_text(kind: u8, value: &[u8]) -> Option<String> {
         }
         // Type 0 is text or a number, depending on the tag.
         0 if is_number && first < b' ' => unsigned().to_string(),
-        0 => text(value).unwrap_or_else(|| BASE64_STANDARD.encode(value)),
+        0 => match split_text(value) {
+            (Some(text), []) => text,
+            _ => BASE64_STANDARD.encode(value),
+        },
         22 | 75..=78 if is_number => unsigned().to_string(),
         23 if value.len() == 4 => f32::from_be_bytes(at(value, 0)?).to_string(),
         24 if value.len() == 8 => f64::from_be_bytes(at(value, 0)?).to_string(),
@@ -104,6 +174,7 @@ fn typed_text(kind: u8, value: &[u8]) -> Option<String> {
 
 /// Adds the values of a box of user data, if it is a tag.
 fn add_user_data(kind: Kind, content: &[u8], values: &mut Vec<Value>) -> Option<()> {
+    values.extend(correction(kind));
     let mut add = |suffix: &str, code: Option<[u8; 2]>, text: Option<String>| {
         values.push(Value {
             name: tag_name(kind) + suffix,
@@ -133,7 +204,7 @@ fn add_user_data(kind: Kind, content: &[u8], values: &mut Vec<Value>) -> Option<
                 add("", Some(code), Some(decoded?));
             }
         }
-        b"name" | b"XMP_" => add("", None, Some(text(content)?)),
+        b"name" | b"date" | b"XMP_" => add("", None, Some(text(content)?)),
         // The others are boxes of 3GPP, which start with four bytes for a version.
         b"titl" | b"auth" | b"perf" | b"dscp" | b"cprt" | b"gnre" | b"coll" | b"albm" => {
             let (value, rest) = split_text(content.get(6..)?);
@@ -162,9 +233,17 @@ fn add_user_data(kind: Kind, content: &[u8], values: &mut Vec<Value>) -> Option<
             add("_entity", None, code(4));
             add("_table", None, number(8));
         }
-        // ffprobe reports the name of the place and its coordinates.
         b"loci" => {
-            let (_, rest) = split_text(content.get(6..)?);
+            let (place, rest) = split_text(content.get(6..)?);
+            let fixed =
+                |offset| at(rest, offset).map(|it| f64::from(i32::from_be_bytes(it)) / 65536.0);
+            let height = fixed(9)
+                .filter(|it| *it != 0.0)
+                .map(|it| format!("{it:+.3}"));
+            let [height, place] = [height, place].map(Option::unwrap_or_default);
+            // ISO 6709 has the latitude first.
+            let location = format!("{:+08.4}{:+09.4}{height}/{place}", fixed(5)?, fixed(1)?);
+            add("", at(content, 4), Some(location));
             let role = ["", "real", "fictional"].get(usize::from(*rest.first()?));
             let (body, rest) = split_text(rest.get(13..)?);
             let body = body.filter(|it| !it.eq_ignore_ascii_case("earth"));
@@ -179,18 +258,28 @@ fn add_user_data(kind: Kind, content: &[u8], values: &mut Vec<Value>) -> Option<
 }
 
 fn tag_name(kind: Kind) -> String {
-    let code = tool::text(&kind);
-    let mut words = TAG_NAMES.split(' ');
-    let mut pairs = std::iter::from_fn(|| words.next().zip(words.next()));
-    let known = pairs.find(|(it, _)| *it == code);
-    known.map_or(&*code, |(_, name)| name).to_owned()
+    name_in(TAG_NAMES, kind).map_or_else(|| tool::text(&kind).into_owned(), str::to_owned)
 }
 
-/// Returns the language whose three letters have five bits each in this code, unless it is undetermined.
+/// Returns the name that follows a kind in a list.
+fn name_in(list: &str, kind: Kind) -> Option<&str> {
+    let (code, mut words) = (tool::text(&kind), list.split(' '));
+    let mut pairs = std::iter::from_fn(|| words.next().zip(words.next()));
+    pairs.find(|(it, _)| *it == code).map(|(_, name)| name)
+}
+
+/// Returns the language with this code, which usually has three letters of five bits, unless it is undetermined.
 fn language(code: [u8; 2]) -> Option<String> {
-    let code = Some(u16::from_be_bytes(code)).filter(|it| *it >= LETTER_CODE_MIN)?;
+    let code = u16::from_be_bytes(code);
+    if code < LETTER_CODE_MIN {
+        let mut known = MAC_LANGUAGES.split(' ');
+        return known
+            .nth(usize::from(code).checked_sub(1)?)
+            .map(str::to_owned);
+    }
     let letters = [10, 5, 0].map(|at| char::from(0x60 | (code >> at & 31) as u8));
-    Some(String::from_iter(letters)).filter(|it| it != "und")
+    let is_valid = letters.iter().all(char::is_ascii_lowercase);
+    Some(String::from_iter(letters)).filter(|it| is_valid && it != "und")
 }
 
 /// Returns the text before the first zero, unless it is empty or binary data.
