@@ -13,6 +13,7 @@ use transcode::demo::{self, Verdict, bench, family};
 use transcode::ffmpeg::{Failure, Tools, Unavailable, tether, tethered_tools, tool};
 use transcode::film::tracks::Selection;
 use transcode::film::{test_film, verify};
+use transcode::job::start::find_film;
 use transcode::{destination, item, report, run, say};
 
 /// EX_UNAVAILABLE of sysexits.h: a tool is missing.
@@ -115,7 +116,7 @@ fn execute(command: Command) -> anyhow::Result<ExitCode> {
             tracks,
             accept_damage,
         } => with_tools(|tools| {
-            let (source, film) = (tool::absolute(&source)?, tool::absolute(&film)?);
+            let (source, film) = (find_film(&source)?, tool::absolute(&film)?);
             let checks = verify::verify(tools, &source, &film, &tracks, accept_damage)?.checks;
             say::line(report::checks(&checks));
             Ok(Verdict::of(&checks))

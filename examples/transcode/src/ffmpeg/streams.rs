@@ -400,10 +400,11 @@ impl Report {
                 file.display()
             )));
         }
-        if let Some((index, _)) = self.of_type("cover").find(|(_, it)| it.width == 0) {
+        if let Some((_, cover)) = self.of_type("cover").find(|(_, it)| it.width == 0) {
+            let name = cover.tags.get("filename").map_or("cover", String::as_str);
             return Err(Failure::unreadable(format!(
-                "a cover picture of {} is damaged or has the wrong media type; correct it, or remove it: \
-                 ffmpeg -i IN -map 0 -map -0:{index} -c copy OUT.mkv",
+                "the picture {name:?} in {} is damaged or has the wrong media type; remove it, in Matroska with: \
+                 mkvpropedit IN --delete-attachment name:NAME",
                 file.display()
             )));
         }

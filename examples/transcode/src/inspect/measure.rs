@@ -366,6 +366,7 @@ async fn run(command: Command, source: &Source) -> Result<String, Failure> {
         None => return Ok(output),
     };
     let reason = reason.split_once("] ").map_or(reason, |(_, text)| text);
+    let reason = reason.trim_start_matches("[error] ");
     let reason = reason
         .strip_prefix(&format!("{}: ", source.name))
         .unwrap_or(reason);

@@ -83,7 +83,7 @@ pub(super) async fn inspect(film: &str, leaves: Leaves, options: &Options) -> Re
             // A request fails only if it has no range at all.
             Err(error) if error.code == Code::DeadlineExceeded => {}
             Err(error) => {
-                reasons.extend(open.iter().map(|n| (ranges[*n], cause(&error.to_string()))))
+                reasons.extend(open.iter().map(|n| (ranges[*n], cause(&error.to_string()))));
             }
         }
     }

@@ -537,6 +537,31 @@ fn an_incomplete_film_keeps_the_frames_that_the_decoder_delays() {
     }
 }
 
+#[test]
+fn only_a_damaged_film_can_differ_in_the_picture_of_its_last_packet() {
+    let failures = |white_frame: u32, is_cut| {
+        let coding = "-c:v libx264 -preset ultrafast";
+        let (_dir, film) = fixture::source(&format!("{} {coding}", fixture::SHORT), "film.ts")?;
+        let work = split_film(&tools()?, &film).unwrap();
+        work.finish(true).unwrap();
+        // The source changes after the film is made, and can end with the first byte of a further packet.
+        let white = format!("-vf drawbox=c=white:t=fill:enable=eq(n\\,{white_frame})");
+        assert!(make(
+            &format!("{} {white} {coding} -y", fixture::SHORT),
+            &film
+        ));
+        let mut bytes = std::fs::read(&film).unwrap();
+        bytes.extend(bool::then_some(is_cut, 0x47));
+        std::fs::write(&film, bytes).unwrap();
+        Some(failed(&work.verify(true).unwrap()).contains(&"pictures"))
+    };
+    let seen = [(9, true), (9, false), (8, true)].map(|(frame, is_cut)| failures(frame, is_cut));
+    assert!(
+        seen == [false, true, true].map(Some) || tools().is_none(),
+        "{seen:?}"
+    );
+}
+
 /// Proves that a recording can start anywhere, and that damage after its first frame is still detected.
 #[test]
 fn a_recording_can_start_within_a_group_of_pictures() {

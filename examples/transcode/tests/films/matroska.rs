@@ -249,7 +249,7 @@ fn a_cover_with_the_wrong_media_type_is_refused_with_advice() {
         "{SHORT} -preset ultrafast -attach DIR/cover.png -metadata:s:t mimetype=image/jpeg"
     );
     if let Some((_dir, film)) = source(&args, "film.mkv") {
-        assert!(refusal(&film, "").contains("remove it: ffmpeg -i IN -map 0 -map -0:1"));
+        assert!(refusal(&film, "").contains("wrong media type; remove it"));
     }
 }
 

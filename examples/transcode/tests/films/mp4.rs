@@ -184,6 +184,7 @@ fn similar_tags_and_odd_languages_stay_apart() {
         free_form(b"track", b"03"),
         item(b"trkn", 0, &[0, 0, 0, 7, 0, 0, 0, 0]),
         free_form(b"season_number", b"300th"),
+        free_form(b"location", b"+11+48/Old"),
         item(b"perf", 1, b"Band"),
         item(b"\xa9ART", 1, b"Ann"),
         item(b"\xa9des", 1, b"Waves"),
@@ -193,6 +194,10 @@ fn similar_tags_and_odd_languages_stay_apart() {
     let handler = full(b"hdlr", &[&[0; 4], b"mdirappl", &[0; 9]]);
     let data = [
         full(b"meta", &[&handler, &boxed(b"ilst", &[&items.concat()])]),
+        full(
+            b"loci",
+            &[NONE, b"New\0\0\0\x30\0\0\0\x0b\0\0\0\0\0\0earth\0\0"],
+        ),
         boxed(b"\xa9xsp", &[b"\0\x05\xff\x7f+0.00"]),
         boxed(b"\xa9alb", &[b"\0\x04\0\0Caf\x8e\0\x03\0\x02Bar"]),
     ];
@@ -206,7 +211,9 @@ fn similar_tags_and_odd_languages_stay_apart() {
         ("audio-1:rating_entity", "MPAA"),
         ("description", "Waves"),
         ("encoded_by", "Jane"),
+        ("location", "+11.0000+048.0000/New"),
         ("other_artist", "Band"),
+        ("other_location", "+11+48/Old"),
         ("other_track", "03"),
         ("parm", "dmVycwAAAAE="),
         ("season_number", "300th"),

@@ -40,7 +40,7 @@ const MAC_LANGUAGES: &str =
     "fra deu ita nld swe spa dan por nor heb jpn ara fin ell isl mlt tur hrv zho urd hin tha kor";
 /// The length of the longest integer in a text, with its sign.
 const NUMBER_BYTES_MAX: usize = 20;
-/// The largest difference between a coordinate and its form in a `loci` box, in degrees.
+/// The largest difference between a coordinate and its form in a `loci` box, in degrees or meters.
 const COORDINATE_TOLERANCE: f64 = 0.0002;
 
 /// Returns the values of the tags of a movie or a track with this content, in the order of their precedence.
@@ -79,15 +79,21 @@ fn is_conversion(value: &Value, exact: &Value) -> bool {
         return false;
     }
     if value.name == "location" {
-        let [value, exact] = [value, exact].map(|it| {
-            let text = it.text.replace('-', " -");
-            let numbers = text
-                .split([' ', '+', '/'])
-                .filter_map(|it| it.parse::<f64>().ok());
-            Vec::from_iter(numbers.take(2))
+        let [numbers, expected] = [value, exact].map(|it| {
+            let text = it
+                .text
+                .split('/')
+                .next()
+                .unwrap_or_default()
+                .replace('-', " -");
+            let words = text.split(|it: char| !it.is_ascii_digit() && !".-".contains(it));
+            Vec::from_iter(words.filter_map(|it| it.parse::<f64>().ok()))
         });
         let is_near = |(a, b): (&f64, &f64)| (a - b).abs() <= COORDINATE_TOLERANCE;
-        return exact.len() == 2 && value.iter().zip(&exact).all(is_near);
+        let place = value.text.split_once('/').map_or("", |(_, it)| it);
+        return numbers.len() <= expected.len()
+            && numbers.iter().zip(&expected).all(is_near)
+            && exact.text.ends_with(place);
     }
     let start = |text: &str| {
         let text = text.trim_start();
@@ -239,7 +245,7 @@ fn add_user_data(kind: Kind, content: &[u8], values: &mut Vec<Value>) -> Option<
                 |offset| at(rest, offset).map(|it| f64::from(i32::from_be_bytes(it)) / 65536.0);
             let height = fixed(9)
                 .filter(|it| *it != 0.0)
-                .map(|it| format!("{it:+.3}"));
+                .map(|it| format!("{it:+.4}"));
             let [height, place] = [height, place].map(Option::unwrap_or_default);
             // ISO 6709 has the latitude first.
             let location = format!("{:+08.4}{:+09.4}{height}/{place}", fixed(5)?, fixed(1)?);
