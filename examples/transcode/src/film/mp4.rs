@@ -1,9 +1,10 @@
 //! Reads and changes the boxes (ISO/IEC 14496-12) of MP4 files. Starting ffprobe for each chunk would take longer than
 //! encoding a short one, and ffmpeg cannot read or write all tags.
 
+mod free_form;
 mod metadata;
 
-pub use metadata::FreeFormTags;
+pub use free_form::FreeFormTags;
 
 use super::appearance::Crop;
 use super::tags::{self, Tags};

@@ -365,24 +365,16 @@ fn same_pictures(seen: &[Miniature], source: &[Miniature], size: (u32, u32)) -> 
         .map(|at| (at, difference(at)))
         .max_by_key(|(_, difference)| *difference);
     let (frame, difference) = worst.unwrap_or((0, u8::MAX));
-    let text = format!("frame {frame} differs most, by {difference} of 255");
-    let (passed, text) = match (
-        seen.len() == source.len(),
-        difference <= MINIATURE_DIFFERENCE_MAX,
-    ) {
-        (false, _) => (
-            false,
-            format!("{} of {} are decoded", seen.len(), source.len()),
-        ),
-        (true, false) => (
-            false,
-            format!(
-                "{text}, and {MINIATURE_DIFFERENCE_MAX} are allowed; try more bits or a slower --preset"
-            ),
-        ),
-        (true, true) => (true, text),
-    };
-    Check::new("pictures", passed, text)
+    let is_similar = difference <= MINIATURE_DIFFERENCE_MAX;
+    let mut text = format!("frame {frame} differs most, by {difference} of 255");
+    if seen.len() != source.len() {
+        text = format!("{} of {} are decoded", seen.len(), source.len());
+    } else if !is_similar {
+        text += &format!(
+            ", and {MINIATURE_DIFFERENCE_MAX} are allowed; try more bits or a slower --preset"
+        );
+    }
+    Check::new("pictures", seen.len() == source.len() && is_similar, text)
 }
 
 /// Replaces each pixel with the mean of as many pixels as cover [`AREA_SIDE_MIN`] in a picture with this size.

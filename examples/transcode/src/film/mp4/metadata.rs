@@ -1,16 +1,14 @@
-//! The tags of MP4 files, in the forms of iTunes, QuickTime and 3GPP (TS 26.244).
+//! Reads the tags of MP4 files, in the forms of iTunes, QuickTime and 3GPP (TS 26.244).
 //!
 //! ffprobe skips tags that it does not know, misreads those of 3GPP, keeps one value of each, and gives those of a track to
-//! the file. ffmpeg writes only a few of them.
+//! the file.
 
-use super::{Kind, at, boxed, children, find, overwrite};
-use crate::ffmpeg::{Failure, tool};
-use crate::film::tags::{Tags, Value};
+use super::free_form::is_conversion;
+use super::{Kind, at, children, find};
+use crate::ffmpeg::tool;
+use crate::film::tags::Value;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use std::path::Path;
 
-/// The bytes of a tag before its text: two headers of boxes, the type of the value, and its locale.
-const TAG_HEADER_BYTES: usize = 24;
 /// The kinds of tags, each followed by the name that ffprobe or this program gives it. Another tag has its kind as its name.
 const TAG_NAMES: &str = "\
     @PRM premiere_version @PRQ quicktime_version XMP_ xmp aART album_artist akID account_type albm album apID account_id \
@@ -38,10 +36,6 @@ const LETTER_CODE_MIN: u16 = 0x400;
 /// The languages of old Macs from code 1 on. Code 0 is English, but programs write it for any language.
 const MAC_LANGUAGES: &str =
     "fra deu ita nld swe spa dan por nor heb jpn ara fin ell isl mlt tur hrv zho urd hin tha kor";
-/// The length of the longest integer in a text, with its sign.
-const NUMBER_BYTES_MAX: usize = 20;
-/// The largest difference between a coordinate and its form in a `loci` box, in degrees or meters.
-const COORDINATE_TOLERANCE: f64 = 0.0002;
 
 /// Returns the values of the tags of a movie or a track with this content, in the order of their precedence.
 pub(super) fn values(owner: &[u8]) -> Vec<Value> {
@@ -70,41 +64,6 @@ fn by_precedence<'a>(boxes: impl Iterator<Item = (Kind, &'a [u8])>) -> Vec<(Kind
     let mut boxes = Vec::from_iter(boxes);
     boxes.sort_by_key(|(kind, _)| kind[0] != 0xa9);
     boxes
-}
-
-/// Whether ffmpeg writes `value` for the text of `exact`. It rounds coordinates, and keeps only the digits at the start of
-/// other numbers, in as little as one byte.
-fn is_conversion(value: &Value, exact: &Value) -> bool {
-    if !value.name.eq_ignore_ascii_case(&exact.name) {
-        return false;
-    }
-    if value.name == "location" {
-        let [numbers, expected] = [value, exact].map(|it| {
-            let text = it
-                .text
-                .split('/')
-                .next()
-                .unwrap_or_default()
-                .replace('-', " -");
-            let words = text.split(|it: char| !it.is_ascii_digit() && !".-".contains(it));
-            Vec::from_iter(words.filter_map(|it| it.parse::<f64>().ok()))
-        });
-        let is_near = |(a, b): (&f64, &f64)| (a - b).abs() <= COORDINATE_TOLERANCE;
-        let place = value.text.split_once('/').map_or("", |(_, it)| it);
-        return numbers.len() <= expected.len()
-            && numbers.iter().zip(&expected).all(is_near)
-            && exact.text.ends_with(place);
-    }
-    let start = |text: &str| {
-        let text = text.trim_start();
-        let longest = |end| text.get(..end)?.parse::<i64>().ok();
-        (1..=NUMBER_BYTES_MAX).rev().find_map(longest).unwrap_or(0)
-    };
-    let mut parts = exact.text.split('/');
-    value.text.split('/').all(|it| {
-        let expected = parts.next().map_or(0, start);
-        it.parse::<i64>().is_ok_and(|it| it as u8 == expected as u8)
-    })
 }
 
 /// Returns the empty value that removes ffprobe's report of a tag with this kind, if it has a wrong name.
@@ -304,47 +263,6 @@ fn split_text(bytes: &[u8]) -> (Option<String>, &[u8]) {
     let is_binary = text.contains(|it: char| it.is_ascii_control() && !it.is_whitespace());
     let text = (!text.is_empty() && !is_binary).then(|| text.into_owned());
     (text, rest.get(zero.len()..).unwrap_or_default())
-}
-
-/// Tags with any name, in the form that iTunes introduced and that ffprobe and most tag editors read.
-///
-/// ffmpeg cannot write them. Its own form for other names replaces the usual tags and the cover pictures. It therefore
-/// writes a placeholder of the same size, which is then overwritten, so that no offset in the file changes.
-#[derive(Debug)]
-pub struct FreeFormTags(Vec<u8>);
-
-impl FreeFormTags {
-    /// Encodes the tags.
-    pub fn new(tags: &Tags) -> Self {
-        let encode = |(name, value): (&String, &String)| {
-            let namespace = boxed(b"mean", &[&[0; 4], b"com.apple.iTunes"]);
-            let name = boxed(b"name", &[&[0; 4], name.as_bytes()]);
-            // Type 1 is UTF-8.
-            let value = boxed(b"data", &[&[0, 0, 0, 1], &[0; 4], value.as_bytes()]);
-            boxed(b"----", &[&namespace, &name, &value])
-        };
-        Self(tags.iter().flat_map(encode).collect())
-    }
-
-    /// Returns the name and the value of the tag that ffmpeg must write, unless there are no tags.
-    pub fn placeholder(&self) -> Option<(String, String)> {
-        let length = self.0.len().checked_sub(TAG_HEADER_BYTES)?;
-        Some(("encoding_tool".to_owned(), "-".repeat(length)))
-    }
-
-    /// Replaces the placeholder in a file with the tags.
-    pub fn write(&self, path: &Path) -> Result<(), Failure> {
-        if self.0.is_empty() {
-            return Ok(());
-        }
-        overwrite(path, |movie| {
-            let old = find(find(find(movie, b"udta")?, b"meta")?.get(4..)?, b"ilst")?;
-            // Of two tags with the same name, readers take the last, which is then not the converted one.
-            let kept = children(old).filter(|(kind, _)| kind != b"\xa9too");
-            let kept = kept.flat_map(|(kind, content)| boxed(&kind, &[content]));
-            Some((old, kept.chain(self.0.iter().copied()).collect()))
-        })
-    }
 }
 
 #[cfg(test)]
