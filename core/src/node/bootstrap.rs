@@ -187,7 +187,7 @@ fn create(
     let restored = Vec::from_iter(
         restored
             .map(|(node, _)| *node)
-            .chain(me.restored.map(|_| me.me.node)),
+            .chain(me.restored.map(|_| me.me.raft_id)),
     );
     BootstrapRound::Wait(if !config.may_bootstrap() && me.restored.is_none() {
         format!("no member of a cluster responds; check {JOIN} and {PEERS}. {missing}")
@@ -201,7 +201,7 @@ fn create(
     } else if let Some(creator) = restored
         .first()
         .or(me.initial_peers.first())
-        .filter(|it| **it != me.me.node)
+        .filter(|it| **it != me.me.raft_id)
     {
         format!("node {creator} is creating the cluster")
     } else {
@@ -228,9 +228,9 @@ fn join(me: &Member, config: &Config, cluster: ClusterId, members: Members) -> B
                 "node {} of cluster {cluster} has another disk: its data directory was lost or replaced. If the old \
                  directory still exists, start this node with it. If this is an additional node, give it another number and address. \
                  Otherwise",
-                old.node
+                old.raft_id
             ),
-            format!("quorate cluster replace {} {address}", old.node),
+            format!("quorate cluster replace {} {address}", old.raft_id),
         ),
         None => (
             format!("this node is not a member of cluster {cluster}. To admit it,"),
@@ -263,7 +263,7 @@ mod tests {
     }
 
     fn evaluate(me: &ClusterMembership, answers: &Answers, fresh: ClusterId) -> BootstrapRound {
-        super::evaluate(me, &config(me.me.node), answers, fresh)
+        super::evaluate(me, &config(me.me.raft_id), answers, fresh)
     }
 
     fn initial_config() -> InitialConfig {
@@ -275,7 +275,7 @@ mod tests {
 
     fn answers(list: impl IntoIterator<Item = ClusterMembership>) -> Answers {
         list.into_iter()
-            .map(|membership| (membership.me.node, Ok(membership.hello_response())))
+            .map(|membership| (membership.me.raft_id, Ok(membership.hello_response())))
             .collect()
     }
 
@@ -342,7 +342,7 @@ mod tests {
             (wiped(unformed(2)), "`quorate cluster replace 2 host-2:1`"),
             (unformed(4), "`quorate cluster add host-4:1`"),
         ] {
-            let joining = config(me.me.node).joining();
+            let joining = config(me.me.raft_id).joining();
             let round = super::evaluate(&me, &joining, &answers([formed(1)]), ClusterId(8));
             assert!(
                 matches!(&round, BootstrapRound::NotAdmitted(CLUSTER, why) if why.ends_with(command)),

@@ -120,9 +120,9 @@ impl<M: StateMachine> Node<M> {
         let states = self.states().await;
         let responds = |member: &&Member| {
             let identity = states
-                .get(&member.node)
+                .get(&member.raft_id)
                 .and_then(|state| state.as_ref().ok()?.identity.as_ref());
-            member.node == own
+            member.raft_id == own
                 || identity.is_some_and(|it| id_from_wire(&it.disk_id) == Some(member.disk.0))
         };
         let addresses = members.all.iter().filter(responds);
@@ -142,7 +142,7 @@ impl<M: StateMachine> Node<M> {
                 .collect(),
             promote: request.promote.iter().copied().map(NodeId).collect(),
             addresses: addresses
-                .map(|member| (member.node, peers.address(member).to_owned()))
+                .map(|member| (member.raft_id, peers.address(member).to_owned()))
                 .collect(),
             dry_run: request.dry_run,
         })
@@ -221,7 +221,7 @@ impl<M: StateMachine> Node<M> {
         let disk = id_from_wire(&identity.disk_id)
             .ok_or_else(|| invalid("sends a malformed disk ID".to_owned()))?;
         Ok(Member {
-            node: NodeId(new.node_id),
+            raft_id: NodeId(new.node_id),
             disk: DiskId(disk),
             number: number_of(&identity),
             peer: peer.clone(),

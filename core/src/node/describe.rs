@@ -45,8 +45,8 @@ impl<M: StateMachine> Node<M> {
         let peers = &self.shared.peers;
         let membership = peers.membership().borrow();
         let describe = |member: &crate::replica::Member| {
-            let (identity, state) = match answers.get(&member.node) {
-                _ if member.node == status.node => (
+            let (identity, state) = match answers.get(&member.raft_id) {
+                _ if member.raft_id == status.node => (
                     Some(membership.identity()),
                     Some(membership.state(&status, &self.storage())),
                 ),
@@ -56,7 +56,7 @@ impl<M: StateMachine> Node<M> {
             // Another node can respond at the address of a member that has lost its disk.
             let identity = identity.filter(|identity| membership.admits(identity));
             pb::Member {
-                node_id: member.node.0,
+                node_id: member.raft_id.0,
                 peer: peers.address(member).to_owned(),
                 disk_id: member.disk.to_string(),
                 learner: !member.role.votes(),
@@ -82,13 +82,14 @@ impl<M: StateMachine> Node<M> {
                     max: identity.machine_level_max,
                 }),
                 version: identity.map(|it| it.version).unwrap_or_default(),
-                progress: progress.iter().find(|it| it.node == member.node).map(|it| {
-                    pb::Progress {
+                progress: progress
+                    .iter()
+                    .find(|it| it.node == member.raft_id)
+                    .map(|it| pb::Progress {
                         matched: it.matched.0,
                         lag_ms: it.lag_ms,
                         last_contact_ms: it.last_contact_ms,
-                    }
-                }),
+                    }),
             }
         };
         let mut described = Vec::from_iter(members.all.iter().map(describe));

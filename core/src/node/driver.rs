@@ -260,7 +260,7 @@ impl<M: StateMachine> Driver<M> {
         let roles = members
             .all
             .iter()
-            .map(|it| format!("{}={:?}", it.node, it.role));
+            .map(|it| format!("{}={:?}", it.raft_id, it.role));
         let roles = Vec::from_iter(roles).join(",").to_lowercase();
         tracing::info!(
             members = roles,

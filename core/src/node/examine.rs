@@ -138,7 +138,7 @@ impl<M: StateMachine> Node<M> {
             Some((node.0, reason))
         });
         let is_member = |peer: NodeId| {
-            let has_it = |member: &Member| member.node == peer || member.number == peer;
+            let has_it = |member: &Member| member.raft_id == peer || member.number == peer;
             membership.members.all.iter().any(has_it)
         };
         let (stepped, step_ms) = *examiner.step.borrow();

@@ -215,7 +215,7 @@ async fn start_on<M: StateMachine, D: Disk>(
             .map_or(&recovered.boot.members, |meta| &meta.members);
         membership.enter(cluster, members.clone());
     }
-    let node = membership.me.node;
+    let node = membership.me.raft_id;
     let peers = Peers::new(&config, tls.clone(), membership).map_err(StartError::Config)?;
     let shared = Arc::new(Shared {
         mailbox: Arc::new(Mailbox::new(MAILBOX_MAX)),
@@ -346,10 +346,10 @@ async fn run<M: StateMachine, D: Disk>(
             Ok(opened)
         })
         .await?;
-        tracing::info!(%cluster, node = membership.me.node.0, "this node is a member of the cluster");
+        tracing::info!(%cluster, node = membership.me.raft_id.0, "this node is a member of the cluster");
         shared.peers.membership().send_replace(membership);
     }
-    let node = shared.peers.membership().borrow().me.node;
+    let node = shared.peers.membership().borrow().me.raft_id;
     let OpenedDataDir {
         disk,
         identity,

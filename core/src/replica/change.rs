@@ -1,8 +1,7 @@
 //! An operator's request to change the members, and its validation.
 //!
-//! The *ID* of a member (`Member::node`) is its Raft ID, and is never reused. Its *number* (`Member::number`) is the node ID in
-//! its settings, which stays the same when the node is replaced. The module `members` describes the roles and the steps of a
-//! change.
+//! The *ID* of a member is its Raft ID, and is never reused. Its *number* is in its settings, and stays the same when the node
+//! is replaced. The module `members` describes the roles and the steps of a change.
 
 use super::members::{MEMBERS_MAX, Member, Members, Role};
 use crate::error::{Code, Error};
@@ -37,7 +36,7 @@ impl Member {
         if !address.is_empty() {
             return Ok(());
         }
-        let node = self.node;
+        let node = self.raft_id;
         Err(Error::invalid(format!(
             "node {node} has no address for other nodes; restart it with its own host:port in {PEERS} ({node}=host:port)"
         )))
@@ -123,7 +122,7 @@ impl Members {
         let missing = self.no_such_member(node);
         self.all
             .iter_mut()
-            .find(|member| member.node == node)
+            .find(|member| member.raft_id == node)
             .ok_or(missing)
     }
 
@@ -147,30 +146,30 @@ impl Members {
         let problem = if let Some(same) = self.all.iter().find(|member| member.disk == new.disk) {
             format!(
                 "the node at {peer} is already a member, as node {}",
-                same.node
+                same.raft_id
             )
         } else if let Some(old) = self
             .all
             .iter()
             .find(|member| member.peer == *peer && !member.role.will_leave())
         {
-            let old = old.node;
+            let old = old.raft_id;
             format!(
                 "{peer} is the address of node {old}; to replace it, run `quorate cluster replace {old} {peer}`"
             )
-        } else if self.is_used(new.node) {
+        } else if self.is_used(new.raft_id) {
             format!(
                 "the ID {} belongs to a present or former member, and is never used again; omit it, and the cluster chooses one",
-                new.node
+                new.raft_id
             )
         } else if self.all.len() >= MEMBERS_MAX {
             format!("a cluster has at most {MEMBERS_MAX} members; remove one first")
         } else {
-            if new.node.0 == 0 {
-                new.node = self.free_id(new.number);
+            if new.raft_id.0 == 0 {
+                new.raft_id = self.free_id(new.number);
             }
             if new.number.0 == 0 {
-                new.number = new.node;
+                new.number = new.raft_id;
             }
             new.role = if new.role.votes() {
                 Role::Joining
@@ -178,7 +177,7 @@ impl Members {
                 Role::Learner
             };
             self.all.push(new);
-            self.all.sort_by_key(|member| member.node);
+            self.all.sort_by_key(|member| member.raft_id);
             return Ok(());
         };
         Err(Error::invalid(problem))
@@ -208,7 +207,7 @@ mod tests {
     /// Returns a node that asks to be admitted.
     fn newcomer(number: u64, disk: u128) -> Member {
         Member {
-            node: NodeId(0),
+            raft_id: NodeId(0),
             peer: format!("host-{number}:1"),
             ..Member::voter(NodeId(number), DiskId(disk))
         }
@@ -216,7 +215,7 @@ mod tests {
 
     fn voters(count: u64) -> Members {
         let voter = |node| Member {
-            node: NodeId(node),
+            raft_id: NodeId(node),
             ..newcomer(node, node.into())
         };
         (1..=count).map(voter).collect()
@@ -231,7 +230,11 @@ mod tests {
     }
 
     fn roles(members: &Members) -> Vec<(u64, Role)> {
-        members.all.iter().map(|it| (it.node.0, it.role)).collect()
+        members
+            .all
+            .iter()
+            .map(|it| (it.raft_id.0, it.role))
+            .collect()
     }
 
     #[test]
@@ -260,7 +263,7 @@ mod tests {
     #[test]
     fn invalid_changes_are_rejected_with_a_remedy() {
         let with_id = |node| Member {
-            node: NodeId(node),
+            raft_id: NodeId(node),
             ..newcomer(4, 4)
         };
         let shrunk = voters(3).begin(&change(&[], &[3])).unwrap().completed();

@@ -95,12 +95,12 @@ impl Role {
 /// A member of the group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// The Raft ID of the member, despite the name of this field. No other member ever has it.
-    pub node: NodeId,
+    /// The ID of the member. No other member ever has it.
+    pub raft_id: NodeId,
     /// The ID that its disk received when it was formatted. Its votes belong to this disk.
     pub disk: DiskId,
-    /// The node ID, which is in its settings and its certificate. It differs from the Raft ID if the node has replaced an
-    /// earlier one with the same settings.
+    /// The number in the settings (`QUORATE_NODE_ID`) and the certificate of its node. It differs from `raft_id` if the node
+    /// has replaced an earlier one with the same settings.
     pub number: NodeId,
     /// The `host:port` at which the other nodes reach it. It is empty for a single node that has no address.
     pub peer: String,
@@ -112,7 +112,7 @@ impl Member {
     /// Returns a voter without an address.
     pub fn voter(node: NodeId, disk: DiskId) -> Self {
         Self {
-            node,
+            raft_id: node,
             disk,
             number: node,
             ..Self::default()
@@ -135,7 +135,7 @@ impl FromIterator<Member> for Members {
     /// Returns the first configuration of a group.
     fn from_iter<T: IntoIterator<Item = Member>>(members: T) -> Self {
         let mut all = Vec::from_iter(members);
-        all.sort_by_key(|member| member.node);
+        all.sort_by_key(|member| member.raft_id);
         Self {
             all,
             ..Self::default()
@@ -146,7 +146,7 @@ impl FromIterator<Member> for Members {
 impl Members {
     /// Returns the member with this ID.
     pub fn get(&self, node: NodeId) -> Option<&Member> {
-        self.all.iter().find(|member| member.node == node)
+        self.all.iter().find(|member| member.raft_id == node)
     }
 
     /// Returns the member that owns this disk. `number` is the number in the settings of its node.
@@ -164,7 +164,7 @@ impl Members {
     /// Returns the IDs of the members whose role `filter` accepts.
     pub fn nodes(&self, filter: impl Fn(Role) -> bool) -> impl Iterator<Item = NodeId> {
         let members = self.all.iter().filter(move |member| filter(member.role));
-        members.map(|member| member.node)
+        members.map(|member| member.raft_id)
     }
 
     /// Returns the IDs of all members except `own`.
@@ -204,7 +204,7 @@ impl Members {
     pub fn is_valid(&self) -> bool {
         let is_allowed = |node: NodeId| node.0 != 0 && !self.removed.contains(&node);
         self.all.len() <= MEMBERS_MAX
-            && self.all.is_sorted_by(|a, b| a.node < b.node)
+            && self.all.is_sorted_by(|a, b| a.raft_id < b.raft_id)
             && self.nodes(|_| true).all(is_allowed)
             && self.nodes(Role::is_old_voter).next().is_some()
             && self.nodes(Role::is_new_voter).next().is_some()
@@ -224,7 +224,7 @@ impl Members {
             let leaving = self
                 .all
                 .extract_if(.., |member| member.role == Role::Leaving);
-            self.removed.extend(leaving.map(|member| member.node));
+            self.removed.extend(leaving.map(|member| member.raft_id));
             let excess = self.removed.len().saturating_sub(REMOVED_MAX);
             self.removed.drain(..excess);
             return;

@@ -14,7 +14,7 @@ const FORMAT_1: &str = include_str!("fixtures/format-1.txt");
 
 fn all_members() -> Members {
     let other = Member {
-        node: NodeId(102),
+        raft_id: NodeId(102),
         disk: DiskId(u128::MAX),
         number: NodeId(2),
         peer: "host:1".to_owned(),

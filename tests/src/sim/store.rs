@@ -26,7 +26,7 @@ pub(crate) struct Store {
 impl Store {
     /// Creates the data directory of an existing cluster.
     pub(crate) fn format(disk: &SimDisk, me: &Member, cluster: ClusterId, members: &Members) {
-        let mut identity = Identity::format(disk, me.node, me.disk)
+        let mut identity = Identity::format(disk, me.raft_id, me.disk)
             .expect("a fresh simulated disk can be formatted");
         let (mut log, _) = Log::open(disk.clone(), &identity, SEGMENT_BYTES)
             .expect("a formatted simulated disk can be opened");

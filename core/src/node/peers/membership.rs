@@ -107,7 +107,7 @@ impl ClusterMembership {
 
     pub(in crate::node) fn identity(&self) -> peer::Identity {
         peer::Identity {
-            node_id: self.me.node.0,
+            node_id: self.me.raft_id.0,
             disk_id: id_to_wire(self.me.disk.0),
             cluster_id: self
                 .cluster
@@ -144,7 +144,7 @@ impl ClusterMembership {
             "node {} runs {}, but node {} runs {}; give each pattern a separate cluster with its own {PEERS}",
             from.node_id,
             from.machine.escape_debug(),
-            self.me.node,
+            self.me.raft_id,
             self.machine
         ))
     }
@@ -197,7 +197,7 @@ impl ClusterMembership {
             .map_err(|_| "this version does not know the purpose of the connection")?;
         // A node that replaces this one can have the same number. Until it is admitted, it may request the state of this node.
         let is_bootstrap = self.cluster.is_none() && from.cluster_id.is_empty();
-        if sender == self.me.node && (purpose != Purpose::State || is_bootstrap) {
+        if sender == self.me.raft_id && (purpose != Purpose::State || is_bootstrap) {
             return Err(format!(
                 "this node is already node {sender}; set a different {NODE_ID} on each node"
             ));
@@ -206,8 +206,8 @@ impl ClusterMembership {
             return Ok(purpose);
         }
         self.check_machine(from)?;
-        if request.to != self.me.node.0 {
-            return Err(format!("this is node {}; correct {PEERS}", self.me.node));
+        if request.to != self.me.raft_id.0 {
+            return Err(format!("this is node {}; correct {PEERS}", self.me.raft_id));
         }
         let cluster = self.cluster.ok_or(NO_CLUSTER)?;
         if id_from_wire(&from.cluster_id) != Some(cluster.0) {
@@ -339,7 +339,7 @@ mod tests {
     #[test]
     fn a_replacement_needs_the_certificate_of_its_number_and_a_removed_node_is_rejected() {
         let mut successor = wiped(formed(2));
-        successor.me.node = NodeId(102);
+        successor.me.raft_id = NodeId(102);
         let mut me = formed(1);
         me.members.all[1] = successor.me.clone();
         me.members.removed.push(NodeId(2));

@@ -141,7 +141,7 @@ impl Peers {
 
     /// Returns the address at which this node reaches a member.
     pub(super) fn address<'a>(&'a self, member: &'a Member) -> &'a str {
-        self.addresses.get(&member.node).unwrap_or(&member.peer)
+        self.addresses.get(&member.raft_id).unwrap_or(&member.peer)
     }
 
     /// Returns the identity of this node and the members of the cluster.
@@ -201,13 +201,13 @@ fn update_peers<M: StateMachine, D: Disk>(shared: &Arc<Shared<M>>, disk: &D) {
     let members = peers.members().all;
     let others = members
         .iter()
-        .filter(|member| member.node != own)
+        .filter(|member| member.raft_id != own)
         .filter_map(|member| {
             let known = peers
-                .peer(member.node)
+                .peer(member.raft_id)
                 .filter(|peer| peer.address == peers.address(member));
             Some((
-                member.node,
+                member.raft_id,
                 known.or_else(|| connect(shared, member, disk.clone()))?,
             ))
         });
@@ -224,8 +224,8 @@ fn connect<M: StateMachine, D: Disk>(
     let address = shared.peers.address(member);
     let dialer = shared
         .peers
-        .dialer(member.node, Some(member.number), address)?;
-    let (forward, forward_task) = forward_client::new(member.node);
+        .dialer(member.raft_id, Some(member.number), address)?;
+    let (forward, forward_task) = forward_client::new(member.raft_id);
     let (messages, queued_messages) = mpsc::channel(MESSAGES_MAX);
     let (snapshots, queued_snapshots) = mpsc::channel(1);
     let tasks = CancellationToken::new();

@@ -354,7 +354,7 @@ fn an_inconsistent_boot_state_is_rejected() {
         |boot| boot.entries[3].term.0 = 0,
         |boot| boot.entries[2].kind = 1,
         |boot| boot.hard_state.term.0 = 0,
-        |boot| boot.members.all[0].node = NodeId(2),
+        |boot| boot.members.all[0].raft_id = NodeId(2),
     ];
     for (n, spoil) in spoils.into_iter().enumerate() {
         cluster.nodes[0].disk.boot = good.clone();

@@ -86,7 +86,7 @@ impl<P: Workload> World<P> {
         self.operator.number_last += 1;
         let unique = self.operator.number_last;
         let member = Member {
-            node: NodeId(0),
+            raft_id: NodeId(0),
             role,
             ..node_with(number.map_or(unique, |number| number.0), unique)
         };

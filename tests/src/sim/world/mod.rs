@@ -336,7 +336,7 @@ impl<P: Workload> World<P> {
         let disk = SimDisk::new();
         Store::format(&disk, member, CLUSTER, members);
         let mut node = SimNode {
-            id: member.node,
+            id: member.raft_id,
             clock: self.clock(),
             disk,
             running: None,
@@ -348,8 +348,8 @@ impl<P: Workload> World<P> {
             ruined: None,
         };
         node.start(self.seed, self.now);
-        self.nodes.insert(member.node, node);
-        self.turn(member.node);
+        self.nodes.insert(member.raft_id, node);
+        self.turn(member.raft_id);
     }
 
     /// Returns a random node.
