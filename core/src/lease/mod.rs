@@ -9,6 +9,10 @@
 //! its own time, which is at most d(1−ρ)/(1−ρ) = d of true time. The leader waits for d(1+ρ) of its own time, which is
 //! at least d of true time, after the *receipt* of the last renewal that it acknowledged. The receipt is later than t0,
 //! and a pause of the leader's clock only extends the wait.
+//!
+//! A change of the leader does not shorten the wait either. A leader acknowledges a renewal only after a majority has confirmed
+//! that it still led after the receipt. Any later leader is therefore elected after t0, and it starts every timer again at the
+//! beginning of its term. `docs/leases.md` has the full proof.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 mod client;
@@ -22,7 +26,8 @@ pub use timers::{LEASES_KEPT, LeaseTimers};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The duration of a lease and the bound on clock rates with which it was granted. Both are fixed for its lifetime.
+/// The duration of a lease and the bound on clock rates. A renewal changes neither, but an extension in the work queue
+/// changes the duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseParams {
     /// The duration d in milliseconds.
@@ -45,6 +50,7 @@ impl LeaseParams {
 
     /// Returns d(1−ρ). The holder considers its lease valid for this duration, counted from just before it sent the renewal.
     pub fn holder_validity(self) -> Duration {
+        // Milliseconds times parts per thousand are microseconds.
         let micros =
             u128::from(self.lease_ms) * u128::from(1000_u16.saturating_sub(self.drift_permille));
         Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
@@ -53,6 +59,7 @@ impl LeaseParams {
     /// Returns d(1+ρ). The leader waits for this duration before it logs the command that ends the lease, counted from the
     /// receipt of the last renewal that it acknowledged.
     pub fn expiry_timeout(self) -> Duration {
+        // Milliseconds times parts per thousand are microseconds.
         let micros = u128::from(self.lease_ms) * u128::from(1000 + u32::from(self.drift_permille));
         Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
     }

@@ -14,9 +14,9 @@ pub const LEASES_KEPT: usize = 2_048;
 /// are readings of the leader's [`LoopClock`](super::LoopClock).
 ///
 /// A timer starts when the lease is granted or when the leader's term starts. It restarts at the time at which the leader
-/// received a renewal, if that renewal is acknowledged. Before the leader acknowledges a renewal, a majority must confirm its
-/// leadership in a *quorum round*. A renewal that waits for this round delays the expiry. Once the end of a lease is proposed,
-/// no renewal of it is acknowledged.
+/// received a renewal, if that renewal is acknowledged. Before the leader acknowledges a renewal, a majority must confirm that
+/// it still leads, in a *quorum round*. A renewal that waits for this round delays the expiry. Once the end of a lease is
+/// proposed, no renewal of it is acknowledged.
 #[derive(Debug)]
 pub struct LeaseTimers<K> {
     timers: LookupMap<K, Timer, LEASES_KEPT>,
