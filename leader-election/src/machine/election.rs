@@ -2,7 +2,8 @@
 //! methods of that row.
 //!
 //! A rule changes the row and reports each change through [`Step::record`]. [`Election::reconcile`] runs after the rules of a
-//! command. It elects, begins a transfer to a better candidate, and revokes a leader that did not *drain* (finish its work) in time.
+//! command. It elects a leader if there is none, begins a transfer to a better candidate, and revokes a leader that did not
+//! *drain* (finish its work) in time.
 
 use super::store::Step;
 use super::types::{
@@ -24,7 +25,8 @@ pub(super) struct Election {
     /// The current leadership. It is in an `Arc`, because the stored changes of the election share it.
     pub(super) leader: Option<Arc<Leadership>>,
     /// The end of the *lock delay*, a configurable time during which no leader is elected. The delay begins when the lease of a
-    /// leadership expires, which includes a revoked lease. A leadership that ends in any other way causes no delay.
+    /// leadership expires, whether or not it was revoked. Any other end causes no delay, such as a revocation that the holder
+    /// confirms.
     pub(super) locked_until: Option<LogTime>,
     /// The candidate that a transfer named. If there is a lock delay, this candidate is elected when the delay ends, provided
     /// that it is still a candidate.
@@ -40,16 +42,16 @@ pub(super) struct Member {
     pub(super) candidate: Candidate,
 }
 
-/// The properties of an election by which it is indexed.
+/// The values that an election contributes to the indexes and totals in `store::Index`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Derived {
+pub(super) struct IndexedFields {
     /// The next time at which the election changes without a command.
-    pub(super) due: Option<LogTime>,
-    /// The leadership that is being revoked.
-    pub(super) revoked: Option<FencingToken>,
-    pub(super) candidates: usize,
+    pub(super) next_change_at: Option<LogTime>,
+    /// The fencing token of the leadership, if it is being revoked.
+    pub(super) revoking_token: Option<FencingToken>,
+    pub(super) candidate_count: usize,
     /// The size of the metadata of all candidates in bytes.
-    pub(super) metadata: usize,
+    pub(super) metadata_bytes: usize,
 }
 
 impl Election {
@@ -73,7 +75,7 @@ impl Election {
     /// highest priority to the lowest. In a tie, the one that has joined earlier wins, because `candidates` is in that order.
     ///
     /// A candidate is *passed over* after it has resigned or an operator has ended its leadership, until it campaigns again or a
-    /// leader is elected. This key only sorts such a candidate last. [`Self::first`] excludes it.
+    /// leader is elected. This key only sorts such a candidate last. [`Self::best_candidate`] excludes it.
     pub(super) fn rank(&self, candidate: &Candidate) -> (bool, bool, Reverse<u32>) {
         let preferred = self.prefers(&candidate.candidate) && !candidate.passed_over;
         (
@@ -89,10 +91,10 @@ impl Election {
     }
 
     /// Returns the candidate with the best rank. Never returns one that is passed over, even if it is the only candidate.
-    fn first(&self) -> Option<&Candidate> {
+    fn best_candidate(&self) -> Option<&Candidate> {
         let candidates = self.candidates.iter().map(|member| &member.candidate);
-        let first = candidates.min_by_key(|candidate| self.rank(candidate));
-        first.filter(|first| !first.passed_over)
+        let best = candidates.min_by_key(|candidate| self.rank(candidate));
+        best.filter(|best| !best.passed_over)
     }
 
     /// Adds a candidate, or updates the one that has this ID. Returns the revision at which it has joined.
@@ -106,25 +108,25 @@ impl Election {
         let mut candidates = self.candidates.iter_mut().map(|known| &mut known.candidate);
         let known = candidates.find(|known| known.candidate == asked.candidate);
         let Some(known) = known else {
-            let number = step.record(self, ChangeKind::Joined, about, |_| {});
+            let join_revision = step.record(self, ChangeKind::Joined, about, |_| {});
             let candidate = Candidate {
                 candidate: asked.candidate.clone(),
                 priority: asked.priority,
                 metadata: Arc::clone(&asked.metadata),
                 since: step.now(),
                 passed_over: false,
-                number,
+                number: join_revision,
                 // This flag is set only in responses.
                 own: false,
             };
             self.candidates.push(Member { session, candidate });
-            return number;
+            return join_revision;
         };
-        let number = known.number;
+        let join_revision = known.number;
         if (known.priority, &known.metadata, known.passed_over)
             == (asked.priority, &asked.metadata, false)
         {
-            return number;
+            return join_revision;
         }
         known.priority = asked.priority;
         known.metadata = Arc::clone(&asked.metadata);
@@ -136,7 +138,7 @@ impl Election {
             leader.metadata = Arc::clone(&asked.metadata);
         }
         step.record(self, ChangeKind::Updated, about, |_| {});
-        number
+        join_revision
     }
 
     /// Removes a candidate, and ends its leadership first. Returns whether it led.
@@ -154,7 +156,8 @@ impl Election {
         leads
     }
 
-    /// Ends the leadership, if there is one. With [`Cause::Forced`], `operator` records who has forced the end, and why.
+    /// Ends the leadership, and returns whether there was one. With [`Cause::Forced`], `operator` records who has forced the end,
+    /// and why.
     pub(super) fn end(
         &mut self,
         step: &mut Step<'_, '_>,
@@ -303,7 +306,7 @@ impl Election {
     fn elect(&mut self, step: &mut Step<'_, '_>) {
         let successor = self.successor.as_ref().and_then(|id| self.find(id));
         let successor = successor.map(|member| &member.candidate);
-        let Some(next) = successor.or_else(|| self.first()).cloned() else {
+        let Some(next) = successor.or_else(|| self.best_candidate()).cloned() else {
             return;
         };
         self.leader = Some(Arc::new(Leadership {
@@ -327,26 +330,26 @@ impl Election {
     /// that the leadership does not flap.
     fn preempting_candidate(&self) -> Option<(Name, LogTime)> {
         let (settings, leader) = (self.settings.as_ref()?, self.leader.as_ref()?);
-        let first = self.first()?;
+        let best = self.best_candidate()?;
         let is_better =
-            self.prefers(&first.candidate) || settings.preempt && first.priority > leader.priority;
+            self.prefers(&best.candidate) || settings.preempt && best.priority > leader.priority;
         (leader.phase == Phase::Leading && !self.prefers(&leader.candidate) && is_better).then(
             || {
-                let since = first.since.max(leader.since);
+                let since = best.since.max(leader.since);
                 (
-                    first.candidate.clone(),
+                    best.candidate.clone(),
                     since.saturating_add_ms(settings.stable_ms),
                 )
             },
         )
     }
 
-    pub(super) fn derived(&self) -> Derived {
+    pub(super) fn indexed_fields(&self) -> IndexedFields {
         let phase = self
             .leader
             .as_ref()
             .map(|leader| (&leader.phase, leader.token));
-        let (due, revoked) = match phase {
+        let (next_change_at, revoking_token) = match phase {
             None => (self.locked_until, None),
             Some((Phase::Leading, _)) => (self.preempting_candidate().map(|(_, due)| due), None),
             Some((Phase::Draining { until, .. }, _)) => (Some(*until), None),
@@ -356,11 +359,11 @@ impl Election {
             .candidates
             .iter()
             .map(|member| member.candidate.metadata.len());
-        Derived {
-            due,
-            revoked,
-            candidates: self.candidates.len(),
-            metadata: metadata.sum(),
+        IndexedFields {
+            next_change_at,
+            revoking_token,
+            candidate_count: self.candidates.len(),
+            metadata_bytes: metadata.sum(),
         }
     }
 

@@ -54,7 +54,7 @@ impl ElectionLeaderState {
     fn start_revoked(&mut self, machine: &ElectionStateMachine, election: &Name, now: MonoInstant) {
         // The leadership or the election may have ended later in the same entry.
         if let Some(row) = machine.elections.get(election)
-            && let Some(token) = row.derived().revoked
+            && let Some(token) = row.indexed_fields().revoking_token
             && self.timers.end_of(token.0).is_none()
             && let Some(session) = row.holder().and_then(|id| machine.sessions.get(&id))
         {

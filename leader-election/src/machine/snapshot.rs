@@ -3,7 +3,7 @@
 //! A slice is a sequence of records. A record consists of its [`Kind`] and its content. The header comes first, and then
 //! the rows, sorted by table and key. Derived data is not stored but rebuilt.
 
-use super::election::{Derived, Member};
+use super::election::{IndexedFields, Member};
 use super::store::ElectionStateMachine;
 use quorate_core::codec::{self, CodecError};
 use quorate_core::table::Table;
@@ -75,7 +75,8 @@ impl ElectionStateMachine {
             if row.leader.is_some() && row.holder().is_none() {
                 return Err(malformed("a leader that is not a candidate"));
             }
-            self.index.update(name, Derived::default(), row.derived());
+            self.index
+                .update(name, IndexedFields::default(), row.indexed_fields());
         }
         let last = self.history.iter().next_back();
         if last.map_or(self.header.start, |(revision, _)| *revision) != self.header.revision {

@@ -3,7 +3,7 @@
 //! Each change gets a number, its *revision*. To *reconcile* an election means to apply whatever is due, such as the election
 //! of a leader. A session that *leaves an election for good* can never campaign there again with the same candidate ID.
 
-use super::election::{Derived, Election};
+use super::election::{Election, IndexedFields};
 use super::planted::{self, Bug};
 use super::statistics::{Activity, Tally};
 use super::types::{Change, ChangeKind, Event, SessionId, limits};
@@ -115,18 +115,19 @@ pub(super) struct Index {
 }
 
 impl Index {
-    pub(super) fn update(&mut self, name: &Name, before: Derived, after: Derived) {
-        if let Some(due) = before.due {
+    pub(super) fn update(&mut self, name: &Name, before: IndexedFields, after: IndexedFields) {
+        if let Some(due) = before.next_change_at {
             self.timers.remove(&(due, name.clone()));
         }
-        self.timers.extend(after.due.map(|due| (due, name.clone())));
-        if let Some(token) = before.revoked {
+        self.timers
+            .extend(after.next_change_at.map(|due| (due, name.clone())));
+        if let Some(token) = before.revoking_token {
             self.revoking.remove(&token);
         }
-        let revoked = after.revoked.map(|token| (token, name.clone()));
+        let revoked = after.revoking_token.map(|token| (token, name.clone()));
         self.revoking.extend(revoked);
-        self.candidates = self.candidates + after.candidates - before.candidates;
-        self.metadata = self.metadata + after.metadata - before.metadata;
+        self.candidates = self.candidates + after.candidate_count - before.candidate_count;
+        self.metadata = self.metadata + after.metadata_bytes - before.metadata_bytes;
     }
 }
 
@@ -182,7 +183,7 @@ impl ElectionStateMachine {
             .elections
             .get_mut(name)
             .expect("it is there, or has just been created");
-        let before = row.derived();
+        let before = row.indexed_fields();
         let mut step = Step {
             ctx,
             name,
@@ -193,7 +194,7 @@ impl ElectionStateMachine {
             tally: &mut self.tally,
         };
         let result = change(row, &mut step);
-        self.index.update(name, before, row.derived());
+        self.index.update(name, before, row.indexed_fields());
         if row.is_idle() {
             step.record(row, ChangeKind::Removed, None, |_| {});
             self.elections.remove(name);
