@@ -122,43 +122,43 @@ impl ElectionStateMachine {
         Reply::Done(Done { ended, revision })
     }
 
-    fn campaign(&mut self, ctx: &mut Ctx<'_>, asked: &Campaign) -> Result<Reply, Error> {
-        let key = (asked.election.clone(), asked.candidate.clone());
-        if let Some(session) = asked.session
+    fn campaign(&mut self, ctx: &mut Ctx<'_>, request: &Campaign) -> Result<Reply, Error> {
+        let key = (request.election.clone(), request.candidate.clone());
+        if let Some(session) = request.session
             && self.session(session)?.left.contains(&key)
             && !planted::is_active(Bug::LeftForGoodForgotten)
         {
             let detail = format!(
                 "{} has left the election {} with this session; open a new session to campaign again",
-                asked.candidate, asked.election
+                request.candidate, request.election
             );
             return Err(Error::new(Code::NotACandidate, detail));
         }
-        let row = self.elections.get(&asked.election);
-        let known = row.and_then(|row| row.find(&asked.candidate));
+        let row = self.elections.get(&request.election);
+        let known = row.and_then(|row| row.find(&request.candidate));
         let holder = known.map(|known| known.session);
-        if let Some(holder) = holder.filter(|holder| Some(*holder) != asked.session) {
-            return Err(self.taken(&asked.election, &asked.candidate, holder));
+        if let Some(holder) = holder.filter(|holder| Some(*holder) != request.session) {
+            return Err(self.candidate_taken_error(&request.election, &request.candidate, holder));
         }
         if holder.is_none() {
-            self.check_room(row, asked)?;
+            self.check_room(row, request)?;
         }
-        let opened = asked.session.is_none();
-        let session = match asked.session {
+        let opened = request.session.is_none();
+        let session = match request.session {
             Some(session) => session,
             None => {
-                let slot = Slot::of(&asked.election);
-                self.open(ctx, slot, asked.ttl_ms)?.session
+                let slot = Slot::of(&request.election);
+                self.open(ctx, slot, request.ttl_ms)?.session
             }
         };
         self.candidacies.entry(session).or_default().insert(key);
         let terms = self.session(session)?.terms;
-        Ok(self.with(ctx, &asked.election, |row, step| {
-            let candidacy = row.campaign(step, asked, session);
+        Ok(self.with(ctx, &request.election, |row, step| {
+            let candidacy = row.campaign(step, request, session);
             row.reconcile(step);
             let leader = row.leader.as_ref();
             let own = leader.filter(|leader| {
-                leader.candidate == asked.candidate
+                leader.candidate == request.candidate
                     && !matches!(leader.phase, Phase::Revoking { .. })
             });
             Reply::Campaigned(Campaigned {
@@ -173,21 +173,21 @@ impl ElectionStateMachine {
     }
 
     /// Checks whether there is room for another candidate, before anything changes.
-    fn check_room(&self, row: Option<&Election>, asked: &Campaign) -> Result<(), Error> {
+    fn check_room(&self, row: Option<&Election>, request: &Campaign) -> Result<(), Error> {
         let all = self.index.candidates + self.left;
-        let there = row.map_or(0, |row| row.candidates.len());
-        let used = asked.session.map_or(0, |session| {
+        let in_election = row.map_or(0, |row| row.candidates.len());
+        let used = request.session.map_or(0, |session| {
             let left = self.sessions.get(&session).map_or(0, |row| row.left.len());
             self.candidacies(session) + left
         });
-        self.check_election(&asked.election)?;
+        self.check_election(&request.election)?;
         let reason = if all >= self.bounds.candidacies {
             format!(
                 "there are {all} candidacies, which is the limit; leave elections that are no longer used"
             )
-        } else if there >= self.bounds.per_election {
+        } else if in_election >= self.bounds.per_election {
             format!(
-                "the election has {there} candidates, which is the limit; observe it without being a candidate"
+                "the election has {in_election} candidates, which is the limit; observe it without being a candidate"
             )
         } else if used >= self.bounds.per_session {
             format!(
@@ -261,7 +261,7 @@ impl ElectionStateMachine {
             )));
         };
         if holder != session {
-            return Err(self.taken(election, candidate, holder));
+            return Err(self.candidate_taken_error(election, candidate, holder));
         }
         if let Some(candidacies) = self.candidacies.get_mut(&session) {
             candidacies.remove(&key);
@@ -337,7 +337,7 @@ impl ElectionStateMachine {
         }))
     }
 
-    fn taken(&self, election: &Name, candidate: &Name, holder: SessionId) -> Error {
+    fn candidate_taken_error(&self, election: &Name, candidate: &Name, holder: SessionId) -> Error {
         let session = self.sessions.get(&holder);
         let ttl_ms = session.map_or(0, |session| session.terms.lease_ms);
         let detail = format!(

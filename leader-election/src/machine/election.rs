@@ -32,12 +32,12 @@ pub(super) struct Election {
     /// that it is still a candidate.
     successor: Option<Name>,
     /// The candidates, in the order in which they joined.
-    pub(super) candidates: Vec<Member>,
+    pub(super) candidates: Vec<CandidateEntry>,
 }
 
 /// A candidate and its session. Responses never contain the session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Member {
+pub(super) struct CandidateEntry {
     pub(super) session: SessionId,
     pub(super) candidate: Candidate,
 }
@@ -55,9 +55,9 @@ pub(super) struct IndexedFields {
 }
 
 impl Election {
-    pub(super) fn find(&self, id: &Name) -> Option<&Member> {
-        let mut members = self.candidates.iter();
-        members.find(|member| member.candidate.candidate == *id)
+    pub(super) fn find(&self, id: &Name) -> Option<&CandidateEntry> {
+        let mut entries = self.candidates.iter();
+        entries.find(|entry| entry.candidate.candidate == *id)
     }
 
     /// Returns the session of the leader.
@@ -92,7 +92,7 @@ impl Election {
 
     /// Returns the candidate with the best rank. Never returns one that is passed over, even if it is the only candidate.
     fn best_candidate(&self) -> Option<&Candidate> {
-        let candidates = self.candidates.iter().map(|member| &member.candidate);
+        let candidates = self.candidates.iter().map(|entry| &entry.candidate);
         let best = candidates.min_by_key(|candidate| self.rank(candidate));
         best.filter(|best| !best.passed_over)
     }
@@ -101,41 +101,41 @@ impl Election {
     pub(super) fn campaign(
         &mut self,
         step: &mut Step<'_, '_>,
-        asked: &Campaign,
+        request: &Campaign,
         session: SessionId,
     ) -> u64 {
-        let about = Some(&asked.candidate);
+        let about = Some(&request.candidate);
         let mut candidates = self.candidates.iter_mut().map(|known| &mut known.candidate);
-        let known = candidates.find(|known| known.candidate == asked.candidate);
+        let known = candidates.find(|known| known.candidate == request.candidate);
         let Some(known) = known else {
             let join_revision = step.record(self, ChangeKind::Joined, about, |_| {});
             let candidate = Candidate {
-                candidate: asked.candidate.clone(),
-                priority: asked.priority,
-                metadata: Arc::clone(&asked.metadata),
+                candidate: request.candidate.clone(),
+                priority: request.priority,
+                metadata: Arc::clone(&request.metadata),
                 since: step.now(),
                 passed_over: false,
                 number: join_revision,
                 // This flag is set only in responses.
                 own: false,
             };
-            self.candidates.push(Member { session, candidate });
+            self.candidates.push(CandidateEntry { session, candidate });
             return join_revision;
         };
         let join_revision = known.number;
         if (known.priority, &known.metadata, known.passed_over)
-            == (asked.priority, &asked.metadata, false)
+            == (request.priority, &request.metadata, false)
         {
             return join_revision;
         }
-        known.priority = asked.priority;
-        known.metadata = Arc::clone(&asked.metadata);
+        known.priority = request.priority;
+        known.metadata = Arc::clone(&request.metadata);
         known.passed_over = false;
         let leader = self.leader.as_mut();
-        if let Some(leader) = leader.filter(|leader| leader.candidate == asked.candidate) {
+        if let Some(leader) = leader.filter(|leader| leader.candidate == request.candidate) {
             let leader = Arc::make_mut(leader);
-            leader.priority = asked.priority;
-            leader.metadata = Arc::clone(&asked.metadata);
+            leader.priority = request.priority;
+            leader.metadata = Arc::clone(&request.metadata);
         }
         step.record(self, ChangeKind::Updated, about, |_| {});
         join_revision
@@ -149,7 +149,7 @@ impl Election {
             self.end(step, cause, None);
         }
         self.candidates
-            .retain(|member| member.candidate.candidate != *id);
+            .retain(|entry| entry.candidate.candidate != *id);
         step.record(self, ChangeKind::Left, Some(id), |change| {
             change.cause = Some(cause);
         });
@@ -184,7 +184,7 @@ impl Election {
         };
         self.locked_until = (delay_ms > 0).then(|| step.now().saturating_add_ms(delay_ms));
         if is_revoked_by_operator || matches!(cause, Cause::Resigned | Cause::Forced) {
-            for Member { candidate, .. } in &mut self.candidates {
+            for CandidateEntry { candidate, .. } in &mut self.candidates {
                 candidate.passed_over |= candidate.candidate == leader.candidate;
             }
         }
@@ -196,7 +196,7 @@ impl Election {
             change.locked_until = locked_until;
         });
         if !cause.is_voluntary() {
-            step.lost(holder, revision);
+            step.record_loss(holder, revision);
         }
         true
     }
@@ -217,14 +217,14 @@ impl Election {
             }
             (Phase::Revoking { .. }, _) => {
                 let revision = step.record(self, ChangeKind::Revoking, None, |_| {});
-                step.lost(self.holder(), revision);
+                step.record_loss(self.holder(), revision);
             }
         }
     }
 
     /// Asks the leader to drain, which means to finish its work, so that `to` can take over. If no time is left for that, the
     /// leadership is revoked at once.
-    fn hand_over(&mut self, step: &mut Step<'_, '_>, to: Name, until: LogTime) {
+    fn request_drain(&mut self, step: &mut Step<'_, '_>, to: Name, until: LogTime) {
         let phase = if until <= step.now() {
             revoking(None, Some(to))
         } else {
@@ -245,8 +245,10 @@ impl Election {
                 self.set_phase(step, Phase::Leading);
             }
             _ if leader.candidate == *to => {}
-            Phase::Leading => self.hand_over(step, to.clone(), until),
-            Phase::Draining { until: old, .. } => self.hand_over(step, to.clone(), until.min(*old)),
+            Phase::Leading => self.request_drain(step, to.clone(), until),
+            Phase::Draining { until: old, .. } => {
+                self.request_drain(step, to.clone(), until.min(*old));
+            }
             Phase::Revoking { operator, .. } => {
                 let phase = revoking(operator.clone(), Some(to.clone()));
                 self.set_phase(step, phase);
@@ -299,18 +301,18 @@ impl Election {
             && due <= now
         {
             let until = now.saturating_add_ms(self.effective_settings().drain_ms);
-            self.hand_over(step, to, until);
+            self.request_drain(step, to, until);
         }
     }
 
     fn elect(&mut self, step: &mut Step<'_, '_>) {
         let successor = self.successor.as_ref().and_then(|id| self.find(id));
-        let successor = successor.map(|member| &member.candidate);
+        let successor = successor.map(|entry| &entry.candidate);
         let Some(next) = successor.or_else(|| self.best_candidate()).cloned() else {
             return;
         };
         self.leader = Some(Arc::new(Leadership {
-            token: step.token(),
+            token: step.next_token(),
             candidate: next.candidate,
             metadata: next.metadata,
             priority: next.priority,
@@ -318,8 +320,8 @@ impl Election {
             phase: Phase::Leading,
         }));
         self.successor = None;
-        for member in &mut self.candidates {
-            member.candidate.passed_over = false;
+        for entry in &mut self.candidates {
+            entry.candidate.passed_over = false;
         }
         step.count(|it| it.leaderships += 1);
         step.record(self, ChangeKind::Elected, None, |_| {});
@@ -358,7 +360,7 @@ impl Election {
         let metadata = self
             .candidates
             .iter()
-            .map(|member| member.candidate.metadata.len());
+            .map(|entry| entry.candidate.metadata.len());
         IndexedFields {
             next_change_at,
             revoking_token,

@@ -89,11 +89,11 @@ impl ElectionStateMachine {
         own: &[SessionId],
     ) -> Option<ElectionView> {
         let row = self.elections.get(election)?;
-        let members = row.candidates.iter().map(|member| Candidate {
-            own: own.contains(&member.session),
-            ..member.candidate.clone()
+        let entries = row.candidates.iter().map(|entry| Candidate {
+            own: own.contains(&entry.session),
+            ..entry.candidate.clone()
         });
-        let mut candidates: Vec<_> = members.collect();
+        let mut candidates: Vec<_> = entries.collect();
         candidates.sort_by_key(|candidate| row.rank(candidate));
         Some(ElectionView {
             election: election.clone(),

@@ -3,7 +3,7 @@
 //! A slice is a sequence of records. A record consists of its [`Kind`] and its content. The header comes first, and then
 //! the rows, sorted by table and key. Derived data is not stored but rebuilt.
 
-use super::election::{IndexedFields, Member};
+use super::election::{CandidateEntry, IndexedFields};
 use super::store::ElectionStateMachine;
 use quorate_core::codec::{self, CodecError};
 use quorate_core::table::Table;
@@ -65,7 +65,7 @@ impl ElectionStateMachine {
         self.header = header;
         self.left = self.sessions.iter().map(|(_, row)| row.left.len()).sum();
         for (name, row) in self.elections.iter() {
-            for Member { session, candidate } in &row.candidates {
+            for CandidateEntry { session, candidate } in &row.candidates {
                 if !self.sessions.contains_key(session) {
                     return Err(malformed("a candidate without a session"));
                 }

@@ -36,7 +36,7 @@ pub(super) struct Bounds {
     pub(super) per_session: usize,
     pub(super) history: usize,
     /// The number of due elections that one entry reconciles. Each takes a few microseconds.
-    pub(super) steps: usize,
+    pub(super) due_per_entry: usize,
 }
 
 impl Default for Bounds {
@@ -48,7 +48,7 @@ impl Default for Bounds {
             per_election: limits::CANDIDATES_PER_ELECTION_MAX,
             per_session: limits::CANDIDACIES_PER_SESSION_MAX,
             history: limits::HISTORY_MAX,
-            steps: 1_000,
+            due_per_entry: 1_000,
         }
     }
 }
@@ -209,9 +209,9 @@ impl ElectionStateMachine {
         }
     }
 
-    /// Reconciles due elections, at most `bounds.steps` of them.
+    /// Reconciles due elections, at most `bounds.due_per_entry` of them.
     pub(super) fn advance_timers(&mut self, ctx: &mut Ctx<'_>) {
-        for _ in 0..self.bounds.steps {
+        for _ in 0..self.bounds.due_per_entry {
             match self.index.timers.first().cloned() {
                 Some((due, election)) if due <= ctx.time => self.reconcile(ctx, &election),
                 _ => return,
@@ -279,7 +279,7 @@ impl Step<'_, '_> {
     }
 
     /// Returns the fencing token of a new leadership.
-    pub(super) fn token(&mut self) -> FencingToken {
+    pub(super) fn next_token(&mut self) -> FencingToken {
         if planted::is_active(Bug::TokenPassedOn) {
             let mut last = self.history.iter().rev();
             if let Some(old) = last.find_map(|(_, change)| change.ended) {
@@ -332,7 +332,7 @@ impl Step<'_, '_> {
     }
 
     /// Records that a leadership of this session was revoked, or ended without a request of its holder, at this revision.
-    pub(super) fn lost(&mut self, session: Option<SessionId>, revision: u64) {
+    pub(super) fn record_loss(&mut self, session: Option<SessionId>, revision: u64) {
         if let Some(row) = session.and_then(|session| self.sessions.get_mut(&session)) {
             row.last_loss_revision = revision;
         }
