@@ -1,6 +1,6 @@
 //! Determines the outcome of each shard, applies the policy, and ends the request.
 
-use super::records::Stage;
+use super::records::ShardState;
 use super::{Gather, Step};
 use crate::gather::planted::{self, Bug};
 use crate::gather::{
@@ -18,12 +18,12 @@ impl Gather {
         reason: Option<Reason>,
     ) {
         let record = &mut self.shards[shard as usize];
-        match record.stage {
-            Stage::Idle => self.tally.idle -= 1,
-            Stage::Open => self.tally.open -= 1,
-            Stage::Final => return,
+        match record.state {
+            ShardState::Idle => self.tally.idle -= 1,
+            ShardState::Open => self.tally.open -= 1,
+            ShardState::Final => return,
         }
-        record.stage = Stage::Final;
+        record.state = ShardState::Final;
         record.report.outcome = outcome;
         record.report.reason = reason;
         record.report.elapsed = now.saturating_duration_since(self.started);
@@ -110,10 +110,10 @@ impl Gather {
     pub(super) fn finish(&mut self, step: &mut Step<'_>, reason: Reason) {
         self.finished = true;
         for shard in 0..self.tally.shards {
-            let outcome = match (reason, self.shards[shard as usize].stage) {
-                (_, Stage::Final) => continue,
-                (Reason::Deadline, Stage::Idle) => ShardOutcome::Skipped,
-                (Reason::Deadline, Stage::Open) => ShardOutcome::TimedOut,
+            let outcome = match (reason, self.shards[shard as usize].state) {
+                (_, ShardState::Final) => continue,
+                (Reason::Deadline, ShardState::Idle) => ShardOutcome::Skipped,
+                (Reason::Deadline, ShardState::Open) => ShardOutcome::TimedOut,
                 _ => ShardOutcome::Unneeded,
             };
             self.cancel(shard, step.out);

@@ -57,9 +57,9 @@ impl Gather {
             return true;
         }
         let shards = u64::from(self.tally.shards);
-        let most = hedge.late_together_max.part(shards).max(1);
+        let late_max = hedge.late_together_max.part(shards).max(1);
         let late = u64::from(self.tally.late);
-        if late + u64::from(self.tally.open) <= most {
+        if late + u64::from(self.tally.open) <= late_max {
             return false;
         }
         let soon = now + now.saturating_duration_since(self.started) / 4;
@@ -72,7 +72,7 @@ impl Gather {
         };
         let timers = self.timers.iter();
         let soon_late = timers.filter(|Reverse(timer)| becomes_late(timer)).count() as u64;
-        self.calls.late_together = late + soon_late > most;
+        self.calls.late_together = late + soon_late > late_max;
         self.calls.late_together
     }
 }

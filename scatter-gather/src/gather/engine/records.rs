@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// The state of a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum ShardState {
     /// It waits for its first call.
     Idle,
     /// It was called and has no outcome.
@@ -18,7 +18,7 @@ pub(super) enum Stage {
 /// One planned shard.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ShardRecord {
-    pub(super) stage: Stage,
+    pub(super) state: ShardState,
     /// The replicas that were called.
     pub(super) tried: ReplicaSet,
     /// The number of calls in flight.
@@ -32,7 +32,7 @@ pub(super) struct ShardRecord {
 
 impl ShardRecord {
     pub(super) const IDLE: Self = Self {
-        stage: Stage::Idle,
+        state: ShardState::Idle,
         tried: ReplicaSet::EMPTY,
         in_flight: 0,
         late: false,

@@ -1,6 +1,6 @@
 //! Makes primary calls (the first call for each shard), retries and hedges.
 
-use super::records::{AttemptRecord, EngineTimer, Stage, TimerKind};
+use super::records::{AttemptRecord, EngineTimer, ShardState, TimerKind};
 use super::{Gather, Step};
 use crate::gather::planted::{self, Bug};
 use crate::gather::{
@@ -21,8 +21,8 @@ impl Gather {
     /// Calls a replica of a shard, if one is available and time and budget are sufficient.
     pub(super) fn call(&mut self, step: &mut Step<'_>, shard: u32, kind: CallKind) {
         let record = &mut self.shards[shard as usize];
-        if record.stage == Stage::Idle {
-            record.stage = Stage::Open;
+        if record.state == ShardState::Idle {
+            record.state = ShardState::Open;
             self.tally.idle -= 1;
             self.tally.open += 1;
         }
@@ -40,9 +40,9 @@ impl Gather {
         let Some(choice) = choice.filter(|choice| !again || remaining >= choice.p50) else {
             return self.fail_shard(step.now, shard);
         };
-        if again && !self.afford(step, kind) {
+        if again && !self.take_budget_token(step, kind) {
             self.calls.denied += 1;
-            return self.denied(step.now, shard);
+            return self.handle_denial(step.now, shard);
         }
         let attempt = AttemptId(u32::try_from(self.attempts.len()).unwrap_or(u32::MAX));
         let record = &mut self.shards[shard as usize];
@@ -94,7 +94,7 @@ impl Gather {
     }
 
     /// Takes a token from the budget for this kind of call. Returns false if the budget does not allow the call.
-    fn afford(&mut self, step: &Step<'_>, kind: CallKind) -> bool {
+    fn take_budget_token(&mut self, step: &Step<'_>, kind: CallKind) -> bool {
         self.deposit(step.budgets);
         let budget = match kind {
             CallKind::Hedge => step.budgets.hedges,
@@ -115,7 +115,7 @@ impl Gather {
 
     /// Handles a call that the budget does not allow. A hedge is considered again when the late call has taken twice as
     /// long. A retry is not sent.
-    fn denied(&mut self, now: MonoInstant, shard: u32) {
+    fn handle_denial(&mut self, now: MonoInstant, shard: u32) {
         match self.newest_in_flight(shard) {
             Some(late) => {
                 let sent = self.attempts[late.index()].sent;
@@ -133,7 +133,7 @@ impl Gather {
     /// flight.
     pub(super) fn fail_shard(&mut self, now: MonoInstant, shard: u32) {
         let record = &self.shards[shard as usize];
-        if record.in_flight > 0 || record.stage != Stage::Open {
+        if record.in_flight > 0 || record.state != ShardState::Open {
             return;
         }
         let reason = record.report.reason.unwrap_or(Reason::NoReplica);
