@@ -178,7 +178,7 @@ impl<M: StateMachine> Driver<M> {
     }
 
     fn handle_input(&mut self, now: ClockReading, input: DriverInput<M>) -> Result<(), String> {
-        let mut finished_snapshot = None;
+        let mut snapshot_permit = None;
         let input = match input {
             DriverInput::Request { id, to, input } => {
                 self.pending.insert(id, to);
@@ -196,7 +196,7 @@ impl<M: StateMachine> Driver<M> {
                 input
             }
             DriverInput::Snapshot { input, permit } => {
-                finished_snapshot = Some(permit);
+                snapshot_permit = Some(permit);
                 input
             }
             DriverInput::Inspect(Inspection(read)) => {
@@ -206,7 +206,7 @@ impl<M: StateMachine> Driver<M> {
             DriverInput::Fatal(reason) => return Err(reason),
         };
         self.replica.step(now, input);
-        drop(finished_snapshot);
+        drop(snapshot_permit);
         Ok(())
     }
 
@@ -298,6 +298,7 @@ impl<M: StateMachine> Driver<M> {
     }
 }
 
+/// Returns why the node is not ready or needs attention, or an empty text if it is healthy.
 fn reason(status: &Status) -> &'static str {
     if status.disk_stuck {
         "the disk is full or does not respond; the log has the reason"

@@ -109,6 +109,7 @@ impl<M: StateMachine> Replica<M> {
         })
     }
 
+    /// Passes an event to the leader state, and wakes the operations that wait for it. Does nothing on a follower.
     fn announce(&mut self, event: &M::Event) {
         if let Some(leader_term) = &mut self.leader_term {
             let now = self.loop_clock.reading();

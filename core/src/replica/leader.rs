@@ -335,9 +335,9 @@ impl<M: StateMachine> Replica<M> {
 
     /// Remembers the commit index carried by the first message from each term's leader. A follower reports itself as ready when
     /// it has applied the entries up to this index.
-    pub(super) fn note_contact(&mut self, kind: MessageType, message: &RaftMessage) {
-        let is_leader = matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat);
-        if is_leader
+    pub(super) fn record_catch_up_target(&mut self, kind: MessageType, message: &RaftMessage) {
+        let is_from_leader = matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat);
+        if is_from_leader
             && message.term >= self.term()
             && self
                 .catch_up_target

@@ -76,6 +76,6 @@ pub(crate) use transfer::is_much_slower;
 pub use wire::meta_of as snapshot_meta;
 pub(crate) use wire::{id_from_wire, id_to_wire};
 
-/// The limit on entries of the leader that are committed but not applied. Above it, the leader proposes no more,
+/// The limit on entries of the leader that are committed but not applied. At the limit, the leader proposes no more,
 /// because its own disk is slower than those of the majority.
 const APPLY_LAG_MAX: usize = 8;

@@ -3,7 +3,7 @@
 //! are not logged.
 //!
 //! Only one round is in progress at a time. Requests that arrive in the meantime share the next one. Each round has a
-//! *context*, which raft returns with the confirmation. It consists of the node ID, a random number for this start of the node
+//! *context*, which raft returns with the confirmation. It consists of the Raft ID, a random number for this start of the node
 //! (the boot nonce) and a counter. Responses to earlier rounds are therefore not mistaken for responses to the current one,
 //! even after a restart.
 

@@ -68,7 +68,7 @@ pub struct Replica<M: StateMachine> {
     pub(super) reads: Reads<M>,
     /// The term that this replica leads, and the index of the empty entry that raft appended at the start of that term.
     pub(super) elected: Option<(u64, u64)>,
-    /// The leader state, which exists while the replica leads and has applied the entry in `elected`.
+    /// The state of the term, which exists while the replica leads and has applied the entry in `elected`.
     pub(super) leader_term: Option<LeaderTerm<M>>,
     pub(super) reports: PeerReports,
     /// The machine level whose activation this leader has proposed, or zero.
@@ -103,7 +103,7 @@ pub struct Replica<M: StateMachine> {
     /// Committed entries that are applied before raft's next ready state is processed.
     pub(super) unapplied: Vec<raft::eraftpb::Entry>,
     /// Whether the last call of `turn` left work undone.
-    pub(super) more: bool,
+    pub(super) has_work_left: bool,
     pub(super) halted: bool,
 }
 
@@ -207,7 +207,7 @@ impl<M: StateMachine> Replica<M> {
             out: Vec::new(),
             outcomes: Vec::new(),
             unapplied: Vec::new(),
-            more: true,
+            has_work_left: true,
             halted: false,
         };
         replica.announce_members();
@@ -228,7 +228,7 @@ impl<M: StateMachine> Replica<M> {
         if self.halted {
             return None;
         }
-        if self.more {
+        if self.has_work_left {
             return Some(now.mono);
         }
         let leader_term = self

@@ -37,7 +37,7 @@ impl<M: StateMachine> Replica<M> {
         if self.halted {
             return;
         }
-        self.observe(now);
+        self.advance_loop_clock(now);
         match input {
             Input::Tick => self.tick(now),
             Input::Message { from, message } => self.message(from, message),
@@ -86,7 +86,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Advances the loop's clock and checks whether a write takes too long.
-    pub(super) fn observe(&mut self, now: ClockReading) {
+    pub(super) fn advance_loop_clock(&mut self, now: ClockReading) {
         self.loop_clock.advance(now.mono);
         if self.pending_writes.is_empty() {
             self.disk_stuck = false;
@@ -188,7 +188,7 @@ impl<M: StateMachine> Replica<M> {
         if self.halted {
             return false;
         }
-        self.note_contact(kind, message);
+        self.record_catch_up_target(kind, message);
         if !self.may_elect(from, kind, message) {
             return false;
         }
@@ -430,8 +430,8 @@ impl<M: StateMachine> Replica<M> {
     fn persisted(&mut self, ticket: u64) {
         self.pending_writes
             .record_write_time(self.loop_clock.reading());
-        for held in self.pending_writes.done(ticket) {
-            self.release(held);
+        for after_persist in self.pending_writes.done(ticket) {
+            self.release(after_persist);
         }
     }
 }

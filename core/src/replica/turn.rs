@@ -17,8 +17,8 @@ impl<M: StateMachine> Replica<M> {
     /// Does the work that follows from the inputs, and appends the outputs to `out`. The caller must execute them in order.
     pub fn turn(&mut self, now: ClockReading, out: &mut Vec<Output<M>>) {
         if !self.halted {
-            self.observe(now);
-            self.more = self.work(now);
+            self.advance_loop_clock(now);
+            self.has_work_left = self.work(now);
         }
         if !self.halted {
             self.report_status();
@@ -63,9 +63,10 @@ impl<M: StateMachine> Replica<M> {
             self.reads.confirm(&state.request_ctx, state.index);
         }
         let mut immediate = ready.take_messages();
-        let (answers, messages) = self.split(ready.take_persisted_messages());
-        immediate.extend(answers);
-        let mut held = AfterPersist {
+        let (heartbeat_responses, messages) =
+            self.split_heartbeat_responses(ready.take_persisted_messages());
+        immediate.extend(heartbeat_responses);
+        let mut after_persist = AfterPersist {
             ready: Some(number),
             messages,
             installed: None,
@@ -80,7 +81,7 @@ impl<M: StateMachine> Replica<M> {
                 Ok(meta) => {
                     write.snapshot = Some(meta);
                     write.restart = true;
-                    held.installed = Some(index);
+                    after_persist.installed = Some(index);
                 }
                 Err(reason) => return self.halt(reason),
             }
@@ -88,21 +89,21 @@ impl<M: StateMachine> Replica<M> {
         let entries = ready.take_entries();
         write.entries = entries.iter().map(wire::log_entry).collect();
         self.raw.mut_store().append(entries);
-        let unwritten = self.persist(&ready, write, held);
+        let without_write = self.persist(&ready, write, after_persist);
         for message in immediate {
             self.send(message);
         }
         self.unapplied = ready.take_committed_entries();
         self.raw.advance_append_async(ready);
-        if let Some(held) = unwritten {
-            self.release(held);
+        if let Some(after_persist) = without_write {
+            self.release(after_persist);
         }
     }
 
     /// Separates responses to heartbeats from all other messages. Such a response confirms the term but no log entry, so it
     /// need not wait for any write once the term is durable. A follower with a slow disk therefore stays in contact, and reads
     /// are confirmed at the speed of the network.
-    fn split(&self, messages: Vec<Message>) -> (Vec<Message>, Vec<Message>) {
+    fn split_heartbeat_responses(&self, messages: Vec<Message>) -> (Vec<Message>, Vec<Message>) {
         let current = self.hard_state();
         let durable = (current.term, current.vote) == (self.written.term, self.written.vote)
             && self.pending_writes.is_done(self.term_vote_ticket);
@@ -111,13 +112,13 @@ impl<M: StateMachine> Replica<M> {
         })
     }
 
-    /// Outputs the write of a ready state. Returns `held` if its actions need not wait for any write. A changed commit index
-    /// alone causes no write, because losing it does no harm. The next write includes the new index.
+    /// Outputs the write of a ready state. Returns `after_persist` if its actions need not wait for any write. A changed
+    /// commit index alone causes no write, because losing it does no harm. The next write includes the new index.
     fn persist(
         &mut self,
         ready: &Ready,
         mut write: LogWrite,
-        held: AfterPersist,
+        after_persist: AfterPersist,
     ) -> Option<AfterPersist> {
         let current = self.hard_state();
         let is_new_term_or_vote =
@@ -133,11 +134,13 @@ impl<M: StateMachine> Replica<M> {
                 !ready.must_sync(),
                 "raft asks for a sync of terms, votes, entries and snapshots only"
             );
-            return self.pending_writes.defer_behind_writes(held);
+            return self.pending_writes.defer_behind_writes(after_persist);
         }
         write.hard_state = Some(current);
         self.written = current;
-        let ticket = self.pending_writes.write(self.loop_clock.reading(), held);
+        let ticket = self
+            .pending_writes
+            .write(self.loop_clock.reading(), after_persist);
         if is_new_term_or_vote {
             self.term_vote_ticket = ticket;
         }
@@ -146,15 +149,15 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Performs the actions that waited for a durable write.
-    pub(super) fn release(&mut self, held: AfterPersist) {
-        if let Some(ready) = held.ready {
+    pub(super) fn release(&mut self, after_persist: AfterPersist) {
+        if let Some(ready) = after_persist.ready {
             self.raw.on_persist_ready(ready);
         }
-        if let Some(index) = held.installed {
+        if let Some(index) = after_persist.installed {
             // This must not happen earlier, because raft asserts that applied entries are persisted.
             self.raw.advance_apply_to(index);
         }
-        for message in held.messages {
+        for message in after_persist.messages {
             self.send(message);
         }
     }
