@@ -166,6 +166,11 @@ pub trait StateMachine: Sized + Send + 'static {
         1
     }
 
+    /// Whether a node may send this renewal to the leader again if it does not know whether the first copy has arrived.
+    fn is_repeatable(_: &Self::Renewal) -> bool {
+        true
+    }
+
     /// Returns the machine level that a query requires.
     fn query_level(_: &Self::Query) -> u16 {
         1

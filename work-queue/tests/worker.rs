@@ -256,6 +256,39 @@ async fn a_late_grant_that_has_ended_is_never_started() {
     finish((stop, task)).await;
 }
 
+/// Proves that a worker releases a lease if two heartbeats that omit it may still arrive, although the queue would renew it. A
+/// new leader would take them for new ones, and end the lease while its job runs.
+#[tokio::test(start_paused = true)]
+async fn a_late_grant_is_released_if_two_heartbeats_that_omit_it_may_still_arrive() {
+    let fake = FakeQueue::new(2_000);
+    fake.push("1");
+    let stop = CancellationToken::new();
+    let task = tokio::spawn(worker(&fake, &stop).slots(2).run(
+        |job: Job<u32>, _: Context| async move {
+            if job.payload == 1 {
+                std::future::pending::<()>().await;
+            }
+            Ok::<_, JobError>(())
+        },
+    ));
+    // The first job causes a heartbeat every half second. Two of them get no response while the second job is on its way.
+    fake.until(|state| (state.kept == 3).then_some(())).await;
+    fake.lock().mute = true;
+    fake.lock().lease_ms = 60_000;
+    fake.lock().late_grant = Some(Duration::from_millis(1_200));
+    let second = fake.push("2");
+    tokio::time::sleep(Duration::from_millis(1_100)).await;
+    fake.lock().mute = false;
+
+    assert_eq!(fake.outcome(second).await, Settlement::Release);
+    let is_completed = |(job, settlement): &(_, Settlement)| {
+        *job == second && matches!(settlement, Settlement::Complete(_))
+    };
+    fake.until(|state| state.settled.iter().any(is_completed).then_some(()))
+        .await;
+    finish((stop, task)).await;
+}
+
 /// Proves that a worker whose session expired stops its jobs and continues with a new session.
 #[tokio::test(start_paused = true)]
 async fn a_lost_session_stops_its_jobs_and_another_is_opened() {

@@ -14,8 +14,8 @@ impl<M: StateMachine> Request<M> {
         match self {
             Self::Execute(op) => matches!(&op.origin, Origin::Client { key: Some(_), .. }),
             Self::Change(change) => change.dry_run,
+            Self::Renew(renewal) => M::is_repeatable(renewal),
             Self::Query(_)
-            | Self::Renew(_)
             | Self::Control { .. }
             | Self::Transfer(_)
             | Self::Progress

@@ -11,6 +11,9 @@
 //! ends such a lease after two heartbeats that were sent after the request for work. It recognizes them by their numbers, because
 //! a delayed or repeated heartbeat proves nothing. If the heartbeats have no numbers, the lease ends when it expires. In both
 //! cases, it does not count as a failed attempt or a lost lease.
+//!
+//! A new leader does not know which numbers the previous one has seen, and takes a delayed heartbeat for a new one. A worker must
+//! therefore never use a lease if two heartbeats that omit it may still arrive.
 
 use super::planted::{self, Bug};
 use super::rows::{Job, LiveLease};

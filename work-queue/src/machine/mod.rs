@@ -98,6 +98,12 @@ impl StateMachine for QueueStateMachine {
         next_level::command_level(command)
     }
 
+    /// A worker that has received the response to a numbered heartbeat relies on no copy of it arriving later (see
+    /// `leader_state`).
+    fn is_repeatable(renewal: &Renewal) -> bool {
+        renewal.number == 0
+    }
+
     fn growth(command: &Command) -> Growth {
         command.growth()
     }

@@ -25,8 +25,8 @@ struct Arrival {
     sent: MonoInstant,
     /// Whether the queue cannot have ended the leases because heartbeats did not list them.
     is_confirmed: bool,
-    /// Whether the worker may start jobs.
-    accepts_jobs: bool,
+    /// Whether the worker may start the jobs. Otherwise, it releases them.
+    may_start: bool,
 }
 
 impl Engine {
@@ -61,10 +61,12 @@ impl Engine {
     pub(super) fn granted(&mut self, leases: Vec<Lease>, heartbeat: u64, now: MonoInstant) {
         self.requested = self.requested.saturating_sub(leases.len());
         let sent = self.heartbeats.sent_at(heartbeat);
+        // These heartbeats omit the leases. If they reach a new leader, it ends the leases even if the old one has renewed them.
+        let may_end_early = self.heartbeats.unacknowledged_since(heartbeat) >= UNLISTED_MAX;
         let arrival = Arrival {
             sent: sent.unwrap_or(now),
             is_confirmed: sent.is_some() && self.heartbeats.since(heartbeat) < UNLISTED_MAX,
-            accepts_jobs: self.accepts_jobs(),
+            may_start: self.accepts_jobs() && !may_end_early,
         };
         for lease in leases {
             self.take(lease, arrival, now);
@@ -79,7 +81,7 @@ impl Engine {
         if self.held.contains_key(&id) {
             return;
         }
-        let slot = match arrival.accepts_jobs {
+        let slot = match arrival.may_start {
             true => self.free_slots.pop_first(),
             false => None,
         };

@@ -12,7 +12,7 @@ use quorate_core::error::{Code, Error};
 use quorate_core::retry::Backoff;
 use quorate_core::types::MonoInstant;
 use quorate_proto::queue as pb;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ const IN_FLIGHT_MAX: usize = 4;
 const MISSED_MAX: usize = 2;
 /// The time between the two heartbeats of `Heartbeats::sweep`.
 const SWEEP_PAUSE: Duration = Duration::from_millis(100);
-/// Maximum number of heartbeats whose send time is stored.
+/// Maximum number of heartbeats whose send time is stored, and of those that are stored as not acknowledged.
 const HISTORY_MAX: usize = 32;
 
 #[derive(Debug)]
@@ -50,6 +50,8 @@ pub(crate) struct Heartbeats {
     number: u64,
     /// The last heartbeats that were sent, each with its number, its time, and whether it was complete.
     history: VecDeque<(u64, MonoInstant, bool)>,
+    /// The numbers of the last complete heartbeats that were not acknowledged. They may still reach a leader.
+    unacknowledged: BTreeSet<u64>,
     in_flight: BTreeMap<u64, SentHeartbeat>,
     next: MonoInstant,
     progress_at: MonoInstant,
@@ -73,7 +75,19 @@ impl Heartbeats {
         self.history.iter().filter(is_after).count()
     }
 
+    /// Like [`Self::since`], but counts only the heartbeats that were not acknowledged.
+    pub(super) fn unacknowledged_since(&self, number: u64) -> usize {
+        let all = self.unacknowledged.iter();
+        all.filter(|sent| **sent > number).count()
+    }
+
     fn record_sent(&mut self, number: u64, now: MonoInstant, is_complete: bool) {
+        if is_complete
+            && self.unacknowledged.insert(number)
+            && self.unacknowledged.len() > HISTORY_MAX
+        {
+            self.unacknowledged.pop_first();
+        }
         if self.history.len() == HISTORY_MAX {
             // Progress reports are removed first, because `since` counts only complete heartbeats.
             let spare = self.history.iter().position(|(.., complete)| !complete);
@@ -219,7 +233,8 @@ impl Engine {
         };
         self.heartbeats.missed = 0;
         if sent.is_complete && result.is_ok() {
-            // The responses to earlier heartbeats can add nothing.
+            self.heartbeats.unacknowledged.remove(&number);
+            // The responses to earlier heartbeats can renew nothing more.
             self.heartbeats.in_flight.retain(|other, _| *other > number);
         }
         let renewed = match result {
