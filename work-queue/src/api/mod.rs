@@ -11,7 +11,7 @@ pub mod rest;
 mod authorized;
 mod bulk;
 mod dashboard;
-mod items;
+mod elements;
 mod needs;
 mod poll;
 
@@ -20,7 +20,7 @@ pub(crate) use dashboard::worker_page;
 use crate::machine::{Command, Reply};
 use crate::service::{QueueService, RequestContext};
 use authorized::Authorized;
-use items::{ITEM_BYTES, Items as _};
+use elements::{ELEMENT_BYTES, Elements as _};
 use quorate_core::budget::FetchLimit;
 use quorate_core::error::Error;
 use quorate_core::runtime::backpressure;
@@ -81,7 +81,7 @@ impl Api {
 
     /// Executes the command of a request. The memory of its decoded lists is charged to the request until the response is sent.
     async fn execute(&self, caller: &RequestContext, command: Command) -> Result<Reply, Error> {
-        backpressure::charge_request(command.items() * ITEM_BYTES)?;
+        backpressure::charge_request(command.elements() * ELEMENT_BYTES)?;
         self.service.execute(caller, command).await
     }
 

@@ -240,7 +240,7 @@ impl Lanes {
             Some(class) if add || class.jobs > 1 => adjust(&mut class.jobs, 1, add),
             Some(_) => {
                 self.classes.remove(&key);
-                self.requirement_count -= requires.items();
+                self.requirement_count -= requires.elements();
             }
             None => {
                 self.classes.insert(
@@ -251,7 +251,7 @@ impl Lanes {
                         ..RequirementClass::default()
                     },
                 );
-                self.requirement_count += requires.items();
+                self.requirement_count += requires.elements();
             }
         }
     }

@@ -342,7 +342,7 @@ impl QueueStateMachine {
                 *added = [added[0] + 1, added[1] + bytes];
             }
             if !sharing.requires.is_empty() && !lanes.knows(keys.requirements) {
-                classes.insert(keys.requirements, sharing.requires.items());
+                classes.insert(keys.requirements, sharing.requires.elements());
             }
         }
         let max = limits::REQUIREMENTS_MAX;

@@ -137,7 +137,8 @@ impl Version {
     pub(super) fn memory(&self) -> u64 {
         let stages = self.spec.stages.iter().map(|stage| {
             let texts = stage.from.len() + stage.command.len() + stage.values.len();
-            STAGE_MEMORY + PAIR_MEMORY * (texts + stage.routes.len() + stage.job.requires.items())
+            STAGE_MEMORY
+                + PAIR_MEMORY * (texts + stage.routes.len() + stage.job.requires.elements())
         });
         (codec::encode(&self.spec).len() + stages.sum::<usize>()) as u64
     }

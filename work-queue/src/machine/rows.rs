@@ -483,7 +483,7 @@ fn options_overhead(options: &NewJob) -> usize {
 }
 
 pub(super) fn sharing_overhead(sharing: &Sharing) -> usize {
-    SHARING_MEMORY + PAIR_MEMORY * sharing.requires.items()
+    SHARING_MEMORY + PAIR_MEMORY * sharing.requires.elements()
 }
 
 /// Returns the approximate memory of a job that is not enqueued yet, such as a join job, in bytes.

@@ -99,7 +99,7 @@ impl Worker {
 
     fn memory(&self, name: &str) -> u64 {
         let queues = self.queues.values().map(WorkerRecord::memory);
-        let resources = self.provides.bytes() + PAIR_MEMORY * self.provides.items();
+        let resources = self.provides.bytes() + PAIR_MEMORY * self.provides.elements();
         (WORKER_MEMORY + name.len() + resources + queues.sum::<usize>()) as u64
     }
 }

@@ -26,7 +26,7 @@ const REQUEST_JOBS_MAX: usize = 512;
 #[derive(Clone, Debug)]
 pub struct Producer {
     queue: Queue,
-    jobs: mpsc::Sender<Item>,
+    jobs: mpsc::Sender<PendingJob>,
     window: Arc<Semaphore>,
 }
 
@@ -55,7 +55,7 @@ fn gone() -> Error {
 }
 
 #[derive(Debug)]
-struct Item {
+struct PendingJob {
     job: NewJob,
     answer: oneshot::Sender<Result<Enqueued, Error>>,
     permit: OwnedSemaphorePermit,
@@ -87,12 +87,12 @@ impl Producer {
         check::new_job(&mut job)?;
         let permit = Arc::clone(&self.window).acquire_owned().await;
         let (answer, receipt) = oneshot::channel();
-        let item = Item {
+        let sent = PendingJob {
             job,
             answer,
             permit: permit.map_err(|_| gone())?,
         };
-        self.jobs.send(item).await.map_err(|_| gone())?;
+        self.jobs.send(sent).await.map_err(|_| gone())?;
         Ok(Receipt { answer: receipt })
     }
 
@@ -105,23 +105,23 @@ impl Producer {
 }
 
 /// Sends jobs until the last producer is dropped, then waits for the requests in flight.
-async fn run(name: Name, queue: Queue, from: mpsc::Receiver<Item>) {
-    let ready = |mut from: mpsc::Receiver<Item>| async move {
-        let mut items = Vec::with_capacity(from.len().min(REQUEST_JOBS_MAX));
-        (from.recv_many(&mut items, REQUEST_JOBS_MAX).await > 0).then_some((items, from))
+async fn run(name: Name, queue: Queue, from: mpsc::Receiver<PendingJob>) {
+    let ready = |mut from: mpsc::Receiver<PendingJob>| async move {
+        let mut pending = Vec::with_capacity(from.len().min(REQUEST_JOBS_MAX));
+        (from.recv_many(&mut pending, REQUEST_JOBS_MAX).await > 0).then_some((pending, from))
     };
     stream::unfold(from, ready)
-        .flat_map(|items| stream::iter(jobs::split(items, |item| item.job.bytes())))
-        .map(|items| enqueue(&queue, &name, items))
+        .flat_map(|pending| stream::iter(jobs::split(pending, |sent| sent.job.bytes())))
+        .map(|pending| enqueue(&queue, &name, pending))
         .buffer_unordered(REQUESTS_MAX)
         .for_each(std::future::ready)
         .await;
 }
 
 /// Sends one request and resolves its receipts.
-async fn enqueue(queue: &Queue, name: &Name, items: Vec<Item>) {
-    let split = |item: Item| (item.job, (item.answer, item.permit));
-    let (jobs, receipts): (Vec<_>, Vec<_>) = items.into_iter().map(split).unzip();
+async fn enqueue(queue: &Queue, name: &Name, pending: Vec<PendingJob>) {
+    let split = |sent: PendingJob| (sent.job, (sent.answer, sent.permit));
+    let (jobs, receipts): (Vec<_>, Vec<_>) = pending.into_iter().map(split).unzip();
     let mut ids = queue.add(name.as_str(), jobs).await.map(Vec::into_iter);
     for (answer, _permit) in receipts {
         let id = match &mut ids {

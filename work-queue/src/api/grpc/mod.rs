@@ -8,7 +8,7 @@ mod scaler;
 mod unary;
 
 use super::Api;
-use super::items::{ITEM_BYTES, Items};
+use super::elements::{ELEMENT_BYTES, Elements};
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use quorate_core::error::{Code, Error};
@@ -45,7 +45,7 @@ pub(super) fn router(api: &Api) -> Result<axum::Router, Error> {
 
 /// Returns the messages of a client's stream. Each message counts toward the memory budget until its `MessagePermit` is dropped.
 /// The stream ends with an error when the container stops or has no memory left.
-fn requests<T: prost::Message + Items + 'static>(
+fn requests<T: prost::Message + Elements + 'static>(
     api: &Api,
     request: Request<Streaming<T>>,
 ) -> BoxStream<'static, Result<(T, MessagePermit), Error>> {
@@ -63,7 +63,7 @@ fn requests<T: prost::Message + Items + 'static>(
         let Some(message) = message.map_err(|status| Error::from_status(&status))? else {
             return Ok(None);
         };
-        let bytes = message.encoded_len() + message.items() * ITEM_BYTES;
+        let bytes = message.encoded_len() + message.elements() * ELEMENT_BYTES;
         let permit = budget.admit(bytes).await?;
         Ok(Some(((message, permit), (messages, drain, budget))))
     });

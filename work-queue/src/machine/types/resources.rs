@@ -114,7 +114,7 @@ impl Resources {
     }
 
     /// Returns the number of resources and labels.
-    pub(crate) fn items(&self) -> usize {
+    pub(crate) fn elements(&self) -> usize {
         self.0.iter().map(|(_, it)| 1 + it.labels().len()).sum()
     }
 

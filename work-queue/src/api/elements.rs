@@ -1,41 +1,41 @@
-//! Counts the items in the lists of a request, in order to estimate its memory. A decoded item can be much larger than its
-//! encoding.
+//! Counts the elements in the lists of a request, in order to estimate its memory. A decoded element can be much larger than
+//! its encoding.
 
 use crate::machine::{Command, Item, NewJob, Settle, Settlement};
 use quorate_proto::queue as pb;
 use quorate_proto::queue::settlement::Outcome;
 
-/// The memory of a decoded list item, such as a job or a label, in addition to its data. Its encoding can be as small as two
-/// bytes.
-pub(super) const ITEM_BYTES: usize = 200;
+/// The memory of a decoded list element, such as a job or a label, in addition to its data. Its encoding can be as small as
+/// two bytes.
+pub(super) const ELEMENT_BYTES: usize = 200;
 
 /// A request, or a part of one.
-pub(super) trait Items {
-    /// Returns the number of items in its lists, including nested lists.
-    fn items(&self) -> usize;
+pub(super) trait Elements {
+    /// Returns the number of elements in its lists, including nested lists.
+    fn elements(&self) -> usize;
 }
 
-impl<T: Items> Items for [T] {
-    fn items(&self) -> usize {
-        self.iter().map(|item| 1 + item.items()).sum()
+impl<T: Elements> Elements for [T] {
+    fn elements(&self) -> usize {
+        self.iter().map(|element| 1 + element.elements()).sum()
     }
 }
 
-macro_rules! items {
-    ($($($type:ty),+: |$value:ident| $items:expr;)*) => {$($(
-        impl Items for $type {
-            fn items(&self) -> usize {
+macro_rules! elements {
+    ($($($type:ty),+: |$value:ident| $elements:expr;)*) => {$($(
+        impl Elements for $type {
+            fn elements(&self) -> usize {
                 let $value = self;
-                $items
+                $elements
             }
         }
     )+)*};
 }
 
-items! {
+elements! {
     NewJob, pb::NewJob: |job| {
         job.labels.len() + job.inputs.len() + job.rules.as_ref().map_or(0, |rules| 1 + rules.depends_on.len())
-            + job.sharing.as_ref().map_or(0, |sharing| 1 + sharing.requires.items())
+            + job.sharing.as_ref().map_or(0, |sharing| 1 + sharing.requires.elements())
     };
     Item: |item| item.labels.len() + item.inputs.len();
     pb::Resource: |resource| resource.labels.len();
@@ -48,14 +48,14 @@ items! {
         _ => 0,
     };
     Command: |command| match command {
-        Command::Enqueue { jobs, .. } => jobs.items(),
-        Command::Settle { settle, then } => settle.items() + then.as_ref().map_or(0, |then| then.provides.items()),
-        command => command.new_items().items(),
+        Command::Enqueue { jobs, .. } => jobs.elements(),
+        Command::Settle { settle, then } => settle.elements() + then.as_ref().map_or(0, |then| then.provides.elements()),
+        command => command.new_items().elements(),
     };
-    pb::EnqueueStreamRequest: |request| request.jobs.items();
+    pb::EnqueueStreamRequest: |request| request.jobs.elements();
     pb::WorkRequest: |request| {
-        request.settle.as_ref().map_or(0, |settle| settle.settle.items())
-            + request.hello.as_ref().map_or(0, |hello| hello.provides.items())
+        request.settle.as_ref().map_or(0, |settle| settle.settle.elements())
+            + request.hello.as_ref().map_or(0, |hello| hello.provides.elements())
     };
 }
 
@@ -80,6 +80,6 @@ mod tests {
             settle: Some(pb::WorkSettle { number: 1, settle }),
             ..Default::default()
         };
-        assert_eq!(request.items(), 2 * (1 + 16));
+        assert_eq!(request.elements(), 2 * (1 + 16));
     }
 }
