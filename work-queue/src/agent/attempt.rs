@@ -103,7 +103,7 @@ impl Attempt<'_> {
         let Some(exit) = exit else {
             // The command was stopped. Its exit code is ignored, because many commands exit with 0 after SIGTERM without
             // finishing.
-            self.save(&mut checkpoints, true).await;
+            self.save_checkpoint(&mut checkpoints, true).await;
             return Ok(Settlement::Release);
         };
         let stage = self.lease.stage.as_deref();
@@ -135,7 +135,8 @@ impl Attempt<'_> {
             outcome.handover = handover.boxed();
             return Ok(Settlement::Complete(outcome));
         }
-        self.transfer(self.save(&mut checkpoints, true)).await;
+        self.transfer(self.save_checkpoint(&mut checkpoints, true))
+            .await;
         if self.context.is_cancelled() {
             return Ok(Settlement::Release);
         }
@@ -231,7 +232,7 @@ impl Attempt<'_> {
         loop {
             tokio::select! {
                 exit = process.wait(deadline) => {
-                    self.report(&tail).await;
+                    self.report_progress(&tail).await;
                     return exit.map(Some);
                 }
                 () = self.context.cancelled() => {
@@ -242,18 +243,18 @@ impl Attempt<'_> {
                     return process.stop(grace, deadline).await.map(|_| None);
                 }
                 _ = poll.tick() => tokio::select! {
-                    () = self.report(&tail) => {}
+                    () = self.report_progress(&tail) => {}
                     // The next iteration handles the exit, because `wait` returns it again.
                     _ = process.wait(deadline) => {}
                     () = self.context.cancelled() => {}
                 },
                 _ = save.tick() => {
-                    let mut saving = pin!(self.save(checkpoints, false));
+                    let mut saving = pin!(self.save_checkpoint(checkpoints, false));
                     // A slow blob store must not hide the progress of the command from the stall timer.
                     let reporting = async {
                         loop {
                             tokio::time::sleep(PROGRESS_EVERY).await;
-                            self.report(&tail).await;
+                            self.report_progress(&tail).await;
                         }
                     };
                     tokio::select! {
@@ -268,7 +269,7 @@ impl Attempt<'_> {
         }
     }
 
-    async fn report(&self, tail: &Arc<Mutex<Tail>>) {
+    async fn report_progress(&self, tail: &Arc<Mutex<Tail>>) {
         // The emitter reads no inotify events while it waits for room in the next queue. This call keeps the kernel's buffer from
         // overflowing meanwhile.
         self.setup.renames.poll();
@@ -286,7 +287,7 @@ impl Attempt<'_> {
 
     /// Saves the checkpoint if it changed. A failure is only logged, because a missing checkpoint causes repeated work but no
     /// wrong result.
-    async fn save(&self, checkpoints: &mut Checkpoints, last: bool) {
+    async fn save_checkpoint(&self, checkpoints: &mut Checkpoints, last: bool) {
         // The queue accepts no checkpoint under an expired lease.
         if !self.context.is_valid() {
             return;

@@ -254,7 +254,7 @@ impl Blobs {
     }
 
     /// Returns the name within the store that a reference stands for.
-    fn path(&self, uri: &str) -> Result<String, BlobError> {
+    fn resolve(&self, uri: &str) -> Result<String, BlobError> {
         let through_link = || {
             let given = url_path(uri)?;
             let real = given.canonicalize().ok()?;
@@ -289,7 +289,7 @@ impl Blobs {
     ) -> BoxStream<'static, Result<BlobEntry, BlobError>> {
         match prefix.trim_end_matches('/') {
             "" => self.store.list("", what),
-            folder => match self.path(folder) {
+            folder => match self.resolve(folder) {
                 Ok(folder) => self.store.list(&format!("{folder}/"), what),
                 Err(error) => stream::iter([Err(error)]).boxed(),
             },
@@ -306,7 +306,7 @@ impl Blobs {
     /// # Errors
     /// Fails if the blob does not exist, or if the store fails.
     pub(crate) async fn read(&self, uri: &str) -> Result<Content, BlobError> {
-        self.store.read(&self.path(uri)?).await
+        self.store.read(&self.resolve(uri)?).await
     }
 
     /// Writes a blob to the file `to`, which appears only when it is complete. Verifies the size and hash that `blob`
@@ -372,7 +372,7 @@ impl Blobs {
     /// # Errors
     /// Returns the error of the source, or fails if the store fails.
     pub(crate) async fn write(&self, name: &str, mut source: Source) -> Result<Blob, BlobError> {
-        let is_stored = self.store.write(&self.path(name)?, &mut source).await?;
+        let is_stored = self.store.write(&self.resolve(name)?, &mut source).await?;
         let blob = source.finish(name).await?;
         if !is_stored {
             let Content { size, stream } = self.read(name).await?;

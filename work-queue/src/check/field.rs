@@ -47,7 +47,11 @@ pub(crate) fn range(
 }
 
 /// Checks a floating-point number.
-pub(super) fn fraction(field: &str, value: f64, range: RangeInclusive<f64>) -> Result<(), Error> {
+pub(super) fn float_range(
+    field: &str,
+    value: f64,
+    range: RangeInclusive<f64>,
+) -> Result<(), Error> {
     let (first, last) = (range.start(), range.end());
     ensure!(
         range.contains(&value),

@@ -1,6 +1,6 @@
 //! Checks the settings of a queue.
 
-use super::field::{COUNT_MAX, fraction, range};
+use super::field::{COUNT_MAX, float_range, range};
 use super::job::attempts;
 use super::lease_ms;
 use crate::machine::{Settings, limits};
@@ -54,8 +54,8 @@ pub(super) fn settings(settings: &Settings) -> Result<(), Error> {
         )?;
     }
     if let Some(rule) = settings.speculation {
-        fraction("speculation.quantile", rule.quantile, 0.0..=1.0)?;
-        fraction("speculation.budget", rule.budget, 0.0..=1.0)?;
+        float_range("speculation.quantile", rule.quantile, 0.0..=1.0)?;
+        float_range("speculation.budget", rule.budget, 0.0..=1.0)?;
     }
     Ok(())
 }
@@ -72,7 +72,7 @@ fn rate(field: &str, per_second: Option<f64>, burst: Option<u32>) -> Result<(), 
     );
     let range = limits::RATE_MIN..=limits::LIMIT_MAX.into();
     let per_second = per_second.unwrap_or(1.0);
-    fraction(&format!("{field}.per_second"), per_second, range)?;
+    float_range(&format!("{field}.per_second"), per_second, range)?;
     limit(&format!("{field}.burst"), burst)?;
     let fill_ms = f64::from(burst.unwrap_or(1)) * 1_000.0 / per_second;
     ensure!(

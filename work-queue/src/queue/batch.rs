@@ -13,7 +13,7 @@ use std::sync::Arc;
 #[must_use = "the batch exists only after create()"]
 pub struct BatchBuilder {
     queue: Queue,
-    name: String,
+    queue_name: String,
     key: Option<String>,
     join: Option<(String, Result<NewJob, Error>)>,
     on_dead: OnDead,
@@ -23,7 +23,7 @@ impl BatchBuilder {
     pub(super) fn new(queue: Queue, name: &str) -> Self {
         Self {
             queue,
-            name: name.to_owned(),
+            queue_name: name.to_owned(),
             key: None,
             join: None,
             on_dead: OnDead::default(),
@@ -68,7 +68,7 @@ impl BatchBuilder {
             }
         };
         let command = Command::CreateBatch {
-            queue: Name::new(&self.name)?,
+            queue: Name::new(&self.queue_name)?,
             join,
             on_dead: self.on_dead,
             key: self.key.map(Arc::from),
@@ -76,7 +76,7 @@ impl BatchBuilder {
         let (id, existing) = self.queue.execute(command).await?.batch()?;
         Ok(Batch {
             existing,
-            name: Some(self.name),
+            queue_name: Some(self.queue_name),
             ..Batch::new(self.queue, id)
         })
     }
@@ -96,7 +96,7 @@ pub struct Batch {
     pub(super) id: BatchId,
     existing: bool,
     /// The children's queue, if this handle created the batch.
-    name: Option<String>,
+    queue_name: Option<String>,
 }
 
 impl Batch {
@@ -105,7 +105,7 @@ impl Batch {
             queue,
             id,
             existing: true,
-            name: None,
+            queue_name: None,
         }
     }
 
@@ -142,7 +142,7 @@ impl Batch {
     /// Like [`Batch::add_many`], but with complete jobs.
     pub async fn add_jobs(&self, first: u32, jobs: Vec<NewJob>) -> Result<Vec<Enqueued>, Error> {
         self.queue.check_running()?;
-        let queue = match &self.name {
+        let queue = match &self.queue_name {
             Some(name) => Name::new(name)?,
             None => self.view().await?.queue,
         };

@@ -1,7 +1,7 @@
 //! The collector, which deletes the unused files of a cluster. `machine/blobs.rs` makes the decisions, and explains why they are safe.
 
 use super::Queue;
-use super::large::failed;
+use super::large::store_error;
 use crate::blobs::{BlobEntry, Blobs, Listing, OWN};
 use crate::machine::{
     BlobSettings, BlobStoreView, BlobUsage, Command, Folder, FolderState, Query, limits,
@@ -83,7 +83,11 @@ pub(crate) async fn collect(
         Listing::Everything,
     );
     let mut page = Vec::new();
-    while let Some(entry) = entries.try_next().await.map_err(|error| failed(&error))? {
+    while let Some(entry) = entries
+        .try_next()
+        .await
+        .map_err(|error| store_error(&error))?
+    {
         page.push(entry);
         if page.len() == limits::BLOB_NAMES_MAX {
             collector.clean(std::mem::take(&mut page)).await?;
@@ -217,7 +221,10 @@ async fn delete(
     until: MonoInstant,
 ) -> (BlobEntry, Result<(), Error>) {
     let deleted = if clock::boottime() < until {
-        blobs.delete(&entry).await.map_err(|error| failed(&error))
+        blobs
+            .delete(&entry)
+            .await
+            .map_err(|error| store_error(&error))
     } else {
         Err(Error::new(
             quorate_core::error::Code::DeadlineExceeded,

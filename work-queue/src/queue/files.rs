@@ -1,7 +1,7 @@
 //! The files that Quorate writes for a cluster. They are below `quorate/CLUSTER_ID/` in the blob store.
 
 use super::Queue;
-use super::large::failed;
+use super::large::store_error;
 use crate::blobs::{BlobEntry, BlobError, Blobs, Listing, OWN, Source};
 use crate::machine::{Answer, Blob, BlobStoreView, FolderState, Query};
 use futures::TryStreamExt as _;
@@ -66,7 +66,7 @@ impl Queue {
         let blobs = self.required_blobs()?;
         let name = file.file_name().unwrap_or_default().to_string_lossy();
         let stored = self.store_shared(blobs, "submitted", &name, || Source::open(file));
-        stored.await.map_err(|error| failed(&error))
+        stored.await.map_err(|error| store_error(&error))
     }
 
     /// Stores content as `KIND/SHA256/RANDOM/NAME` in the folder of the cluster. The hash lets a later call find the file. The

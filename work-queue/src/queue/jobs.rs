@@ -67,7 +67,7 @@ pub(super) fn split<T>(
 #[must_use = "the job is in the queue only after enqueue()"]
 pub struct JobBuilder {
     queue: Queue,
-    name: String,
+    queue_name: String,
     job: Result<NewJob, Error>,
 }
 
@@ -75,7 +75,7 @@ impl JobBuilder {
     pub(super) fn new(queue: Queue, name: &str, job: Result<NewJob, Error>) -> Self {
         Self {
             queue,
-            name: name.to_owned(),
+            queue_name: name.to_owned(),
             job,
         }
     }
@@ -188,7 +188,7 @@ impl JobBuilder {
     /// Enqueues the job. When this returns, a majority of replicas has synced it to disk. If the future is dropped, the job
     /// may or may not be enqueued.
     pub async fn enqueue(self) -> Result<Enqueued, Error> {
-        let added = self.queue.add(&self.name, vec![self.job?]).await?;
+        let added = self.queue.add(&self.queue_name, vec![self.job?]).await?;
         added.first().copied().ok_or_else(unexpected_reply)
     }
 }

@@ -31,8 +31,9 @@ pub(crate) struct HeldLease {
     /// The time until which the last acknowledgement made the lease valid. The handler may run until then even if the lease is
     /// revoked, because no other worker leases the job before then.
     pub(crate) run_until: MonoInstant,
-    stopped: Option<MonoInstant>,
-    lease: Duration,
+    /// When the handler was asked to stop.
+    stopped_at: Option<MonoInstant>,
+    length: Duration,
     /// The task of the handler, until it is aborted.
     pub(crate) handler: Option<AbortOnDropHandle<()>>,
 }
@@ -47,19 +48,19 @@ impl HeldLease {
         now: MonoInstant,
         is_confirmed: bool,
     ) -> Self {
-        let terms = LeaseParams::new(lease.lease_ms);
-        let mut holder = ClientLease::granted(terms, sent);
+        let params = LeaseParams::new(lease.lease_ms);
+        let mut holder = ClientLease::granted(params, sent);
         // A handler starts only if at least half of the validity is left. Otherwise, the lease must be renewed first.
-        if !is_confirmed || !holder.is_valid(now + terms.holder_validity() / 2) {
-            holder = ClientLease::replayed(terms);
+        if !is_confirmed || !holder.is_valid(now + params.holder_validity() / 2) {
+            holder = ClientLease::replayed(params);
         }
         let held = Self {
             shared,
             run_until: holder.trusted_until().unwrap_or(now),
             holder,
             phase: Phase::Unconfirmed(Box::new(lease)),
-            stopped: None,
-            lease: Duration::from_millis(terms.lease_ms),
+            stopped_at: None,
+            length: Duration::from_millis(params.lease_ms),
             handler: None,
         };
         held.publish();
@@ -93,26 +94,26 @@ impl HeldLease {
 
     /// Asks the handler to stop. Only the first call counts.
     pub(crate) fn stop(&mut self, reason: StopReason, now: MonoInstant) {
-        if self.stopped.is_none() {
-            self.stopped = Some(now);
+        if self.stopped_at.is_none() {
+            self.stopped_at = Some(now);
             self.shared.stop(reason);
         }
     }
 
     /// Returns the duration of the lease.
     pub(crate) fn length(&self) -> Duration {
-        self.lease
+        self.length
     }
 
     /// Returns the time after which the outcome cannot be recorded, because the queue has ended the lease.
     pub(crate) fn settle_until(&self) -> MonoInstant {
-        self.run_until + self.lease
+        self.run_until + self.length
     }
 
     /// Returns the next deadline of a running handler.
     pub(crate) fn next_due(&self, grace: Duration) -> MonoInstant {
         let (stop_at, drop_at) = self.deadlines(grace);
-        if self.stopped.is_none() {
+        if self.stopped_at.is_none() {
             stop_at
         } else {
             drop_at
@@ -122,11 +123,11 @@ impl HeldLease {
     /// Returns when a running handler must be asked to stop, and when it must be dropped. It has `grace` after it was asked
     /// to stop.
     pub(crate) fn deadlines(&self, grace: Duration) -> (MonoInstant, MonoInstant) {
-        let margin = grace.min(self.lease / 4);
+        let margin = grace.min(self.length / 4);
         let margin = u64::try_from(margin.as_nanos()).unwrap_or(u64::MAX);
         let stop_at = MonoInstant(self.run_until.0.saturating_sub(margin));
         let drop_at = self
-            .stopped
+            .stopped_at
             .map_or(self.run_until, |at| self.run_until.min(at + grace));
         (stop_at, drop_at)
     }

@@ -100,8 +100,8 @@ impl std::iter::Sum for WorkerReport {
 #[derive(Clone, Debug)]
 pub struct Worker {
     queue: Queue,
+    queue_name: String,
     name: String,
-    worker: String,
     slots: usize,
     pub(crate) provides: Resources,
     lease: Option<Duration>,
@@ -117,8 +117,8 @@ impl Worker {
     pub fn new(queue: &Queue, name: &str) -> Self {
         Self {
             queue: queue.clone(),
-            name: name.to_owned(),
-            worker: default_name(),
+            queue_name: name.to_owned(),
+            name: default_name(),
             slots: 1,
             provides: Resources::new(),
             lease: None,
@@ -149,7 +149,7 @@ impl Worker {
     /// name and process ID.
     #[must_use]
     pub fn name(mut self, worker: impl Into<String>) -> Self {
-        self.worker = worker.into();
+        self.name = worker.into();
         self
     }
 
@@ -269,7 +269,7 @@ impl Worker {
 
     pub(crate) fn start(self, handler: Arc<dyn Handler>) -> Result<WorkerHandle, Error> {
         self.queue.check_running()?;
-        let queue = Name::new(&self.name)?;
+        let queue = Name::new(&self.queue_name)?;
         ensure!(
             (1..=SLOTS_MAX).contains(&self.slots),
             InvalidArgument,
@@ -279,12 +279,12 @@ impl Worker {
         let lease_ms = |lease: Duration| u64::try_from(lease.as_millis()).unwrap_or(u64::MAX);
         let lease_ms = self.lease.map(lease_ms);
         lease_ms.map_or(Ok(()), check::lease_ms)?;
-        check::text("worker", &self.worker)?;
+        check::text("worker", &self.name)?;
         check::resources("provides", &self.provides)?;
         let hello = pb::WorkHello {
             provides: self.provides.clone().into_pb(),
             queue: queue.into_pb(),
-            worker: self.worker.clone(),
+            worker: self.name.clone(),
             lease_ms,
             ..Default::default()
         };

@@ -99,9 +99,9 @@ struct Finished {
 }
 
 impl Finished {
-    /// Returns the result of a request for `asked` leases. `heartbeat` is the number of the last heartbeat that had arrived when
+    /// Returns the result of a request for `requested` leases. `heartbeat` is the number of the last heartbeat that had arrived when
     /// they were requested.
-    fn leased(asked: u32, heartbeat: u64, leases: Vec<Lease>) -> Self {
+    fn leased(requested: u32, heartbeat: u64, leases: Vec<Lease>) -> Self {
         let granted = u32::try_from(leases.len()).unwrap_or(u32::MAX);
         let leased = (granted > 0).then(|| pb::WorkLeased {
             leases: leases.into_pb(),
@@ -112,7 +112,7 @@ impl Finished {
                 leased,
                 ..Default::default()
             },
-            credits: asked.saturating_sub(granted),
+            credits: requested.saturating_sub(granted),
             was_waiting: false,
         }
     }
@@ -148,7 +148,7 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
         requests: Requests<C>,
     ) -> Result<(Self, pb::WorkResponse), Error> {
         let mut requests = requests.fuse();
-        let (mut first, counted) = requests.next().await.transpose()?.unwrap_or_default();
+        let (mut first, guard) = requests.next().await.transpose()?.unwrap_or_default();
         let hello = first.hello.take().ok_or_else(|| {
             Error::invalid("hello: the field is missing; set it in the first message of the stream")
         })?;
@@ -188,7 +188,7 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
             heartbeat: hello.heartbeat,
             end: None,
         };
-        work.accept(first, counted)?;
+        work.accept(first, guard)?;
         let response = pb::WorkResponse {
             session: Some(session.0),
             ..Default::default()
@@ -214,7 +214,7 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
                     }
                 }
                 Some(request) = self.requests.next(), if can_read => match request {
-                    Ok((request, counted)) => self.accept(request, counted)?,
+                    Ok((request, guard)) => self.accept(request, guard)?,
                     Err(error) => self.end = Some(error),
                 },
                 else => return self.end.take().map_or(Ok(None), Err),
@@ -223,7 +223,7 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
     }
 
     /// Starts the operations of a message.
-    fn accept(&mut self, request: pb::WorkRequest, mut counted: C) -> Result<(), Error> {
+    fn accept(&mut self, request: pb::WorkRequest, mut guard: C) -> Result<(), Error> {
         ensure!(
             request.hello.is_none(),
             InvalidArgument,
@@ -237,14 +237,14 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
             self.credits
         );
         if let Some(heartbeat) = request.heartbeat {
-            let counted = match request.settle {
-                Some(_) => counted.clone(),
-                None => std::mem::take(&mut counted),
+            let guard = match request.settle {
+                Some(_) => guard.clone(),
+                None => std::mem::take(&mut guard),
             };
-            self.renew(heartbeat, counted)?;
+            self.renew(heartbeat, guard)?;
         }
         if let Some(pb::WorkSettle { number, settle }) = request.settle {
-            self.settle(number, read("settle", settle), counted);
+            self.settle(number, read("settle", settle), guard);
         }
         Ok(())
     }
@@ -253,7 +253,7 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
         self.in_flight.push(operation.boxed());
     }
 
-    fn renew(&mut self, heartbeat: pb::HeartbeatRequest, counted: C) -> Result<(), Error> {
+    fn renew(&mut self, heartbeat: pb::HeartbeatRequest, guard: C) -> Result<(), Error> {
         let number = heartbeat.number;
         self.heartbeat = self.heartbeat.max(number);
         let renewal = Renewal {
@@ -262,7 +262,7 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
         };
         let (service, caller) = (Arc::clone(&self.service), self.caller.clone());
         self.start(async move {
-            let _counted = counted;
+            let _guard = guard;
             let (result, error) = match service.renew(&caller, renewal).await {
                 Ok(renewed) => (Some(renewed.into_pb()), None),
                 Err(error) => (None, Some(error.into_pb())),
@@ -279,12 +279,12 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
     }
 
     /// Settles leases, and requests work with the same command.
-    fn settle(&mut self, number: u64, settle: Result<Vec<Settle>, Error>, counted: C) {
+    fn settle(&mut self, number: u64, settle: Result<Vec<Settle>, Error>, guard: C) {
         let then = self.request();
         let (service, caller) = (Arc::clone(&self.service), self.caller.clone());
         self.start(async move {
-            let _counted = counted;
-            let (asked, heartbeat) = then
+            let _guard = guard;
+            let (requested, heartbeat) = then
                 .as_ref()
                 .map_or((0, 0), |then| (then.max, then.heartbeat));
             let settled = async {
@@ -297,7 +297,7 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
                 Err(error) => (Vec::new(), None, Some(error.into_pb())),
             };
             let leases = leased.map(|(_, leases)| leases).unwrap_or_default();
-            let mut finished = Finished::leased(asked, heartbeat, leases);
+            let mut finished = Finished::leased(requested, heartbeat, leases);
             finished.response.settled.push(pb::WorkSettled {
                 number,
                 outcomes,
@@ -320,7 +320,7 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
             ..self.caller.clone()
         };
         self.start(async move {
-            let (asked, heartbeat) = (request.max, request.heartbeat);
+            let (requested, heartbeat) = (request.max, request.heartbeat);
             let reply = execute(service, caller, Command::lease(request)).await;
             let leases = match reply.and_then(Reply::leased) {
                 Ok((_, leases)) => leases,
@@ -334,7 +334,7 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
             };
             Ok(Finished {
                 was_waiting: true,
-                ..Finished::leased(asked, heartbeat, leases)
+                ..Finished::leased(requested, heartbeat, leases)
             })
         });
     }

@@ -86,9 +86,9 @@ pub(crate) struct Engine {
     signals: Arc<Signals>,
 
     to_settle: VecDeque<LeaseId>,
-    /// The leases whose outcomes are in flight, by the number of their request. `settles_last` is the last number that was used.
+    /// The leases whose outcomes are in flight, by the number of their request.
     settles: BTreeMap<u64, Vec<LeaseId>>,
-    settles_last: u64,
+    last_settle_number: u64,
     /// The earliest time of the next request with outcomes, after a failed one.
     settle_at: MonoInstant,
     settle_backoff: Backoff,
@@ -172,7 +172,7 @@ impl Engine {
             heartbeats: Heartbeats::default(),
             to_settle: VecDeque::new(),
             settles: BTreeMap::new(),
-            settles_last: 0,
+            last_settle_number: 0,
             settle_at: MonoInstant::default(),
             settle_backoff: Backoff::default(),
             next_deadline_check: MonoInstant::default(),

@@ -44,7 +44,7 @@ impl Engine {
     pub(super) fn outcome(&mut self, lease: LeaseId, mut settlement: Settlement) {
         if let Some(held) = self.held.get_mut(&lease) {
             if let Err(error) = check::settlement(&mut settlement) {
-                settlement = rejected(held.shared.job, &error);
+                settlement = dead_for_rejected_result(held.shared.job, &error);
             }
             held.phase = Phase::Settling(settlement);
             self.to_settle.push_back(lease);
@@ -57,12 +57,12 @@ impl Engine {
             && self.settles.len() < IN_FLIGHT_MAX
             && !self.to_settle.is_empty()
         {
-            let number = self.settles_last + 1;
-            let settle = self.gather();
+            let number = self.last_settle_number + 1;
+            let settle = self.take_outcomes();
             if settle.is_empty() {
                 continue;
             }
-            self.settles_last = number;
+            self.last_settle_number = number;
             self.settles
                 .insert(number, settle.iter().map(|settle| settle.lease).collect());
             let credits = self.take_credits();
@@ -78,7 +78,7 @@ impl Engine {
     }
 
     /// Takes the outcomes for the next request.
-    fn gather(&mut self) -> Vec<Settle> {
+    fn take_outcomes(&mut self) -> Vec<Settle> {
         let mut settle =
             Vec::with_capacity(self.to_settle.len().min(limits::LEASES_PER_REQUEST_MAX));
         let mut bytes = 0;
@@ -120,7 +120,7 @@ impl Engine {
                 let mut outcomes = outcomes.into_iter();
                 for lease in leases {
                     let outcome = outcomes.next().unwrap_or_else(|| Err(unexpected_reply()));
-                    self.answered(lease, outcome, now);
+                    self.handle_settled(lease, outcome, now);
                 }
             }
             Err(error) if error.outcome != Kind::Rejected => {
@@ -129,13 +129,13 @@ impl Engine {
             }
             Err(error) => {
                 for lease in leases {
-                    self.answered(lease, Err(error.clone()), now);
+                    self.handle_settled(lease, Err(error.clone()), now);
                 }
             }
         }
     }
 
-    fn answered(&mut self, lease: LeaseId, outcome: Settled, now: MonoInstant) {
+    fn handle_settled(&mut self, lease: LeaseId, outcome: Settled, now: MonoInstant) {
         let Some(held) = self.held.get(&lease) else {
             return;
         };
@@ -165,7 +165,7 @@ impl Engine {
                 let bad = matches!(error.code, Code::TooLarge | Code::InvalidArgument);
                 let complete = matches!(settlement, Settlement::Complete(_));
                 if bad && complete {
-                    self.outcome(lease, rejected(held.shared.job, &error));
+                    self.outcome(lease, dead_for_rejected_result(held.shared.job, &error));
                 } else {
                     self.lose(lease, &error.detail);
                 }
@@ -180,7 +180,7 @@ impl Engine {
     }
 }
 
-fn rejected(job: JobId, error: &Error) -> Settlement {
+fn dead_for_rejected_result(job: JobId, error: &Error) -> Settlement {
     tracing::warn!(%job, %error, "the result was rejected, and the job is dead");
     let text = format!("the result was rejected: {}", error.detail);
     Settlement::Fail(Failure::dead(text))
