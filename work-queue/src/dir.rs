@@ -372,7 +372,7 @@ pub(crate) struct Walk {
     skips_unreadable: bool,
 }
 
-/// Logs only the first such path, because a watcher walks the same tree again and again.
+/// Logs only the first unreadable path of this process, because `quorate watch-dir` walks the same tree again and again.
 fn warn_unreadable(path: &str) {
     static WARNING: std::sync::Once = std::sync::Once::new();
     WARNING.call_once(|| {

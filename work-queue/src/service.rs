@@ -66,7 +66,7 @@ pub(crate) fn is_idempotent(command: &Command) -> bool {
 
 /// Whether the command is sent with a sequence number, by which the cluster deduplicates its retries. Commands that return leases
 /// are not. Their responses contain payloads, which are too large to store for retries, and a job whose lease is lost returns to
-/// the queue anyway.
+/// the queue anyway. Neither is `OpenSession`, because an unused session expires.
 pub(crate) fn is_numbered(command: &Command) -> bool {
     let has_leases = matches!(command, Command::Settle { .. });
     let opens = matches!(command, Command::OpenSession { .. });

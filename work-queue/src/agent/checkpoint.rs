@@ -57,6 +57,7 @@ pub(crate) struct Checkpoints {
     seen: Vec<LocalFile>,
     /// The files and the content of a checkpoint that the queue has not confirmed. A retry does not copy these files again.
     unconfirmed: Option<(Vec<LocalFile>, Bytes)>,
+    /// Counts the calls of `pack`, so that each stores its blobs under new names.
     number: u32,
 }
 

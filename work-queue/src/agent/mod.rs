@@ -10,7 +10,7 @@
 //! | Variable | Content |
 //! |---|---|
 //! | `WORK_ITEM_FILE` | file with the payload |
-//! | `WORK_INPUT_DIR` | the input files, with their names in the blob store (`INDEX-NAME` for a name that occurs again) |
+//! | `WORK_INPUT_DIR` | the input files, each named by the last segment of its name in the blob store (`INDEX-NAME` for a name that occurs again) |
 //! | `WORK_OUTPUT_DIR` | directory for output files, which are stored as blobs if the command exits with 0; `result.json` (up to 64 KiB) becomes the result, without white space between its tokens |
 //! | `WORK_PROGRESS_FILE` | file for progress: lines `done/total unit message`, JSON objects, or the output of ffmpeg's `-progress` |
 //! | `WORK_CHECKPOINT_DIR` | directory for checkpoint files, which are saved while the command runs and when it fails or is stopped; the next attempt finds them there |

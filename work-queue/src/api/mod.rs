@@ -38,6 +38,7 @@ pub struct Api {
     authorized: Arc<Authorized>,
     blobs: Option<rest::BlobStore>,
     version: &'static str,
+    /// `serve`, `sidecar` or `dev`. This is not an access role.
     role: &'static str,
     drain: CancellationToken,
     pages: Arc<FetchLimit>,

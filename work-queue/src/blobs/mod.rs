@@ -383,8 +383,8 @@ impl Blobs {
         Ok(blob)
     }
 
-    /// Stores the file `from` as `name`, and replaces an earlier blob with that name. Quorate never deletes it, unlike a file from
-    /// [`Queue::upload`](crate::Queue::upload).
+    /// Stores the file `from` as `name`. Unless the name begins with `quorate/`, this replaces an earlier blob with that name, and
+    /// Quorate never deletes the file, unlike one from [`Queue::upload`](crate::Queue::upload).
     ///
     /// # Errors
     /// Fails if the file or the store fails.

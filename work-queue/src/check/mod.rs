@@ -28,7 +28,7 @@ use quorate_core::error::Error;
 use quorate_core::types::Name;
 use std::sync::Arc;
 
-/// Maximum size of the jobs of one enqueue, in bytes. A larger list does not fit into a log entry.
+/// Maximum size of the jobs or items of one request, in bytes. A larger list does not fit into a log entry.
 const ENQUEUE_BYTES_MAX: usize = 1020 << 10;
 
 macro_rules! check_command {

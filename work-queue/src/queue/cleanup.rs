@@ -15,7 +15,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The time for which a collector acts on a permission to delete. The state machine rejects references for much longer.
+/// The time within which a collector must delete a folder that the state machine has marked. The mark, which rejects new
+/// references, lasts much longer.
 const PERMISSION_VALID: Duration = Duration::from_secs(10 * 60);
 
 /// The number of files that are deleted at the same time.
@@ -147,7 +148,7 @@ impl Collector<'_> {
                     .or_insert_with(|| Arc::<str>::from(name()));
             }
         }
-        // Most folders need no change, and stay out of the log.
+        // Most folders need no change. This query finds the others, so that only they are written to the log.
         let query = Query::BlobStore {
             names: names.values().cloned().collect(),
         };

@@ -42,7 +42,7 @@ const WORKER_FACTOR: u64 = 3;
 /// A worker fails often if at least this number and a fifth of its attempts have failed.
 const FAILURES_MIN: u64 = 5;
 
-/// The state of the first queues and workers, and the events that this replica has applied.
+/// The first page of the queues and of the workers, and the events that this replica has applied.
 #[derive(Default)]
 pub(super) struct Observed {
     pub(super) queues: Vec<QueueView>,

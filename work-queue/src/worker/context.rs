@@ -30,7 +30,7 @@ pub enum StopReason {
     LeaseEnded,
     /// The lease is about to expire, because the queue has not acknowledged any heartbeat.
     Unreachable,
-    /// The worker was dropped, or the drain time of its shutdown has ended.
+    /// The worker was dropped, its [`Queue`](crate::Queue) was shut down, or the drain time of its own shutdown has ended.
     Shutdown,
 }
 
@@ -173,7 +173,7 @@ impl Context {
 
     /// Returns the reason for which the job was asked to stop, or `None` if it was not.
     pub fn stop_reason(&self) -> Option<StopReason> {
-        // Only a worker that is dropped stops its jobs without a reason.
+        // Only `Signals::abort` stops a job without setting a reason.
         let reason = || *self.shared.reason.get_or_init(|| StopReason::Shutdown);
         self.is_cancelled().then(reason)
     }

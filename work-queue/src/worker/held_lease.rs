@@ -18,7 +18,7 @@ pub(crate) enum Phase {
     Unconfirmed(Box<Lease>),
     /// The work of the job may be running. It started at this time.
     Running(MonoInstant),
-    /// The handler has ended. Its outcome is not recorded yet.
+    /// The handler has ended, or will never start. The outcome is not recorded yet.
     Settling(Settlement),
 }
 

@@ -96,7 +96,8 @@ impl std::iter::Sum for WorkerReport {
 ///
 /// A handler is dropped before its lease expires, but this is only possible at an await point. Move long computations and
 /// blocking calls to `tokio::task::spawn_blocking`, together with the [`Context`], and return an error when
-/// [`Context::is_cancelled`]. An error of a job that was asked to stop does not count as a failed attempt.
+/// [`Context::is_cancelled`]. An error of a job that was asked to stop does not count as a failed attempt, unless the job has
+/// stalled.
 #[derive(Clone, Debug)]
 pub struct Worker {
     queue: Queue,

@@ -135,6 +135,7 @@ impl Engine {
         }
     }
 
+    /// Handles the response for one lease of a request.
     fn handle_settled(&mut self, lease: LeaseId, outcome: Settled, now: MonoInstant) {
         let Some(held) = self.held.get(&lease) else {
             return;
