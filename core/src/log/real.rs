@@ -100,7 +100,7 @@ impl RealDisk {
             })
     }
 
-    fn at(&self, name: &str) -> PathBuf {
+    fn path_of(&self, name: &str) -> PathBuf {
         self.inner.dir.join(name)
     }
 }
@@ -183,12 +183,12 @@ impl Disk for RealDisk {
             .write(true)
             .create_new(true)
             .mode(0o600)
-            .open(self.at(name))?;
+            .open(self.path_of(name))?;
         Ok(RealFile { file, size: 0 })
     }
 
     fn open(&self, name: &str) -> io::Result<RealFile> {
-        let path = self.at(name);
+        let path = self.path_of(name);
         // Opening a pipe would block.
         if !fs::metadata(&path)?.is_file() {
             let what = "it is not a regular file; move it out of the data directory";
@@ -200,7 +200,7 @@ impl Disk for RealDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        fs::rename(self.at(from), self.at(to))
+        fs::rename(self.path_of(from), self.path_of(to))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -209,7 +209,7 @@ impl Disk for RealDisk {
         // freed immediately, because that write may need the space.
         let is_slow = |open: &RealFile| open.size >= SLOW_REMOVAL_BYTES && !self.is_nearly_full();
         let open = self.open(name).ok().filter(is_slow);
-        fs::remove_file(self.at(name))?;
+        fs::remove_file(self.path_of(name))?;
         if let Some(open) = open {
             // If no thread can be started, this one closes the file.
             let thread = std::thread::Builder::new().name("quorate-remove".to_owned());

@@ -26,7 +26,7 @@ pub(super) struct SegmentInfo {
     /// The offset after its last valid frame.
     pub(super) len: u64,
     /// The number of bytes after the last valid frame, which must be removed.
-    pub(super) torn: u64,
+    pub(super) torn_bytes: u64,
     /// Whether these bytes are a complete frame that was damaged, and not an interrupted write.
     pub(super) damaged: bool,
     /// The highest index of an entry in the segment, or zero if it has no entries.
@@ -79,7 +79,7 @@ pub(super) fn scan<D: Disk>(
             file,
             key,
             id,
-            marked: mark.map_or(0, |mark| mark.seq),
+            synced_seq: mark.map_or(0, |mark| mark.seq),
         };
         let info = reader.read(bytes, &mut scan)?;
         scan.segments.push(info);
@@ -108,7 +108,7 @@ struct SegmentReader {
     key: DiskId,
     id: u64,
     /// The number of the frame in the sync watermark.
-    marked: u64,
+    synced_seq: u64,
 }
 
 impl SegmentReader {
@@ -123,12 +123,12 @@ impl SegmentReader {
         while at < bytes.len() {
             match frame::read(&mut bytes[at..], self.key) {
                 Ok((place, body, len)) => {
-                    self.take(at, place, body, scan, &mut info)?;
+                    self.replay_frame(at, place, body, scan, &mut info)?;
                     at += len;
                 }
                 Err(Broken::Damaged(what)) => {
                     self.check_torn(&bytes, at, what, scan.seq + 1)?;
-                    info.torn = (bytes.len() - at) as u64;
+                    info.torn_bytes = (bytes.len() - at) as u64;
                     info.damaged = !frame::is_incomplete(&bytes[at..], at, self.key);
                     break;
                 }
@@ -185,7 +185,7 @@ impl SegmentReader {
     }
 
     /// Replays the writes in any frame after the first one.
-    fn take(
+    fn replay_frame(
         &self,
         at: usize,
         place: Place,
@@ -224,7 +224,7 @@ impl SegmentReader {
             file: self.id,
             number: seq,
         };
-        let proof = if self.marked >= seq {
+        let proof = if self.synced_seq >= seq {
             "the sync watermark includes it".to_owned()
         } else if let Some(later) = frame::find(&bytes[at + 1..], place) {
             format!("a later frame follows at byte {}", at + 1 + later)

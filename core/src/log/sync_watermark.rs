@@ -104,7 +104,7 @@ impl<F: DiskFile> SyncWatermarkFile<F> {
 
     /// Writes a watermark durably to both slots, so that no older one remains. The slots are written one after the
     /// other, so that one of them survives a power cut.
-    pub(super) fn settle(&mut self, mark: SyncWatermark) -> Result<(), LogError> {
+    pub(super) fn write_both_slots(&mut self, mark: SyncWatermark) -> Result<(), LogError> {
         for _ in 0..2 {
             self.write(mark)?;
             self.sync()?;
@@ -160,7 +160,7 @@ mod tests {
         create(&disk).unwrap();
         disk.sync_dir().unwrap();
         let (mut file, _) = open(&disk, KEY).unwrap();
-        file.settle(mark(1)).unwrap();
+        file.write_both_slots(mark(1)).unwrap();
         for steps in 0..4 {
             let disk = disk.crash(0);
             let (mut file, _) = open(&disk, KEY).unwrap();
@@ -168,7 +168,10 @@ mod tests {
                 power_off_after: Some(steps),
                 ..Default::default()
             });
-            assert!(file.settle(mark(2)).is_err(), "four steps are needed");
+            assert!(
+                file.write_both_slots(mark(2)).is_err(),
+                "four steps are needed"
+            );
             for seed in 0..50 {
                 let found = open(&disk.crash(seed), KEY).unwrap().1;
                 assert!(

@@ -39,6 +39,7 @@ pub const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
 #[derive(Debug)]
 pub struct Log<D: Disk> {
     disk: D,
+    /// The ID of the disk, which is the key of the frames.
     key: DiskId,
     segment_bytes: u64,
     /// The state after all appended writes.
@@ -47,19 +48,19 @@ pub struct Log<D: Disk> {
     older: VecDeque<SegmentInfo>,
     current: SegmentInfo,
     file: D::File,
-    mark: SyncWatermarkFile<D::File>,
+    watermark_file: SyncWatermarkFile<D::File>,
     /// The number of the last synced frame.
     seq: u64,
     /// The frames that wait for the next sync, which adds their headers. All except the last one are full.
     waiting: VecDeque<Frame>,
     /// Whether older files may have become unnecessary, because a synced write has recorded a snapshot or a new segment has
     /// started.
-    frees: bool,
+    may_free_files: bool,
     /// Whether a write has set `clears_suspect_tail`, and the file `doubt`, which marks a suspect log tail, must still be
     /// removed.
-    clears: bool,
+    clears_suspect_tail: bool,
     /// Whether the current segment may end with a partly written frame, because the disk was full.
-    torn: bool,
+    has_torn_frame: bool,
     /// Whether file names have changed since the last sync of the directory.
     unsynced_names: bool,
     poisoned: Option<String>,
@@ -69,9 +70,10 @@ pub struct Log<D: Disk> {
 #[derive(Debug)]
 struct Frame {
     bytes: Vec<u8>,
+    /// The highest index of its entries, or zero if it has none.
     highest: LogIndex,
-    /// Whether it makes older files unnecessary.
-    frees: bool,
+    /// Whether it contains a write with a snapshot, which makes older files unnecessary.
+    records_snapshot: bool,
 }
 
 impl<D: Disk> Log<D> {
@@ -108,7 +110,7 @@ impl<D: Disk> Log<D> {
                 Frame {
                     bytes: frame::begin(),
                     highest: LogIndex(0),
-                    frees: false,
+                    records_snapshot: false,
                 }
             }
         };
@@ -126,8 +128,8 @@ impl<D: Disk> Log<D> {
             if let Some(last) = write.entries.last() {
                 frame.highest = frame.highest.max(last.index);
             }
-            frame.frees |= write.snapshot.is_some();
-            self.clears |= write.clears_suspect_tail;
+            frame.records_snapshot |= write.snapshot.is_some();
+            self.clears_suspect_tail |= write.clears_suspect_tail;
         }
         if frame.bytes.len() > frame::HEADER_BYTES {
             self.waiting.push_back(frame);
@@ -142,11 +144,12 @@ impl<D: Disk> Log<D> {
     /// the log.
     pub fn sync(&mut self) -> Result<(), LogError> {
         self.check_poisoned()?;
-        self.write_waiting().map_err(|error| self.failed(error))?;
+        self.write_waiting()
+            .map_err(|error| self.poison_if_fatal(error))?;
         match self.maintain() {
             // The writes are durable. The maintenance is retried after the next write.
             Ok(()) | Err(LogError::Full { .. }) => Ok(()),
-            Err(error) => Err(self.failed(error)),
+            Err(error) => Err(self.poison_if_fatal(error)),
         }
     }
 
@@ -162,16 +165,17 @@ impl<D: Disk> Log<D> {
                 // The removal of unnecessary files frees space. It is not safe while a waiting write records a snapshot,
                 // because `free` would rely on that snapshot and remove files that the log on disk still needs.
                 Err(LogError::Full { .. })
-                    if self.frees && !self.waiting.iter().any(|frame| frame.frees) =>
+                    if self.may_free_files
+                        && !self.waiting.iter().any(|frame| frame.records_snapshot) =>
                 {
                     self.free()?;
                 }
                 written => written?,
             }
         }
-        if self.clears {
+        if self.clears_suspect_tail {
             files::remove(&self.disk, names::DOUBT)?;
-            self.clears = false;
+            self.clears_suspect_tail = false;
             self.unsynced_names = true;
         }
         self.sync_names()
@@ -228,7 +232,7 @@ impl<D: Disk> Log<D> {
     /// The errors of [`Log::sync`].
     pub fn close(mut self) -> Result<(), LogError> {
         self.sync()?;
-        self.mark.settle(self.end())
+        self.watermark_file.write_both_slots(self.watermark())
     }
 
     /// Writes and syncs a frame. If the disk is full, the frame stays in memory and the file is unchanged.
@@ -247,7 +251,7 @@ impl<D: Disk> Log<D> {
                 // is sufficient to truncate the file and to write this frame again.
                 frame::unseal(&mut frame.bytes, place);
                 self.waiting.push_front(frame);
-                self.torn = true;
+                self.has_torn_frame = true;
                 self.cut_torn_frame()?;
             }
             return Err(error);
@@ -255,8 +259,8 @@ impl<D: Disk> Log<D> {
         self.seq = place.number;
         self.current.len += frame.bytes.len() as u64;
         self.current.highest = self.current.highest.max(frame.highest);
-        self.frees |= frame.frees;
-        match self.mark.write(self.end()) {
+        self.may_free_files |= frame.records_snapshot;
+        match self.watermark_file.write(self.watermark()) {
             // The frame is durable without the watermark.
             Err(LogError::Full { .. }) => Ok(()),
             written => written,
@@ -265,16 +269,16 @@ impl<D: Disk> Log<D> {
 
     /// Removes a frame that was only partly written because the disk was full.
     fn cut_torn_frame(&mut self) -> Result<(), LogError> {
-        if self.torn {
+        if self.has_torn_frame {
             self.file
                 .truncate(self.current.len)
                 .map_err(|error| LogError::io("cannot remove an incomplete frame", error))?;
-            self.torn = false;
+            self.has_torn_frame = false;
         }
         Ok(())
     }
 
-    fn end(&self) -> SyncWatermark {
+    fn watermark(&self) -> SyncWatermark {
         SyncWatermark {
             segment: self.current.id,
             seq: self.seq,
@@ -291,7 +295,7 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    fn failed(&mut self, error: LogError) -> LogError {
+    fn poison_if_fatal(&mut self, error: LogError) -> LogError {
         if error.is_fatal() {
             self.poisoned = Some(error.to_string());
         }

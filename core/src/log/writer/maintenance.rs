@@ -10,12 +10,12 @@ impl<D: Disk> Log<D> {
     /// Removes an unnecessary file, and starts a new segment if the current one is full. Removes only one file at a
     /// time, because the next write waits for it.
     pub(super) fn maintain(&mut self) -> Result<(), LogError> {
-        if self.frees {
+        if self.may_free_files {
             self.free()?;
         }
         if self.current.len >= self.segment_bytes {
             self.roll()?;
-            self.frees = true;
+            self.may_free_files = true;
         }
         Ok(())
     }
@@ -25,7 +25,7 @@ impl<D: Disk> Log<D> {
         if !self.remove_segment()? {
             let covered = self.group.covered();
             snapshot::remove_unless(&self.disk, |index, _| index >= covered.0)?;
-            self.frees = false;
+            self.may_free_files = false;
         }
         Ok(())
     }
@@ -49,8 +49,8 @@ impl<D: Disk> Log<D> {
         self.older
             .push_back(std::mem::replace(&mut self.current, begun));
         self.sync_names()?;
-        self.mark.write(self.end())?;
-        self.mark.sync()
+        self.watermark_file.write(self.watermark())?;
+        self.watermark_file.sync()
     }
 
     /// Removes the oldest segment if it is unnecessary, and returns whether it was removed. The removal is durable before the

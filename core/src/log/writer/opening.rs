@@ -63,8 +63,8 @@ impl<D: Disk> Log<D> {
         segment_bytes: u64,
     ) -> Result<(Self, Recovered), LogError> {
         let key = identity.disk;
-        let (mut mark, marked) = sync_watermark::open(&disk, key)?;
-        let mut scan = recovery::scan(&disk, key, marked)?;
+        let (mut watermark_file, watermark) = sync_watermark::open(&disk, key)?;
+        let mut scan = recovery::scan(&disk, key, watermark)?;
         let first_file = names::segment(scan.segments.first().map_or(1, |first| first.id));
         let (group, entries) = scan
             .replay
@@ -93,23 +93,23 @@ impl<D: Disk> Log<D> {
             files::store(&disk, names::DOUBT, &SuspectTail { groups })?;
             suspect_tail = true;
         }
-        if current.torn > 0 {
+        if current.torn_bytes > 0 {
             file.truncate(current.len).map_err(failed)?;
         }
-        let proven = match marked {
+        let synced_len = match watermark {
             Some(mark) if mark.segment == current.id => mark.end,
             _ => 0,
         };
-        rewrite(&mut file, proven).map_err(failed)?;
+        rewrite(&mut file, synced_len).map_err(failed)?;
         files::sync_dir(&disk)?;
         let end = SyncWatermark {
             segment: current.id,
             seq: scan.seq,
             end: current.len,
         };
-        mark.settle(end)?;
+        watermark_file.write_both_slots(end)?;
 
-        let bytes = current.torn;
+        let bytes = current.torn_bytes;
         let mut recovered = Recovered {
             boot: Boot {
                 members: group.members.clone(),
@@ -124,7 +124,7 @@ impl<D: Disk> Log<D> {
                 _ => LogTail::Torn { bytes },
             },
         };
-        (current.torn, current.damaged) = (0, false);
+        (current.torn_bytes, current.damaged) = (0, false);
         let mut log = Self {
             disk,
             key,
@@ -133,12 +133,12 @@ impl<D: Disk> Log<D> {
             older: scan.segments.into(),
             current,
             file,
-            mark,
+            watermark_file,
             seq: scan.seq,
             waiting: VecDeque::new(),
-            frees: false,
-            clears: false,
-            torn: false,
+            may_free_files: false,
+            clears_suspect_tail: false,
+            has_torn_frame: false,
             unsynced_names: false,
             poisoned: None,
         };
