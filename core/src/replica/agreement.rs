@@ -7,7 +7,7 @@
 
 use super::members::Role;
 use super::replica::Replica;
-use super::step::REPORTS_MIN;
+use super::step::HEARTBEATS_BEFORE_HALT;
 use crate::machine::StateMachine;
 use crate::standalone::REPLACE_NODE;
 use crate::types::{LogIndex, NodeId};
@@ -41,13 +41,13 @@ impl<M: StateMachine> Replica<M> {
             // A single damaged message must not stop a replica. The leader repeats the hash.
             match self.state.checked {
                 Some((at, ours)) if at == theirs.0 && ours != theirs.1 => {
-                    self.divergence_reports += 1;
-                    if self.divergence_reports >= REPORTS_MIN {
+                    self.diverging_heartbeats += 1;
+                    if self.diverging_heartbeats >= HEARTBEATS_BEFORE_HALT {
                         self.halt_if_diverged(theirs);
                     }
                 }
                 _ if message.term < self.term() => {}
-                _ => self.divergence_reports = 0,
+                _ => self.diverging_heartbeats = 0,
             }
         } else if let Some(leader_term) = &mut self.leader_term {
             leader_term.hashes.insert(from, theirs);

@@ -86,10 +86,10 @@ impl<M: StateMachine> Replica<M> {
         // Outcomes come first, so that an operation that found nothing is back in its wait queue when a later event of the same
         // entry wakes that queue.
         for (waiter, outcome) in known.waiters.into_iter().zip(outcomes.drain(..)) {
-            self.conclude(now, waiter, outcome);
+            self.deliver_outcome(now, waiter, outcome);
         }
         for event in &events {
-            self.announce(event);
+            self.handle_event(event);
         }
         self.wake_watches(now);
         if !events.is_empty() {
@@ -110,7 +110,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Passes an event to the leader state, and wakes the operations that wait for it. Does nothing on a follower.
-    fn announce(&mut self, event: &M::Event) {
+    fn handle_event(&mut self, event: &M::Event) {
         if let Some(leader_term) = &mut self.leader_term {
             let now = self.loop_clock.reading();
             leader_term
@@ -126,16 +126,23 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Sends the outcome of an operation to its caller.
-    fn conclude(&mut self, now: ClockReading, waiter: ReplyTarget, outcome: Outcome<M>) {
+    fn deliver_outcome(&mut self, now: ClockReading, waiter: ReplyTarget, outcome: Outcome<M>) {
         match (waiter, outcome) {
             (ReplyTarget::Own, _) => {}
             (ReplyTarget::Caller(id), Outcome::Response(result)) => self.respond(id, result),
-            (ReplyTarget::Waiting { id, place, .. }, Outcome::Response(result)) => {
-                self.wait_queues.found(id, place.as_ref());
+            (ReplyTarget::Waiting { id, position, .. }, Outcome::Response(result)) => {
+                self.wait_queues.found(id, position.as_ref());
                 self.respond(id, result);
             }
-            (ReplyTarget::Waiting { id, until, place }, Outcome::Waits(op)) => {
-                self.return_to_queue(now, id, op, until, place);
+            (
+                ReplyTarget::Waiting {
+                    id,
+                    until,
+                    position,
+                },
+                Outcome::Waits(op),
+            ) => {
+                self.return_to_queue(now, id, op, until, position);
             }
             (ReplyTarget::Caller(id) | ReplyTarget::Waiting { id, .. }, _) => {
                 unreachable!(
@@ -152,9 +159,9 @@ impl<M: StateMachine> Replica<M> {
         id: RequestId,
         op: Op<M::Command>,
         until: MonoInstant,
-        place: Option<QueuePosition>,
+        position: Option<QueuePosition>,
     ) {
-        let wanted = self.wait_queues.found_nothing(id, place.as_ref());
+        let wanted = self.wait_queues.found_nothing(id, position.as_ref());
         if self.leader_term.is_none() {
             let error = self.no_quorum();
             return self.respond(id, Err(error));
@@ -163,15 +170,19 @@ impl<M: StateMachine> Replica<M> {
             return self.respond(id, Ok(found_nothing(&op)));
         }
         match self.state.machine.wait_key(&op.command) {
-            Some(_) if place.is_none() && self.wait_queues.is_full() => {
+            Some(_) if position.is_none() && self.wait_queues.is_full() => {
                 self.respond(id, Err(busy("too many callers are waiting for work")));
             }
             Some(key) => self
                 .wait_queues
-                .add(key, WaitingOp { id, op, until }, place),
+                .add(key, WaitingOp { id, op, until }, position),
             None => self.enqueue(
                 LoggedOp::new(op, true),
-                ReplyTarget::Waiting { id, until, place },
+                ReplyTarget::Waiting {
+                    id,
+                    until,
+                    position,
+                },
             ),
         }
     }
@@ -183,11 +194,11 @@ impl<M: StateMachine> Replica<M> {
         let mut refused = Vec::new();
         wait_queues.take_woken(
             |command| machine.wait_key(command),
-            |WaitingOp { id, op, until }, place| {
+            |WaitingOp { id, op, until }, position| {
                 let waiter = ReplyTarget::Waiting {
                     id,
                     until,
-                    place: Some(place),
+                    position: Some(position),
                 };
                 refused.extend(pending.push(config, LoggedOp::new(op, true), waiter).err());
             },

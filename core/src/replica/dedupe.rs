@@ -154,18 +154,18 @@ pub(super) struct Dedupe {
     idle: BTreeSet<(LogTime, u64)>,
     /// All idempotency keys, by the time of their first use.
     aging: BTreeSet<(LogTime, u128)>,
-    of_stream: BTreeMap<u64, Usage>,
+    usage_by_stream: BTreeMap<u64, Usage>,
     /// The expired streams whose responses are not all removed.
     expired: BTreeSet<u64>,
-    of_streams: Usage,
-    of_principal: BTreeMap<Principal, Usage>,
-    of_principals: Usage,
+    streams_usage: Usage,
+    usage_by_principal: BTreeMap<Principal, Usage>,
+    keys_usage: Usage,
 }
 
 impl Dedupe {
     /// Returns the approximate memory of all streams and responses in bytes.
     pub(super) fn memory_bytes(&self) -> u64 {
-        let (streams, keys) = (self.of_streams, self.of_principals);
+        let (streams, keys) = (self.streams_usage, self.keys_usage);
         self.streams.len() as u64 * STREAM_MEMORY_BYTES
             + (streams.bytes + streams.answers * ANSWER_MEMORY_BYTES)
             + (keys.bytes + keys.answers * KEY_MEMORY_BYTES)
@@ -257,13 +257,13 @@ impl Dedupe {
         if let Some(answer) = self.answers.get(&(id, seq)) {
             return DedupeDecision::Answer(answer.clone());
         }
-        let usage = self.of_stream.get(&id).copied().unwrap_or_default();
+        let usage = self.usage_by_stream.get(&id).copied().unwrap_or_default();
         if usage.answers >= u64::from(STREAM_ANSWERS_MAX) || usage.bytes >= STREAM_BYTES_MAX {
             return DedupeDecision::Refuse(over_quota(
                 "this stream has too many stored responses; raise done_below".to_owned(),
             ));
         }
-        if self.of_streams.bytes >= STREAMS_BYTES_MAX {
+        if self.streams_usage.bytes >= STREAMS_BYTES_MAX {
             return DedupeDecision::Refuse(over_quota(
                 "the streams of all clients have too many stored responses; retry later".to_owned(),
             ));
@@ -301,7 +301,7 @@ impl Dedupe {
             )),
             None => {
                 let usage = self
-                    .of_principal
+                    .usage_by_principal
                     .get(principal)
                     .copied()
                     .unwrap_or_default();
@@ -331,8 +331,8 @@ impl Dedupe {
         }
         match *key {
             OpKey::Stream { stream, seq, .. } => {
-                self.of_stream.entry(stream).or_default().add(&answer);
-                self.of_streams.add(&answer);
+                self.usage_by_stream.entry(stream).or_default().add(&answer);
+                self.streams_usage.add(&answer);
                 self.answers.insert((stream, seq), answer);
             }
             OpKey::Idempotency { key, body } => {
@@ -349,8 +349,11 @@ impl Dedupe {
     }
 
     fn insert_key(&mut self, key: u128, kept: StoredAnswer) {
-        self.of_principals.add(&kept.answer);
-        let usage = self.of_principal.entry(kept.principal.clone()).or_default();
+        self.keys_usage.add(&kept.answer);
+        let usage = self
+            .usage_by_principal
+            .entry(kept.principal.clone())
+            .or_default();
         usage.add(&kept.answer);
         self.aging.insert((kept.at, key));
         self.keys.insert(key, kept);
@@ -410,13 +413,13 @@ impl Dedupe {
             self.idle.remove(&(stream.used, id));
         }
         if self
-            .of_stream
+            .usage_by_stream
             .get(&id)
             .is_some_and(|usage| usage.answers > 0)
         {
             self.expired.insert(id);
         } else {
-            self.of_stream.remove(&id);
+            self.usage_by_stream.remove(&id);
         }
     }
 
@@ -427,11 +430,11 @@ impl Dedupe {
             self.forget_below(id, seq + 1, 1);
         }
         if self
-            .of_stream
+            .usage_by_stream
             .get(&id)
             .is_none_or(|usage| usage.answers == 0)
         {
-            self.of_stream.remove(&id);
+            self.usage_by_stream.remove(&id);
             self.expired.remove(&id);
         }
     }
@@ -443,8 +446,8 @@ impl Dedupe {
                 break;
             };
             if let Some(answer) = self.answers.remove(&at) {
-                self.of_streams.remove(&answer);
-                if let Some(usage) = self.of_stream.get_mut(&id) {
+                self.streams_usage.remove(&answer);
+                if let Some(usage) = self.usage_by_stream.get_mut(&id) {
                     usage.remove(&answer);
                 }
             }
@@ -456,11 +459,11 @@ impl Dedupe {
             return;
         };
         self.aging.remove(&(kept.at, key));
-        self.of_principals.remove(&kept.answer);
-        if let Some(usage) = self.of_principal.get_mut(&kept.principal) {
+        self.keys_usage.remove(&kept.answer);
+        if let Some(usage) = self.usage_by_principal.get_mut(&kept.principal) {
             usage.remove(&kept.answer);
             if usage.answers == 0 {
-                self.of_principal.remove(&kept.principal);
+                self.usage_by_principal.remove(&kept.principal);
             }
         }
     }
@@ -502,8 +505,8 @@ impl Dedupe {
                     self.streams.insert(id, stream.into_owned());
                 }
                 Row::Answer(at, answer) => {
-                    self.of_stream.entry(at.0).or_default().add(&answer);
-                    self.of_streams.add(&answer);
+                    self.usage_by_stream.entry(at.0).or_default().add(&answer);
+                    self.streams_usage.add(&answer);
                     if !self.streams.contains_key(&at.0) {
                         self.expired.insert(at.0);
                     }
@@ -521,7 +524,7 @@ impl Dedupe {
             self.streams.len() as u64,
             self.answers.len() as u64,
             self.keys.len() as u64,
-            self.of_streams.bytes,
+            self.streams_usage.bytes,
         ]
         .into_iter()
         .fold(0, crate::hash::fold)
@@ -574,6 +577,6 @@ mod tests {
             assert!(before > dedupe.answers.len());
             assert_eq!(dedupe.digest(), copy.digest());
         }
-        assert!(dedupe.of_stream.is_empty() && dedupe.expired.is_empty());
+        assert!(dedupe.usage_by_stream.is_empty() && dedupe.expired.is_empty());
     }
 }

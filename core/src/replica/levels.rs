@@ -47,7 +47,7 @@ impl<M: StateMachine> Replica<M> {
             // The entry that activates the level may not be proposed or applied yet.
             return Err(self.no_quorum());
         }
-        let remedy = match self.without_level(needed) {
+        let remedy = match self.remedies_for_level(needed) {
             behind if behind.is_empty() => "run `quorate cluster upgrade`".to_owned(),
             behind => format!("{behind}; then run `quorate cluster upgrade`"),
         };
@@ -70,7 +70,7 @@ impl<M: StateMachine> Replica<M> {
             // If a member is not connected, the check below fails for any level, and names that member.
             *level = self.level_common().unwrap_or(self.level_known());
         }
-        let behind = self.without_level(*level);
+        let behind = self.remedies_for_level(*level);
         if !behind.is_empty() {
             return Err(Error::new(
                 Code::LevelNotActive,
@@ -118,7 +118,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Returns the remedies for all members that do not support a level. The text is empty if all members support it.
-    fn without_level(&self, level: u16) -> String {
+    fn remedies_for_level(&self, level: u16) -> String {
         let own = (self.config.node, Some(self.level_known()));
         let others = self.members.others(self.config.node);
         let others = others.map(|peer| (peer, self.level_of(peer)));

@@ -74,7 +74,7 @@ pub(super) struct TermClock {
     /// The reading of the monotonic clock at `last_ns`.
     at: MonoInstant,
     /// Whether an entry of this term has been stamped, after which the time no longer jumps.
-    stepped: bool,
+    has_stamped: bool,
 }
 
 impl TermClock {
@@ -83,7 +83,7 @@ impl TermClock {
         Self {
             last_ns: u128::from(last.0) * u128::from(NANOS_PER_MS),
             at: now,
-            stepped: false,
+            has_stamped: false,
         }
     }
 
@@ -97,7 +97,7 @@ impl TermClock {
     pub(super) fn stamp(&mut self, now: MonoInstant, target: Option<LogTime>) -> LogTime {
         self.last_ns = self.advanced_ns(now, target);
         self.at = now;
-        self.stepped = true;
+        self.has_stamped = true;
         LogTime(u64::try_from(self.last_ns / u128::from(NANOS_PER_MS)).unwrap_or(u64::MAX))
     }
 
@@ -107,7 +107,7 @@ impl TermClock {
             return self.last_ns + elapsed;
         };
         let target = u128::from(target.0) * u128::from(NANOS_PER_MS);
-        if self.stepped {
+        if self.has_stamped {
             target.clamp(self.last_ns + elapsed / 2, self.last_ns + elapsed * 2)
         } else {
             target.max(self.last_ns + elapsed / 2)

@@ -165,17 +165,18 @@ impl<M: StateMachine> Replica<M> {
 
     /// Records a committed configuration if it is the newest known one.
     pub(super) fn learn_members(&mut self, members: Members) {
-        if members.index > self.newest.index && members.is_valid() {
+        if members.index > self.newest_members.index && members.is_valid() {
             self.reports.retain(|node, _| members.get(*node).is_some());
-            self.newest = members;
+            self.newest_members = members;
             self.announce_members();
         }
     }
 
     /// Outputs the newest configuration, and stops the replica if this node is no longer a member.
     pub(super) fn announce_members(&mut self) {
-        self.out.push(Output::Members(self.newest.clone()));
-        if self.newest.get(self.config.node).is_none() && !planted::is_active(Bug::RemovedNodeVotes)
+        self.out.push(Output::Members(self.newest_members.clone()));
+        if self.newest_members.get(self.config.node).is_none()
+            && !planted::is_active(Bug::RemovedNodeVotes)
         {
             self.halted = true;
         }

@@ -36,7 +36,7 @@ pub(super) enum ReplyTarget {
         /// The time until which the operation may wait.
         until: MonoInstant,
         /// The position that the operation had in its wait queue, if it has waited before.
-        place: Option<QueuePosition>,
+        position: Option<QueuePosition>,
     },
 }
 

@@ -50,7 +50,7 @@ pub struct Replica<M: StateMachine> {
     /// The configuration that raft uses, which is that of the applied entries.
     pub(super) members: Members,
     /// The newest configuration that is known to be committed. It determines which nodes may send messages.
-    pub(super) newest: Members,
+    pub(super) newest_members: Members,
     /// The request for a membership change that this leader has proposed and not yet applied.
     pub(super) change_request: Option<RequestId>,
     pub(super) pending_writes: PendingWrites,
@@ -80,10 +80,10 @@ pub struct Replica<M: StateMachine> {
     /// after it has applied the log up to that index.
     pub(super) catch_up_target: Option<(u64, u64)>,
     /// Set while the leader's heartbeats show that this replica has lost entries that it acknowledged. The number counts such
-    /// heartbeats in a row, and the replica halts at `REPORTS_MIN`. Until then, the restriction limits its votes.
-    pub(super) loss_reports: Option<(u32, VoteRestriction)>,
+    /// heartbeats in a row, and the replica halts at `HEARTBEATS_BEFORE_HALT`. Until then, the restriction limits its votes.
+    pub(super) suspected_loss: Option<(u32, VoteRestriction)>,
     /// The number of consecutive heartbeats whose state hash differs from that of this replica.
-    pub(super) divergence_reports: u32,
+    pub(super) diverging_heartbeats: u32,
     /// Whether the disk is nearly full.
     pub(super) disk_nearly_full: bool,
     /// Whether a write takes too long. The replica then starts no elections.
@@ -177,7 +177,7 @@ impl<M: StateMachine> Replica<M> {
             raw,
             state,
             members,
-            newest,
+            newest_members: newest,
             change_request: None,
             pending_writes: PendingWrites::default(),
             written: hard_state,
@@ -195,8 +195,8 @@ impl<M: StateMachine> Replica<M> {
             campaigns: 0,
             ticks: 0,
             catch_up_target: None,
-            loss_reports: None,
-            divergence_reports: 0,
+            suspected_loss: None,
+            diverging_heartbeats: 0,
             disk_nearly_full: false,
             disk_stuck: false,
             transfer: None,
@@ -211,7 +211,10 @@ impl<M: StateMachine> Replica<M> {
             halted: false,
         };
         replica.announce_members();
-        if replica.newest.nodes(Role::votes).eq([replica.config.node])
+        if replica
+            .newest_members
+            .nodes(Role::votes)
+            .eq([replica.config.node])
             && replica.raw.raft.prs().is_singleton()
         {
             // No other node can lead, so the election starts immediately.
@@ -264,7 +267,7 @@ impl<M: StateMachine> Replica<M> {
 
     /// Returns the newest configuration that is known to be committed.
     pub fn newest_members(&self) -> &Members {
-        &self.newest
+        &self.newest_members
     }
 
     /// Returns the typical duration of a write to the log, or zero if it is unknown.
@@ -351,9 +354,9 @@ impl<M: StateMachine> Replica<M> {
                 self.config.op_bytes_max
             ),
         );
-        if let ReplyTarget::Waiting { id, place, .. } = waiter {
+        if let ReplyTarget::Waiting { id, position, .. } = waiter {
             // The operation will not wait again, so its wait queue continues as if the operation had found something.
-            self.wait_queues.found(*id, place.as_ref());
+            self.wait_queues.found(*id, position.as_ref());
         }
         self.fail(waiter, &error);
     }

@@ -97,7 +97,7 @@ impl<M: StateMachine> ReplicatedState<M> {
     /// Applies an entry without operations: the one with which raft opens a term, or a configuration.
     pub(super) fn apply_empty(&mut self, index: LogIndex, term: Term) {
         self.advance_to(index, term);
-        self.note_hash();
+        self.record_hash();
     }
 
     /// Applies an entry. The outcomes have the order of its operations.
@@ -137,7 +137,7 @@ impl<M: StateMachine> ReplicatedState<M> {
             self.machine.digest(self.level),
         ];
         self.hash = seal.into_iter().fold(self.hash, hash::fold);
-        self.note_hash();
+        self.record_hash();
     }
 
     fn apply_op(&mut self, op: LoggedOp<M::Command>, events: &mut Vec<M::Event>) -> Outcome<M> {
@@ -299,7 +299,7 @@ impl<M: StateMachine> ReplicatedState<M> {
         self.term = term;
     }
 
-    pub(super) fn note_hash(&mut self) {
+    pub(super) fn record_hash(&mut self) {
         if self.recent.len() == RECENT_HASHES_MAX {
             self.recent.pop_front();
         }

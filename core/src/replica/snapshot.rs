@@ -468,7 +468,7 @@ impl<M: StateMachine> SnapshotRestore<M> {
         } = self;
         (state.level, state.time, state.index, state.term) = (level, time, index, term);
         (state.token_last, state.hash) = (token_last, hash);
-        state.note_hash();
+        state.record_hash();
         Ok(RestoredState { meta, state })
     }
 

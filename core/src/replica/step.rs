@@ -22,7 +22,7 @@ use raft::eraftpb::MessageType;
 /// The number of consecutive heartbeats that must show that this replica has lost entries, or that its state has diverged,
 /// before the replica stops. A single damaged message must not stop a follower, whereas a real problem shows again in the next
 /// heartbeat.
-pub(super) const REPORTS_MIN: u32 = 3;
+pub(super) const HEARTBEATS_BEFORE_HALT: u32 = 3;
 
 /// The delay before a rejected caller should retry, which is about the time that one entry takes to commit under load.
 const RETRY_AFTER_MS: u64 = 50;
@@ -47,7 +47,7 @@ impl<M: StateMachine> Replica<M> {
                 wait_until,
             } => self.request(now, id, request, wait_until),
             Input::Peer { node, report } => {
-                if node != self.config.node && self.newest.get(node).is_some() {
+                if node != self.config.node && self.newest_members.get(node).is_some() {
                     self.reports.insert(node, (now.mono, report));
                 }
             }
@@ -103,8 +103,8 @@ impl<M: StateMachine> Replica<M> {
         self.ticks += 1;
         self.fail_unresolved(now, 0);
         if self.is_leader() {
-            // A damaged heartbeat may have set `loss_reports`. A leader receives no later heartbeat that could clear it.
-            self.loss_reports = None;
+            // A damaged heartbeat may have set `suspected_loss`. A leader receives no later heartbeat that could clear it.
+            self.suspected_loss = None;
             self.record_commit_time(now);
         } else if self.must_not_campaign() {
             return;
@@ -160,7 +160,7 @@ impl<M: StateMachine> Replica<M> {
             node: self.config.node,
             group: self.config.group,
             cluster: self.config.cluster,
-            members: &self.newest,
+            members: &self.newest_members,
             term: self.term(),
             last: self.raw.raft.raft_log.last_index(),
         };
@@ -172,9 +172,9 @@ impl<M: StateMachine> Replica<M> {
             }
             Err(Refusal::Fatal(reason)) => {
                 let first = (0, VoteRestriction::new(Term(self.term())));
-                let (count, _) = self.loss_reports.get_or_insert(first);
+                let (count, _) = self.suspected_loss.get_or_insert(first);
                 *count += 1;
-                if *count >= REPORTS_MIN {
+                if *count >= HEARTBEATS_BEFORE_HALT {
                     self.halt(reason);
                 }
                 return false;
@@ -182,7 +182,7 @@ impl<M: StateMachine> Replica<M> {
         };
         // The heartbeat of an earlier leader does not show that the replica has the entries of the current one.
         if kind == MessageType::MsgHeartbeat && message.term >= self.term() {
-            self.loss_reports = None;
+            self.suspected_loss = None;
         }
         self.compare_hash(from, kind, message);
         if self.halted {
@@ -216,7 +216,7 @@ impl<M: StateMachine> Replica<M> {
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote
         );
         let reported = self
-            .loss_reports
+            .suspected_loss
             .as_mut()
             .map(|(_, restriction)| restriction);
         let Some(restriction) = reported.or(self.vote_restriction.as_mut()) else {
@@ -229,7 +229,7 @@ impl<M: StateMachine> Replica<M> {
                 let end = (Term(message.log_term), LogIndex(message.index));
                 // A sender with a newer configuration is not recorded. It may know voters that this replica does not know, and
                 // those could be the only ones that have the missing entries.
-                if message.members_index <= self.newest.index.0 {
+                if message.members_index <= self.newest_members.index.0 {
                     restriction.record_log_end(from, end);
                 }
                 end
@@ -238,7 +238,7 @@ impl<M: StateMachine> Replica<M> {
             MessageType::MsgRequestVoteResponse | MessageType::MsgRequestPreVoteResponse => own,
             kind => return kind != MessageType::MsgTimeoutNow,
         };
-        let voters = self.newest.nodes(Role::votes);
+        let voters = self.newest_members.nodes(Role::votes);
         restriction.allows(
             candidate,
             own,
@@ -422,8 +422,12 @@ impl<M: StateMachine> Replica<M> {
             }
             return self.wait_queues.add(key, WaitingOp { id, op, until }, None);
         }
-        let place = None;
-        let waiter = ReplyTarget::Waiting { id, until, place };
+        let position = None;
+        let waiter = ReplyTarget::Waiting {
+            id,
+            until,
+            position,
+        };
         self.enqueue(LoggedOp::new(op, true), waiter);
     }
 
@@ -431,7 +435,7 @@ impl<M: StateMachine> Replica<M> {
         self.pending_writes
             .record_write_time(self.loop_clock.reading());
         for after_persist in self.pending_writes.done(ticket) {
-            self.release(after_persist);
+            self.run_after_persist(after_persist);
         }
     }
 }

@@ -96,7 +96,7 @@ impl<M: StateMachine> Replica<M> {
         self.unapplied = ready.take_committed_entries();
         self.raw.advance_append_async(ready);
         if let Some(after_persist) = without_write {
-            self.release(after_persist);
+            self.run_after_persist(after_persist);
         }
     }
 
@@ -149,7 +149,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Performs the actions that waited for a durable write.
-    pub(super) fn release(&mut self, after_persist: AfterPersist) {
+    pub(super) fn run_after_persist(&mut self, after_persist: AfterPersist) {
         if let Some(ready) = after_persist.ready {
             self.raw.on_persist_ready(ready);
         }
@@ -184,7 +184,7 @@ impl<M: StateMachine> Replica<M> {
         };
         let state_hash = self.reported_hash(message.get_msg_type());
         let mut message = wire::from_raft(message, self.config.group, state_hash, meta.as_ref());
-        message.members_index = self.newest.index.0;
+        message.members_index = self.newest_members.index.0;
         self.out.push(match meta {
             Some(meta) => Output::SendSnapshot { to, message, meta },
             None => Output::Send { to, message },

@@ -78,7 +78,7 @@ impl<C> WaitQueue<C> {
 #[derive(Debug)]
 pub(super) struct WaitQueues<C> {
     queues: BTreeMap<Name, WaitQueue<C>>,
-    places: BTreeMap<RequestId, QueuePosition>,
+    positions: BTreeMap<RequestId, QueuePosition>,
     deadlines: BTreeSet<(MonoInstant, RequestId)>,
     active: BTreeSet<Name>,
     /// The classes whose queues become active in the next `take_woken`, which finds them in one pass.
@@ -92,7 +92,7 @@ impl<C> Default for WaitQueues<C> {
     fn default() -> Self {
         Self {
             queues: BTreeMap::new(),
-            places: BTreeMap::new(),
+            positions: BTreeMap::new(),
             deadlines: BTreeSet::new(),
             active: BTreeSet::new(),
             woken_classes: BTreeSet::new(),
@@ -105,7 +105,7 @@ impl<C> Default for WaitQueues<C> {
 impl<C> WaitQueues<C> {
     /// Whether no further operation may wait.
     pub(super) fn is_full(&self) -> bool {
-        self.places.len() >= WAITING_MAX
+        self.positions.len() >= WAITING_MAX
     }
 
     /// Adds an operation to the end of the queue of `key`, or at its old position.
@@ -116,13 +116,13 @@ impl<C> WaitQueues<C> {
         old: Option<QueuePosition>,
     ) {
         let number = match old {
-            Some(place) if place.key == key => place.number,
+            Some(position) if position.key == key => position.number,
             _ => {
                 self.last_number += 1;
                 self.last_number
             }
         };
-        self.places.insert(
+        self.positions.insert(
             waiting_op.id,
             QueuePosition {
                 key: key.clone(),
@@ -191,7 +191,7 @@ impl<C> WaitQueues<C> {
                     queue.insert(number, class, waiting_op);
                     continue;
                 }
-                self.places.remove(&waiting_op.id);
+                self.positions.remove(&waiting_op.id);
                 self.deadlines.remove(&(waiting_op.until, waiting_op.id));
                 self.in_flight.insert(waiting_op.id, false);
                 queue.woken += 1;
@@ -208,30 +208,34 @@ impl<C> WaitQueues<C> {
     }
 
     /// Records that a proposed operation has found something.
-    pub(super) fn found(&mut self, id: RequestId, place: Option<&QueuePosition>) {
+    pub(super) fn found(&mut self, id: RequestId, position: Option<&QueuePosition>) {
         self.take_in_flight(id);
-        let Some(place) = place else { return };
-        if let Some(queue) = self.queues.get_mut(&place.key) {
+        let Some(position) = position else { return };
+        if let Some(queue) = self.queues.get_mut(&position.key) {
             queue.woken = queue.woken.saturating_sub(1);
             if queue.woken == 0 {
                 queue.burst = (queue.burst * 2).min(BURST_MAX);
-                self.active.insert(place.key.clone());
+                self.active.insert(position.key.clone());
             }
         }
-        self.remove_if_empty(&place.key);
+        self.remove_if_empty(&position.key);
     }
 
     /// Records that a proposed operation has found nothing. Its queue is examined again, because the operation may have left
     /// its class, and the next time only one operation is proposed. Returns whether the caller still waits.
-    pub(super) fn found_nothing(&mut self, id: RequestId, place: Option<&QueuePosition>) -> bool {
+    pub(super) fn found_nothing(
+        &mut self,
+        id: RequestId,
+        position: Option<&QueuePosition>,
+    ) -> bool {
         let gone = self.take_in_flight(id);
-        if let Some(place) = place {
-            if let Some(queue) = self.queues.get_mut(&place.key) {
+        if let Some(position) = position {
+            if let Some(queue) = self.queues.get_mut(&position.key) {
                 queue.woken = queue.woken.saturating_sub(1);
                 queue.burst = 1;
-                self.active.insert(place.key.clone());
+                self.active.insert(position.key.clone());
             }
-            self.remove_if_empty(&place.key);
+            self.remove_if_empty(&position.key);
         }
         !gone
     }
@@ -254,10 +258,13 @@ impl<C> WaitQueues<C> {
     }
 
     fn take(&mut self, id: RequestId) -> Option<WaitingOp<C>> {
-        let place = self.places.remove(&id)?;
-        let waiting_op = self.queues.get_mut(&place.key)?.remove(place.number)?;
+        let position = self.positions.remove(&id)?;
+        let waiting_op = self
+            .queues
+            .get_mut(&position.key)?
+            .remove(position.number)?;
         self.deadlines.remove(&(waiting_op.until, id));
-        self.remove_if_empty(&place.key);
+        self.remove_if_empty(&position.key);
         Some(waiting_op)
     }
 
@@ -282,7 +289,7 @@ impl<C> WaitQueues<C> {
 
     /// Removes all operations at the end of a leader term. Returns their requests in order.
     pub(super) fn take_all(&mut self) -> Vec<RequestId> {
-        let ids = self.places.keys().copied().collect();
+        let ids = self.positions.keys().copied().collect();
         *self = Self {
             last_number: self.last_number,
             ..Self::default()
@@ -327,7 +334,7 @@ mod tests {
         let mut out = Vec::new();
         wait_queues.take_woken(
             |_| None,
-            |waiting_op, place| out.push((waiting_op.id, place)),
+            |waiting_op, position| out.push((waiting_op.id, position)),
         );
         out
     }
@@ -357,10 +364,10 @@ mod tests {
             seen.extend(ids(&round));
             round
                 .iter()
-                .for_each(|(id, place)| wait_queues.found(*id, Some(place)));
+                .for_each(|(id, position)| wait_queues.found(*id, Some(position)));
         }
         assert_eq!(seen, (1..=9).collect::<Vec<_>>());
-        assert!(wait_queues.places.is_empty() && wait_queues.next_deadline().is_none());
+        assert!(wait_queues.positions.is_empty() && wait_queues.next_deadline().is_none());
     }
 
     #[test]
@@ -369,17 +376,17 @@ mod tests {
         let mut wait_queues = WaitQueues::default();
         (1..=3).for_each(|id| wait_queues.add(key.clone().into(), waiting_op(id, 100), None));
         wait_queues.wake(key.clone());
-        let (id, place) = woken(&mut wait_queues).remove(0);
-        assert!(wait_queues.found_nothing(id, Some(&place)));
+        let (id, position) = woken(&mut wait_queues).remove(0);
+        assert!(wait_queues.found_nothing(id, Some(&position)));
         let changed = WaitKey {
             object: key,
             class: 7,
         };
-        wait_queues.add(changed.clone(), waiting_op(id.0, 100), Some(place));
+        wait_queues.add(changed.clone(), waiting_op(id.0, 100), Some(position));
         let mut next = Vec::new();
         wait_queues.take_woken(
             |id| (*id == 1).then(|| changed.clone()),
-            |waiting_op, place| next.push((waiting_op.id, place)),
+            |waiting_op, position| next.push((waiting_op.id, position)),
         );
         assert_eq!(ids(&next), [2]);
         wait_queues.found(next[0].0, Some(&next[0].1));
@@ -428,10 +435,10 @@ mod tests {
         let mut wait_queues = WaitQueues::default();
         (1..=4).for_each(|id| wait_queues.add(key.clone().into(), waiting_op(id, 100 + id), None));
         wait_queues.wake(key.clone());
-        let (id, place) = woken(&mut wait_queues).remove(0);
+        let (id, position) = woken(&mut wait_queues).remove(0);
         wait_queues.forget(id);
         assert!(
-            !wait_queues.found_nothing(id, Some(&place)),
+            !wait_queues.found_nothing(id, Some(&position)),
             "its caller has disconnected"
         );
         wait_queues.forget(RequestId(2));

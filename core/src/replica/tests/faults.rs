@@ -396,7 +396,7 @@ fn a_damaged_heartbeat_stops_no_follower_and_does_not_use_up_the_terms() {
 #[test]
 fn a_heartbeat_of_an_earlier_term_clears_no_report_of_lost_entries_or_of_another_state() {
     let (mut replica, now) = follower::<Counter>();
-    replica.divergence_reports = 1;
+    replica.diverging_heartbeats = 1;
     // The follower is in term 2 and has four entries.
     for (term, commit) in [(2, 9), (1, 0), (2, 9), (1, 0), (2, 9)] {
         assert!(!replica.halted);
@@ -413,7 +413,7 @@ fn a_heartbeat_of_an_earlier_term_clears_no_report_of_lost_entries_or_of_another
         replica.step(now, Input::Message { from, message });
     }
     assert!(replica.halted);
-    assert_eq!(replica.divergence_reports, 1);
+    assert_eq!(replica.diverging_heartbeats, 1);
 }
 
 /// No leader is left whose next heartbeat could correct the damaged one.
