@@ -15,7 +15,7 @@ const DELAY_MIN: Duration = Duration::from_millis(50);
 /// The longest delay. It bounds the time until clients notice that a cluster has recovered.
 const DELAY_MAX: Duration = Duration::from_secs(2);
 /// The limit on the delay that a server requests.
-const HINT_MAX: Duration = Duration::from_secs(30);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
 /// An `over_quota` error whose `retry_after_ms` is below this value reports a short peak of load, and is retried. Any other
 /// `over_quota` error reports that a resource is full.
 const PEAK_MS_MAX: u64 = 1_000;
@@ -57,15 +57,15 @@ impl Backoff {
         self.reset();
     }
 
-    /// Returns the delay after another failure. It is not shorter than the server's hint, if there is one.
-    pub fn next(&mut self, hint_ms: Option<u64>) -> Duration {
+    /// Returns the delay after another failure. It is not shorter than the delay that the server requests, up to 30 s.
+    pub fn next(&mut self, retry_after_ms: Option<u64>) -> Duration {
         let whole = DELAY_MIN
             .saturating_mul(1 << self.failures.min(10))
             .min(DELAY_MAX);
         self.failures = self.failures.saturating_add(1);
         let drawn = whole.mul_f64(rand::rng().random_range(0.5..=1.0));
-        let hint = Duration::from_millis(hint_ms.unwrap_or(0)).min(HINT_MAX);
-        drawn.max(hint)
+        let requested = Duration::from_millis(retry_after_ms.unwrap_or(0)).min(RETRY_AFTER_MAX);
+        drawn.max(requested)
     }
 }
 
@@ -139,7 +139,7 @@ mod tests {
             );
         }
         assert!(backoff.next(Some(5_000)) >= Duration::from_secs(5));
-        assert!(backoff.next(Some(u64::MAX)) <= HINT_MAX);
+        assert!(backoff.next(Some(u64::MAX)) <= RETRY_AFTER_MAX);
         backoff.reset();
         assert!(backoff.next(None) <= DELAY_MIN);
     }

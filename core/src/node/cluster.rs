@@ -114,7 +114,10 @@ impl<M: StateMachine> Node<M> {
         }
         let (peers, own) = (&self.shared.peers, self.shared.node());
         let members = peers.members();
-        let add = request.add.iter().map(|new| self.examine(new, &members));
+        let add = request
+            .add
+            .iter()
+            .map(|new| self.check_new_member(new, &members));
         let add = futures::future::try_join_all(add).await?;
         // A configured address may be out of date, so it is recorded only if its member responds there.
         let states = self.states().await;
@@ -149,7 +152,7 @@ impl<M: StateMachine> Node<M> {
     }
 
     /// Checks that a node waits to be admitted to this cluster and can take part in it, and returns it as a member.
-    async fn examine(&self, new: &NewMember, members: &Members) -> Result<Member, Error> {
+    async fn check_new_member(&self, new: &NewMember, members: &Members) -> Result<Member, Error> {
         let peer = &new.peer;
         if !is_address(peer) {
             return Err(Error::invalid(

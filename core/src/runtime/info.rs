@@ -32,16 +32,16 @@ pub(super) struct ContainerState {
     /// The state that the service reports.
     pub(super) status: ClusterInfo,
     /// The value of the response header `quorate-leader`. It is stored so that it is not formatted for each response.
-    pub(super) leader_hint: Option<HeaderValue>,
+    pub(super) leader_header: Option<HeaderValue>,
 }
 
 impl ContainerState {
-    /// Stores the state that the service reports. `leader_hint` is set only in a replica that knows the leader.
+    /// Stores the state that the service reports. `leader_header` is set only in a replica that knows the leader.
     pub(super) fn set_status(&mut self, status: ClusterInfo) {
         let node = status.node_id;
         let leader = status.leader.filter(|_| node != 0);
-        let hint = leader.map(|leader| format!("leader={leader}, node={node}"));
-        self.leader_hint = hint.and_then(|hint| hint.try_into().ok());
+        let text = leader.map(|leader| format!("leader={leader}, node={node}"));
+        self.leader_header = text.and_then(|text| text.try_into().ok());
         self.status = status;
     }
 

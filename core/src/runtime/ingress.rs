@@ -158,8 +158,8 @@ impl Ingress {
         let response = AssertUnwindSafe(router.call(request)).catch_unwind().await;
         match response {
             Ok(Ok(mut response)) => {
-                if let Some(hint) = self.state.borrow().leader_hint.clone() {
-                    response.headers_mut().insert(LEADER, hint);
+                if let Some(value) = self.state.borrow().leader_header.clone() {
+                    response.headers_mut().insert(LEADER, value);
                 }
                 response
             }
