@@ -35,7 +35,7 @@ pub const SERVERS_CERT: Setting = Setting(
     "QUORATE_SERVERS_CERT and QUORATE_SERVERS_KEY",
     "CertFiles::own",
 );
-/// The ID of a node.
+/// The number of a node.
 pub const NODE_ID: Setting = Setting("QUORATE_NODE_ID", "NodeConfig::node");
 /// The addresses of all nodes.
 pub const PEERS: Setting = Setting("QUORATE_PEERS", "NodeConfig::peers");

@@ -124,7 +124,7 @@ pub struct Permissions {
 }
 
 impl Permissions {
-    /// Returns the permissions of a client that has each of these roles for its pattern.
+    /// Returns the permissions of a client that has each of these roles for the names that its `NamePattern` matches.
     pub fn new(mut grants: Vec<(Role, NamePattern)>) -> Self {
         grants.sort();
         grants.dedup();

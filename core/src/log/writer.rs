@@ -29,8 +29,8 @@ pub const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The open log of a replica.
 ///
-/// [`Log::append`] collects writes in memory, and [`Log::sync`] makes them durable in one frame, with one write and one
-/// fdatasync. The frame is recovered as a whole or not at all. Every frame is synced before the next one is written, so
+/// [`Log::append`] collects writes in memory, and [`Log::sync`] makes them durable, usually in one frame with one
+/// fdatasync. A frame is recovered as a whole or not at all. Every frame is synced before the next one is written, so
 /// that only the last frame can be torn.
 ///
 /// After any failure of `sync` except [`LogError::Full`], the log rejects all writes. After a failed fdatasync the system may

@@ -2,7 +2,7 @@
 //!
 //! **Bootstrap** requires every initial peer to start with an empty data directory. Every node without a cluster requests the
 //! identity of every peer. When all peers have responded, none has a cluster, and all have the same list of peers, the node
-//! with the lowest ID chooses the cluster ID and syncs the first configuration, which contains the disk ID of every member.
+//! with the lowest number chooses the cluster ID and syncs the first configuration, which contains the disk ID of every member.
 //! The other nodes receive this configuration with their next request, and join if it contains their own disk. The nodes can
 //! run different versions. The first leader activates the newest machine level that all of them support.
 //!
@@ -10,8 +10,8 @@
 //! caught up.
 //!
 //! **Admission.** If the members of an existing cluster do not include a node's disk, the node is new or has lost its data. It
-//! must not vote, because it may have lost entries that it acknowledged (Ongaro 2014, 4). If it is configured to join, it
-//! repeats its request until an operator has added it.
+//! must not vote, because it may have lost entries that it acknowledged (Ongaro 2014, section 3.8). If it is configured to
+//! join, it repeats its request until an operator has added it.
 
 use super::Config;
 use super::peers::{Answers, ClusterMembership, Peers, members_of};
@@ -126,7 +126,7 @@ fn evaluate(
     }
 }
 
-/// Creates the cluster if all initial peers are ready for it and this node has the restored state or the lowest ID.
+/// Creates the cluster if all initial peers are ready for it and this node has the restored state or the lowest number.
 fn create(
     me: &ClusterMembership,
     config: &Config,

@@ -43,6 +43,7 @@ impl<M: StateMachine> Drop for StopOnDrop<M> {
     }
 }
 
+/// The state that the handles and the tasks of a node share.
 pub(super) struct Shared<M: StateMachine> {
     pub(super) mailbox: Arc<Mailbox<DriverInput<M>>>,
     pub(super) peers: Arc<Peers>,
@@ -50,6 +51,7 @@ pub(super) struct Shared<M: StateMachine> {
     pub(super) events: broadcast::Sender<Arc<Applied<M::Event>>>,
     pub(super) backups: Backups,
     pub(super) examiner: Examiner,
+    /// One permit for each request in flight to the replica of this node.
     pub(super) permits: Semaphore,
     pub(super) last_request: AtomicU64,
     /// The requests of this node's clients that it has passed to its own replica, and to another one.

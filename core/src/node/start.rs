@@ -30,7 +30,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
-/// The limit on events that wait for the driver: all requests, and as many messages from peers.
+/// The limit on inputs that wait for the driver: all requests, and as many messages from peers.
 const MAILBOX_MAX: usize = 2 * REQUESTS_MAX;
 
 /// The number of event batches by which an observer can fall behind before it misses some. Each turn of the driver sends at most

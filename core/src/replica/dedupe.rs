@@ -24,7 +24,7 @@ pub const STREAM_IDLE_MS: u64 = 10 * 60 * 1000;
 /// The time in milliseconds for which an idempotency key is valid after its first use.
 pub const KEY_KEPT_MS: u64 = 60 * 60 * 1000;
 
-/// The limit on the open streams of a group. Each one needs about 200 bytes.
+/// The limit on the open streams of a group.
 const STREAMS_MAX: usize = 100_000;
 
 /// The limit on the stored responses of one stream. It is higher than the number of requests that any client has in

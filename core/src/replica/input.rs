@@ -38,7 +38,8 @@ pub enum Input<M: StateMachine> {
         id: RequestId,
         /// The request.
         request: Request<M>,
-        /// The time until which a command may wait while [`StateMachine::wait_key`] returns a key for it.
+        /// The time until which a command may wait for work ([`StateMachine::wait_key`]), or a query for a change
+        /// ([`StateMachine::watch_key`]).
         wait_until: Option<MonoInstant>,
     },
     /// The caller of a request no longer waits. If the request is waiting as a long poll, it is dropped without a response.

@@ -13,6 +13,7 @@
 //! - `replicated_state.rs`: the state that all replicas share, a pure function of the log; `dedupe.rs`: its stored responses
 //! - `pending.rs`, `wait_queues.rs`, `reads.rs`, `watches.rs`: waiting requests; `pending_writes.rs`: writes in progress;
 //!   `window.rs`: the log in memory
+//! - `entry.rs`: the payload of an entry; `log_time.rs`: its time; `snapshot.rs`: creates and installs snapshots
 //! - `memory.rs`: the limit on the size of the state
 //! - `vote_restriction.rs`: withholds votes after damage; `agreement.rs`: detects diverged replicas; `levels.rs`: machine levels
 //! - `restore.rs`: the first state of a cluster that is restored from another one

@@ -45,6 +45,7 @@ const UNCOMMITTED_BYTES_MAX: u64 = 16 << 20;
 /// returns the outputs.
 pub struct Replica<M: StateMachine> {
     pub(super) config: Config,
+    /// The instance of raft-rs, which owns the log in memory.
     pub(super) raw: RawNode<Window>,
     pub(super) state: ReplicatedState<M>,
     /// The configuration that raft uses, which is that of the applied entries.
@@ -80,7 +81,8 @@ pub struct Replica<M: StateMachine> {
     /// after it has applied the log up to that index.
     pub(super) catch_up_target: Option<(u64, u64)>,
     /// Set while the leader's heartbeats show that this replica has lost entries that it acknowledged. The number counts such
-    /// heartbeats in a row, and the replica halts at `HEARTBEATS_BEFORE_HALT`. Until then, the restriction limits its votes.
+    /// heartbeats in a row, and the replica halts at `HEARTBEATS_BEFORE_HALT`. Until then, the restriction limits its
+    /// votes.
     pub(super) suspected_loss: Option<(u32, VoteRestriction)>,
     /// The number of consecutive heartbeats whose state hash differs from that of this replica.
     pub(super) diverging_heartbeats: u32,

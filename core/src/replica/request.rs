@@ -9,7 +9,7 @@ use crate::machine::{Op, StateMachine};
 use crate::types::{LogIndex, NodeId, Principal};
 use serde::{Deserialize, Serialize};
 
-/// Identifies a request until its [`super::Output::Response`]. It is unique within the process.
+/// Identifies a request until its [`super::Output::Response`]. It is unique among the requests to one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 

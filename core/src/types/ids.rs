@@ -48,7 +48,7 @@ macro_rules! number {
 }
 
 number! {
-    /// The ID of a replica in its cluster: 1, 2, 3, … Zero means no node.
+    /// The Raft ID of a replica, or the number in the settings of its node: 1, 2, 3, … Zero means no node.
     NodeId(u64)
 }
 number! {
