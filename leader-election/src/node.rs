@@ -92,13 +92,13 @@ impl Limits {
             Query::History { .. } => (&self.observers, 1),
         };
         let permit = limit.acquire(answers, timeout).await;
-        let (_permit, timeout) = permit.map_err(|error| explain(node, error))?;
+        let (_permit, timeout) = permit.map_err(|error| permit_error(node, error))?;
         node.query(query, timeout).await
     }
 }
 
 /// Returns the error for a request that has waited in vain for a permit. Without a leader, the client must try another server.
-fn explain(node: &Node<ElectionStateMachine>, error: Error) -> Error {
+fn permit_error(node: &Node<ElectionStateMachine>, error: Error) -> Error {
     match ClusterInfo::from(node.status().borrow().clone()) {
         status if status.ready => error,
         status => Error::new(Code::NoQuorum, status.reason).retry_after_ms(500),
@@ -174,7 +174,7 @@ impl ElectionService for ElectionNode {
             .sessions
             .acquire(elections, caller.timeout)
             .await;
-        let (_permit, timeout) = permit.map_err(|error| explain(&self.node, error))?;
+        let (_permit, timeout) = permit.map_err(|error| permit_error(&self.node, error))?;
         self.node.renew(renewal, timeout).await
     }
 

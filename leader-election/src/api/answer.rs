@@ -26,10 +26,10 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 /// The timeout of a sidecar's query for the state of an election. After this time, the sidecar reports the state as unknown.
-const LOCAL_ANSWER_MAX: Duration = Duration::from_millis(1_500);
+const SIDECAR_QUERY_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The delay before a failed renewal is retried.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// The state of an election, and the role and validity of one candidate.
 #[derive(Clone, Debug)]
@@ -112,7 +112,7 @@ impl Api {
             return Ok(ElectionAnswer::read(view, candidate.as_ref()));
         };
         let bounded = RequestContext {
-            timeout: caller.timeout.min(LOCAL_ANSWER_MAX),
+            timeout: caller.timeout.min(SIDECAR_QUERY_TIMEOUT),
             ..caller.clone()
         };
         let mut answer = match self.service.query(&bounded, query).await {
@@ -259,7 +259,7 @@ impl Api {
             // After a failed renewal, the candidate may already lead. No event would then follow, so the renewal is retried
             // soon.
             let is_unknown = answer.view.is_none();
-            let pause = if is_unknown { PAUSE } else { interval };
+            let pause = if is_unknown { RETRY_AFTER } else { interval };
             let next_renewal = sleep_until((Instant::now() + pause).min(until));
             let elected = async {
                 while let Some(observed) = observation.next().await {

@@ -9,7 +9,7 @@ use crate::service::{ElectionService, Observed, RequestContext};
 use crate::wire::{Wire as _, read};
 use futures::stream::{BoxStream, SelectAll};
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
-use pb::watch_request::What as Asked;
+use pb::watch_request::What as Action;
 use pb::watch_response::What as Event;
 use quorate_core::budget::Charge;
 use quorate_core::error::{Code, Error};
@@ -24,10 +24,10 @@ use tonic::Status;
 const WATCH_BYTES: usize = 2 << 10;
 
 /// The events of one watch. The last item is `None`, which frees the number of the watch.
-type Watch = BoxStream<'static, (Serial, Option<Event>)>;
+type Watch = BoxStream<'static, (WatchId, Option<Event>)>;
 
 /// The caller's number for a watch, and a unique serial number. The second is needed because the caller may reuse its numbers.
-type Serial = (u64, u64);
+type WatchId = (u64, u64);
 
 struct Watches<R> {
     service: Arc<dyn ElectionService>,
@@ -94,8 +94,8 @@ where
 
     fn execute(&mut self, request: pb::WatchRequest) -> Result<(), Error> {
         match request.what {
-            Some(Asked::Begin(begin)) => self.begin(request.watch, begin),
-            Some(Asked::End(_)) => {
+            Some(Action::Begin(begin)) => self.begin(request.watch, begin),
+            Some(Action::End(_)) => {
                 self.open.remove(&request.watch);
                 Ok(())
             }

@@ -24,7 +24,7 @@ use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
 /// The timeout for opening the stream and for beginning a watch. After it, the client switches to another server.
-const OPEN_MAX: Duration = Duration::from_secs(3);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum number of events that are buffered for one observer.
 const BEHIND_MAX: usize = 64;
 
@@ -113,7 +113,7 @@ impl WatchStreams {
         budget: Budget,
     ) -> Result<Observation, Error> {
         let mut watch = self.stream().await?.begin(request, budget);
-        let begun = tokio::time::timeout(OPEN_MAX, watch.events.recv()).await;
+        let begun = tokio::time::timeout(OPEN_TIMEOUT, watch.events.recv()).await;
         let detail = match begun {
             Ok(Some(Ok(None))) => {
                 let events = futures::stream::unfold(watch, |mut watch| async move {
@@ -142,7 +142,10 @@ impl WatchStreams {
             return Ok(Arc::clone(open));
         }
         let call = |mut grpc: Grpc, up| async move { grpc.watch(up).await };
-        let stream = self.servers.stream((server, grpc), OPEN_MAX, call).await?;
+        let stream = self
+            .servers
+            .stream((server, grpc), OPEN_TIMEOUT, call)
+            .await?;
         let (requests, mut to_send) = mpsc::unbounded_channel();
         let (up, watches) = (stream.up.clone(), Arc::default());
         let received = receive(stream, Arc::clone(&watches));

@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The time after which a campaign logs that it waits for an earlier one.
-const WAIT_LOGGED: Duration = Duration::from_secs(10);
+const WARN_AFTER: Duration = Duration::from_secs(10);
 
 /// The candidacies of one session. Each `CancellationToken` is cancelled when its candidacy has been given up and the next one
 /// may begin.
@@ -67,7 +67,7 @@ impl Candidacy {
                     }
                 }
             };
-            if tokio::time::timeout(WAIT_LOGGED, given_up.cancelled())
+            if tokio::time::timeout(WARN_AFTER, given_up.cancelled())
                 .await
                 .is_err()
             {

@@ -21,7 +21,7 @@ use tracing::Instrument as _;
 
 /// The *margin* is the time by which [`Guard::run`] stops the work before the lease expires. By default, it is the validity of
 /// the lease divided by this number, within the limits below.
-const MARGIN_PART: u32 = 20;
+const MARGIN_DIVISOR: u32 = 20;
 const MARGIN_MIN: Duration = Duration::from_millis(10);
 const MARGIN_MAX: Duration = Duration::from_millis(500);
 
@@ -90,7 +90,7 @@ impl Guard {
         margin: Option<Duration>,
     ) -> Self {
         let validity = candidacy.session.terms.holder_validity();
-        let margin = margin.unwrap_or((validity / MARGIN_PART).clamp(MARGIN_MIN, MARGIN_MAX));
+        let margin = margin.unwrap_or((validity / MARGIN_DIVISOR).clamp(MARGIN_MIN, MARGIN_MAX));
         Self {
             lease,
             stopped: AtomicBool::new(false),

@@ -113,7 +113,7 @@ impl Election {
     pub fn from_service(service: Arc<dyn ElectionService>) -> Self {
         let (_, is_active) = watch::channel(true);
         let sessions = SessionManager::new(service, is_active);
-        Self::with_sessions(Arc::new(sessions), own_name())
+        Self::with_sessions(Arc::new(sessions), default_candidate_id())
     }
 
     /// Returns a handle that shares these sessions.
@@ -325,7 +325,7 @@ impl Election {
 
 /// Returns the default ID of a candidate. It contains a random number, because containers may share a host name and the process
 /// ID 1.
-fn own_name() -> Name {
+fn default_candidate_id() -> Name {
     let system = rustix::system::uname();
     let host = system.nodename().to_string_lossy().to_ascii_lowercase();
     let is_valid = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-');
@@ -335,7 +335,7 @@ fn own_name() -> Name {
         .take(64)
         .collect();
     let host = if host.is_empty() { "host" } else { &host };
-    let (pid, chance) = (std::process::id(), rand::random::<u32>());
-    Name::new(&format!("{host}-{pid}-{chance:08x}"))
+    let (pid, random) = (std::process::id(), rand::random::<u32>());
+    Name::new(&format!("{host}-{pid}-{random:08x}"))
         .expect("it begins with a letter or digit, contains only valid characters and is short")
 }

@@ -43,7 +43,7 @@ use tokio_util::task::AbortOnDropHandle;
 /// Delay after a renewal that failed. Another server may respond before the leases expire.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// The timeout of one renewal. It lets the client switch from an unresponsive server to another one before the leases expire.
-const RENEWAL_MAX: Duration = Duration::from_secs(2);
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of tokens in `Session::released`. Older ones are not needed, because only a few responses are in flight
 /// at a time.
 const RELEASED_MAX: usize = 1_024;
@@ -295,7 +295,7 @@ impl Session {
             let mut observation = observe::resume(begin, (after, false), None, None);
             while let Some(observed) = observation.next().await {
                 match observed {
-                    Ok(observed) if !self.observed(&key, number, &observed) => return,
+                    Ok(observed) if !self.apply_event(&key, number, &observed) => return,
                     Ok(observed) => {
                         backoff.reset();
                         after = observed.revision().or(after);
@@ -313,7 +313,7 @@ impl Session {
     }
 
     /// Updates the lease of a candidacy. Returns whether the candidacy continues.
-    fn observed(&self, key: &Key, number: u64, observed: &Observed) -> bool {
+    fn apply_event(&self, key: &Key, number: u64, observed: &Observed) -> bool {
         let id = &key.1;
         let (is_candidate, revision, time) = match observed {
             // A stale state needs no action, because the lease expires by itself.
@@ -359,14 +359,14 @@ impl Session {
 
     /// Extends the leases that an acknowledgement covers. `sent` was read before the renewal was sent, and `elections`
     /// are the elections in the acknowledgement. Returns whether a loss prevented the extension of a lease.
-    pub(crate) fn acknowledged(
+    pub(crate) fn apply_acknowledgement(
         &self,
         sent: MonoInstant,
         renewed: &RenewedSession,
         elections: &[ElectionView],
     ) -> bool {
         for view in elections {
-            self.shown(view);
+            self.confirm_from_view(view);
         }
         let mut has_loss = false;
         for lease in self.leases() {
@@ -384,7 +384,7 @@ impl Session {
     }
 
     /// Confirms the lease of a leadership, if the election in an acknowledgement shows that this session holds it.
-    fn shown(&self, view: &ElectionView) {
+    fn confirm_from_view(&self, view: &ElectionView) {
         let Some(leader) = view.own_leadership() else {
             return;
         };
@@ -419,7 +419,7 @@ impl Session {
             };
             let view = self
                 .service
-                .query(&with_timeout(RENEWAL_MAX), query)
+                .query(&with_timeout(RENEWAL_TIMEOUT), query)
                 .await?;
             let view = SessionView::try_from(view)?;
             // The pages are read at different times, so the result is valid only as of the revision of the first page.
@@ -452,7 +452,7 @@ impl Session {
         probe: &ClusterProbe,
     ) -> bool {
         let interval = renewal_interval(self.terms);
-        let caller = with_timeout(interval.min(RENEWAL_MAX));
+        let caller = with_timeout(interval.min(RENEWAL_TIMEOUT));
         let mut pause = interval;
         loop {
             tokio::select! {
@@ -496,7 +496,7 @@ impl Session {
         let Some(live) = renewed.live.first() else {
             return Err(Error::new(Code::SessionExpired, "the session has ended"));
         };
-        if self.acknowledged(sent, live, &[]) {
+        if self.apply_acknowledgement(sent, live, &[]) {
             self.query_leaderships().await?;
             // The next renewal covers the remaining leaderships.
             self.nudge();
@@ -545,7 +545,7 @@ mod tests {
             if has_left {
                 session.leave(key, Some(campaigned.candidacy));
             }
-            session.acknowledged(sent, &renewed.live[0], &renewed.elections);
+            session.apply_acknowledgement(sent, &renewed.live[0], &renewed.elections);
             drop(follower);
             session.valid_until(&name("e")).is_some()
         };

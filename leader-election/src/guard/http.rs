@@ -53,7 +53,7 @@ struct Fence {
     /// The highest token. Each request holds the read lock while it runs. Raising the token takes the write lock.
     highest: Arc<RwLock<FencingToken>>,
     /// The file that stores the highest token. `None` if the token is only in memory.
-    kept: Option<SharedFile>,
+    file: Option<SharedFile>,
 }
 
 impl FenceLayer {
@@ -73,11 +73,11 @@ impl FenceLayer {
         Ok(Self::new(file.highest()?, Some(file)))
     }
 
-    fn new(highest: FencingToken, kept: Option<SharedFile>) -> Self {
+    fn new(highest: FencingToken, file: Option<SharedFile>) -> Self {
         Self {
             fence: Arc::new(Fence {
                 highest: Arc::new(RwLock::new(highest)),
-                kept,
+                file,
             }),
             drain_timeout: DRAIN_TIMEOUT,
         }
@@ -133,7 +133,7 @@ where
         Box::pin(async move {
             let in_flight = match fence.enter(request.method(), request.headers()).await {
                 Ok(in_flight) => in_flight,
-                Err(error) => return Ok(refusal(&error)),
+                Err(error) => return Ok(rejection(&error)),
             };
             let response = inner.oneshot(request).await;
             drop(in_flight);
@@ -171,18 +171,18 @@ impl Fence {
         // The write lock waits for all running requests. Requests that arrive in the meantime wait behind it.
         let mut highest = Arc::clone(&self.highest).write_owned().await;
         if admit(*highest, token)? > *highest {
-            self.keep(token).await?;
+            self.persist(token).await?;
             *highest = token;
         }
         Ok(highest.downgrade())
     }
 
-    async fn keep(&self, token: FencingToken) -> Result<(), Error> {
-        let Some(file) = self.kept.clone() else {
+    async fn persist(&self, token: FencingToken) -> Result<(), Error> {
+        let Some(file) = self.file.clone() else {
             return Ok(());
         };
-        let kept = tokio::task::spawn_blocking(move || file.raise_only(token)).await;
-        match kept {
+        let stored = tokio::task::spawn_blocking(move || file.raise_only(token)).await;
+        match stored {
             Ok(Ok(())) => Ok(()),
             Ok(Err(FileError::Stale(stale))) => Err(stale.into()),
             Ok(Err(error)) => Err(Error::new(Code::Internal, error.to_string())),
@@ -211,7 +211,7 @@ fn token(headers: &HeaderMap) -> Result<Option<FencingToken>, Error> {
 }
 
 /// Returns the error as `application/problem+json`, like the APIs of Quorate.
-fn refusal<B: From<String>>(error: &Error) -> Response<B> {
+fn rejection<B: From<String>>(error: &Error) -> Response<B> {
     let body = serde_json::to_string(&Problem::from(error)).unwrap_or_default();
     let mut response = Response::new(B::from(body));
     *response.status_mut() =

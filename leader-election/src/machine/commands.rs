@@ -59,7 +59,8 @@ impl ElectionStateMachine {
                 token,
                 reason,
             } => {
-                self.existing_election(&election)?.check(&election, token)?;
+                self.existing_election(&election)?
+                    .check_token(&election, token)?;
                 let operator = operator_action(ctx, reason);
                 Ok(self.change(ctx, &election, |row, step| {
                     row.revoke(step, operator);
@@ -72,7 +73,8 @@ impl ElectionStateMachine {
                 reason,
                 ..
             } => {
-                self.existing_election(&election)?.check(&election, token)?;
+                self.existing_election(&election)?
+                    .check_token(&election, token)?;
                 let operator = operator_action(ctx, reason);
                 Ok(self.change(ctx, &election, |row, step| {
                     row.end(step, Cause::Forced, Some(operator))
@@ -80,7 +82,7 @@ impl ElectionStateMachine {
             }
             Command::Configure { election, settings } => {
                 match settings {
-                    Some(_) => self.check_election(&election)?,
+                    Some(_) => self.check_room_for_election(&election)?,
                     None => {
                         self.existing_election(&election)?;
                     }
@@ -107,7 +109,7 @@ impl ElectionStateMachine {
         election: &Name,
         change: impl FnOnce(&mut Election, &mut Step<'_, '_>) -> bool,
     ) -> Reply {
-        let ended = self.with(ctx, election, |row, step| {
+        let ended = self.update_election(ctx, election, |row, step| {
             let ended = change(row, step);
             row.reconcile(step);
             ended
@@ -153,7 +155,7 @@ impl ElectionStateMachine {
         };
         self.candidacies.entry(session).or_default().insert(key);
         let terms = self.session(session)?.terms;
-        Ok(self.with(ctx, &request.election, |row, step| {
+        Ok(self.update_election(ctx, &request.election, |row, step| {
             let candidacy = row.campaign(step, request, session);
             row.reconcile(step);
             let leader = row.leader.as_ref();
@@ -180,7 +182,7 @@ impl ElectionStateMachine {
             let left = self.sessions.get(&session).map_or(0, |row| row.left.len());
             self.candidacies(session) + left
         });
-        self.check_election(&request.election)?;
+        self.check_room_for_election(&request.election)?;
         let reason = if all >= self.bounds.candidacies {
             format!(
                 "there are {all} candidacies, which is the limit; leave elections that are no longer used"
@@ -322,8 +324,8 @@ impl ElectionStateMachine {
                 "{election} has no leader at the moment, so there is nothing to transfer; give {to} a higher priority or make it the preferred candidate"
             )));
         };
-        row.check(election, token)?;
-        let revision = self.with(ctx, election, |row, step| {
+        row.check_token(election, token)?;
+        let revision = self.update_election(ctx, election, |row, step| {
             row.transfer(step, &to, drain_ms);
             row.reconcile(step);
             row.changed

@@ -375,7 +375,11 @@ impl Election {
     }
 
     /// Fails if `token` differs from that of the current leader. Succeeds if no token is given or there is no leader.
-    pub(super) fn check(&self, name: &Name, token: Option<FencingToken>) -> Result<(), Error> {
+    pub(super) fn check_token(
+        &self,
+        name: &Name,
+        token: Option<FencingToken>,
+    ) -> Result<(), Error> {
         let current = self.leader.as_ref().map(|leader| leader.token);
         match (token, current) {
             (Some(token), Some(current)) if token != current => Err(Error::new(

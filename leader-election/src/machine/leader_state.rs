@@ -68,7 +68,7 @@ impl ElectionLeaderState {
 }
 
 /// Returns the sessions that a renewal names, without duplicates.
-fn named(renewal: &Renewal) -> BTreeSet<SessionId> {
+fn distinct_sessions(renewal: &Renewal) -> BTreeSet<SessionId> {
     let sessions = renewal.sessions.iter();
     sessions
         .take(limits::SESSIONS_PER_RENEWAL_MAX)
@@ -98,7 +98,7 @@ impl LeaderState<ElectionStateMachine> for ElectionLeaderState {
         renewal: &Renewal,
         _: MonoInstant,
     ) {
-        for session in named(renewal) {
+        for session in distinct_sessions(renewal) {
             // A fencing token that is passed as a session ID must not affect a timer.
             if machine.sessions.contains_key(&session) {
                 self.timers.renewal_received(session.0);
@@ -113,7 +113,7 @@ impl LeaderState<ElectionStateMachine> for ElectionLeaderState {
         receipt: MonoInstant,
     ) -> Result<Renewed, Error> {
         let mut renewed = Renewed::default();
-        for session in named(&renewal) {
+        for session in distinct_sessions(&renewal) {
             let row = machine.sessions.get(&session);
             let end = self.timers.end_of(session.0).unwrap_or(receipt);
             let Some(row) = row.filter(|_| self.timers.renewal_confirmed(session.0, receipt))
@@ -130,11 +130,15 @@ impl LeaderState<ElectionStateMachine> for ElectionLeaderState {
             margin
                 .or_insert(Margin::new(left, receipt))
                 .record(left, receipt);
-            let is_told = !planted::is_active(Bug::LossUntold);
+            let reports_loss = !planted::is_active(Bug::LossUntold);
             renewed.live.push(RenewedSession {
                 session,
                 terms: row.terms,
-                last_loss_revision: if is_told { row.last_loss_revision } else { 0 },
+                last_loss_revision: if reports_loss {
+                    row.last_loss_revision
+                } else {
+                    0
+                },
                 revision: machine.header.revision,
             });
         }

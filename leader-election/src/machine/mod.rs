@@ -137,7 +137,7 @@ impl StateMachine for ElectionStateMachine {
     }
 
     fn digest(&self, _level: u16) -> u64 {
-        let digest = self.fold();
+        let digest = self.state_digest();
         #[cfg(feature = "next-level")]
         let digest = self.header.next_level.digest(digest);
         digest

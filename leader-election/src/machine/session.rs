@@ -45,7 +45,7 @@ impl ElectionStateMachine {
             if let Some(row) = self.sessions.remove(&session) {
                 self.left -= row.left.len();
                 for (election, candidate) in self.candidacies.remove(&session).unwrap_or_default() {
-                    ended |= self.with(ctx, &election, |row, step| {
+                    ended |= self.update_election(ctx, &election, |row, step| {
                         row.remove(step, &candidate, cause)
                     });
                     touched.insert(election);
@@ -53,7 +53,7 @@ impl ElectionStateMachine {
                 ctx.events.push(Event::SessionEnded { session });
             } else if let Some(election) = self.index.revoking.get(&FencingToken(*number)).cloned()
             {
-                ended |= self.with(ctx, &election, |row, step| {
+                ended |= self.update_election(ctx, &election, |row, step| {
                     row.end(step, Cause::Revoked, None)
                 });
                 touched.insert(election);

@@ -24,7 +24,7 @@ impl ElectionStateMachine {
         self.elections.snapshot_begin();
         self.sessions.snapshot_begin();
         self.history.snapshot_begin();
-        self.snapshot = Some((self.header, self.fold()));
+        self.snapshot = Some((self.header, self.state_digest()));
     }
 
     pub(super) fn slice(&mut self, bytes_max: usize) -> Option<Vec<u8>> {
@@ -82,7 +82,7 @@ impl ElectionStateMachine {
         if last.map_or(self.header.start, |(revision, _)| *revision) != self.header.revision {
             return Err(malformed("a history without the last change"));
         }
-        if self.fold() == digest {
+        if self.state_digest() == digest {
             Ok(())
         } else {
             Err(malformed("the restored state has another digest"))

@@ -1,4 +1,4 @@
-//! The tables of the state machine, the history of changes, and `with`, the only function that changes an election.
+//! The tables of the state machine, the history of changes, and `update_election`, the only function that changes an election.
 //!
 //! Each change gets a number, its *revision*. To *reconcile* an election means to apply whatever is due, such as the election
 //! of a leader. A session that *leaves an election for good* can never campaign there again with the same candidate ID.
@@ -157,7 +157,7 @@ impl ElectionStateMachine {
     }
 
     /// Checks whether an election exists or can be created.
-    pub(super) fn check_election(&self, election: &Name) -> Result<(), Error> {
+    pub(super) fn check_room_for_election(&self, election: &Name) -> Result<(), Error> {
         let all = self.elections.len();
         if all < self.bounds.elections || self.elections.contains_key(election) {
             return Ok(());
@@ -170,7 +170,7 @@ impl ElectionStateMachine {
 
     /// Changes an election, and then the data that is derived from its row. Creates the election first if it does not
     /// exist, and removes it if it is idle afterwards.
-    pub(super) fn with<T>(
+    pub(super) fn update_election<T>(
         &mut self,
         ctx: &mut Ctx<'_>,
         name: &Name,
@@ -205,7 +205,7 @@ impl ElectionStateMachine {
     /// Reconciles an election, if it still exists.
     pub(super) fn reconcile(&mut self, ctx: &mut Ctx<'_>, election: &Name) {
         if self.elections.contains_key(election) {
-            self.with(ctx, election, Election::reconcile);
+            self.update_election(ctx, election, Election::reconcile);
         }
     }
 
@@ -226,7 +226,7 @@ impl ElectionStateMachine {
         (self.header.revision, self.header.start) = (revision, revision);
         self.history = Table::default();
         for name in Vec::from_iter(self.elections.iter().map(|(name, _)| name.clone())) {
-            self.with(ctx, &name, |row, _| row.changed = revision);
+            self.update_election(ctx, &name, |row, _| row.changed = revision);
         }
     }
 
@@ -240,7 +240,7 @@ impl ElectionStateMachine {
     }
 
     /// Returns a digest, by which replicas detect that their states differ.
-    pub(super) fn fold(&self) -> u64 {
+    pub(super) fn state_digest(&self) -> u64 {
         [
             self.elections.len() as u64,
             self.sessions.len() as u64,

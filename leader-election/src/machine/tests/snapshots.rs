@@ -32,7 +32,7 @@ fn a_restored_state_machine_equals_the_original() {
     for bytes_max in [1, 100, 1 << 20] {
         let mut rig = filled();
         let copy = restored(&mut rig.machine, bytes_max);
-        assert_eq!(copy.fold(), rig.machine.fold());
+        assert_eq!(copy.state_digest(), rig.machine.state_digest());
         assert_eq!(copy.memory(), rig.machine.memory());
         for election in ["locked", "e1", "e2", "e3"] {
             assert_eq!(
@@ -51,7 +51,7 @@ fn a_restored_state_machine_equals_the_original() {
 #[test]
 fn changes_during_a_snapshot_do_not_affect_it() {
     let mut rig = filled();
-    let before = rig.machine.fold();
+    let before = rig.machine.state_digest();
     rig.machine.snapshot_begin();
     let mut copy = ElectionStateMachine::new();
     let mut session = 0;
@@ -65,7 +65,7 @@ fn changes_during_a_snapshot_do_not_affect_it() {
         }
     }
     copy.finish_restore().unwrap();
-    assert_eq!(copy.fold(), before);
+    assert_eq!(copy.state_digest(), before);
 }
 
 #[test]

@@ -22,7 +22,7 @@ use std::time::Duration;
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// Timeout of a request that ends a leadership.
-const REQUEST_MAX: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct SidecarService {
     pub(super) sessions: Arc<SessionManager>,
@@ -81,7 +81,9 @@ impl SidecarService {
 
     async fn end_leadership(&self, command: Command) -> Result<Executed, Error> {
         let service = &self.sessions.service;
-        service.execute(&with_timeout(REQUEST_MAX), command).await
+        service
+            .execute(&with_timeout(REQUEST_TIMEOUT), command)
+            .await
     }
 
     /// Asks the application to drain, and ends each session when the application no longer relies on it.
@@ -196,7 +198,7 @@ impl ElectionService for SidecarService {
         for live in &renewed.live {
             if let Some(session) = self.sessions.get(live.session) {
                 session.rely_on(sent + live.terms.holder_validity());
-                if session.acknowledged(sent, live, &renewed.elections) {
+                if session.apply_acknowledgement(sent, live, &renewed.elections) {
                     session.nudge();
                 }
             }

@@ -318,10 +318,10 @@ impl Pair {
             return Ok(());
         };
         let copy = self.done[at].clone();
-        let (events, digest) = (self.rig.events.len(), self.rig.machine.fold());
+        let (events, digest) = (self.rig.events.len(), self.rig.machine.state_digest());
         let _ = self.rig.run(copy.clone());
         check(
-            self.rig.events.len() == events && self.rig.machine.fold() == digest,
+            self.rig.events.len() == events && self.rig.machine.state_digest() == digest,
             &format!("a late copy had an effect: {copy:?}"),
         )
     }
