@@ -97,7 +97,7 @@ impl Limits {
     }
 }
 
-/// Returns the error for a request that has waited in vain for a permit. Without a leader, the client must try another server.
+/// Returns the error for a request that got no permit in time. Without a leader, the client must try another server.
 fn permit_error(node: &Node<ElectionStateMachine>, error: Error) -> Error {
     match ClusterInfo::from(node.status().borrow().clone()) {
         status if status.ready => error,

@@ -221,7 +221,7 @@ impl Api {
     ///
     /// While the request waits, it renews the session of the candidate. An event that announces the candidate's election is not
     /// enough to report it as the leader: a renewal must confirm this. If a renewal fails, the state is unknown. The response
-    /// contains the session in any case, because the candidate ID stays taken until that session expires.
+    /// contains the session even then, because the candidate ID stays taken until that session expires.
     pub(super) async fn campaign(
         &self,
         caller: &RequestContext,

@@ -201,7 +201,7 @@ impl SessionManager {
         }
     }
 
-    /// Ends a session.
+    /// Ends the leases of a session, and then closes it in the cluster.
     ///
     /// # Errors
     /// The session may still be open. It is no longer renewed, and this can be called again.

@@ -1,5 +1,5 @@
-//! Executes commands. Each function checks the arguments of a command, and then calls a method of `Election`, the table row
-//! that contains the state of one election.
+//! Executes commands. Each function checks a command against the current state, and then calls a method of `Election`, the
+//! table row that contains the state of one election.
 //!
 //! A duplicate of a command can arrive long after the command was acknowledged. A command of the *holder*, the process that
 //! owns a session, names the leadership, candidacy or session that it ends, so its duplicate has no effect. See

@@ -61,7 +61,7 @@ pub(super) struct Session {
     pub(super) last_loss_revision: u64,
     /// The elections that it has left for good, each with the ID of the candidate.
     pub(super) left: BTreeSet<(Name, Name)>,
-    /// The client in the roles file that has opened it. Anyone can guess an ID, so the API lets no other client use the session.
+    /// The client in the roles file that has opened it. The API checks it, because anyone can guess a session ID.
     pub(super) owner: Option<Principal>,
 }
 

@@ -1,10 +1,10 @@
-//! The limits of leader election, each with its reason. A *group of replicas* is a Raft group, and a cluster has one.
+//! The limits of leader election, each with its reason.
 
-/// Elections in one group of replicas. 100,000 with a leader take about 50 MB.
+/// Elections in a cluster. 100,000 with a leader take about 50 MB.
 pub const ELECTIONS_MAX: usize = 200_000;
-/// Sessions in one group of replicas. The Raft leader has a timer for each.
+/// Sessions in a cluster. The Raft leader has a timer for each.
 pub const SESSIONS_MAX: usize = 50_000;
-/// Candidacies in one group of replicas.
+/// Candidacies in a cluster.
 pub const CANDIDACIES_MAX: usize = 1_000_000;
 /// Candidates of an election. The response with the state of an election lists them all and must fit into the 4 MiB of a gRPC
 /// message.
