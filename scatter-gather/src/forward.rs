@@ -36,7 +36,7 @@ pub(crate) fn end_to_end(headers: &HeaderMap) -> impl Iterator<Item = (&HeaderNa
 
 /// Whether a header belongs to the connection or to Quorate.
 pub(crate) fn is_reserved(name: &HeaderName) -> bool {
-    is_hop_by_hop(name) || plain(name).starts_with("quorate-")
+    is_hop_by_hop(name) || cgi_name(name).starts_with("quorate-")
 }
 
 fn is_hop_by_hop(name: &HeaderName) -> bool {
@@ -52,13 +52,13 @@ fn is_hop_by_hop(name: &HeaderName) -> bool {
         "transfer-encoding",
         "upgrade",
     ];
-    let name = plain(name);
+    let name = cgi_name(name);
     // CGI programs take the header `Proxy` as the address of their proxy (CVE-2016-5385).
     HOP_BY_HOP.contains(&&*name) || name == "proxy" || name.starts_with("proxy-")
 }
 
 /// Returns the name as a CGI or WSGI program sees it, where `_` and `-` are the same.
-fn plain(name: &HeaderName) -> String {
+fn cgi_name(name: &HeaderName) -> String {
     name.as_str().replace('_', "-")
 }
 

@@ -49,7 +49,7 @@ async fn over_http(State(leaf): State<Arc<dyn Leaf>>, request: Request) -> Resul
         shard: None,
         range: None,
         method,
-        path: uri.path_and_query().cloned().unwrap_or_else(root),
+        path: uri.path_and_query().cloned().unwrap_or_else(root_path),
         remaining: deadline(&headers)?,
         low_priority: headers.get(forward::PRIORITY).is_some_and(|v| v == "low"),
         headers: Arc::new(headers),
@@ -63,7 +63,7 @@ async fn over_http(State(leaf): State<Arc<dyn Leaf>>, request: Request) -> Resul
     Ok(response)
 }
 
-fn root() -> PathAndQuery {
+fn root_path() -> PathAndQuery {
     PathAndQuery::from_static("/")
 }
 
@@ -115,7 +115,7 @@ impl leaf_server::Leaf for Grpc {
                 method => method.parse().map_err(|_| wrong("method"))?,
             },
             path: match asked.path.as_str() {
-                "" => root(),
+                "" => root_path(),
                 path => path.parse().map_err(|_| wrong("path"))?,
             },
             headers: Arc::new(headers),

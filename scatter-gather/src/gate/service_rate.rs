@@ -21,14 +21,14 @@ impl ServiceRate {
     /// Records a completed request, and whether the leaf was busy until then.
     pub(super) fn completed(&mut self, now: Instant, busy: bool) {
         if busy && let Some(last) = self.last {
-            learn(&mut self.interval, now - last);
+            update_average(&mut self.interval, now - last);
         }
         self.last = busy.then_some(now);
     }
 
     /// Records the latency of an answer.
     pub(super) fn record_latency(&mut self, took: Duration) {
-        learn(&mut self.latency, took);
+        update_average(&mut self.latency, took);
     }
 
     /// Returns the latency of the leaf, or zero if it is unknown.
@@ -44,7 +44,7 @@ impl ServiceRate {
     }
 }
 
-fn learn(average: &mut Option<f64>, observed: Duration) {
+fn update_average(average: &mut Option<f64>, observed: Duration) {
     let observed = observed.as_secs_f64();
     let before = average.unwrap_or(observed);
     *average = Some(before + (observed - before) * WEIGHT);

@@ -23,19 +23,19 @@ pub struct Budget {
     burst: u64,
     // In millionths of a token.
     level: AtomicU64,
-    /// A score for how often requests are late together. It grows by [`COMMON_UP`] with each request whose shards were late
+    /// A score for how often requests are late together. It grows by [`SCORE_STEP`] with each request whose shards were late
     /// together, and shrinks by one with each other request.
-    common: AtomicU32,
+    late_score: AtomicU32,
     /// In nanoseconds of the monotonic clock.
     paused_until: AtomicU64,
 }
 
 /// The increase of the score for a request that is late together. The score stays constant if one request in three is.
-const COMMON_UP: u32 = 2;
+const SCORE_STEP: u32 = 2;
 /// The score at which hedging pauses. Four requests in a row that are late together reach it.
-const COMMON_PAUSE: u32 = 8;
+const SCORE_PAUSE: u32 = 8;
 /// The maximum score. It limits the number of normal requests that are needed to bring the score back to zero.
-const COMMON_MAX: u32 = 16;
+const SCORE_MAX: u32 = 16;
 
 impl Budget {
     /// The maximum `burst`.
@@ -50,7 +50,7 @@ impl Budget {
             ratio,
             burst,
             level: AtomicU64::new(burst),
-            common: AtomicU32::new(0),
+            late_score: AtomicU32::new(0),
             paused_until: AtomicU64::new(0),
         }
     }
@@ -84,11 +84,11 @@ impl Budget {
 
     /// Records a request with many shards that were late together.
     pub(super) fn record_many_late(&self, now: MonoInstant) {
-        let up = |common: u32| Some((common + COMMON_UP).min(COMMON_MAX));
+        let up = |score: u32| Some((score + SCORE_STEP).min(SCORE_MAX));
         let before = self
-            .common
+            .late_score
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, up);
-        if before.unwrap_or_else(|same| same) + COMMON_UP >= COMMON_PAUSE {
+        if before.unwrap_or_else(|same| same) + SCORE_STEP >= SCORE_PAUSE {
             let until = now + Self::PAUSE;
             self.paused_until.fetch_max(until.0, Ordering::Relaxed);
         }
@@ -97,10 +97,10 @@ impl Budget {
     /// Records a request whose shards were not late together.
     pub(super) fn record_few_late(&self) {
         // Usually the score is zero. A write would slow down the other threads.
-        if self.common.load(Ordering::Relaxed) > 0 {
-            let down = |common: u32| common.checked_sub(1);
+        if self.late_score.load(Ordering::Relaxed) > 0 {
+            let down = |score: u32| score.checked_sub(1);
             let _ = self
-                .common
+                .late_score
                 .fetch_update(Ordering::Relaxed, Ordering::Relaxed, down);
         }
     }

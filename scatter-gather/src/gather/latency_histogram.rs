@@ -20,10 +20,10 @@ const BUCKETS: usize = (VALUE_BITS - SUB_BITS + 1) as usize * SUB;
 #[derive(Debug)]
 pub struct LatencyHistogram {
     half: Duration,
-    /// When the current half, `now`, began.
-    turned: MonoInstant,
-    now: Half,
-    before: Half,
+    /// When the current half began.
+    rotated_at: MonoInstant,
+    current: Half,
+    previous: Half,
 }
 
 /// The observations of one half of the window.
@@ -93,27 +93,27 @@ impl LatencyHistogram {
     pub fn new(window: Duration, now: MonoInstant) -> Self {
         Self {
             half: window / 2,
-            turned: now,
-            now: Half::default(),
-            before: Half::default(),
+            rotated_at: now,
+            current: Half::default(),
+            previous: Half::default(),
         }
     }
 
     /// Records the latency of an answer.
     pub fn record(&mut self, took: Duration, now: MonoInstant) {
-        self.turn(now);
-        self.now.add(bucket(took), false);
+        self.rotate(now);
+        self.current.add(bucket(took), false);
     }
 
     /// Records a call that was cancelled after this time.
     pub fn record_censored(&mut self, lasted: Duration, now: MonoInstant) {
-        self.turn(now);
-        self.now.add(bucket(lasted), true);
+        self.rotate(now);
+        self.current.add(bucket(lasted), true);
     }
 
     /// Returns the number of observations in the window.
     pub fn count(&self) -> u64 {
-        self.now.count + self.before.count
+        self.current.count + self.previous.count
     }
 
     /// Returns the latency that this share of answers does not exceed, rounded up to its bucket, or `None` if there are too few
@@ -134,7 +134,7 @@ impl LatencyHistogram {
         let mut surviving = 1.0_f64;
         let mut longest = None;
         for i in self.used() {
-            let ended = self.now.ended.get(i) + self.before.ended.get(i);
+            let ended = self.current.ended.get(i) + self.previous.ended.get(i);
             if ended > 0.0 {
                 surviving *= 1.0 - ended / at_risk;
                 for (found, share) in found.iter_mut().zip(shares) {
@@ -145,7 +145,7 @@ impl LatencyHistogram {
                 }
             }
             // Calls that are censored within a bucket count as censored at its end.
-            let censored = self.now.censored.get(i) + self.before.censored.get(i);
+            let censored = self.current.censored.get(i) + self.previous.censored.get(i);
             if ended + censored > 0.0 {
                 longest = Some(i);
             }
@@ -158,7 +158,7 @@ impl LatencyHistogram {
     }
 
     fn used(&self) -> Range<usize> {
-        let (a, b) = (&self.now.used, &self.before.used);
+        let (a, b) = (&self.current.used, &self.previous.used);
         if a.is_empty() {
             return b.clone();
         }
@@ -169,17 +169,17 @@ impl LatencyHistogram {
     }
 
     /// Starts a new half of the window if the current one has ended, and drops the older observations.
-    fn turn(&mut self, now: MonoInstant) {
-        let age = now.saturating_duration_since(self.turned);
+    fn rotate(&mut self, now: MonoInstant) {
+        let age = now.saturating_duration_since(self.rotated_at);
         if age < self.half {
             return;
         }
-        std::mem::swap(&mut self.now, &mut self.before);
-        self.now.clear();
+        std::mem::swap(&mut self.current, &mut self.previous);
+        self.current.clear();
         if age >= self.half * 2 {
-            self.before.clear();
+            self.previous.clear();
         }
-        self.turned = now;
+        self.rotated_at = now;
     }
 }
 

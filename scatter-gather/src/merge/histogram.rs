@@ -50,7 +50,7 @@ impl Histogram {
     }
 
     /// Returns the counts of one answer.
-    fn given(&self, answer: &ShardAnswer) -> Result<Vec<u64>, RejectedAnswer> {
+    fn counts_of(&self, answer: &ShardAnswer) -> Result<Vec<u64>, RejectedAnswer> {
         let HistogramOptions {
             pointer, values, ..
         } = &self.options;
@@ -98,7 +98,7 @@ impl Fold for Histogram {
     }
 
     fn stage(&self, answer: &ShardAnswer) -> Result<(Vec<u64>, usize), RejectedAnswer> {
-        let mut counts = self.given(answer)?;
+        let mut counts = self.counts_of(answer)?;
         for (count, kept) in counts.iter_mut().zip(&self.counts) {
             *count = count.checked_add(*kept).ok_or_else(|| {
                 RejectedAnswer::malformed("the count of a bucket is out of range")

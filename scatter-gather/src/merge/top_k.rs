@@ -92,7 +92,7 @@ impl TopK {
         }
     }
 
-    fn keeps(&self) -> usize {
+    fn capacity(&self) -> usize {
         self.options.k.saturating_add(self.options.offset)
     }
 
@@ -115,7 +115,7 @@ impl TopK {
     fn read<'a>(&self, answer: &'a ShardAnswer) -> Result<Vec<(Rank, &'a str)>, RejectedAnswer> {
         let raw = json::require(answer, &self.options.pointer)?;
         let elements: Vec<&RawValue> = json::read(raw, "an array", &self.options.pointer)?;
-        let full = self.kept.len() == self.keeps();
+        let full = self.kept.len() == self.capacity();
         let worst = self.kept.last().filter(|_| full);
         let mut found = Vec::new();
         for (position, element) in elements.into_iter().enumerate() {
@@ -167,7 +167,7 @@ impl Fold for TopK {
     type Staged = Vec<Pick>;
 
     fn check(&self) -> Result<(), Error> {
-        let (k, all) = (self.options.k, self.keeps());
+        let (k, all) = (self.options.k, self.capacity());
         if k == 0 || all > KEPT_MAX {
             return Err(Error::invalid(format!(
                 "merge.top_k.k: k is {k} and k + offset is {all}: use 1 to {KEPT_MAX}"
@@ -195,7 +195,7 @@ impl Fold for TopK {
             let mut seen = BTreeSet::new();
             all.retain(|(_, (rank, _))| seen.insert(&rank.key));
         }
-        all.truncate(self.keeps());
+        all.truncate(self.capacity());
         let size = |rank: &Rank, element: &str| {
             ENTRY_BYTES
                 + rank.score.bytes()

@@ -170,7 +170,7 @@ pub(super) async fn read(
     }
     let mut reserved = ReservedBytes::default();
     let mut first = Bytes::new();
-    let mut whole = Whole {
+    let mut whole = BodyBuffer {
         bytes: Vec::new(),
         announced: announced.and_then(|bytes| usize::try_from(bytes).ok()),
     };
@@ -217,7 +217,7 @@ pub(super) async fn read(
 }
 
 /// A body of several frames.
-struct Whole {
+struct BodyBuffer {
     bytes: Vec<u8>,
     /// The `Content-Length`.
     announced: Option<usize>,
@@ -226,7 +226,7 @@ struct Whole {
 /// The largest allocation before the bytes arrive, so that an incorrect `Content-Length` takes little memory.
 const FIRST_CAPACITY_MAX: usize = 2 << 20;
 
-impl Whole {
+impl BodyBuffer {
     /// Appends a frame. The capacity doubles up to the announced length.
     fn append(&mut self, data: &[u8]) {
         let needed = self.bytes.len() + data.len();
@@ -247,8 +247,8 @@ impl Whole {
 mod tests {
     use super::*;
 
-    fn filled(bytes: usize, announced: Option<usize>) -> Whole {
-        let mut whole = Whole {
+    fn filled(bytes: usize, announced: Option<usize>) -> BodyBuffer {
+        let mut whole = BodyBuffer {
             bytes: Vec::new(),
             announced,
         };

@@ -27,7 +27,7 @@ use tokio::task::AbortHandle;
 /// The largest number of connections to one host.
 const CONNECTIONS_MAX: usize = 4;
 /// The number of calls at which a connection is busy.
-const CALLS_COMFORTABLE: u32 = 32;
+const BUSY_CALLS: u32 = 32;
 /// The number of resets after which a connection is retired. It is half of what `h2` tolerates, and high enough that less than
 /// one percent of the calls need a new connection.
 const RESETS_MAX: u32 = 512;
@@ -135,7 +135,7 @@ impl H2 {
         });
         let calls = |connection: &Arc<Connection>| connection.calls.load(Ordering::Relaxed);
         // Calls that share a connection share its system calls.
-        if let Some(first) = all.iter().find(|it| calls(it) < CALLS_COMFORTABLE) {
+        if let Some(first) = all.iter().find(|it| calls(it) < BUSY_CALLS) {
             return Some(Arc::clone(first));
         }
         let best = all.iter().min_by_key(|connection| calls(connection))?;

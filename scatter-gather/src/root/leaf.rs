@@ -148,7 +148,7 @@ impl<'a> Outgoing<'a> {
         let headers = Arc::make_mut(&mut call.headers);
         for key in &self.request.keys {
             let own = self.fanout.keys().shard(key) == Ok(shard);
-            if own && let Ok(value) = HeaderValue::try_from(percent(key)) {
+            if own && let Ok(value) = HeaderValue::try_from(escape_key(key)) {
                 headers.append("quorate-key", value);
             }
         }
@@ -220,7 +220,7 @@ fn headers(fanout: &Fanout, request: &ScatterRequest, drops_body: bool) -> Heade
         headers.insert("quorate-hedge-budget", HeaderValue::from_static("0"));
     }
     if let Some((from, to)) = &request.range
-        && let Ok(value) = HeaderValue::try_from(format!("{},{}", percent(from), percent(to)))
+        && let Ok(value) = HeaderValue::try_from(format!("{},{}", escape_key(from), escape_key(to)))
     {
         headers.insert("quorate-range", value);
     }
@@ -236,7 +236,7 @@ fn with_query(path: &str, query: &str) -> String {
     }
 }
 
-fn percent(key: &str) -> String {
+fn escape_key(key: &str) -> String {
     utf8_percent_encode(key, NON_ALPHANUMERIC).to_string()
 }
 

@@ -123,7 +123,7 @@ impl Root {
         let before = all.get(name);
         if let Some(before) = before {
             if before.origin() == Origin::File && origin == Origin::Api {
-                return Err(from_file(name));
+                return Err(defined_in_file_error(name));
             }
             if *before.spec() == spec && before.origin() == origin {
                 return Ok(Arc::clone(before));
@@ -184,7 +184,7 @@ impl Root {
         match all.get(name) {
             None => Err(Error::not_found(format!("there is no fan-out {name}"))),
             Some(known) if known.origin() == Origin::File && origin == Origin::Api => {
-                Err(from_file(name))
+                Err(defined_in_file_error(name))
             }
             Some(_) => {
                 all.remove(name);
@@ -210,7 +210,7 @@ impl Root {
     }
 }
 
-fn from_file(name: &Name) -> Error {
+fn defined_in_file_error(name: &Name) -> Error {
     Error::new(
         Code::Forbidden,
         format!("the file of QUORATE_FANOUTS_FILE defines the fan-out {name}: change it there"),

@@ -23,7 +23,7 @@ pub(super) async fn watch(
     status: watch::Sender<ClusterInfo>,
 ) {
     let mut text = Some(text);
-    let mut problem = String::new();
+    let mut last_problem = String::new();
     loop {
         tokio::select! {
             () = status.closed() => return,
@@ -44,20 +44,20 @@ pub(super) async fn watch(
                 Err(error)
             }
         };
-        let now = applied.err().unwrap_or_default();
-        if now == problem && !now.is_empty() {
+        let problem = applied.err().unwrap_or_default();
+        if problem == last_problem && !problem.is_empty() {
             continue;
         }
-        let reason = if now.is_empty() {
+        let reason = if problem.is_empty() {
             tracing::info!(file = %path.display(), "applied new definitions");
             String::new()
         } else {
-            tracing::error!(file = %path.display(), "the new definitions were rejected; the previous ones stay: {now}");
+            tracing::error!(file = %path.display(), "the new definitions were rejected; the previous ones stay: {problem}");
             metrics::counter!("quorate_scatter_definitions_refused_total").increment(1);
-            format!("the previous definitions are used: {now}")
+            format!("the previous definitions are used: {problem}")
         };
         status.send_modify(|status| status.reason = reason);
-        problem = now;
+        last_problem = problem;
     }
 }
 

@@ -1,6 +1,6 @@
 //! Calls to a leaf as `quorate.scatter.v1.Leaf/Answer`.
 
-use super::{joined, messages, put};
+use super::{append_frame, joined, messages};
 use crate::forward;
 use crate::gather::Reason;
 use crate::pool::call::{Call, CallError, Reply, ShardInfo};
@@ -40,7 +40,7 @@ pub(in crate::pool) fn call(call: &Call, shard: &ShardInfo) -> Call {
         low_priority: call.low_priority,
     };
     let mut framed = BytesMut::new();
-    put(&message, &mut framed);
+    append_frame(&message, &mut framed);
     let method = "/quorate.scatter.v1.Leaf/Answer";
     let messages = framed.freeze();
     Call {

@@ -1,6 +1,6 @@
 //! Calls to a merge container as `quorate.scatter.v1.Merge/Merge`.
 
-use super::{joined, messages, parts, put};
+use super::{append_frame, joined, messages, parts};
 use crate::merge::{Merged, ShardAnswer};
 use crate::pool::call::{Call, CallError, Reply};
 use bytes::{Bytes, BytesMut};
@@ -25,7 +25,7 @@ pub(in crate::pool) fn encode(answer: &ShardAnswer) -> Bytes {
             body,
             more: parts.peek().is_some(),
         };
-        put(&message, &mut framed);
+        append_frame(&message, &mut framed);
     }
     framed.freeze()
 }

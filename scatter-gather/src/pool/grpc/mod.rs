@@ -27,7 +27,7 @@ const EXTRA_BYTES: u64 = 64 << 10;
 const MESSAGES_MAX: usize = 65_536;
 
 /// Appends a message with its frame.
-fn put(message: &impl Message, out: &mut BytesMut) {
+fn append_frame(message: &impl Message, out: &mut BytesMut) {
     let length = message.encoded_len();
     out.reserve(HEAD_BYTES + length);
     out.put_u8(0);
