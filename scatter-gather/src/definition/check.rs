@@ -120,7 +120,7 @@ impl FanoutSpec {
 
     fn check_times(&self) -> Result<(), Error> {
         within("timeout_ms", self.timeout_ms, 1..=TIMEOUT_MS_MAX)?;
-        // A request leaves at least half of its time to the leaves, so a larger reserve would have no effect.
+        // A request never reserves more than half of its timeout, so a larger reserve would have no effect.
         let reserve = self.reserve_ms.unwrap_or(0);
         within("reserve_ms", reserve, 0..=self.timeout_ms / 2)?;
         let attempt = self.attempt_timeout_ms.unwrap_or(1);

@@ -2,7 +2,7 @@
 //!
 //! A [`Merger`] belongs to a fan-out and creates one [`MergeAccumulator`] for each request. The accumulator receives
 //! whole answers one by one, and its result has the same bytes for every order of arrival. It rejects an answer that it
-//! cannot read, or for which it has no memory. A rejected answer changes nothing, and its shard is reported as failed.
+//! cannot read, or for which it has no memory. A rejected answer changes nothing, and its call counts as failed.
 //!
 //! **Trees.** A result has the same structure as the answers, so an inner node is a leaf to its parent. Some results cannot be
 //! merged further, such as one page of a `top_k`, the largest groups of a `group_by`, or the winner of a `majority`. An inner

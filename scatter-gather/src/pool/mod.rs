@@ -1,6 +1,6 @@
 //! Calls to leaves.
 //!
-//! [`Hosts`] keeps the connections: a few for HTTP/2, or as many as needed for HTTP/1.1. A [`Target`] is one replica of
+//! [`Hosts`] keeps the connections: a few for HTTP/2, or one per call in flight for HTTP/1.1. A [`Target`] is one replica of
 //! one shard of one fan-out, with its latency and health. [`Replicas`] chooses among the targets of a shard.
 //! [`Admission`] rejects a request that would exceed a limit, before anything is sent.
 //!

@@ -190,7 +190,7 @@ impl Target {
         reply
     }
 
-    /// Records that an answer was merged, which ends a row of failures.
+    /// Records that an answer was merged, which resets the count of failures in a row.
     pub fn record_merged_answer(&self) {
         self.stats().succeed();
     }

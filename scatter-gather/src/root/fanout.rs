@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard, RwLock, Weak};
 use std::time::Duration;
 use tokio::sync::OnceCell;
 
-/// The interval at which the health of the replicas is checked.
+/// The interval at which the latency quantiles and the ejections of the replicas are updated.
 const UPKEEP_EVERY: Duration = Duration::from_millis(250);
 /// The time between two rounds of DNS lookups of the replicas.
 const RESOLVE_EVERY: Duration = Duration::from_secs(5);
@@ -454,7 +454,7 @@ async fn resolve_names(fanout: Weak<Fanout>) {
     }
 }
 
-/// Checks the health of replicas as long as the fan-out exists.
+/// Updates the latency quantiles and the ejections of the replicas as long as the fan-out exists.
 async fn upkeep(fanout: Weak<Fanout>) {
     let mut tick = tokio::time::interval(UPKEEP_EVERY);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

@@ -21,9 +21,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
 /// The state of one request.
-///
-/// It needs three allocations at the start, for any number of shards, and one at the end. The answer of an inner node
-/// needs extra memory for its list of leaves.
 #[derive(Debug)]
 pub struct Gather {
     plan: Plan,
