@@ -2,7 +2,7 @@
 //! buckets of rate limits refill, quarantines end, and sweeps continue.
 //!
 //! Each log entry does a limited amount of this work, which is counted in *steps*. A step handles one row. A *sweep* is work on
-//! all jobs of a queue or batch, such as a purge, that is spread over many log entries.
+//! all jobs of a queue, batch or run, such as a purge, that is spread over many log entries.
 
 use super::limit::BucketKey;
 use super::rows::QueueId;
@@ -55,7 +55,8 @@ impl QueueStateMachine {
         }
     }
 
-    /// Executes what is due at the time of the log entry, in at most `capacity.steps` steps of each kind.
+    /// Executes what is due at the time of the log entry, in at most `capacity.steps` steps of each kind. The timers of jobs, the
+    /// retention of batches, and sweeps count as one kind.
     pub(super) fn advance_steps(&mut self, ctx: &mut Ctx<'_>) {
         self.steps_left = self.capacity.operation_steps;
         self.woken = None;

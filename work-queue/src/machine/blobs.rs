@@ -22,7 +22,7 @@
 //! removes that row, however soon it ends. A new upload that waits for its enqueue is therefore safe for the keep time. So are the
 //! files of a backup, because they were used when it was taken.
 //!
-//! A folder does not contain the ID of its cluster. A reference to the files of another cluster, such as the one before a restore,
+//! A [`Folder`] omits the ID of the cluster. A reference to the files of another cluster, such as the one before a restore,
 //! is counted but has no effect. The node accepts only names below its own ID in `CollectBlobs`.
 
 use super::rows::Job;
@@ -54,7 +54,7 @@ pub(super) const ROWS_MAX: usize = 1_000_000;
 /// The approximate memory of a row with its index.
 const ROW_MEMORY: usize = 160;
 
-/// The number of expired rows that one command removes. It is more than the command can add.
+/// The maximum number of expired rows that one command removes. It is more than the command can add.
 const EXPIRED_AT_ONCE: usize = 4_000;
 
 quorate_core::planted_bugs! {

@@ -1,5 +1,5 @@
-//! Checks the sessions and leases that a command names, and returns errors for those that have ended. Also words the
-//! advice for jobs that exceed a quota.
+//! Checks the sessions and leases that a command names, and returns errors for those that have ended. Also has the advice for
+//! jobs that exceed a quota.
 
 use super::rows::Job;
 use super::store::QueueStateMachine;

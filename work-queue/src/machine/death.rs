@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 /// The error of a stalled attempt.
 pub(crate) const STALLED: &str = "no progress within the stall_ms of the queue";
 
-/// The reason why a job is dead. The number in a variant counts the attempts that were charged to the limit that the job reached.
+/// The reason why a job is dead. The number in a variant is the count of failures, lost leases or releases that has reached its
+/// limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Death {
     Deadline,

@@ -1,4 +1,4 @@
-//! `Evict`: removes completed and cancelled jobs before their retention ends, because memory runs low.
+//! `Evict`: removes evictable jobs (see `index`) before their retention ends, because memory runs low.
 
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{Command, Reply};

@@ -369,7 +369,7 @@ impl QueueStateMachine {
         Ok(Reply::Count(emitted.into()))
     }
 
-    /// Returns the reason why this completion is invalid for the job's stage. The text is stored as the error of the attempt, so
+    /// Returns the reason if this completion is invalid for the job's stage. The text is stored as the error of the attempt, so
     /// a change of it needs a new machine level.
     pub(super) fn invalid_handover(&self, job: &Job, done: &Completion) -> Option<&'static str> {
         let handover = done.handover.as_deref();

@@ -72,6 +72,7 @@ pub(super) struct RunRow {
     pub(super) is_swept: bool,
     /// The next job that the sweep retries or, if the run is final, cancels.
     pub(super) next_job: Option<RunJob>,
+    /// Increases with each change of the run. It is unrelated to the revisions in `history`.
     pub(super) revision: u64,
 }
 

@@ -6,7 +6,8 @@ use super::types::AttemptOutcome;
 use quorate_core::table::SortedSet;
 
 impl QueueStateMachine {
-    /// Ends all leases without counting their attempts, and removes all sessions. Returns the longest duration of these leases.
+    /// Ends all leases without counting a failed attempt or a lost lease, and removes all sessions. Returns the longest duration
+    /// of these leases.
     pub(super) fn end_all_sessions(&mut self, ctx: &mut Ctx<'_>) -> u64 {
         // Makes all event positions of the old cluster too old, so that its event streams continue with the event `reset`.
         self.history

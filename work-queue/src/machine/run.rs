@@ -336,7 +336,7 @@ impl QueueStateMachine {
         self.steps_left = self.steps_left.saturating_sub(taken);
     }
 
-    /// Continues the sweep of a run. Takes about `steps` steps at most, and returns their number.
+    /// Continues the sweep of a run. Returns the number of steps taken, which can exceed `steps` by the items of one reduce job.
     pub(super) fn sweep_run(&mut self, ctx: &mut Ctx<'_>, id: RunId, steps: usize) -> usize {
         let mut taken = 0;
         while taken < steps {

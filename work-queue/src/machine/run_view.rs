@@ -38,7 +38,7 @@ fn pipeline_view(((name, version), row): (&(Name, u64), &Version)) -> PipelineVi
     }
 }
 
-/// Returns the part of its work on the items so far that a stage has done, from 0 to 1.
+/// Returns the progress of a stage from 0 to 1, counting only the items that it has received so far.
 fn share_done(stage: &Stage, row: &StageRow) -> f64 {
     let jobs = match (stage.kind, stage.group) {
         _ if row.queue.is_none() || row.finished.is_some() => return 1.0,
@@ -234,7 +234,7 @@ impl QueueStateMachine {
         Answer::Items(items.collect(), next)
     }
 
-    /// Returns the place of a job in its run, while that is stored.
+    /// Returns the place of a job in its run, unless the run was removed.
     pub(super) fn stage_info(&self, job: &Job) -> Option<Box<StageInfo>> {
         let link = job.stage()?;
         let (pipeline, version) = self.pipelines.runs.get(&link.run)?.pipeline.clone();

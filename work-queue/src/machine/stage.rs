@@ -1,8 +1,8 @@
-//! Follows the jobs of each stage, ends the stages of a run, and creates the jobs of join and reduce stages.
+//! Tracks the jobs of each stage, ends the stages of a run, and creates the jobs of join and reduce stages.
 //!
-//! A stage is *finished* when its sources are finished, or the input is closed, and it has passed on all its items. A dead job
-//! keeps its stage from finishing, and a cancelled job cancels its run. A join therefore never receives a part of the items,
-//! unless a user has skipped a dead job.
+//! The *sources* of a stage are the stages in its `from`. A stage is *finished* when the input of the run is closed, its sources
+//! are finished, and it has passed on all its items. A dead job keeps its stage from finishing, and a cancelled job cancels its
+//! run. A join therefore never receives a part of the items, unless a user has skipped a dead job.
 //!
 //! A reduce stage works in *rounds*. Each round divides the items into groups of adjacent ones, and has one job for each group.
 //! The result of that job takes the path of the first item in the group. The order is therefore kept, and the operation only has

@@ -1,7 +1,8 @@
 //! The statistics of the queues, for metrics. They are not replicated, and snapshots do not contain them.
 //!
-//! Each replica reports the events of the entries that it has proposed as the leader. Only the leader reports the current state.
-//! The history of the dashboard also needs the events of the other entries, so that it is the same on each replica.
+//! An *event* is anything that is counted, such as an enqueue or the end of an attempt. Each replica reports the events of the
+//! entries that it has proposed as the leader. Only the leader reports the current state. The history of the dashboard also needs
+//! the events of the other entries, so that it is the same on each replica.
 
 use super::rows::{QueueId, count_mut};
 use super::store::QueueStateMachine;

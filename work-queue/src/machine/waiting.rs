@@ -94,7 +94,8 @@ fn delayed(job: &Job, until: LogTime, now: LogTime) -> Waiting {
 }
 
 impl QueueStateMachine {
-    /// Returns each rule that holds a job back. At most `ahead_max` jobs ahead of it are counted.
+    /// Returns each rule that holds a job back. `ahead_max` limits the jobs and fairness keys that are counted ahead of it, and
+    /// also the workers that are examined.
     pub(super) fn job_waiting(
         &self,
         id: JobId,
@@ -187,8 +188,8 @@ impl QueueStateMachine {
         })
     }
 
-    /// Returns the limits that hold a ready job back, and the reason if no worker can run it. The workers are examined only if
-    /// the queue has at most `workers_max`.
+    /// Returns the *obstacles* of a ready job: the limits that hold it back, and the reason if no worker can run it. The workers
+    /// are examined only if the queue has at most `workers_max`.
     fn obstacles_of(&self, job: &Job, now: LogTime, workers_max: usize) -> Vec<Waiting> {
         let (index, policy) = (self.index(job.queue), self.policy(job.queue));
         let (queue, key) = (

@@ -133,7 +133,7 @@ pub enum Settlement {
     Complete(Completion),
     /// The attempt failed.
     Fail(Failure),
-    /// The job returns to the queue. No attempt is counted.
+    /// The job returns to the queue. This counts as a release, and not as a failed attempt.
     Release,
 }
 
@@ -165,7 +165,7 @@ pub enum Command {
         queue: Name,
         settings: Box<Settings>,
     },
-    /// Deletes a queue. Fails unless all of its jobs are final.
+    /// Deletes a queue. Fails unless all of its jobs are final, and no batch or run needs it.
     DeleteQueue { queue: Name },
     /// Stops granting leases until the queue is resumed.
     Pause { queue: Name },
@@ -591,8 +591,7 @@ pub enum Target<'a> {
 pub enum ExpireCause {
     /// The holder sent no heartbeats. A lost lease is counted.
     Silent,
-    /// The holder's heartbeats do not list the lease, because the response that granted it was lost. No attempt is
-    /// counted.
+    /// The holder's heartbeats do not list the lease, because the response that granted it was lost. A release is counted.
     Unlisted,
     /// The lease was revoked and has expired. The cause of the revocation determines whether it is counted.
     Revoked,

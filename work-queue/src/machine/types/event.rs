@@ -4,7 +4,8 @@ use super::ids::{LeaseId, SessionId};
 use quorate_core::types::Name;
 use std::sync::Arc;
 
-/// An effect of an applied log entry. It wakes waiting requests or updates the volatile state of the leader.
+/// An effect of an applied log entry. It wakes waiting requests or updates the volatile state of the leader. The events that
+/// users follow are [`QueueEvent`](super::QueueEvent)s.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// A worker of the queue may now find a job.

@@ -40,7 +40,7 @@ pub struct NewJob {
     pub payload_is_json: bool,
     /// Input files.
     pub inputs: Vec<Blob>,
-    /// From 0 (highest) to 15. Jobs of equal priority are leased in FIFO order. Default 8.
+    /// From 0 (highest) to 15. Default 8. By default, jobs of equal priority are leased in FIFO order.
     pub priority: u8,
     /// Earliest time at which the job can be leased.
     pub not_before: Option<LogTime>,

@@ -146,7 +146,7 @@ impl PipelineSpec {
         }
     }
 
-    /// Returns the index of each stage that receives the items of a stage, and the position of that stage in its `from`.
+    /// Returns the index of each stage that receives the items of `source`, with the position of `source` in its `from`.
     pub(crate) fn consumers(&self, source: usize) -> impl Iterator<Item = (usize, u32)> {
         let name = &self.stages[source].name;
         let stages = self.stages.iter().enumerate();
@@ -206,8 +206,8 @@ impl Stage {
         !self.command.is_empty() || self.http.is_some()
     }
 
-    /// Returns the label of the stage in [`Stage::COMMANDS`], `QUEUE:WORK`. Its parts are hashes of the queue, and of the work that
-    /// the stage asks of its workers.
+    /// Returns the label of the stage in [`Stage::COMMANDS`], `QUEUE:WORK`. `QUEUE` is a hash of its queue. `WORK` is a hash of
+    /// the pipeline's name, and of the stage's name, kind, command and URL.
     pub(crate) fn command_label(&self, pipeline: &Name) -> String {
         let queue = codec::encode(&self.queue);
         let work = codec::encode(&(pipeline, &self.name, self.kind, &self.command, &self.http));

@@ -63,7 +63,8 @@ pub enum Reply {
     Session(SessionId),
     /// Batch ID. The flag is true if a batch with the same key already existed.
     Batch(BatchId, bool),
-    /// Number of jobs, leases or sessions that the command affected, or of the items that a run or job has so far.
+    /// Number of jobs, leases or sessions that the command affected, or of the items that a run has received or a job has emitted
+    /// so far.
     Count(u64),
     /// Reply to Extend and Checkpoint: whether the job was cancelled, and for how long the lease is valid, counted from
     /// before the request was sent. 0 means that the request did not renew the lease.

@@ -361,7 +361,7 @@ impl BatchState {
 #[non_exhaustive]
 pub struct BatchView {
     pub id: BatchId,
-    /// Key of the batch. Creating a batch with the same key returns this one.
+    /// Key of the batch. Creating a batch with the same key returns this one, unless it was cancelled.
     pub key: Option<Arc<str>>,
     /// Default queue of its children.
     pub queue: Name,
