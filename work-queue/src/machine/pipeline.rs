@@ -69,7 +69,7 @@ pub(super) struct RunRow {
     /// Whether its retention has ended. Its rows are then being removed.
     pub(super) is_expired: bool,
     /// Whether its sweep has work left.
-    pub(super) is_swept: bool,
+    pub(super) needs_sweep: bool,
     /// The next job that the sweep retries or, if the run is final, cancels.
     pub(super) next_job: Option<RunJob>,
     /// Increases with each change of the run. It is unrelated to the revisions in `history`.

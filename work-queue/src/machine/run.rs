@@ -114,13 +114,13 @@ impl QueueStateMachine {
             finished: None,
             is_cancelled: false,
             is_expired: false,
-            is_swept: false,
+            needs_sweep: false,
             next_job: None,
             revision: 0,
         };
         assert!(self.link_run(id, run), "a new run has a new ID: {id}");
         self.execute_plan(ctx, id, plan);
-        self.review_run(ctx, id);
+        self.advance_run(ctx, id);
         Ok(Reply::Run(id, false))
     }
 
@@ -167,7 +167,7 @@ impl QueueStateMachine {
                 index.open_batches += 1;
             }
         }
-        if run.is_swept {
+        if run.needs_sweep {
             self.sweeps.insert(Sweep::Run(id));
         }
         let (name, is_listed) = (run.pipeline.0.clone(), !run.is_expired);
@@ -251,7 +251,7 @@ impl QueueStateMachine {
         let run = self.run_mut(id);
         (run.fed, run.is_open) = (fed, !close);
         self.execute_plan(ctx, id, plan);
-        self.review_run(ctx, id);
+        self.advance_run(ctx, id);
         Ok(Reply::Count(fed.into()))
     }
 
@@ -326,7 +326,7 @@ impl QueueStateMachine {
     }
 
     pub(super) fn request_sweep(&mut self, id: RunId) {
-        self.run_mut(id).is_swept = true;
+        self.run_mut(id).needs_sweep = true;
         self.sweeps.insert(Sweep::Run(id));
     }
 
@@ -393,7 +393,7 @@ impl QueueStateMachine {
         self.sweeps.remove(&Sweep::Run(id));
         let has_jobs = self.pipelines.jobs_from(RunJob::first(id)).next().is_some();
         let run = self.run_mut(id);
-        run.is_swept = false;
+        run.needs_sweep = false;
         if run.is_expired && !has_jobs {
             let (pipeline, memory) = (run.pipeline.clone(), run.memory());
             self.memory -= memory;

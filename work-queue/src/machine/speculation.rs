@@ -19,8 +19,8 @@ const DURATIONS_MAX: usize = 100;
 const DURATIONS_MIN: usize = 5;
 
 /// The credit that a copy costs. A queue begins with the credit for one copy, and can save up for at most ten.
-const COPY: u64 = 1_000_000;
-const CREDIT_MAX: u64 = 10 * COPY;
+const COPY_COST: u64 = 1_000_000;
+const CREDIT_MAX: u64 = 10 * COPY_COST;
 
 /// Maximum number of stragglers that a request examines to find one that its worker can run.
 const SEARCH_MAX: usize = 100;
@@ -59,7 +59,7 @@ impl QueueStateMachine {
         requester: &Requester<'_>,
     ) -> Option<JobId> {
         let (row, index, policy) = (self.queue(queue), self.index(queue), self.policy(queue));
-        if row.stragglers.credit < COPY || !requester.health.is_good() {
+        if row.stragglers.credit < COPY_COST || !requester.health.is_good() {
             return None;
         }
         let may_copy = |id: &JobId| {
@@ -85,9 +85,9 @@ impl QueueStateMachine {
         if let Some(speculation) = self.queue(queue).settings.speculation {
             let credit = &mut self.queue_mut(queue).stragglers.credit;
             *credit = match is_copy {
-                true => *credit - COPY,
+                true => *credit - COPY_COST,
                 false => CREDIT_MAX
-                    .min(credit.saturating_add(round_up(speculation.budget * COPY as f64))),
+                    .min(credit.saturating_add(round_up(speculation.budget * COPY_COST as f64))),
             };
         }
     }
@@ -126,7 +126,7 @@ impl QueueStateMachine {
         let row = self.queue_mut(queue);
         let has_budget = row.settings.speculation.is_some_and(|it| it.budget > 0.0);
         row.stragglers = Stragglers {
-            credit: if has_budget { COPY } else { 0 },
+            credit: if has_budget { COPY_COST } else { 0 },
             ..Stragglers::default()
         };
         self.update_straggler_alarm(queue);

@@ -64,13 +64,13 @@ impl QueueStateMachine {
                 self.steps_left = self.steps_left.saturating_sub(removed);
             }
             if is_idle {
-                self.review_run(ctx, id);
+                self.advance_run(ctx, id);
             }
         }
     }
 
     /// Continues or finishes each stage whose sources are finished and that has no jobs left. Completes the run after the last.
-    pub(super) fn review_run(&mut self, ctx: &mut Ctx<'_>, id: RunId) {
+    pub(super) fn advance_run(&mut self, ctx: &mut Ctx<'_>, id: RunId) {
         if self.pipelines.run(id).is_open {
             return;
         }
@@ -166,7 +166,7 @@ impl QueueStateMachine {
         }
         if moved == 1 {
             // The jobs of the round may have ended before the sweep has reached this item.
-            self.review_run(ctx, id);
+            self.advance_run(ctx, id);
         }
         moved
     }
