@@ -32,7 +32,7 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // `work` and `election exec` start this program again as the supervisor of a command.
+    // Workers, `election exec` and the adapters start this program again as the supervisor of a command.
     if let Some(exit) = supervisor::run_if_supervisor() {
         return exit;
     }

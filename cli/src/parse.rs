@@ -38,7 +38,7 @@ pub(crate) fn positive_time(text: &str) -> Result<Duration, String> {
     Ok(time)
 }
 
-/// Parses a duration in milliseconds, see [`time`].
+/// Parses a duration like [`time`], and returns it in milliseconds.
 pub(crate) fn millis(text: &str) -> Result<u64, String> {
     let time = time(text)?;
     u64::try_from(time.as_millis()).map_err(|_| "the duration is too long".to_owned())

@@ -1,4 +1,4 @@
-//! Commands that watch a job, a batch or a queue, and their progress bars.
+//! Commands that watch a job, a batch, a run or a queue, and their progress bars.
 
 use crate::errors::{Exit, Failure, Outcome};
 use crate::output::{Output, Render};
@@ -32,7 +32,7 @@ const DEAD_MAX: usize = 3;
 /// Maximum number of jobs of a batch that are searched for dead ones.
 const CHILDREN_MAX: usize = 10_000;
 
-/// The state of a job, a batch or a queue, and how it is shown.
+/// The state of a job, a batch, a run or a queue, and how it is shown.
 pub(crate) struct Snapshot<T> {
     pub(crate) view: T,
     /// Number of units that are done, and of all units.
@@ -45,11 +45,11 @@ pub(crate) struct Snapshot<T> {
     pub(crate) waiting: String,
     /// Text that stays above the bar.
     pub(crate) notice: String,
-    /// Whether the job, batch or queue has ended successfully. `None` until it has ended.
+    /// Whether the job, batch, run or queue has ended successfully. `None` until it has ended.
     pub(crate) succeeded: Option<bool>,
 }
 
-/// Shows a job, a batch or a queue until it is final. Fails unless it has ended successfully.
+/// Shows a job, a batch, a run or a queue until it is final. Fails unless it has ended successfully.
 ///
 /// A terminal shows a progress bar and then a table. With JSON or YAML output, a document is printed whenever the result of
 /// `change` differs from the previous one. `get` fetches the next snapshot. It receives the previous view, if there is one, and

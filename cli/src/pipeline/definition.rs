@@ -18,7 +18,7 @@ pub(crate) struct Definition {
 }
 
 impl Definition {
-    /// Reads a file if the argument has a slash or the extension of one. Any other argument is a name.
+    /// Reads a file if the argument contains a slash, or has the extension of a pipeline file. Any other argument is a name.
     pub(crate) fn of(argument: &str) -> Outcome<Self> {
         let extensions = [".toml", ".yaml", ".yml", ".json"];
         if argument.contains('/') || extensions.iter().any(|it| argument.ends_with(it)) {

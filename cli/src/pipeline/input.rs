@@ -1,5 +1,5 @@
-//! The input of runs. `quorate pipeline run` derives the key of a run from the definition and the input, so that the same command
-//! continues the same run.
+//! Makes the items of a run from *inputs*, which are arguments, lines of stdin, or files. `quorate pipeline run` derives the key
+//! of a run from the definition and the input, so that the same command continues the same run.
 
 use super::definition::Definition;
 use super::watch::watch_run;

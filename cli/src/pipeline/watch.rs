@@ -43,7 +43,7 @@ pub(crate) async fn watch_run(
             .flat_map(|stage| stage.dead_jobs.iter().copied());
         let dead = Vec::from_iter(dead.take(DEAD_MAX));
         if notice.borrow().0 != dead {
-            // The earlier text stays on the screen.
+            // Only new dead jobs are described, because the earlier text stays on the screen.
             let mut new = dead.clone();
             new.retain(|id| !notice.borrow().0.contains(id));
             let text = describe(queue, &view, &new).await;

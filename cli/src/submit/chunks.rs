@@ -1,17 +1,17 @@
-//! Groups the *items* of `quorate submit`, each of which is the input for one job. If items arrive fast, the groups are large.
-//! If stdin is slow, they are small, so that no item waits until a group is full.
+//! Groups the *items* of `quorate submit`, each of which is the input for one job, into *chunks*. If items arrive fast, the
+//! chunks are large. If stdin is slow, they are small, so that no item waits until a chunk is full.
 
 use super::source::Item;
 use quorate_work_queue::machine::limits;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// The limits of a group.
+/// The limits of a chunk.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ChunkLimits {
     /// Maximum number of items.
     pub(crate) items: usize,
-    /// Maximum total size of their texts. The jobs that are made from a group can be larger, and then need several requests.
+    /// Maximum total size of their texts. The jobs that are made from a chunk can be larger, and then need several requests.
     pub(crate) bytes: usize,
     /// Maximum time to wait for another item.
     pub(crate) pause: Duration,
@@ -31,7 +31,7 @@ impl Default for ChunkLimits {
 pub(crate) struct Chunks {
     items: mpsc::Receiver<Result<Item, String>>,
     limits: ChunkLimits,
-    /// The item that did not fit into the last group, or the error after it.
+    /// The item that did not fit into the last chunk, or the error after it.
     pending: Option<Result<Item, String>>,
 }
 
@@ -59,7 +59,7 @@ impl Chunks {
         }
     }
 
-    /// Returns the next group, or `None` at the end. An error is returned only after all items that precede it.
+    /// Returns the next chunk, or `None` at the end. An error is returned only after all items that precede it.
     pub(crate) async fn next(&mut self) -> Option<Result<Vec<Item>, String>> {
         let first = match self.pending.take() {
             Some(pending) => pending,

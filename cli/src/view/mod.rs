@@ -1,4 +1,4 @@
-//! Tables of queues, jobs, batches and elections. Scripts read the documents of the REST API instead.
+//! The output of commands: a table for users, and a *document*, which is printed as JSON or YAML, for scripts.
 
 mod backup;
 mod batch;

@@ -26,7 +26,7 @@ pub(crate) struct Config {
     pub(crate) statsd: Option<Statsd>,
 }
 
-/// A way to obtain a text from the application, which is called a *page*.
+/// A way to obtain a *page*, which is a text from the application.
 #[derive(Debug)]
 pub(crate) struct Source {
     pub(crate) location: Location,

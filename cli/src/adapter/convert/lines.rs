@@ -1,7 +1,7 @@
 //! Converts the output of an application to lines of JSON.
 //!
 //! Each line ends with the fields that mark it as the application's, and the application cannot set these fields. It therefore
-//! cannot write a line that looks like one of Quorate, such as a line of the audit log.
+//! cannot write a line that looks like one of Quorate's own, such as a line of the audit log.
 
 use quorate_core::text::is_control;
 use serde_json::Value;
