@@ -118,11 +118,11 @@ impl Checkpoints {
             files: Vec::with_capacity(files.len()),
         };
         let mut left = INLINE_BYTES_MAX;
-        for LocalFile { name, size, .. } in files {
-            let file = open(&self.dir, CHECKPOINT, name).await?;
-            let content = if *size <= left {
+        for LocalFile { name, .. } in files {
+            let (file, size) = open(&self.dir, CHECKPOINT, name).await?;
+            let content = if size <= left {
                 left -= size;
-                let bytes = read(file, *size).await.map_err(io_failure(name))?;
+                let bytes = read(file, size).await.map_err(io_failure(name))?;
                 Content::Base64(STANDARD.encode(bytes))
             } else {
                 let blobs = blobs.ok_or(BlobError::NoStore)?;
@@ -249,5 +249,21 @@ mod tests {
         assert!(
             !dir.path().join("inner/evil").exists() && !std::path::Path::new("/evil2").exists()
         );
+    }
+
+    /// Proves that a file that is replaced after it was listed is saved completely.
+    #[tokio::test]
+    async fn a_file_that_is_replaced_after_the_listing_is_not_truncated() {
+        let dir = tempfile::tempdir().unwrap();
+        let (one, first) = attempt(&dir, "one");
+        let (two, second) = attempt(&dir, "two");
+        let checkpoints = Checkpoints::new(&first, "jobs/j/1").await;
+        std::fs::write(one.join("state"), "old").unwrap();
+        let listed = finished_files(&first).await.unwrap();
+        std::fs::write(one.join("state.tmp"), "new and longer").unwrap();
+        std::fs::rename(one.join("state.tmp"), one.join("state")).unwrap();
+        let data = checkpoints.pack(&listed, None, "x").await.unwrap();
+        restore(&data, &second, None).await.unwrap();
+        assert_eq!(std::fs::read(two.join("state")).unwrap(), b"new and longer");
     }
 }

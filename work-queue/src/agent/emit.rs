@@ -279,7 +279,7 @@ async fn store(
             item.payload = stored.result;
         }
     } else {
-        let file = files::open(dir, ITEMS, &name).await?;
+        let (file, _) = files::open(dir, ITEMS, &name).await?;
         let blobs = blobs.ok_or(crate::BlobError::NoStore)?;
         item.inputs.push(blobs.store_file(file, &prefix).await?);
     }

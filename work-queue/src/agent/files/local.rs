@@ -17,7 +17,7 @@ const PATH_BYTES_MAX: usize = limits::TEXT_BYTES_MAX - 128;
 pub(crate) struct LocalFile {
     /// The path relative to the folder.
     pub(crate) name: String,
-    pub(crate) size: u64,
+    size: u64,
     /// Seconds and nanoseconds of the last change.
     modified: (i64, u64),
 }
@@ -83,11 +83,16 @@ pub(super) fn too_many(folder: &str, max: usize, items: &str) -> Failure {
     ))
 }
 
-/// Opens a file that a command has written to a folder of its attempt.
-pub(crate) async fn open(dir: &Dir, folder: &str, name: &str) -> Result<File, Failure> {
+/// Opens a file that a command has written to a folder of its attempt. Also returns its size, which differs from the listed one
+/// if the command has replaced the file since.
+pub(crate) async fn open(dir: &Dir, folder: &str, name: &str) -> Result<(File, u64), Failure> {
     let (dir, path) = (dir.clone(), format!("{folder}/{name}"));
-    let opened = blocking(move || dir.open_file(&path)).await;
-    opened.map_err(io_failure(name))
+    let opened = blocking(move || {
+        let file = dir.open_file(&path)?;
+        let size = file.metadata()?.len();
+        Ok((file, size))
+    });
+    opened.await.map_err(io_failure(name))
 }
 
 /// Reads the first `size` bytes of a file.

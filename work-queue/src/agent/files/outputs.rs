@@ -28,8 +28,8 @@ pub(crate) async fn store_folder(
     prefix: &str,
 ) -> Result<Completion, Failure> {
     let mut outcome = Completion::default();
-    for LocalFile { name, size, .. } in list(dir, folder, OUTPUTS_MAX + 1).await? {
-        let mut file = open(dir, folder, &name).await?;
+    for LocalFile { name, .. } in list(dir, folder, OUTPUTS_MAX + 1).await? {
+        let (mut file, size) = open(dir, folder, &name).await?;
         if name == RESULT {
             file = skip_byte_order_mark(file)
                 .await
