@@ -13,7 +13,7 @@ use super::workdir::{AttemptDir, OUTPUT};
 use crate::blobs::{BlobError, Blobs};
 use crate::dir::blocking;
 use crate::machine::{Blob, Failure, Handover, Lease, Settlement, StageKind};
-use crate::queue::Queue;
+use crate::queue::{Queue, is_value_or_command_result};
 use crate::worker::{Context, StopReason};
 use futures::FutureExt as _;
 use quorate_core::lock;
@@ -128,6 +128,7 @@ impl Attempt<'_> {
             let mut outcome = stored.map_err(failed_step("cannot store the outputs"))?;
             if let Some(stdout) = process.result()
                 && outcome.result.is_empty()
+                && !outcome.outputs.iter().any(is_value_or_command_result)
             {
                 (outcome.result, outcome.result_is_json) = files::result_of(&stdout)?;
             }

@@ -85,6 +85,21 @@ async fn the_standard_output_can_be_the_result() {
     bench.finish(agent).await;
 }
 
+/// Proves that the standard output does not replace a `result.json` that is stored as a blob because of its size.
+#[tokio::test]
+async fn the_standard_output_does_not_replace_a_large_result_file() {
+    let mut bench = Bench::new(
+        10_000,
+        r#"echo text; printf '"%070000d"' 0 > "$WORK_OUTPUT_DIR/result.json""#,
+    );
+    bench.config.stdout = Some(StdoutUse::Result);
+    let Settlement::Complete(done) = bench.one(job("")).await else {
+        panic!("the attempt failed");
+    };
+    assert!(done.result.is_empty(), "{:?}", done.result);
+    assert_eq!(done.outputs[0].size, 70_002);
+}
+
 /// Proves that an attempt counts if its command has run and the worker cannot store the output, and that it does not count if
 /// the blob store is missing before.
 #[tokio::test]
