@@ -304,6 +304,24 @@ impl Supervised {
         self.deadline = self.deadline.min(clock::boottime());
     }
 
+    /// Kills all processes of the command, and blocks until they have ended, for at most 2 s. Use it where awaiting is impossible,
+    /// such as in a destructor. It returns at once if the command has paused or killed its supervisor.
+    pub fn kill_blocking(&mut self) {
+        self.kill();
+        // The ID is `None` once the supervisor is reaped.
+        let Some(pid) = self.supervisor.id().and(self.pid) else {
+            return;
+        };
+        let changed = WaitIdOptions::EXITED
+            | WaitIdOptions::STOPPED
+            | WaitIdOptions::NOHANG
+            | WaitIdOptions::NOWAIT;
+        let give_up = Instant::now() + END_MAX;
+        while matches!(waitid(WaitId::Pid(pid), changed), Ok(None)) && Instant::now() < give_up {
+            std::thread::sleep(END_INTERVAL);
+        }
+    }
+
     /// Kills the command after the end of its supervisor. Returns a function that waits for the end of its processes.
     fn end_without_supervisor(&self) -> impl FnOnce() + Send + use<> {
         let control_group = self.pid.and_then(ControlGroup::of);

@@ -95,6 +95,8 @@ impl Attempt<'_> {
             // A failure to emit ends the attempt at once. After a request to stop, it is ignored, so that the command still gets
             // its grace period.
             Some(failure) = emitting.clone().map(|ended| ended.err().filter(|_| !self.context.is_cancelled())) => {
+                // The processes have ended even if this fails.
+                let _ = process.stop(Duration::ZERO, || self.context.run_until()).await;
                 return Err(failure);
             }
         };

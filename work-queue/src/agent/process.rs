@@ -141,6 +141,14 @@ impl Process {
     }
 }
 
+impl Drop for Process {
+    /// Blocks while the command is killed, because the job returns to the queue as soon as its handler is dropped. A task could
+    /// not wait instead, because the runtime may be ending.
+    fn drop(&mut self) {
+        self.command.kill_blocking();
+    }
+}
+
 /// The last bytes of the output of a command.
 #[derive(Clone, Debug)]
 struct Log {

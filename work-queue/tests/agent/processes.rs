@@ -54,6 +54,28 @@ async fn a_cancelled_job_loses_all_its_processes() {
     bench.finish(agent).await;
 }
 
+/// Proves that an agent that is dropped returns a job only after all processes of its command have ended.
+#[tokio::test]
+async fn a_dropped_agent_returns_its_job_after_its_processes_have_ended() {
+    // The command leaves its control group and starts a chain of process groups, which the supervisor must kill one at a time.
+    let bench = Bench::new(
+        10_000,
+        r#"own=$(sed -n 's/^0:://p' /proc/self/cgroup)
+        for mount in /sys/fs/cgroup /sys/fs/cgroup/unified; do
+            parent="$mount${own%/quorate-*}/cgroup.procs"
+            test -z "$1" && test -w "$parent" && echo 0 > "$parent"
+        done
+        test "$1" = 30 && echo $$ > "$(dirname "$0")/last" && exec sleep 600
+        setsid "$0" $((${1:-0} + 1)) & wait"#,
+    );
+    let agent = bench.start();
+    let id = bench.fake.push("");
+    let last = file(&bench.path("last")).await;
+    agent.abort();
+    assert_eq!(bench.fake.outcome(id).await, Settlement::Release);
+    assert!(!is_alive(&last));
+}
+
 /// Proves that the process group is killed when its lease expires, even if the queue is unreachable.
 #[tokio::test]
 async fn an_unreachable_queue_ends_the_process_group() {
