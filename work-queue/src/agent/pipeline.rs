@@ -52,7 +52,7 @@ pub async fn run_stages(
         let handler = VersionCheck {
             handler,
             stage: stage.clone(),
-            version: AtomicU64::new(0),
+            run: AtomicU64::new(0),
         };
         dispatcher.add(stage, Arc::new(handler));
     }
@@ -175,14 +175,15 @@ fn compare(
 struct VersionCheck {
     handler: JobHandler,
     stage: Stage,
-    /// The last version that has passed the comparison.
-    version: AtomicU64,
+    /// The last run whose version has passed the comparison. The number of the version would not identify a definition, because
+    /// the numbers can start again after a pipeline is deleted.
+    run: AtomicU64,
 }
 
 impl VersionCheck {
     async fn check(&self, lease: &Lease) -> Result<(), Error> {
-        let is_new = |version| version != self.version.load(Ordering::Relaxed);
-        if let Some(info) = lease.stage.as_ref().filter(|info| is_new(info.version)) {
+        let is_new = |run| run != self.run.load(Ordering::Relaxed);
+        if let Some(info) = lease.stage.as_ref().filter(|info| is_new(info.run.0)) {
             let stored = self
                 .handler
                 .queue
@@ -203,7 +204,7 @@ impl VersionCheck {
                     remedy,
                 )?;
             }
-            self.version.store(info.version, Ordering::Relaxed);
+            self.run.store(info.run.0, Ordering::Relaxed);
         }
         Ok(())
     }
@@ -236,6 +237,63 @@ mod tests {
             let provides = with_commands(own, &name(0), &Vec::from_iter(&stages));
             crate::check::resources("provides", &provides).unwrap();
             assert_eq!(provides.labels_of(Stage::COMMANDS).map(<[_]>::len), listed);
+        }
+    }
+
+    /// Proves that a pipeline that is deleted and created again is compared again, although it has the same version.
+    #[cfg(feature = "testing")]
+    #[tokio::test(start_paused = true)]
+    async fn a_recreated_pipeline_is_compared_again() {
+        use crate::machine::{Command, Completion, Item, LeaseRequest, NewRun, Settle};
+        use crate::service::RequestContext;
+
+        let queue = crate::testing::TestQueue::new().await;
+        let (service, caller) = (queue.service(), RequestContext::default());
+        let stage = |program: &str| Stage {
+            queue: Some(Name::new("q").unwrap()),
+            command: vec![program.to_owned()],
+            ..Stage::new(Name::new("a").unwrap(), StageKind::Map)
+        };
+        // The handler is never called.
+        let config = Config::new("q", JobExecutor::Http("http://localhost".into()));
+        let display = Arc::new(ProgressDisplay::new(crate::agent::DisplayMode::Off));
+        let shutdown = CancellationToken::new();
+        let handler = JobHandler::new(&queue, &config, display, &shutdown).await;
+        let own = VersionCheck {
+            handler: handler.unwrap(),
+            stage: stage("old"),
+            run: AtomicU64::new(0),
+        };
+        for program in ["old", "new"] {
+            let mut spec = PipelineSpec::new(vec![stage(program)]);
+            spec.retention_ms = Some(10_000);
+            queue.put_pipeline("p", spec).await.unwrap();
+            let run = NewRun::new(vec![Item::default()]);
+            queue.start_run("p", run).await.unwrap();
+            let request = Command::lease(LeaseRequest {
+                queue: Name::new("q").unwrap(),
+                worker: "w".into(),
+                session: None,
+                max: 1,
+                lease_ms: None,
+                heartbeat: 0,
+                provides: Resources::new(),
+            });
+            let reply = service.execute(&caller, request).await.unwrap();
+            let lease = reply.leased().unwrap().1.remove(0);
+            assert_eq!(lease.stage.as_ref().unwrap().version, 1);
+            assert_eq!(own.check(&lease).await.is_ok(), program == "old");
+
+            let settle = vec![Settle {
+                lease: lease.id,
+                session: None,
+                settlement: Settlement::Complete(Completion::default()),
+            }];
+            let complete = Command::Settle { settle, then: None };
+            service.execute(&caller, complete).await.unwrap();
+            // The number of a version is free again after the retention of its runs.
+            tokio::time::sleep(std::time::Duration::from_secs(20)).await;
+            queue.delete_pipeline("p").await.unwrap();
         }
     }
 }
