@@ -94,7 +94,8 @@ pub(crate) async fn numbered<F: Future<Output = Result<Reply, Error>>>(
 }
 
 /// Retries the requests to a replica in this process as the client of a cluster does, so that both behave alike under load
-/// and during a change of leader.
+/// and during a change of leader. Unlike the client, it leaves the retries to the caller if a command has the caller's key,
+/// requests work, or opens a session.
 #[derive(Debug)]
 pub struct Retrying<S> {
     service: S,
@@ -126,17 +127,12 @@ async fn with_retries<T, F: Future<Output = Result<T, Error>>>(
 #[async_trait]
 impl<S: QueueService> QueueService for Retrying<S> {
     async fn execute(&self, caller: &RequestContext, command: Command) -> Result<Reply, Error> {
-        let has_own_number = matches!(
-            command,
-            Command::Checkpoint { .. } | Command::FeedRun { .. } | Command::Emit { .. }
-        );
-        if caller.key.is_some() || !(has_own_number || is_numbered(&command)) {
+        if caller.key.is_some() || !(is_idempotent(&command) || is_numbered(&command)) {
             return self.service.execute(caller, command).await;
         }
         let command = &command;
         let attempt = |caller| async move { self.service.execute(&caller, command.clone()).await };
-        // Checkpoints and items have their own numbers.
-        if has_own_number {
+        if is_idempotent(command) {
             return with_retries(caller.clone(), attempt).await;
         }
         let send = |key, timeout| {

@@ -6,8 +6,8 @@ use crate::support::{FakeQueue, Stalls};
 use bytes::Bytes;
 use quorate_core::error::{Code, Kind};
 use quorate_work_queue::api::Api;
-use quorate_work_queue::machine::{BatchId, ChildView, Completion, Settlement, State};
-use quorate_work_queue::service::Retrying;
+use quorate_work_queue::machine::{BatchId, ChildView, Command, Completion, Settlement, State};
+use quorate_work_queue::service::{RequestContext, Retrying};
 use quorate_work_queue::{Context, Job, JobError, Queue, Worker};
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -178,6 +178,19 @@ async fn an_enqueue_without_a_response_is_executed_once() {
         let jobs: Vec<_> = fake.lock().ready.drain(..).map(|job| job.id).collect();
         assert_eq!(jobs, [id.0]);
     }
+}
+
+/// Proves that an embedded queue retries an idempotent command whose response was lost, as the client of a cluster does.
+#[tokio::test(start_paused = true)]
+async fn an_embedded_queue_retries_a_settlement_without_a_response() {
+    let fake = FakeQueue::new(10_000);
+    fake.lock().lose_settle_answers = 1;
+    let command = Command::Settle {
+        settle: Vec::new(),
+        then: None,
+    };
+    let (service, caller) = (embedded(&fake).service(), RequestContext::default());
+    service.execute(&caller, command).await.unwrap();
 }
 
 /// Proves that a client stream that expired without operations in flight is replaced silently. An operation with an
