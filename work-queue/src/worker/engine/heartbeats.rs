@@ -301,10 +301,7 @@ impl Engine {
             return;
         };
         tracing::warn!(%session, "session expired; opening a new one");
-        self.link = None;
-        self.requested = 0;
-        self.heartbeats.clear();
-        self.settles_lost();
+        self.close_stream();
         self.open_at = now + self.open_backoff.next(None);
         let held = self.held.iter();
         let of_session = held.filter(|(_, held)| held.shared.session == session);
