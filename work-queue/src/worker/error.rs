@@ -93,7 +93,7 @@ impl JobError {
             Self::Retry(Retry { error, delay }) => {
                 tracing::info!(error, ?delay, "the job returns to the queue");
                 Failure {
-                    delay_ms: Some(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX)),
+                    delay_ms: Some(crate::millis(delay)),
                     ..Failure::new(error).uncounted()
                 }
             }

@@ -277,8 +277,7 @@ impl Worker {
             "slots: {} is out of range; use 1 to {SLOTS_MAX}",
             self.slots
         );
-        let lease_ms = |lease: Duration| u64::try_from(lease.as_millis()).unwrap_or(u64::MAX);
-        let lease_ms = self.lease.map(lease_ms);
+        let lease_ms = self.lease.map(crate::millis);
         lease_ms.map_or(Ok(()), check::lease_ms)?;
         check::text("worker", &self.name)?;
         check::resources("provides", &self.provides)?;
