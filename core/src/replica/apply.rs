@@ -12,6 +12,7 @@ use super::replicated_state::Outcome;
 use super::request::{RequestId, Response};
 use super::step::busy;
 use super::wait_queues::{QueuePosition, WaitingOp};
+use super::window::weight;
 use crate::error::{Code, Error};
 use crate::machine::{LeaderState, Op, StateMachine};
 use crate::types::{ClockReading, LogIndex, MonoInstant, Term};
@@ -24,6 +25,7 @@ impl<M: StateMachine> Replica<M> {
         };
         for entry in committed {
             self.snapshots.applied_bytes += entry.data.len() as u64;
+            self.snapshots.applied_memory_bytes += weight(&entry);
             if let Err(reason) = self.apply_entry(now, &entry) {
                 return self.halt(reason);
             }

@@ -28,8 +28,9 @@ pub struct Config {
     pub pending_ops_max: usize,
     /// The limit on the total size of the operations that wait for their entry, in bytes.
     pub pending_bytes_max: usize,
-    /// The minimum size of the entries that are applied between two snapshots, in bytes. If the last snapshot was larger than
-    /// this, its size is used instead, up to a quarter of `log_bytes_max`.
+    /// The size of the entries that are applied between two snapshots, in bytes. If the last snapshot was larger than this, its
+    /// size is used instead. A snapshot starts earlier if the memory of these entries reaches both this value and a quarter of
+    /// `log_bytes_max`.
     pub snapshot_after_bytes: u64,
     /// The size of the entries that remain in memory although a snapshot covers them, in bytes. They serve followers that were
     /// briefly disconnected.

@@ -53,6 +53,8 @@ const MACHINE: u8 = 2;
 pub(super) struct Snapshots<M: StateMachine> {
     /// The size of the entries that were applied since the last snapshot started, in bytes.
     pub(super) applied_bytes: u64,
+    /// The memory that these entries need in the log, in bytes. For small entries, it is several times their size.
+    pub(super) applied_memory_bytes: u64,
     /// The size of the last snapshot in bytes, or zero before the first one.
     last_bytes: u64,
     taking: Option<Taking>,
@@ -81,6 +83,7 @@ impl<M: StateMachine> Default for Snapshots<M> {
     fn default() -> Self {
         Self {
             applied_bytes: 0,
+            applied_memory_bytes: 0,
             last_bytes: 0,
             taking: None,
             unwritten: 0,
@@ -144,6 +147,7 @@ impl<M: StateMachine> Replica<M> {
                 None => {
                     is_wanted
                         || self.snapshots.applied_bytes >= self.snapshot_after()
+                        || self.log_needs_room()
                         || self.snapshot_lacks_member()
                 }
             };
@@ -186,13 +190,18 @@ impl<M: StateMachine> Replica<M> {
         })
     }
 
-    /// Returns how many bytes of entries are applied before the next snapshot starts. Within limits, this is the size of the
-    /// last snapshot, so that small changes do not cause a large state to be written again. The upper limit leaves enough room
-    /// in the log for the entries that arrive while the snapshot is created.
+    /// Returns how many bytes of entries are applied before the next snapshot starts. This is at least the size of the
+    /// last snapshot, so that small changes do not cause a large state to be written again.
     fn snapshot_after(&self) -> u64 {
         let least = self.config.snapshot_after_bytes;
-        let most = (self.config.log_bytes_max / 4).max(least);
-        self.snapshots.last_bytes.clamp(least, most)
+        self.snapshots.last_bytes.max(least)
+    }
+
+    /// Whether the entries that were applied since the last snapshot need so much memory that they must be removed. The limit
+    /// leaves enough room in the log for the entries that arrive while a snapshot is created.
+    fn log_needs_room(&self) -> bool {
+        let most = (self.config.log_bytes_max / 4).max(self.config.snapshot_after_bytes);
+        self.snapshots.applied_memory_bytes >= most
     }
 
     /// Returns the time at which the next slice may be created, or `None` if there is none or if earlier ones must be
@@ -225,6 +234,7 @@ impl<M: StateMachine> Replica<M> {
         };
         let head = self.state.snapshot_begin();
         self.snapshots.applied_bytes = 0;
+        self.snapshots.applied_memory_bytes = 0;
         self.snapshots.retry_at = None;
         self.snapshots.taking = Some(Taking {
             meta: meta.clone(),

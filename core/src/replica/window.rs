@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 const ENTRY_OVERHEAD_BYTES: u64 = size_of::<Entry>() as u64;
 
 /// Returns the memory that an entry needs in bytes.
-fn weight(entry: &Entry) -> u64 {
+pub(super) fn weight(entry: &Entry) -> u64 {
     entry.data.len() as u64 + ENTRY_OVERHEAD_BYTES
 }
 

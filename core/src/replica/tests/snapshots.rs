@@ -207,6 +207,20 @@ fn a_snapshot_has_no_pauses_while_the_log_is_nearly_full() {
     cluster.assert_healthy();
 }
 
+/// Proves that a snapshot starts before the log is full, even if the entries need several times the memory of their data.
+#[test]
+fn small_entries_do_not_fill_the_log_before_a_snapshot_is_due() {
+    let mut cluster = Cluster::tuned(1, 62, |config| {
+        *config = config.clone().with_memory(320_000);
+        config.memory_bytes = u64::MAX;
+    });
+    for n in 1..=1_000 {
+        let outcome = cluster.execute(client(Command::Add(name("a"), 1)));
+        assert_eq!(outcome, Outcome::Reply(Reply::Value(n), false));
+    }
+    cluster.assert_healthy();
+}
+
 /// The caller should only slow down, because the disk works.
 #[test]
 fn a_log_that_grows_faster_than_a_snapshot_is_not_a_full_disk() {
