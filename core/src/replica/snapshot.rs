@@ -153,7 +153,15 @@ impl<M: StateMachine> Replica<M> {
             };
             // A new member knows its configuration before it has applied the entry of that configuration. It takes no snapshot
             // until then, because the members would be newer than the state.
-            if !due || self.pending_writes.installing() || self.state.index < self.members.index {
+            if self.state.index < self.members.index {
+                // The leader may have more entries before that one than fit into this log. The applied ones can be removed,
+                // because a snapshot stays due. If this node leads later, it sends that snapshot in their place.
+                if self.log_needs_room() {
+                    self.raw.mut_store().remove_applied(self.state.index.0);
+                }
+                return;
+            }
+            if !due || self.pending_writes.installing() {
                 return;
             }
             self.begin_snapshot(now);

@@ -1,5 +1,6 @@
 //! The part of the log that raft can read. This *window* keeps in memory all entries from shortly before the newest snapshot to
-//! the end of the log, whether they are synced or not. Entries are read from the disk only when the node starts.
+//! the end of the log, whether they are synced or not. Entries are read from the disk only when the node starts. A new
+//! member that cannot take a snapshot yet may also remove applied entries (see `snapshot_work`).
 
 use super::output::SnapshotMeta;
 use crate::types::NodeId;
@@ -132,14 +133,25 @@ impl Window {
         while covered > keep.slack_bytes
             && (self.base.0 < keep.needed_after || covered > keep.needed_bytes_max)
         {
-            let Some(entry) = self.entries.pop_front() else {
+            let Some(bytes) = self.remove_first() else {
                 break;
             };
-            covered -= weight(&entry);
-            self.bytes -= weight(&entry);
-            self.base = (entry.index, entry.term);
+            covered -= bytes;
         }
         self.stored = Some(meta);
+    }
+
+    /// Removes the entries up to `applied`, although no snapshot covers them. They remain on the disk.
+    pub(super) fn remove_applied(&mut self, applied: u64) {
+        while self.base.0 < applied && self.remove_first().is_some() {}
+    }
+
+    /// Removes the first entry and returns its memory in bytes.
+    fn remove_first(&mut self) -> Option<u64> {
+        let entry = self.entries.pop_front()?;
+        self.bytes -= weight(&entry);
+        self.base = (entry.index, entry.term);
+        Some(weight(&entry))
     }
 }
 

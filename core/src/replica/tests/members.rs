@@ -86,6 +86,30 @@ fn a_cluster_grows_from_one_to_five_by_snapshots_and_shrinks_to_one_of_the_new_n
     assert_eq!((cluster.get("a"), cluster.leader()), (52, Some(4)));
 }
 
+/// Proves that a new member catches up from the first entry, even if the leader's log does not fit into its memory.
+#[test]
+fn a_node_with_less_memory_joins_a_leader_that_has_no_snapshot() {
+    let mut cluster = Cluster::tuned(1, 9, |config| {
+        config.append_bytes_max = 2_000;
+        if config.node == id(1) {
+            *config = config.clone().with_memory(400_000);
+        }
+    });
+    for _ in 0..200 {
+        cluster
+            .execute(client(Command::Pad(vec![7; 1_000])))
+            .reply();
+    }
+    assert_eq!(cluster.complete(change(&[1], &[])), [1, 2]);
+    assert_eq!(cluster.snapshots_sent, 0);
+    assert!(cluster.nodes[1].disk.snapshot.is_some());
+    cluster.sleep(100);
+    cluster.add(1);
+    cluster.run(500);
+    assert_eq!(cluster.hash(0), cluster.hash(1));
+    cluster.assert_healthy();
+}
+
 /// The remaining node needs the vote of the old leader until it knows that the joint configuration has ended.
 #[test]
 fn the_leader_of_two_removes_itself_wherever_the_other_node_crashes() {
