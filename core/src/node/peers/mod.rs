@@ -23,12 +23,13 @@ pub(super) use membership::{ClusterMembership, members_of, number_of};
 pub(super) use server::accept;
 
 use super::config::Config;
+use super::driver::DriverInput;
 use super::handle::Shared;
 use crate::client;
 use crate::ignore_poison;
 use crate::log::Disk;
 use crate::machine::StateMachine;
-use crate::replica::{Member, Members, SnapshotMeta};
+use crate::replica::{Input, Member, Members, SnapshotMeta};
 use crate::standalone::JOIN;
 use crate::tcp::TcpConnector;
 use crate::tls::peer::PeerTls;
@@ -212,7 +213,15 @@ fn update_peers<M: StateMachine, D: Disk>(shared: &Arc<Shared<M>>, disk: &D) {
             ))
         });
     let others = others.collect();
-    *ignore_poison(peers.others.write()) = others;
+    let before = std::mem::replace(&mut *ignore_poison(peers.others.write()), others);
+    for (to, old) in before {
+        // Dropping a peer cancels its transfer of a snapshot, and raft sends that member no entries until it has a result. Raft
+        // ignores the result if there was no transfer.
+        if peers.peer(to).is_none_or(|new| !Arc::ptr_eq(&old, &new)) {
+            let failed = Input::SnapshotSent { to, ok: false };
+            shared.mailbox.push(DriverInput::Input(failed));
+        }
+    }
 }
 
 /// Starts the tasks that send to a member.
@@ -245,4 +254,55 @@ fn connect<M: StateMachine, D: Disk>(
         snapshots,
         _tasks: tasks.drop_guard(),
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::MemDisk;
+    use crate::node::NodeStatus;
+    use crate::node::backup::Backups;
+    use crate::node::examine::Examiner;
+    use crate::node::mailbox::Mailbox;
+    use crate::replica::tests::Counter;
+    use std::sync::atomic::AtomicU64;
+    use tokio::sync::{Semaphore, broadcast};
+    use tokio_util::task::TaskTracker;
+
+    /// Proves that the driver receives a failure for a transfer that a new address cancels, and none for other members.
+    #[tokio::test]
+    async fn a_new_address_fails_the_transfer_of_a_snapshot() {
+        let (config, disk) = (Config::in_memory(), MemDisk::default());
+        let shared = Arc::new(Shared::<Counter> {
+            mailbox: Arc::new(Mailbox::new(8)),
+            peers: Arc::new(Peers::new(&config, None, fixtures::formed(1)).unwrap()),
+            status: watch::Sender::new(NodeStatus::starting(NodeId(1))),
+            events: broadcast::Sender::new(1),
+            backups: Backups::new(disk.clone()),
+            examiner: Examiner::new(&config),
+            permits: Semaphore::new(1),
+            last_request: AtomicU64::new(0),
+            local: AtomicU64::new(0),
+            forwarded: AtomicU64::new(0),
+            stopping: CancellationToken::new(),
+            threads: std::sync::Mutex::default(),
+            tasks: TaskTracker::new(),
+        });
+        // The test never yields, so the transfers cannot end by themselves.
+        update_peers(&shared, &disk);
+        for to in [NodeId(2), NodeId(3)] {
+            let (message, meta) = (RaftMessage::default(), SnapshotMeta::default());
+            assert!(shared.peers.send_snapshot(to, message, meta));
+        }
+        let membership = shared.peers.membership();
+        membership.send_modify(|it| it.members.all[1].peer.push('0'));
+        update_peers(&shared, &disk);
+
+        let mut inputs = Vec::new();
+        shared.mailbox.take(&mut inputs, Some(Duration::ZERO));
+        let [DriverInput::Input(Input::SnapshotSent { to, ok })] = inputs.as_slice() else {
+            panic!("{inputs:?}");
+        };
+        assert_eq!((*to, *ok), (NodeId(2), false));
+    }
 }
