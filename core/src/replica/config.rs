@@ -127,6 +127,6 @@ pub struct Boot {
     /// The contiguous entries of the log after the snapshot.
     pub entries: Vec<LogEntry>,
     /// Whether synced entries may be missing at the end of the log. Until the replica has caught up, it then votes only
-    /// when that is safe. The hard state must have a term in which this disk has not voted.
+    /// when that is safe. The hard state must have a higher term than any that this disk has stored.
     pub suspect_tail: bool,
 }

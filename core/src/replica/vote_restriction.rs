@@ -7,8 +7,11 @@
 //! replica's own. If the replica has acknowledged and lost a committed entry, another voter still has that entry, and therefore
 //! so does such a candidate. The replica votes only for such a candidate. This also applies to its vote for itself.
 //!
-//! The replica starts in a new term, so that no leader of an earlier term continues to count the lost entries as stored
-//! here. The restriction ends when the replica has applied an entry of that term or a later one. The leader of that
+//! The lost write may also have held a later term and a vote. The replica therefore starts in a much later term than the one
+//! that it recovers (`SUSPECT_TERM_STEP` in `log/writer/opening.rs`). It then cannot vote twice in one term, or help a leader
+//! that its lost vote has deposed, and no leader continues to count the lost entries as stored here.
+//!
+//! The restriction ends when the replica has applied an entry of the term in which it started, or a later one. The leader of that
 //! term has committed all earlier entries, and this log matches the leader's up to there. (Alagappan et al.,
 //! "Protocol-Aware Recovery for Consensus-Based Storage", 2018, describe this problem.)
 

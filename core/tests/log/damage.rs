@@ -18,6 +18,9 @@ use quorate_core::log::{
 use quorate_core::replica::{HardState, LogWrite};
 use quorate_core::types::{DiskId, NodeId, Term};
 
+/// The number by which each start with a suspect tail raises the term.
+const TERM_STEP: u64 = 10_000;
+
 /// Returns a log with several segments and a snapshot, and the recovered state after each sync.
 fn small_log() -> (SimDisk, Vec<Recovered>) {
     let disk = formatted();
@@ -60,7 +63,7 @@ fn continued() -> (SimDisk, SimDisk, Vec<Recovered>) {
 fn same(found: &Recovered, state: &Recovered) -> bool {
     let hard_state = if found.boot.suspect_tail {
         HardState {
-            term: Term(state.boot.hard_state.term.0 + 1),
+            term: Term(state.boot.hard_state.term.0 + TERM_STEP),
             vote: NodeId(0),
             ..state.boot.hard_state
         }
@@ -244,6 +247,26 @@ fn a_damaged_frame_of_zeros_is_not_an_interrupted_write() {
     }
 }
 
+/// Proves that the term after a damaged frame is higher than a term in which that frame held a vote. Otherwise, the replica could
+/// help a deposed leader to commit entries.
+#[test]
+fn a_suspect_tail_starts_above_the_term_of_a_lost_vote() {
+    let disk = formatted();
+    let (mut log, _) = open(&disk);
+    log.write_and_sync(&[write(1, 3, 1, 0)]).unwrap();
+    let segment = names(&disk, "segment-").pop().unwrap();
+    let len = disk.read(&segment).unwrap().len() as u64;
+    let mark = disk.read("mark").unwrap();
+    log.write_and_sync(&[write(4, 4, 3, 0)]).unwrap();
+    drop(log);
+    disk.open("mark").unwrap().write_at(0, &mark).unwrap();
+    disk.flip(&segment, 8 * (len + 50));
+
+    let (_, found) = open(&disk);
+    assert!(found.boot.suspect_tail && found.boot.entries.len() == 3);
+    assert!(found.boot.hard_state.term > Term(3), "{found:?}");
+}
+
 #[test]
 fn a_suspect_tail_starts_a_new_term_each_time_until_a_write_clears_it() {
     let disk = formatted();
@@ -264,7 +287,7 @@ fn a_suspect_tail_starts_a_new_term_each_time_until_a_write_clears_it() {
     assert!(matches!(found.tail, LogTail::Corrupt { .. }) && found.boot.suspect_tail);
     assert_eq!(
         (found.boot.entries.len(), found.boot.hard_state.term),
-        (3, Term(2))
+        (3, Term(1 + TERM_STEP))
     );
     drop(log);
     for Damage { what, disk, .. } in damages(&disk, "doubt") {
@@ -275,12 +298,12 @@ fn a_suspect_tail_starts_a_new_term_each_time_until_a_write_clears_it() {
     for seed in 0..20 {
         let (_, found) = open(&disk.crash(seed));
         assert!(found.tail == LogTail::Whole && found.boot.suspect_tail);
-        assert_eq!(found.boot.hard_state.term, Term(3));
+        assert_eq!(found.boot.hard_state.term, Term(1 + 2 * TERM_STEP));
     }
     let (mut log, found) = open(&disk);
     assert_eq!(
         (found.boot.suspect_tail, found.boot.hard_state.term),
-        (true, Term(3))
+        (true, Term(1 + 2 * TERM_STEP))
     );
     let clears = LogWrite {
         clears_suspect_tail: true,
@@ -296,7 +319,7 @@ fn a_suspect_tail_starts_a_new_term_each_time_until_a_write_clears_it() {
     let (_, found) = open(&disk.crash(1));
     assert_eq!(
         (found.boot.suspect_tail, found.boot.hard_state.term),
-        (false, Term(3))
+        (false, Term(1 + 2 * TERM_STEP))
     );
 }
 

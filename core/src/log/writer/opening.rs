@@ -13,6 +13,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::io;
 
+/// The number by which each start with a suspect tail raises the term. The lost frame may have held a later term than the
+/// recovered one, by as many terms as the replica had missed before it wrote that frame. The step is far more than a replica
+/// plausibly misses, and far less than the 2³² terms by which peers allow it to be ahead.
+const SUSPECT_TERM_STEP: u64 = 10_000;
+
 /// The end of a recovered log. Synced entries can be missing only there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogTail {
@@ -143,11 +148,11 @@ impl<D: Disk> Log<D> {
             poisoned: None,
         };
         log.remove_leftovers()?;
-        // The replica starts in a new term, so that no earlier leader continues to count the lost entries as stored here (see
-        // `replica/vote_restriction.rs`).
+        // The replica starts in a term above that of the lost frame, so that it follows no leader that relies on that frame or
+        // was deposed by it (see `replica/vote_restriction.rs`).
         if suspect_tail {
             let hard_state = HardState {
-                term: Term(recovered.boot.hard_state.term.0 + 1),
+                term: Term(recovered.boot.hard_state.term.0 + SUSPECT_TERM_STEP),
                 vote: NodeId(0),
                 ..recovered.boot.hard_state
             };
