@@ -72,7 +72,8 @@ pub struct Info {
     pub role: String,
     /// The cluster; null until it is known.
     pub cluster_id: Option<String>,
-    /// The number of this replica; null for a sidecar.
+    /// The ID of this replica in the cluster; null for a sidecar. It can differ from the number in the settings of the node: a
+    /// node 2 that has replaced an earlier one usually has the ID 102.
     pub node_id: Option<u64>,
     /// The leader; null if none is known.
     pub leader: Option<Leader>,
@@ -82,7 +83,7 @@ pub struct Info {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[schema(as = LeadingNode)]
 pub struct Leader {
-    /// The number of the replica.
+    /// The ID of the replica in the cluster.
     pub node_id: u64,
 }
 
