@@ -103,7 +103,6 @@ pub(super) fn decode(mut body: &[u8]) -> Result<Vec<LogWrite>, CodecError> {
             snapshot: head.snapshot,
             restart: head.restart,
             clears_suspect_tail: false,
-            must_sync: true,
         });
     }
     Ok(writes)

@@ -87,8 +87,8 @@ impl<D: Disk> Log<D> {
         self.older.iter().map(|segment| segment.len).sum::<u64>() + self.file.size()
     }
 
-    /// Collects a write in memory. It is durable after the next [`Log::sync`]. A write whose `must_sync` is false can
-    /// wait for the sync of a later write. The caller limits the size of the writes between two syncs.
+    /// Collects a write in memory. It is durable after the next [`Log::sync`]. The caller limits the size of the writes
+    /// between two syncs.
     ///
     /// # Errors
     /// [`LogError::Invalid`] if the write violates an invariant of raft or is larger than [`WRITE_BYTES_MAX`].
@@ -205,7 +205,6 @@ impl<D: Disk> Log<D> {
     ) -> Result<(), LogError> {
         let write = LogWrite {
             members: Some(members),
-            must_sync: true,
             ..LogWrite::default()
         };
         self.join_with(identity, cluster, write)

@@ -65,17 +65,13 @@ fn write<D: Disk>(
     jobs: &Mailbox<DiskJob>,
 ) -> Result<u64, LogError> {
     let mut last = 0;
-    let mut must_sync = false;
     let mut entries = 0;
     for (ticket, write) in waiting.drain(..) {
-        must_sync |= write.must_sync;
         entries += write.entries.len();
         log.append(&write)?;
         last = ticket;
     }
-    if must_sync {
-        sync(log, jobs)?;
-    }
+    sync(log, jobs)?;
     metrics::counter!("quorate_log_writes_total").increment(1);
     metrics::counter!("quorate_log_entries_total")
         .increment(u64::try_from(entries).unwrap_or(u64::MAX));

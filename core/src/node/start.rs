@@ -161,7 +161,6 @@ impl<D: Disk> OpenedDataDir<D> {
         let write = LogWrite {
             hard_state: Some(boot.hard_state),
             entries: vec![members],
-            must_sync: true,
             ..LogWrite::default()
         };
         self.log.join_with(&mut self.identity, cluster, write)

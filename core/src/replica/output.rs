@@ -68,9 +68,6 @@ pub struct LogWrite {
     pub restart: bool,
     /// Whether the replica has caught up and its log tail is no longer suspect; see [`super::Boot::suspect_tail`].
     pub clears_suspect_tail: bool,
-    /// Whether the write must be synced before its ticket is reported. Only a write that changes nothing but the commit index
-    /// may skip the sync.
-    pub must_sync: bool,
 }
 
 /// A summary for health checks, metrics and redirection.
@@ -100,7 +97,7 @@ pub struct Status {
 /// An output. Outputs must be executed in order.
 #[derive(Debug)]
 pub enum Output<M: StateMachine> {
-    /// Appends to the log and syncs it if `must_sync` is set. [`super::Input::Persisted`] reports the completion.
+    /// Appends to the log and syncs it. [`super::Input::Persisted`] reports the completion.
     Persist {
         /// The sequence number of this write.
         ticket: u64,

@@ -277,7 +277,6 @@ impl<M: StateMachine> Replica<M> {
         let write = LogWrite {
             hard_state: Some(self.written),
             snapshot: Some(meta),
-            must_sync: true,
             ..LogWrite::default()
         };
         let ticket = self

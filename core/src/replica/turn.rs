@@ -71,10 +71,7 @@ impl<M: StateMachine> Replica<M> {
             messages,
             installed: None,
         };
-        let mut write = LogWrite {
-            must_sync: ready.must_sync(),
-            ..LogWrite::default()
-        };
+        let mut write = LogWrite::default();
         if !ready.snapshot().is_empty() {
             let index = ready.snapshot().get_metadata().index;
             match self.install(now, index) {
@@ -124,7 +121,6 @@ impl<M: StateMachine> Replica<M> {
         let is_new_term_or_vote =
             (current.term, current.vote) != (self.written.term, self.written.vote);
         write.clears_suspect_tail = std::mem::take(&mut self.clears_suspect_tail);
-        write.must_sync |= write.clears_suspect_tail;
         if !is_new_term_or_vote
             && !write.clears_suspect_tail
             && write.entries.is_empty()

@@ -62,7 +62,6 @@ pub(crate) fn write(from: u64, to: u64, term: u64, commit: u64) -> LogWrite {
                 )
             })
             .collect(),
-        must_sync: true,
         ..LogWrite::default()
     }
 }
@@ -91,7 +90,6 @@ pub(crate) fn rebase(meta: &SnapshotMeta, restart: bool) -> LogWrite {
     LogWrite {
         snapshot: Some(meta.clone()),
         restart,
-        must_sync: true,
         ..LogWrite::default()
     }
 }

@@ -307,7 +307,6 @@ fn a_suspect_tail_starts_a_new_term_each_time_until_a_write_clears_it() {
     );
     let clears = LogWrite {
         clears_suspect_tail: true,
-        must_sync: true,
         ..LogWrite::default()
     };
     log.append(&clears).unwrap();

@@ -249,7 +249,6 @@ impl Run {
                     entry(index, term, &vec![u8::try_from(index % 3).unwrap(); bytes])
                 })
                 .collect(),
-            must_sync: true,
             ..LogWrite::default()
         });
     }

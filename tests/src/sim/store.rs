@@ -130,11 +130,9 @@ impl<M: StateMachine> RunningNode<M> {
     pub(crate) fn end_writes(&mut self) -> Result<Vec<Input<M>>, String> {
         let mut inputs = Vec::new();
         let mut last = None;
-        let mut must_sync = false;
         for work in std::mem::take(&mut self.store.writing) {
             match work {
                 DiskWork::Write(ticket, write) => {
-                    must_sync |= write.must_sync;
                     self.store
                         .log
                         .append(&write)
@@ -151,10 +149,8 @@ impl<M: StateMachine> RunningNode<M> {
                 }
             }
         }
-        if must_sync {
-            self.store.log.sync().map_err(|error| error.to_string())?;
-        }
         if let Some(ticket) = last {
+            self.store.log.sync().map_err(|error| error.to_string())?;
             inputs.push(Input::Persisted { ticket });
         }
         Ok(inputs)

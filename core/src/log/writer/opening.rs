@@ -158,7 +158,6 @@ impl<D: Disk> Log<D> {
             };
             log.write_and_sync(&[LogWrite {
                 hard_state: Some(hard_state),
-                must_sync: true,
                 ..LogWrite::default()
             }])?;
             recovered.boot.hard_state = hard_state;

@@ -164,7 +164,6 @@ fn write<M: StateMachine>(
         }),
         snapshot: Some(meta),
         restart: true,
-        must_sync: true,
         ..LogWrite::default()
     })?;
     log.close()?;
