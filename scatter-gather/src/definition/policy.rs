@@ -36,7 +36,7 @@ pub struct PolicyOptions {
     /// The number of shards after which the root stops waiting.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first: Option<u32>,
-    /// Shards without which there is no answer.
+    /// Shards without which there is no answer. If nothing else is set, the root waits for the others until the deadline.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub required: Vec<String>,
     /// Whether the root waits until the deadline for all shards.
@@ -83,6 +83,14 @@ impl PolicySpec {
         match self {
             Self::All => Policy::ALL,
             Self::Deadline => Policy::DEADLINE,
+            // Without this arm, the result would equal `Policy::ALL`, which requires the other shards too.
+            Self::Options(PolicyOptions {
+                quorum: None,
+                coverage: None,
+                first: None,
+                required,
+                ..
+            }) if !required.is_empty() => Policy::DEADLINE,
             Self::Options(options) => Policy {
                 quorum: options.quorum.map(|quorum| quorum.min(most)),
                 coverage: options.coverage.map(Share::of),

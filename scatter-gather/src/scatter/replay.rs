@@ -165,6 +165,9 @@ fn define(spec: &mut FanoutSpec, scenario: &Scenario) {
             .collect(),
         until_deadline: policy.until_deadline,
     });
+    if policy == crate::gather::Policy::ALL {
+        spec.policy = PolicySpec::All;
+    }
     let deadline = plan
         .deadline
         .saturating_duration_since(MonoInstant(START_US * 1_000));

@@ -381,3 +381,20 @@ async fn leaves_receive_a_credential() {
     let listed = root.get("/v1/fanouts").await;
     assert!(!listed.text().contains("hunter2"), "{listed:?}");
 }
+
+/// Proves that a policy with only `required` needs these shards, and accepts a result without the others.
+#[tokio::test(flavor = "multi_thread")]
+async fn required_alone_accepts_a_partial_result() {
+    let root = Container::root().await;
+    let good = Leaf::start(ok("text/plain", "a")).await;
+    let broken = Leaf::start(answer(500, &[], "")).await;
+    let mut definition = over(&[&good, &broken, &good], &value!("concat"));
+    definition["policy"] = value!({"required": ["0"]});
+    root.define("good", &definition).await;
+    let response = root.query("good", &[], "").await;
+    assert_eq!((response.status, response.text()), (200, "aa"));
+    assert_eq!(response.header("quorate-complete"), "false");
+    definition["policy"] = value!({"required": ["1"]});
+    root.define("broken", &definition).await;
+    assert_eq!(root.query("broken", &[], "").await.status, 502);
+}
