@@ -58,7 +58,7 @@ fn is_hop_by_hop(name: &HeaderName) -> bool {
 }
 
 /// Returns the name as a CGI or WSGI program sees it, where `_` and `-` are the same.
-fn cgi_name(name: &HeaderName) -> String {
+pub(crate) fn cgi_name(name: &HeaderName) -> String {
     name.as_str().replace('_', "-")
 }
 

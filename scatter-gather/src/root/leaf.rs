@@ -190,10 +190,14 @@ fn headers(fanout: &Fanout, request: &ScatterRequest, drops_body: bool) -> Heade
         // answer cannot be merged.
         let credential =
             (name == AUTHORIZATION || name == COOKIE) && !fanout.request.forward.contains(name);
-        let unmergeable = name == RANGE || name.as_str().starts_with("if-");
-        let misleading = OVERRIDES.contains(&name.as_str())
-            || drops_body && name.as_str().starts_with("content-");
-        if !forward::is_reserved(name) && !credential && !unmergeable && !misleading {
+        let cgi_name = forward::cgi_name(name);
+        let unmergeable =
+            name == RANGE || cgi_name.starts_with("if-") || cgi_name == "accept-encoding";
+        let misleading = OVERRIDES.contains(&cgi_name.as_str())
+            || drops_body && cgi_name.starts_with("content-");
+        let mut defined = fanout.spec().request.headers.keys();
+        let replaced = defined.any(|own| own.replace('_', "-").eq_ignore_ascii_case(&cgi_name));
+        if !forward::is_reserved(name) && !credential && !unmergeable && !misleading && !replaced {
             headers.append(name.clone(), value.clone());
         }
     }

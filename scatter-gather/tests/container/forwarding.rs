@@ -261,3 +261,27 @@ async fn loops_end_at_once() {
     assert_eq!(root.query("merged", &[], "").await.status, 502);
     assert_eq!(calls("merged").await, 1);
 }
+
+/// Proves that a client cannot pass a removed or replaced header to a leaf by writing `_` for `-`, which CGI and WSGI
+/// programs read as the same name.
+#[tokio::test(flavor = "multi_thread")]
+async fn underscores_do_not_hide_a_header() {
+    let (root, leaf) = (Container::root().await, Leaf::start(Manner::Echo).await);
+    let mut definition = over(&[&leaf], &value!("concat"));
+    definition["request"] = value!({"method": "GET", "headers": {"x-tenant": "own"}});
+    root.define("get", &definition).await;
+    let headers = [
+        ("X_HTTP_Method_Override", "secret"),
+        ("X_Original_URL", "/secret"),
+        ("if_match", "secret"),
+        ("content_type", "secret"),
+        ("accept_encoding", "secret"),
+        ("x_tenant", "secret"),
+        ("x_end", "kept"),
+    ];
+    let response = root.query("get", &headers, "body").await;
+    let text = response.text();
+    assert!(!text.contains("secret"), "{text}");
+    assert!(text.contains("x_end: kept"), "{text}");
+    assert!(text.contains("x-tenant: own"), "{text}");
+}
