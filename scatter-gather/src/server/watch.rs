@@ -35,7 +35,8 @@ pub(super) async fn watch(
             Ok(Ok(loaded)) if text.as_ref() == Some(&loaded.text) => continue,
             Ok(Ok(loaded)) => {
                 let applied = root.put_file(&loaded.fanouts);
-                text = Some(loaded.text);
+                // A rejected file is retried, because the cause may be a fan-out that the API deletes later.
+                text = applied.is_ok().then_some(loaded.text);
                 applied
             }
             Ok(Err(error)) => {
@@ -65,8 +66,9 @@ pub(super) async fn watch(
 mod tests {
     use super::*;
     use crate::pool::AdmissionCaps;
-    use crate::root::Fanout;
+    use crate::root::{Fanout, Origin};
     use crate::server::fanouts_file::parse;
+    use quorate_core::types::Name;
     use serde_json::{Value, json};
 
     /// A definition that cannot be applied is reported until the file changes again.
@@ -111,6 +113,28 @@ mod tests {
         let changed = tokio::time::timeout(READ_EVERY * 3, seen.changed()).await;
         changed.unwrap().unwrap();
         assert_eq!(seen.borrow().reason, "");
+    }
+
+    /// Proves that a rejected file is applied without a change when the fan-out that had its route is deleted.
+    #[tokio::test(start_paused = true)]
+    async fn a_rejected_file_is_applied_when_its_route_is_free() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("fanouts.json");
+        let shards = json!([{"id": "0", "replicas": ["http://127.0.0.1:1"]}]);
+        let spec = json!({"shards": shards, "merge": "first", "routes": [{"path": "/a"}]});
+        std::fs::write(&path, json!({"file": spec}).to_string()).unwrap();
+        let root = Root::new(AdmissionCaps::default());
+        let (other, spec) = (Name::new("api").unwrap(), serde_json::from_value(spec));
+        root.put(&other, spec.unwrap(), Origin::Api).unwrap();
+        let (status, mut seen) = watch::channel(ClusterInfo::default());
+        tokio::spawn(watch(Arc::clone(&root), path, "{}".to_owned(), status));
+        seen.changed().await.unwrap();
+        assert!(seen.borrow_and_update().reason.contains("routes"));
+        root.delete(&other, Origin::Api).unwrap();
+        let changed = tokio::time::timeout(READ_EVERY * 3, seen.changed()).await;
+        changed.unwrap().unwrap();
+        assert_eq!(seen.borrow().reason, "");
+        assert_eq!(root.fanouts()[0].name().as_str(), "file");
     }
 
     /// A file is applied as a whole or not at all, so a route can move from one fan-out to another.
