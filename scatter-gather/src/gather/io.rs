@@ -126,4 +126,7 @@ pub trait GatherHandler {
     /// # Errors
     /// The reason why the merger rejected the answer. The state of the merger must then be unchanged.
     fn merge(&mut self, attempt: AttemptId, shard: ShardIndex) -> Result<(), Reason>;
+
+    /// Discards the answer of the [`Input::Reply`] of this step, which the engine has rejected for the leaves that it lists.
+    fn discard(&mut self, _attempt: AttemptId, _reason: Reason) {}
 }

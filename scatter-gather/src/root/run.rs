@@ -228,6 +228,19 @@ impl GatherHandler for Run<'_> {
             .failed(attempt, rejected.reason, rejected.detail);
         Err(rejected.reason)
     }
+
+    fn discard(&mut self, attempt: AttemptId, reason: Reason) {
+        self.answer = None;
+        let detail = match reason {
+            Reason::Overlap => {
+                "the node covers a leaf that is already covered, or the map of this fan-out"
+            }
+            Reason::MapVersion => "the node uses another version of a map than a merged answer",
+            Reason::TooLarge => "the answers of the nodes list too many leaves",
+            _ => "the node's report of its leaves is inconsistent",
+        };
+        self.record.failed(attempt, reason, detail.to_owned());
+    }
 }
 
 impl CallHandler for Run<'_> {

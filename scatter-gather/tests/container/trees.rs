@@ -148,3 +148,25 @@ async fn inner_nodes_pass_bodies_unchanged() {
         assert_eq!(is_json, content_type == "application/json");
     }
 }
+
+/// Proves that the call whose answer is rejected for an overlap is reported with that reason and a description.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_overlap_is_the_outcome_of_its_call() {
+    let root = Container::root().await;
+    let leaf = Leaf::start(json(&value!({"value": 1}))).await;
+    let sum = value!({"sum": {"pointer": "/value"}});
+    root.define("node", &over(&[&leaf], &sum)).await;
+    let url = root.url("/v1/fanouts/node/query");
+    let shards = ["a", "b"].map(|id| value!({"id": id, "replicas": [url]}));
+    let top = value!({
+        "shards": shards, "leaves": "nodes", "merge": sum, "policy": "deadline", "timeout_ms": 20_000,
+    });
+    root.define("top", &top).await;
+    let account = root.account("top").await;
+    assert_eq!(account["result"], value!({"value": 1}), "{account}");
+    let calls = account["explain"]["attempts"].as_array().unwrap();
+    let rejected = calls.iter().find(|call| call["outcome"] != "merged");
+    let rejected = rejected.unwrap();
+    assert_eq!(rejected["outcome"], "overlap", "{account}");
+    assert!(rejected["detail"].is_string(), "{account}");
+}

@@ -24,6 +24,7 @@ impl Gather {
             if let Err(reason) = added
                 && !planted::is_active(Bug::OverlapMerged)
             {
+                step.handler.discard(attempt, reason);
                 return self.failed(step, attempt, reason);
             }
         }
