@@ -8,7 +8,8 @@
 //! merged further, such as one page of a `top_k`, the largest groups of a `group_by`, or the winner of a `majority`. An inner
 //! node therefore sends its state ([`MergeAccumulator::partial`]), which its parent receives as a nested [`ShardAnswer`].
 //! `merge(merge(a, b), c)` equals `merge(a, b, c)`. At each level, the order of the shards in the map determines the results of
-//! `concat` and `first`, and breaks ties between equal elements.
+//! `concat` and `first`, and breaks ties between equal elements. The exception to the equation is `json` with the conflict rule
+//! `first` or `last`, if the values at one place have different types: an inner node discards values that its parent could merge.
 //!
 //! **Memory.** `merge_bytes` limits the state. The answer that exceeds it is rejected with [`Reason::MergeBytes`].
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
