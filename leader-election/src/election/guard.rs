@@ -325,6 +325,12 @@ impl Guard {
         }
     }
 
+    /// Returns how often a sidecar has reported the validity of the lease to its application.
+    #[cfg(feature = "server")]
+    pub(crate) fn promises(&self) -> u64 {
+        self.lease.promises()
+    }
+
     /// Ends the lease in this process. Returns the time until which the application of a sidecar may still act as the leader,
     /// because of the responses that the sidecar has already sent to it.
     #[cfg(feature = "server")]

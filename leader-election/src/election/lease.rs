@@ -65,6 +65,8 @@ struct Validity {
     lost: Option<LostReason>,
     /// The time until which the application of a sidecar may rely on the lease, even if the lease ends earlier.
     relied_on_until: MonoInstant,
+    /// The number of times that the validity was reported to the application of a sidecar.
+    promises: u64,
 }
 
 impl LeadershipLease {
@@ -85,6 +87,7 @@ impl LeadershipLease {
                 holder: ClientLease::replayed(terms),
                 lost: None,
                 relied_on_until: MonoInstant(0),
+                promises: 0,
             }),
             status: watch::Sender::new(LeadershipStatus::Leading),
             handover: Mutex::default(),
@@ -105,7 +108,12 @@ impl LeadershipLease {
         let mut validity = lock(&self.validity);
         let until = self.until();
         validity.relied_on_until = until.max(validity.relied_on_until);
+        validity.promises += 1;
         until
+    }
+
+    pub(super) fn promises(&self) -> u64 {
+        lock(&self.validity).promises
     }
 
     pub(crate) fn relied_on_until(&self) -> MonoInstant {

@@ -259,6 +259,35 @@ async fn the_application_drains_before_a_transfer_and_before_the_container_ends(
         .unwrap();
 }
 
+/// Proves that the application still leads while it drains, and that its confirmation does not cut short a validity that
+/// the sidecar has reported in that time.
+#[tokio::test(flavor = "multi_thread")]
+async fn validity_reported_during_a_drain_expires_before_the_successor_leads() {
+    let server = Container::start().await;
+    let app = App::start();
+    let hook = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (pid, url) = (app.pid(), format!("http://{}", hook.local_addr().unwrap()));
+    let sidecar = first(
+        server.address,
+        &[
+            ("QUORATE_APP_PID", &pid),
+            ("QUORATE_APP_DRAIN_URL", &url),
+            ("QUORATE_SESSION_TTL_MS", "3000"),
+        ],
+    )
+    .await;
+    until("it leads", || leads(&sidecar)).await;
+    second(&server).await;
+    let transfer = json!({"to": "two", "drain_ms": 3_600_000});
+    let http = server.http();
+    http.post("/v1/elections/e/transfer", &transfer).await.ok();
+    let called = tokio::time::timeout(PATIENCE, hook.accept()).await;
+    let (drain, _) = called.unwrap().unwrap();
+    let relied_on_until = shutdown::believed_until(true, &sidecar, "/v1/elections/e").await;
+    Hooks::default().answer(drain).await.unwrap();
+    shutdown::second_leads_after(relied_on_until, &server, "e").await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_open_stream_proves_that_the_application_is_alive() {
     // Proves: without a process or a health URL, the sidecar campaigns while a stream is open. After the stream is

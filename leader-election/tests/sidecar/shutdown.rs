@@ -20,7 +20,7 @@ fn believed(asked: Instant, answer: &Value) -> Option<Instant> {
 
 /// Queries until the candidate leads (`leading`) or no longer leads. Returns the latest time until which the
 /// application may rely on its leadership.
-async fn believed_until(leading: bool, sidecar: &Container, path: &str) -> Instant {
+pub(super) async fn believed_until(leading: bool, sidecar: &Container, path: &str) -> Instant {
     let end = Instant::now() + PATIENCE;
     let mut latest = None;
     loop {
@@ -38,7 +38,11 @@ async fn believed_until(leading: bool, sidecar: &Container, path: &str) -> Insta
 }
 
 /// Checks that the second candidate leads only when the application no longer relies on its leadership.
-async fn second_leads_after(relied_on_until: Instant, server: &Container, election: &str) {
+pub(super) async fn second_leads_after(
+    relied_on_until: Instant,
+    server: &Container,
+    election: &str,
+) {
     until_second_leads(server, election).await;
     assert!(
         Instant::now() >= relied_on_until,

@@ -33,7 +33,9 @@ pub(super) async fn run(handle: Election, election: Name, app: Arc<AppMonitor>) 
         backoff.reset();
         let (candidate, token) = (guard.candidate(), guard.token());
         tracing::info!(%election, %candidate, %token, "the application leads");
-        let has_stopped = match guard.draining().await {
+        let draining = guard.draining().await;
+        let promises = guard.promises();
+        let has_stopped = match draining {
             Some(time) => {
                 let time = time.max(DRAIN_MIN);
                 app.drain(&election, guard.token(), time).await
@@ -42,7 +44,9 @@ pub(super) async fn run(handle: Election, election: Name, app: Arc<AppMonitor>) 
         };
         let relied_on_until = guard.end();
         tracing::info!(%election, %candidate, %token, "the application no longer leads");
-        if !has_stopped {
+        // The lease stays valid while the application drains. Its confirmation does not cover a response from that time, which
+        // may make it act as leader again.
+        if !has_stopped || guard.promises() != promises {
             app.gone_or(relied_on_until).await;
         }
         // After `acknowledge`, the application would still be a candidate, and could be elected again while it stops. Its
