@@ -342,7 +342,7 @@ impl Guard {
     /// Confirms that the work has stopped. Returns whether the cluster has received this.
     pub(crate) async fn acknowledge(&self) -> bool {
         // The lease must end locally before the command is sent, because a successor may be elected at once.
-        self.lease.end(LeadershipStatus::Over);
+        self.lease.stopped();
         let session = &self.session;
         let command = Command::Drained {
             election: self.lease.election.clone(),

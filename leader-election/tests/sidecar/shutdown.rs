@@ -202,3 +202,31 @@ async fn an_application_that_closed_its_session_is_not_waited_for() {
         .unwrap()
         .unwrap();
 }
+
+/// Proves that a former leader is not asked to drain, although it still relies on its session.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leadership_that_has_ended_is_not_drained() {
+    let server = Container::start().await;
+    let (app, hooks) = (App::start(), Hooks::default());
+    let (pid, url) = (app.pid(), hooks.serve().await);
+    let sidecar = server
+        .sidecar(&[
+            ("QUORATE_APP_PID", &pid),
+            ("QUORATE_APP_DRAIN_URL", &url),
+            GRACE,
+        ])
+        .await;
+    let http = sidecar.http();
+    let body = json!({"ttl_ms": 3_000, "wait_ms": 9_000});
+    let led = http.put("/v1/elections/e/candidates/one", &body).await.ok();
+    assert_eq!(led["self"], "leader");
+    let resign = json!({"session": led["session"], "fencing_token": led["fencing_token"]});
+    let resigned = http
+        .post("/v1/elections/e/candidates/one/resign", &resign)
+        .await;
+    resigned.ok();
+    sidecar.shutdown.trigger();
+    let ended = tokio::time::timeout(PATIENCE, sidecar.ended).await;
+    ended.unwrap().unwrap();
+    assert_eq!(hooks.drained.load(Ordering::SeqCst), 0);
+}

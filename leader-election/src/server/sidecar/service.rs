@@ -92,8 +92,14 @@ impl SidecarService {
         let mut ends = Vec::new();
         for session in self.sessions.all() {
             for lease in session.leases() {
+                let was_over = lease.is_over();
                 lease.revoke();
-                let until = session.lease_relied_on_until(&lease);
+                // Renewals of the session do not extend a leadership that has ended.
+                let until = if was_over {
+                    lease.relied_on_until()
+                } else {
+                    session.lease_relied_on_until(&lease)
+                };
                 let left = until.saturating_duration_since(clock::boottime());
                 if left.is_zero() || !self.app.drain(&lease.election, lease.token, left).await {
                     continue;
