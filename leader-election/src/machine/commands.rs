@@ -333,7 +333,7 @@ impl ElectionStateMachine {
         Ok(Reply::TransferStarted(TransferStarted {
             token: leader.token,
             from: leader.candidate.clone(),
-            done: leader.candidate == to,
+            done: leader.candidate == to && !matches!(leader.phase, Phase::Revoking { .. }),
             to,
             revision,
         }))

@@ -234,17 +234,17 @@ impl Election {
     }
 
     /// Transfers leadership to `to`. A second transfer replaces the successor of the first one, and never extends the
-    /// time to drain. A transfer to the leader itself cancels a transfer that is still draining.
+    /// time to drain. A transfer to the leader itself cancels a transfer that is still draining. It cannot cancel a
+    /// revocation, so a leader that is being revoked becomes its own successor.
     pub(super) fn transfer(&mut self, step: &mut Step<'_, '_>, to: &Name, drain_ms: u64) {
         let Some(leader) = self.leader.clone() else {
             return;
         };
         let until = step.now().saturating_add_ms(drain_ms);
         match &leader.phase {
-            Phase::Draining { .. } if leader.candidate == *to => {
+            Phase::Leading | Phase::Draining { .. } if leader.candidate == *to => {
                 self.set_phase(step, Phase::Leading);
             }
-            _ if leader.candidate == *to => {}
             Phase::Leading => self.request_drain(step, to.clone(), until),
             Phase::Draining { until: old, .. } => {
                 self.request_drain(step, to.clone(), until.min(*old));

@@ -96,7 +96,9 @@ impl Transfer {
             let view = client.get(&self.election).await;
             let view = view.map_err(Error::after_execution)?;
             let leader = view.leader.as_deref();
-            let done = leader.is_some_and(|leader| leader.candidate == self.to);
+            // A leader that is being revoked can be its own successor, with a new token.
+            let successor = leader.filter(|leader| leader.token != transfer.token);
+            let done = successor.is_some_and(|leader| leader.candidate == self.to);
             if done || transfer.done || self.wait.is_zero() {
                 return output.print(&json::Election::from(view));
             }

@@ -89,8 +89,24 @@ fn a_transfer_can_be_cancelled_only_while_the_leader_drains() {
     // It does not cancel a revocation.
     rig.transfer("e", "c", 0);
     assert!(revoking(&rig));
-    assert!(rig.transfer("e", "a", 3_000).done);
+    rig.transfer("e", "a", 3_000);
     assert!(revoking(&rig));
+}
+
+/// Proves that a transfer to a leader that is being revoked is not done, and that it leads again with a new token.
+#[test]
+fn a_transfer_to_a_revoked_leader_makes_it_the_successor() {
+    let mut rig = Rig::new();
+    let a = rig.add_candidate("e", "a", 0);
+    rig.add_candidate("e", "b", 9);
+    let token = rig.token_of("e");
+    rig.transfer("e", "b", 0);
+    assert!(!rig.transfer("e", "a", 3_000).done);
+    assert!(revoking(&rig));
+    assert!(rig.drained("e", a, token));
+    let (leader, next) = rig.leads("e").unwrap();
+    assert_eq!(leader, "a");
+    assert!(next > token.0);
 }
 
 #[test]

@@ -359,10 +359,9 @@ impl Naive {
                 Phase::Draining { to, until }
             }
         };
-        let done = leader.who == to;
+        let done = leader.who == to && !matches!(leader.phase, Phase::Revoking { .. });
         leader.phase = match leader.phase.clone() {
-            Phase::Draining { .. } if done => Phase::Leading,
-            phase if done => phase,
+            _ if done => Phase::Leading,
             Phase::Leading => draining(now + drain_ms),
             Phase::Draining { until, .. } => draining(until.min(now + drain_ms)),
             Phase::Revoking { asked, .. } => Phase::Revoking {
