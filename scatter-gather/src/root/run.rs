@@ -7,7 +7,6 @@ use super::leaf::{self, Outgoing};
 use super::request::ScatterRequest;
 use super::spans::Spans;
 use crate::clock::monotonic;
-use crate::definition::LeafKind;
 use crate::drive::{CallHandler, drive};
 use crate::forward;
 use crate::gather::{
@@ -112,12 +111,11 @@ fn plan(
     };
     let reserve = spec.reserve_ms.map(Duration::from_millis);
     let reserve = reserve.unwrap_or_else(|| (timeout / 20).min(RESERVE_MAX));
-    let inner = spec.leaves == LeafKind::Nodes;
     Plan {
         policy: spec.policy.policy(shards.len()),
         // The reserve takes at most half of the timeout, which the client may have shortened.
         reserve: reserve.min(timeout / 2),
-        hedge: spec.hedge_policy().filter(|_| request.may_hedge && !inner),
+        hedge: spec.hedge_policy().filter(|_| request.may_hedge),
         idempotent: request.idempotent(fanout),
         attempts_max: spec.retry.attempts_max,
         attempt_timeout: spec.attempt_timeout_ms.map(Duration::from_millis),
