@@ -24,6 +24,7 @@ pub use policy::{PolicyOptions, PolicySpec};
 pub(crate) use replica_source::{Discovery, ReplicaSource};
 pub(crate) use template::{Template, Values};
 
+use crate::gather::{Budget, HedgePolicy, Plan};
 use crate::merge::MergeSpec;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -173,13 +174,14 @@ pub struct HedgeSpec {
 
 impl Default for HedgeSpec {
     fn default() -> Self {
+        let policy = HedgePolicy::default();
         Self {
             quantile: None,
             delay_ms: None,
-            budget: 0.05,
-            burst: 10,
-            hedges_max: 1,
-            late_together_max: 0.2,
+            budget: Budget::HEDGE_RATIO.fraction(),
+            burst: Budget::BURST_DEFAULT,
+            hedges_max: policy.hedges_max,
+            late_together_max: policy.late_together_max.fraction(),
         }
     }
 }
@@ -219,9 +221,9 @@ pub struct RetrySpec {
 impl Default for RetrySpec {
     fn default() -> Self {
         Self {
-            attempts_max: crate::gather::Plan::ATTEMPTS_DEFAULT,
-            budget: 0.2,
-            burst: 10,
+            attempts_max: Plan::ATTEMPTS_DEFAULT,
+            budget: Budget::RETRY_RATIO.fraction(),
+            burst: Budget::BURST_DEFAULT,
         }
     }
 }

@@ -42,6 +42,12 @@ impl Budget {
     pub const BURST_MAX: u32 = 1_000_000;
     /// The time for which hedging pauses when too many requests are late together.
     pub const PAUSE: Duration = Duration::from_secs(10);
+    /// The default `ratio` for hedges.
+    pub(crate) const HEDGE_RATIO: Share = Share::ppm(50_000);
+    /// The default `ratio` for retries.
+    pub(crate) const RETRY_RATIO: Share = Share::ppm(200_000);
+    /// The default `burst`.
+    pub(crate) const BURST_DEFAULT: u32 = 10;
 
     /// Creates a full budget with `ratio` tokens for each primary call and at most `burst` tokens.
     pub fn new(ratio: Share, burst: u32) -> Self {
@@ -57,12 +63,12 @@ impl Budget {
 
     /// Returns the default budget for hedges: 5 % of the primary calls, and at most ten tokens.
     pub fn hedges() -> Self {
-        Self::new(Share::ppm(50_000), 10)
+        Self::new(Self::HEDGE_RATIO, Self::BURST_DEFAULT)
     }
 
     /// Returns the default budget for retries: 20 % of the primary calls, and at most ten tokens.
     pub fn retries() -> Self {
-        Self::new(Share::ppm(200_000), 10)
+        Self::new(Self::RETRY_RATIO, Self::BURST_DEFAULT)
     }
 
     /// Adds the tokens of this number of primary calls.
