@@ -196,8 +196,7 @@ impl AppMonitor {
         let mut failures = 0;
         let mut tick = tokio::time::interval(CHECK_EVERY);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let is_over = |liveness| matches!(liveness, AppLiveness::Stopping | AppLiveness::Gone);
-        while !is_over(*self.liveness.borrow()) {
+        while !self.is_ending() {
             tick.tick().await;
             let healthy = self.call(Method::GET, &health, String::new());
             if timeout(CHECK_EVERY, healthy).await.unwrap_or(false) {
