@@ -102,8 +102,8 @@ impl Watcher {
         }
         // These files have changed or disappeared before their upload.
         for run in earlier.into_values().filter_map(|file| file.open) {
-            if let Err(error) = run.cancel().await {
-                tracing::warn!(run = %run.id(), %error, "this run has no file and stays open; cancel it");
+            if let Err(error) = cancel_if_empty(&run).await {
+                tracing::warn!(run = %run.id(), %error, "this run may have no file; cancel it if it stays open");
             }
         }
         for (name, file) in files.iter_mut().filter(|(_, file)| !file.is_done) {
@@ -246,5 +246,72 @@ impl Watcher {
             }
         }
         Ok(run.feed(0, self.items.make(&input)?, true).await?)
+    }
+}
+
+/// Cancels a run unless it has received its file, from another watcher or from a request whose response was lost.
+async fn cancel_if_empty(run: &Run) -> Result<(), Error> {
+    match run.view().await {
+        Ok(view) if view.open && view.items == 0 => run.cancel().await,
+        Err(error) if error.code != Code::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pipeline::input::ItemOptions;
+    use clap::{Args as _, FromArgMatches as _};
+    use quorate_work_queue::{PipelineSpec, RunState, Stage, StageKind};
+    use std::path::Path;
+
+    /// Returns a watcher and its files, each of which has an open run, as after a failed attempt to add the file.
+    async fn with_open_runs(dir: &Path, names: &[&str]) -> (Watcher, BTreeMap<String, Version>) {
+        let store = Blobs::open(&format!("file://{}", dir.display())).unwrap();
+        let queue = Queue::in_memory().await.unwrap().blobs(store.clone());
+        let pipeline = Name::new("p").unwrap();
+        let stage = Stage::new(Name::new("read").unwrap(), StageKind::Map);
+        let mut spec = PipelineSpec::new(vec![stage]);
+        spec.check(&pipeline).unwrap();
+        queue.put_pipeline("p", spec).await.unwrap();
+        let options = ItemOptions::augment_args(clap::Command::new("test"));
+        let options = ItemOptions::from_arg_matches(&options.get_matches_from(["test"]));
+        let watcher = Watcher {
+            watched: store.clone(),
+            pattern: None,
+            queue,
+            store,
+            pipeline,
+            items: options.unwrap().parse().unwrap(),
+            interval: Duration::ZERO,
+            settle: Duration::ZERO,
+            window: Duration::from_secs(3_600),
+            status: watch::channel(ClusterInfo::unready("connecting")).0,
+        };
+        for name in names {
+            std::fs::write(dir.join(name), name).unwrap();
+        }
+        let mut files = BTreeMap::new();
+        watcher.scan(&mut files).await.unwrap();
+        for file in files.values_mut() {
+            file.open = watcher.start(&file.entry).await.unwrap();
+        }
+        (watcher, files)
+    }
+
+    /// Proves that the removal of a file cancels its run only if the run has not received the file.
+    #[tokio::test]
+    async fn a_run_that_has_its_file_continues_when_the_file_is_removed() {
+        let (dir, names) = (tempfile::tempdir().unwrap(), ["fed", "empty"]);
+        let (watcher, mut files) = with_open_runs(dir.path(), &names).await;
+        let [fed, empty] = names.map(|name| files[name].open.clone().unwrap());
+        watcher.feed(&fed, &files["fed"].entry).await.unwrap();
+        for name in names {
+            std::fs::remove_file(dir.path().join(name)).unwrap();
+        }
+        watcher.scan(&mut files).await.unwrap();
+        assert_eq!(fed.view().await.unwrap().state, RunState::Running);
+        assert_eq!(empty.view().await.unwrap().state, RunState::Cancelled);
     }
 }
