@@ -10,7 +10,7 @@ use crate::submit::files::upload_files;
 use crate::submit::source::File;
 use futures::TryStreamExt as _;
 use quorate_core::runtime::ClusterInfo;
-use quorate_work_queue::{Blob, BlobEntry, Blobs, Code, Error, Name, NewRun, Queue, Run};
+use quorate_work_queue::{Blob, BlobEntry, Blobs, Code, Error, Name, NewRun, Queue, Run, RunState};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::time::{Duration, UNIX_EPOCH};
@@ -114,12 +114,11 @@ impl Watcher {
             {
                 continue;
             }
-            if file.open.is_none() {
-                file.open = self
-                    .start(&file.entry)
-                    .await
-                    .map_err(|error| error.detail)?;
-            }
+            let open = match file.open.clone() {
+                Some(run) => if_open(run, name).await,
+                None => self.start(&file.entry).await,
+            };
+            file.open = open.map_err(|error| error.detail)?;
             if let Some(run) = &file.open {
                 if let Err(error) = self.feed(run, &file.entry).await {
                     if !std::mem::replace(&mut file.is_logged, true) {
@@ -191,16 +190,7 @@ impl Watcher {
         if !run.is_existing() {
             return Ok(Some(run));
         }
-        match run.view().await {
-            Err(error) if error.code == Code::NotFound => Ok(None),
-            Ok(view) if view.items == 0 && view.state.is_final() => {
-                tracing::warn!(file = entry.name, run = %run.id(), "the run was cancelled before it received this file; change the file to start another run");
-                Ok(None)
-            }
-            view => Ok(view
-                .map(|view| view.open && !view.state.is_final())?
-                .then_some(run)),
-        }
+        if_open(run, &entry.name).await
     }
 
     async fn feed(&self, run: &Run, entry: &BlobEntry) -> Outcome {
@@ -249,6 +239,18 @@ impl Watcher {
     }
 }
 
+/// Returns the run if it still waits for its file.
+async fn if_open(run: Run, file: &str) -> Result<Option<Run>, Error> {
+    let view = match run.view().await {
+        Err(error) if error.code == Code::NotFound => return Ok(None),
+        view => view?,
+    };
+    if view.items == 0 && view.state == RunState::Cancelled {
+        tracing::warn!(file, run = %run.id(), "the run was cancelled before it received this file; change the file or restart the watcher to start another run");
+    }
+    Ok(view.open.then_some(run))
+}
+
 /// Cancels a run unless it has received its file, from another watcher or from a request whose response was lost.
 async fn cancel_if_empty(run: &Run) -> Result<(), Error> {
     match run.view().await {
@@ -263,7 +265,7 @@ mod tests {
     use super::*;
     use crate::pipeline::input::ItemOptions;
     use clap::{Args as _, FromArgMatches as _};
-    use quorate_work_queue::{PipelineSpec, RunState, Stage, StageKind};
+    use quorate_work_queue::{PipelineSpec, Stage, StageKind};
     use std::path::Path;
 
     /// Returns a watcher and its files, each of which has an open run, as after a failed attempt to add the file.
@@ -313,5 +315,16 @@ mod tests {
         watcher.scan(&mut files).await.unwrap();
         assert_eq!(fed.view().await.unwrap().state, RunState::Running);
         assert_eq!(empty.view().await.unwrap().state, RunState::Cancelled);
+    }
+
+    /// Proves that a watcher stops adding a file to a run that was cancelled, and starts no other run for it.
+    #[tokio::test]
+    async fn a_file_is_not_retried_after_its_run_is_cancelled() {
+        let dir = tempfile::tempdir().unwrap();
+        let (watcher, mut files) = with_open_runs(dir.path(), &["a"]).await;
+        files["a"].open.as_ref().unwrap().cancel().await.unwrap();
+        watcher.scan(&mut files).await.unwrap();
+        assert!(files["a"].is_done);
+        assert_eq!(watcher.queue.runs("p", 10).await.unwrap().len(), 1);
     }
 }
