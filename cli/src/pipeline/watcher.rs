@@ -1,7 +1,8 @@
 //! Starts one run for each file in a directory or below a prefix of a bucket, once the file no longer changes.
 //!
 //! The watcher stores nothing. The cluster decides whether a file is new, by a key that it remembers for a *window*, even after
-//! the run is removed. Files that are older than the window are ignored, so no file outlives its key and starts a second run.
+//! the run is removed. Files that are older than the window are ignored, so that an untouched file starts no second run when its
+//! key has expired.
 
 use super::input::{Items, key};
 use crate::errors::{Failure, Outcome};
@@ -148,6 +149,8 @@ impl Watcher {
     /// upload, so that a watcher that restarts does not upload the files of earlier runs again.
     async fn start(&self, entry: &BlobEntry) -> Result<Option<Run>, Error> {
         // A local file keeps its modification time when it is moved into the directory, but not its status change time.
+        // `chmod` also sets the latter, and cannot be distinguished from a move. The key omits it, so that `chmod` starts no
+        // run within the window.
         let local = self
             .watched
             .root()
