@@ -16,7 +16,7 @@ use quorate_core::runtime::{
     self, ClusterInfo, ContainerSpec, Exit, Pattern, Settings, Shutdown, ops, telemetry,
 };
 use quorate_work_queue::server::VERSION;
-use quorate_work_queue::{Blobs, Kind, limits};
+use quorate_work_queue::{Blobs, Kind};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -49,7 +49,7 @@ pub(crate) struct WatchDir {
     /// Time for which a file must be unchanged
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse::time)]
     settle: Duration,
-    /// Time for which the cluster remembers a file, up to 366 days; older files are ignored
+    /// Time for which the cluster remembers a file, up to 365 days; older files are ignored
     #[arg(long, value_name = "TIME", default_value = "365days", value_parser = parse::positive_time)]
     dedupe_window: Duration,
     #[command(flatten)]
@@ -75,9 +75,6 @@ impl WatchDir {
     }
 
     async fn watch(self, shutdown: &Shutdown) -> Outcome {
-        if self.dedupe_window > Duration::from_millis(limits::DELAY_MS_MAX) {
-            return Err(Failure::usage("--dedupe-window is at most 366 days"));
-        }
         let settings = Settings::load(Pattern::WorkQueue, &self.flags.values)?;
         telemetry::init(&settings, Destination::Stderr, "quorate-watch-dir")?;
         let (definition, items) = (Definition::of(&self.pipeline)?, self.items.parse()?);

@@ -2,7 +2,7 @@
 
 use super::{Bench, stage};
 use crate::blobs::bucket::Bucket;
-use crate::support::{Dev, until};
+use crate::support::{Dev, run, text, until};
 use quorate_bench::Server;
 use serde_json::json;
 use std::time::Duration;
@@ -123,4 +123,15 @@ fn objects_start_runs_whether_or_not_they_are_in_the_blob_store() {
         until(read, || bench.read("read") == read);
     }
     assert_eq!(bench.runs(), 3, "the files of Quorate start no run");
+}
+
+/// Proves that the longest window that the help names is accepted.
+#[test]
+fn the_longest_dedupe_window_of_the_help_is_accepted() {
+    let help = text(&run(&["watch-dir", "--help"]).stdout);
+    let words = Vec::from_iter(help.split_whitespace());
+    let limit = words.windows(2).find(|pair| pair[1] == "days;").unwrap();
+    let window = format!("--dedupe-window={}days", limit[0]);
+    let error = text(&run(&["watch-dir", ".", "--pipeline=missing.yaml", &window]).stderr);
+    assert!(error.contains("missing.yaml: "), "{error}");
 }
