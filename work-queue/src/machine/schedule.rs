@@ -11,8 +11,8 @@ use super::planted::{self, Bug};
 use super::rows::{JobLinks, new_job_memory};
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{
-    Command, Event, JobId, Missed, Overlap, Reply, Rule, Schedule, ScheduleView, Tick, Waiting,
-    limits,
+    Command, Event, JobId, Missed, NewJob, Overlap, Reply, Rule, Schedule, ScheduleView, Tick,
+    Waiting, limits,
 };
 use quorate_core::error::Error;
 use quorate_core::types::{LogTime, Name};
@@ -64,6 +64,20 @@ impl ScheduleRow {
 
     pub(super) fn is_due(&self) -> bool {
         matches!(self.timer, Timer::Due(_))
+    }
+
+    /// Returns the job for the tick at `at`, with the labels that a tick adds.
+    fn job(&self, name: &Name, at: LogTime) -> NewJob {
+        let mut job = self.schedule.job.clone();
+        let values = [
+            name.to_string(),
+            humantime::format_rfc3339_seconds(at.to_system_time()).to_string(),
+        ];
+        let labels = Schedule::LABELS.into_iter().zip(values);
+        job.labels
+            .extend(labels.map(|(key, value)| (key.into(), value.into())));
+        job.labels.sort();
+        job
     }
 
     /// Returns the `Tick` that the leader proposes for a schedule that is due. `is_first` is true for the first `Tick` of a
@@ -231,14 +245,13 @@ impl QueueStateMachine {
             .filter(|_| !planted::is_active(Bug::OverlapIgnored))
     }
 
-    /// Returns the rules that would hold back the next tick, with their explanations.
-    fn obstacles(&self, row: &ScheduleRow) -> impl Iterator<Item = (Rule, String)> + use<> {
-        let Schedule {
-            queue,
-            job,
-            overlap,
-            ..
-        } = &row.schedule;
+    /// Returns the rules that would hold back the tick with this job, with their explanations.
+    fn obstacles(
+        &self,
+        row: &ScheduleRow,
+        job: &NewJob,
+    ) -> impl Iterator<Item = (Rule, String)> + use<> {
+        let Schedule { queue, overlap, .. } = &row.schedule;
         let running = self.running(row).filter(|_| *overlap == Overlap::Hold);
         let running = running.map(|job| {
             (
@@ -297,8 +310,9 @@ impl QueueStateMachine {
         at: LogTime,
         next: LogTime,
     ) -> Timer {
+        let job = row.job(name, at);
         let queue = match (
-            self.obstacles(row).next(),
+            self.obstacles(row, &job).next(),
             self.queue_or_new(&row.schedule.queue),
         ) {
             (None, Ok(queue)) => queue,
@@ -314,15 +328,6 @@ impl QueueStateMachine {
         };
         let overlaps = row.schedule.overlap == Overlap::Skip && self.running(row).is_some();
         let job = (!is_too_late && !overlaps).then(|| {
-            let mut job = row.schedule.job.clone();
-            let values = [
-                name.to_string(),
-                humantime::format_rfc3339_seconds(at.to_system_time()).to_string(),
-            ];
-            let labels = Schedule::LABELS.into_iter().zip(values);
-            job.labels
-                .extend(labels.map(|(key, value)| (key.into(), value.into())));
-            job.labels.sort();
             let links = JobLinks {
                 schedule: Some(name.clone()),
                 ..JobLinks::default()
@@ -361,7 +366,7 @@ impl QueueStateMachine {
                 }]
             }
             Some(&since) if since <= now => self
-                .obstacles(row)
+                .obstacles(row, &row.job(name, since))
                 .map(|(rule, detail)| Waiting {
                     rule,
                     detail,

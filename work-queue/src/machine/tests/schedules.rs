@@ -192,3 +192,29 @@ fn a_paused_schedule_waits_since_it_was_first_paused() {
         assert_eq!(view(&rig).waiting[0].since, paused_at);
     }
 }
+
+/// Proves that the labels which a tick adds to its job count toward the quotas (P19).
+#[test]
+fn a_tick_waits_if_its_job_fits_only_without_its_labels() {
+    for (max_bytes, max_bytes_per_key) in [(20, None), (1_000, Some(20))] {
+        let mut rig = Rig::new();
+        let settings = Box::new(Settings {
+            max_bytes,
+            max_bytes_per_key,
+            ..Settings::default()
+        });
+        let queue = name("q");
+        rig.run(Command::Configure { queue, settings }).unwrap();
+        let mut job = job("x");
+        job.sharing_mut().fairness_key = Some(text("k"));
+        rig.run(Command::PutSchedule {
+            name: name("s"),
+            schedule: Box::new(Schedule::new("* * * * * *", name("q"), job)),
+        })
+        .unwrap();
+        rig.pass(1_000);
+        rig.tick();
+        assert_eq!(rig.queue().counts.ready, 0);
+        assert_eq!(view(&rig).waiting[0].rule, Rule::Quota);
+    }
+}
