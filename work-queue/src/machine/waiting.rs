@@ -18,7 +18,7 @@ use std::time::Duration;
 const LEASE_DELAY_MS: u64 = 1_000;
 
 /// Maximum number of workers that are compared with the requirements of a job. If a queue has more, the answer omits the rules
-/// `Resources` and `Quarantine`.
+/// `Resources` and `Quarantine`, and for a job also `NoWorker`.
 const WORKERS_MAX: usize = 1_000;
 
 /// Maximum number of distinct sets of requirements for which the reasons of a queue examine a sample job.
@@ -149,10 +149,11 @@ impl QueueStateMachine {
             reasons.extend(self.restricted_worker(job, now, workers_max));
             let obstacles = self.obstacles_of(job, now, workers_max);
             // Requests for work that find nothing are not written to the log. If an obstacle holds the job back, workers may
-            // therefore be waiting although the state does not show it.
-            if !queue.paused && obstacles.is_empty() && !planted::is_active(Bug::ReasonMissing) {
-                let leased = self.index(job.queue).counts.leased;
-                reasons.push(no_worker(queue, leased, job.at, now));
+            // therefore be waiting although the state does not show it. Workers that are not examined may hide an obstacle.
+            let index = self.index(job.queue);
+            let is_unhindered = obstacles.is_empty() && index.workers.len() <= workers_max;
+            if !queue.paused && is_unhindered && !planted::is_active(Bug::ReasonMissing) {
+                reasons.push(no_worker(queue, index.counts.leased, job.at, now));
             }
             reasons.extend(obstacles.into_iter().map(|it| Waiting { jobs: 0, ..it }));
         } else if job.state == State::Delayed {
@@ -417,6 +418,12 @@ impl QueueStateMachine {
             reasons.extend(restricted.map(|it| Waiting { jobs: 1, ..it }));
             let mut reason = no_worker(queue, counts.leased, self.job(ready).at, now);
             reason.jobs = counts.ready.saturating_sub(held).max(1);
+            if index.workers.len() > WORKERS_MAX {
+                reason.detail = format!(
+                    "queue {} has too many workers to examine; they are busy, stopped or quarantined, or lack resources",
+                    queue.name
+                );
+            }
             if let Some(oldest) = self.oldest_attempt(id, now) {
                 reason.detail = format!("{}; {oldest}", reason.detail);
             }

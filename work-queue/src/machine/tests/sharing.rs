@@ -481,3 +481,33 @@ fn a_straggler_gets_one_copy_within_the_budget_and_the_first_completion_counts()
     let errors = view.attempts.iter().map(|one| &*one.error);
     assert!(errors.eq(["another attempt completed the job first", ""]));
 }
+
+/// Proves that a job which lacks a resource is not blamed on busy workers if there are too many of them to examine (P22).
+#[test]
+fn workers_that_are_not_examined_cause_no_false_reason() {
+    let mut rig = Rig::new();
+    rig.enqueue(vec![keyed(|job| job.requires = gpus(1))]);
+    let add_workers = |rig: &mut Rig, numbers: std::ops::Range<usize>| {
+        rig.enqueue(vec![job("a"); numbers.len()]);
+        for n in numbers {
+            assert_eq!(rig.take(&format!("w{n}"), Resources::new(), 1).len(), 1);
+        }
+    };
+    add_workers(&mut rig, 0..21);
+    let list = rig.ask(Query::Jobs {
+        queue: name("q"),
+        state: Some(State::Ready),
+        label: None,
+        after: None,
+        limit: 0,
+    });
+    let Ok(Answer::Jobs(jobs, _)) = list else {
+        panic!("{list:?}");
+    };
+    assert!(jobs[0].waiting.iter().all(|it| it.rule != Rule::NoWorker));
+    assert_eq!(rig.view(jobs[0].id).waiting[0].rule, Rule::Resources);
+
+    add_workers(&mut rig, 21..1_001);
+    let reason = rig.queue().waiting.remove(0).detail;
+    assert!(reason.contains("too many workers to examine"), "{reason}");
+}
