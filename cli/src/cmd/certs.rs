@@ -29,6 +29,12 @@ const NODES_MAX: u64 = 99;
 /// Number of random bytes in a token.
 const TOKEN_BYTES: usize = 32;
 
+/// The mode of a file that only this user can read.
+const SECRET_MODE: u32 = 0o600;
+
+/// The suffix of a file that is written but not yet renamed.
+const PARTIAL: &str = ".partial";
+
 /// Create a certificate authority, certificates for replicas, the API and clients, and a token, in a directory
 ///
 /// Existing files are kept, so you can run the command again for more nodes. With --renew, it replaces all
@@ -104,10 +110,11 @@ impl Certs {
                     self.dir.display()
                 )));
             }
-            nodes.extend(self.existing("node-", |id| id.parse().ok().map(NodeId))?);
-            clients.extend(self.existing("client-", |name| Name::new(name).ok())?);
+            nodes.extend(self.existing("node-", ".crt", |id| id.parse().ok().map(NodeId))?);
+            clients.extend(self.existing("client-", ".crt", |name| Name::new(name).ok())?);
         }
         std::fs::create_dir_all(&self.dir).map_err(|error| cannot("make", &self.dir, &error))?;
+        self.recover()?;
         let hosts = Vec::from_iter(self.api_hosts()?);
         let mut files = Vec::new();
         let authority = self.authority(&mut files)?;
@@ -130,14 +137,20 @@ impl Certs {
         if written {
             let token: [u8; TOKEN_BYTES] = rand::random();
             // The file ends with a newline, so that another token can be appended with `>>`.
-            write_secret(&file, &format!("{}\n", hex(&token)))?;
+            prepare(&file, &format!("{}\n", hex(&token)), SECRET_MODE)?;
+            publish(&file)?;
         }
         files.push(CertFile { file, written });
         output.print(&List(files))
     }
 
-    /// Finds the files `{prefix}NAME.crt` in the directory, and returns each `NAME` that `parse` accepts.
-    fn existing<T>(&self, prefix: &str, parse: impl Fn(&str) -> Option<T>) -> Outcome<Vec<T>> {
+    /// Finds the files `{prefix}NAME{suffix}` in the directory, and returns each `NAME` that `parse` accepts.
+    fn existing<T>(
+        &self,
+        prefix: &str,
+        suffix: &str,
+        parse: impl Fn(&str) -> Option<T>,
+    ) -> Outcome<Vec<T>> {
         let entries = self
             .dir
             .read_dir()
@@ -145,7 +158,7 @@ impl Certs {
         let entries = entries.map_err(|error| cannot("list", &self.dir, &error))?;
         let names = entries.iter().filter_map(|entry| {
             let file = entry.file_name();
-            parse(file.to_str()?.strip_prefix(prefix)?.strip_suffix(".crt")?)
+            parse(file.to_str()?.strip_prefix(prefix)?.strip_suffix(suffix)?)
         });
         Ok(names.collect())
     }
@@ -219,13 +232,29 @@ impl Certs {
 
     fn write(&self, name: &str, issued: &Issued, files: &mut Vec<CertFile>) -> Outcome {
         let [cert, key] = self.paths(name);
-        // The key is written first, because an existing certificate means that both files are complete.
-        write_secret(&key, &issued.key)?;
-        replace(&cert, &issued.cert, 0o644)?;
+        // `recover` depends on this order.
+        prepare(&key, &issued.key, SECRET_MODE)?;
+        prepare(&cert, &issued.cert, 0o644)?;
+        publish(&key)?;
+        publish(&cert)?;
         files.extend([cert, key].map(|file| CertFile {
             file,
             written: true,
         }));
+        Ok(())
+    }
+
+    /// Completes each `write` that was interrupted after it replaced the key, and discards the certificates of the others.
+    fn recover(&self) -> Outcome {
+        let suffix = format!(".crt{PARTIAL}");
+        for [cert, key] in self.existing("", &suffix, |name| Some(self.paths(name)))? {
+            if exists(&partial(&key))? {
+                let path = partial(&cert);
+                std::fs::remove_file(&path).map_err(|error| cannot("remove", &path, &error))?;
+            } else {
+                publish(&cert)?;
+            }
+        }
         Ok(())
     }
 
@@ -247,18 +276,22 @@ fn cannot(what: &str, path: &Path, error: &std::io::Error) -> Failure {
     Failure::config(format!("cannot {what} {}: {error}{hint}", path.display()))
 }
 
-/// Writes a file that only this user can read.
-fn write_secret(path: &Path, text: &str) -> Outcome {
-    replace(path, text, 0o600)
+fn partial(path: &Path) -> PathBuf {
+    let mut partial = path.as_os_str().to_owned();
+    partial.push(PARTIAL);
+    partial.into()
 }
 
-/// Replaces a file atomically, because other processes may read it at any time. The new file gets the owner, group and mode of
-/// the old one, as far as this is permitted. If there is no old file, or its group cannot be kept, the new file gets `mode`.
-fn replace(path: &Path, text: &str, mode: u32) -> Outcome {
+/// Replaces a file with the one that `prepare` has written. This is atomic, because other processes may read it at any time.
+fn publish(path: &Path) -> Outcome {
+    std::fs::rename(partial(path), path).map_err(|error| cannot("write", path, &error))
+}
+
+/// Writes the replacement for a file. The new file gets the owner, group and mode of the old one, as far as this is permitted.
+/// If there is no old file, or its group cannot be kept, the new file gets `mode`.
+fn prepare(path: &Path, text: &str, mode: u32) -> Outcome {
     use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
-    let mut partial = path.as_os_str().to_owned();
-    partial.push(".new");
-    let partial = PathBuf::from(partial);
+    let partial = partial(path);
     // A leftover temporary file is removed, because it could be a link to a file whose owner must not change.
     let _ = std::fs::remove_file(&partial);
     let written = std::fs::OpenOptions::new()
@@ -276,8 +309,7 @@ fn replace(path: &Path, text: &str, mode: u32) -> Outcome {
             }
             file.write_all(text.as_bytes())?;
             file.sync_all()
-        })
-        .and_then(|()| std::fs::rename(&partial, path));
+        });
     written.map_err(|error| cannot("write", path, &error))
 }
 
@@ -356,5 +388,46 @@ mod tests {
         };
         let refusal = other.run(output).unwrap_err();
         assert!(refusal.message.contains("orders"), "{refusal}");
+    }
+
+    /// Proves that a run completes a pair whose key an interrupted run has written without its certificate.
+    #[test]
+    fn a_run_that_was_interrupted_between_key_and_certificate_is_completed() {
+        let dir = tempfile::tempdir().unwrap();
+        let run = |renew| {
+            let certs = Certs {
+                dir: dir.path().to_owned(),
+                cluster: Name::new("payments").unwrap(),
+                nodes: 1,
+                hosts: Vec::new(),
+                clients: Vec::new(),
+                days: 1,
+                renew,
+            };
+            certs
+                .run(Output::new(crate::output::Format::Table))
+                .unwrap();
+        };
+        let path = |name: &str| dir.path().join(name);
+        let read = |name: &str| std::fs::read_to_string(path(name)).unwrap();
+        run(false);
+        let (authority, old) = (read("ca.crt"), read("node-1.crt"));
+        std::fs::rename(path("ca.crt"), path("ca.crt.partial")).unwrap();
+        run(false);
+        assert_eq!(read("ca.crt"), authority);
+
+        run(true);
+        let renewed = read("node-1.crt");
+        std::fs::rename(path("node-1.crt"), path("node-1.crt.partial")).unwrap();
+        std::fs::write(path("node-1.crt"), old).unwrap();
+        run(false);
+        assert_eq!(read("node-1.crt"), renewed);
+
+        // This interruption comes before the key is replaced.
+        for name in ["node-1.key.partial", "node-1.crt.partial"] {
+            std::fs::write(path(name), "incomplete").unwrap();
+        }
+        run(false);
+        assert_eq!(read("node-1.crt"), renewed);
     }
 }
