@@ -6,7 +6,7 @@ use super::rows::{Batch, ExecutionState, Job, QueueId};
 use super::store::QueueStateMachine;
 use super::types::{
     Answer, BatchId, BatchState, BatchView, ChildView, JobId, JobView, ObjectId, Query, QueueView,
-    ScheduleView, State, WorkerView, limits,
+    State, limits,
 };
 use quorate_core::error::Error;
 use quorate_core::types::{LogTime, Name};
@@ -21,7 +21,7 @@ const SCAN_MAX: usize = 5_000;
 const AHEAD_MAX: usize = 10_000;
 const AHEAD_IN_LIST_MAX: usize = 20;
 
-pub(super) fn page_len(limit: u32) -> usize {
+fn page_len(limit: u32) -> usize {
     let limit = if limit == 0 {
         limits::PAGE_DEFAULT
     } else {
@@ -48,6 +48,22 @@ fn page<I: Copy, V>(
     let page: Vec<I> = items.by_ref().take(len).collect();
     let last = items.peek().and(page.last()).copied();
     (page.into_iter().map(view).collect(), last)
+}
+
+/// Splits rows, each with its size, into a page and the first row of the next page.
+pub(super) fn sized_page<R>(
+    rows: impl Iterator<Item = (R, u64)>,
+    limit: u32,
+) -> (Vec<R>, Option<R>) {
+    let (mut page, mut bytes) = (Vec::new(), 0);
+    for (row, size) in rows {
+        if page.len() == page_len(limit) || bytes >= limits::ANSWER_BYTES_MAX as u64 {
+            return (page, Some(row));
+        }
+        bytes += size;
+        page.push(row);
+    }
+    (page, None)
 }
 
 impl QueueStateMachine {
@@ -186,33 +202,23 @@ impl QueueStateMachine {
 
     fn results_page(&self, id: BatchId, from: Option<u32>, limit: u32) -> Result<Answer, Error> {
         self.batch(id)?;
-        let mut page = Vec::new();
-        let mut bytes = 0;
-        for ((_, index), job) in self
+        let children = self
             .children
-            .range((id, from.unwrap_or(0))..=(id, u32::MAX))
-        {
-            if page.len() == page_len(limit) || bytes >= limits::ANSWER_BYTES_MAX {
-                return Ok(Answer::BatchResults(page, Some(*index)));
-            }
+            .range((id, from.unwrap_or(0))..=(id, u32::MAX));
+        let views = children.map(|((_, index), job)| {
             let row = self.job(*job);
-            bytes += usize::try_from(row.bytes()).unwrap_or(usize::MAX);
-            page.push(child_view(*index, *job, row));
-        }
-        Ok(Answer::BatchResults(page, None))
+            (child_view(*index, *job, row), row.bytes())
+        });
+        let (views, next) = sized_page(views, limit);
+        Ok(Answer::BatchResults(views, next.map(|view| view.index)))
     }
 
     fn schedules_page(&self, after: Option<Name>, limit: u32, now: LogTime) -> Answer {
-        let (mut page, mut bytes) = (Vec::<ScheduleView>::new(), 0);
-        for (name, row) in self.schedules.range(keys_after(after)) {
-            if page.len() == page_len(limit) || bytes >= limits::ANSWER_BYTES_MAX as u64 {
-                let last = page.last().map(|view| view.name.clone());
-                return Answer::Schedules(page, last);
-            }
-            bytes += row.memory();
-            page.push(self.schedule_view(name, row, now));
-        }
-        Answer::Schedules(page, None)
+        let rows = self.schedules.range(keys_after(after));
+        let views = rows.map(|(name, row)| (self.schedule_view(name, row, now), row.memory()));
+        let (views, next) = sized_page(views, limit);
+        let last = next.and(views.last()).map(|view| view.name.clone());
+        Answer::Schedules(views, last)
     }
 
     fn workers_page(&self, after: Option<Arc<str>>, limit: u32, queue: Option<&Name>) -> Answer {
@@ -223,17 +229,14 @@ impl QueueStateMachine {
                 Some(Some(id)) => Box::new(self.index(*id).workers.range::<Arc<str>, _>(from)),
                 Some(None) => Box::new(std::iter::empty()),
             };
-        let (mut page, mut bytes) = (Vec::<WorkerView>::new(), 0);
-        for (name, row) in names.filter_map(|name| Some((name, self.workers.get(name)?))) {
-            if page.len() == page_len(limit) || bytes >= limits::ANSWER_BYTES_MAX {
-                let last = page.last().map(|view| view.name.clone());
-                return Answer::Workers(page, last);
-            }
-            let view = self.worker_view(name, row);
-            bytes += quorate_core::codec::encode(&view).len();
-            page.push(view);
-        }
-        Answer::Workers(page, None)
+        let views = names.filter_map(|name| {
+            let view = self.worker_view(name, self.workers.get(name)?);
+            let bytes = quorate_core::codec::encode(&view).len() as u64;
+            Some((view, bytes))
+        });
+        let (views, next) = sized_page(views, limit);
+        let last = next.and(views.last()).map(|view| view.name.clone());
+        Answer::Workers(views, last)
     }
 
     fn queue_view(&self, id: QueueId, now: LogTime) -> QueueView {

@@ -2,12 +2,12 @@
 
 use super::limit::round_up;
 use super::pipeline::{ItemKey, Purpose, RunJob, RunRow, StageRow, Version};
-use super::query::page_len;
+use super::query::sized_page;
 use super::rows::Job;
 use super::store::QueueStateMachine;
 use super::types::{
     Answer, Item, ItemPosition, ItemView, JobId, PipelineSpec, PipelineView, RunId, RunState,
-    RunView, Stage, StageInfo, StageKind, StageState, StageView, limits,
+    RunView, Stage, StageInfo, StageKind, StageState, StageView,
 };
 use quorate_core::error::Error;
 use quorate_core::types::{LogTime, Name};
@@ -15,19 +15,6 @@ use std::ops::Bound;
 
 /// Maximum number of dead jobs that the view of a stage names.
 const DEAD_JOBS_MAX: usize = 10;
-
-/// Splits rows, each with its size, into a page and the first row of the next page.
-fn page<R>(rows: impl Iterator<Item = (R, u64)>, limit: u32) -> (Vec<R>, Option<R>) {
-    let (mut page, mut bytes) = (Vec::new(), 0);
-    for (row, size) in rows {
-        if page.len() == page_len(limit) || bytes >= limits::ANSWER_BYTES_MAX as u64 {
-            return (page, Some(row));
-        }
-        bytes += size;
-        page.push(row);
-    }
-    (page, None)
-}
 
 fn pipeline_view(((name, version), row): (&(Name, u64), &Version)) -> PipelineView {
     PipelineView {
@@ -77,7 +64,7 @@ impl QueueStateMachine {
         let from = after.map_or(Bound::Unbounded, |name| Bound::Excluded((name, u64::MAX)));
         let rows = self.pipelines.versions.range((from, Bound::Unbounded));
         let rows = rows.filter(|(_, row)| row.is_current);
-        let (rows, next) = page(rows.map(|row| (row, row.1.memory())), limit);
+        let (rows, next) = sized_page(rows.map(|row| (row, row.1.memory())), limit);
         let last = next.and(rows.last()).map(|(key, _)| key.0.clone());
         Answer::Pipelines(rows.into_iter().map(pipeline_view).collect(), last)
     }
@@ -96,7 +83,7 @@ impl QueueStateMachine {
         let from = Bound::Excluded((name.clone(), after.unwrap_or_default()));
         let ids = self.pipelines.by_pipeline.range((from, Bound::Unbounded));
         let ids = ids.take_while(|(other, _)| other == name);
-        let (ids, next) = page(
+        let (ids, next) = sized_page(
             ids.map(|(_, id)| (*id, self.pipelines.run(*id).memory())),
             limit,
         );
@@ -222,7 +209,7 @@ impl QueueStateMachine {
         items: impl Iterator<Item = (&'a ItemKey, &'a Item)>,
         limit: u32,
     ) -> Answer {
-        let (items, next) = page(items.map(|row| (row, row.0.memory(row.1))), limit);
+        let (items, next) = sized_page(items.map(|row| (row, row.0.memory(row.1))), limit);
         let stages = &self.pipelines.spec(run).stages;
         let items = items.into_iter().map(|(key, item)| ItemView {
             stage: stages[key.stage].name.clone(),
