@@ -1,9 +1,10 @@
 //! `quorate blobs`: the usage, the settings and the cleanup of files.
 
+use crate::connect;
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
+use crate::parse::{self, OrOff, or_off};
 use crate::view::Cleanup;
-use crate::{connect, parse};
 use clap::{ArgGroup, Args, Subcommand};
 use quorate_core::error::Error;
 use quorate_core::runtime::settings::ClientFlags;
@@ -31,11 +32,11 @@ enum Command {
         #[arg(long, value_name = "TIME", group = "change", value_parser = parse::millis)]
         keep: Option<u64>,
         /// Time between two automatic cleanups, or off
-        #[arg(long, value_name = "TIME", group = "change", value_parser = |text: &str| or_zero(text, parse::millis))]
-        interval: Option<u64>,
+        #[arg(long, value_name = "TIME", group = "change", value_parser = or_off(parse::millis))]
+        interval: Option<OrOff<u64>>,
         /// Usage at which uploads and new attempts are refused, or off
-        #[arg(long, value_name = "BYTES", group = "change", value_parser = |text: &str| or_zero(text, parse::bytes))]
-        quota: Option<u64>,
+        #[arg(long, value_name = "BYTES", group = "change", value_parser = or_off(parse::bytes))]
+        quota: Option<OrOff<u64>>,
     },
     /// Delete the files of this cluster to which nothing has referred for the keep time
     #[command(after_help = "Example:
@@ -47,11 +48,6 @@ Only files below quorate/CLUSTER_ID/ are deleted. The keep time of a file starts
         #[arg(long)]
         dry_run: bool,
     },
-}
-
-/// Parses a value, or `off` as 0.
-fn or_zero(text: &str, parse: fn(&str) -> Result<u64, String>) -> Result<u64, String> {
-    if text == "off" { Ok(0) } else { parse(text) }
 }
 
 impl Blobs {
@@ -67,8 +63,9 @@ impl Blobs {
             } => {
                 let mut settings = client.blob_store().await?.settings;
                 settings.keep_ms = keep.unwrap_or(settings.keep_ms);
-                settings.interval_ms = interval.unwrap_or(settings.interval_ms);
-                settings.quota_bytes = quota.unwrap_or(settings.quota_bytes);
+                settings.interval_ms =
+                    interval.map_or(settings.interval_ms, |it| it.0.unwrap_or(0));
+                settings.quota_bytes = quota.map_or(settings.quota_bytes, |it| it.0.unwrap_or(0));
                 client.configure_blobs(settings).await?;
                 output.print(&client.blob_store().await.map_err(Error::after_execution)?)
             }
