@@ -28,9 +28,9 @@ const OUTAGE_MAX: Duration = Duration::from_secs(60);
 /// Without a terminal, the reason why nothing runs is printed after the wait has lasted this long.
 const WAITING_NOTE_AFTER: Duration = Duration::from_millis(2_500);
 /// Maximum number of dead jobs to describe.
-const DEAD_MAX: usize = 3;
+pub(crate) const DEAD_MAX: usize = 3;
 /// Maximum number of jobs of a batch that are searched for dead ones.
-const CHILDREN_MAX: usize = 10_000;
+pub(crate) const CHILDREN_MAX: usize = 10_000;
 
 /// The state of a job, a batch, a run or a queue, and how it is shown.
 pub(crate) struct Snapshot<T> {

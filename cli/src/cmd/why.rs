@@ -3,6 +3,7 @@
 use crate::connect;
 use crate::errors::Outcome;
 use crate::output::Output;
+use crate::progress::{CHILDREN_MAX, DEAD_MAX};
 use crate::view::{List, Reason};
 use clap::Args;
 use quorate_core::runtime::settings::ClientFlags;
@@ -12,10 +13,6 @@ use std::time::Duration;
 /// Interval between two requests with `--watch`. The command polls, because reasons also change as time passes, without any
 /// event.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum number of jobs of a batch that are searched for dead ones.
-const CHILDREN_MAX: usize = 10_000;
-/// The maximum number of dead jobs that are shown.
-const DEAD_MAX: usize = 3;
 
 /// Explain why nothing is happening: for all queues and schedules, or for one queue, job or batch
 #[derive(Debug, Args)]

@@ -2,7 +2,7 @@
 
 use crate::errors::{Exit, Failure, Outcome};
 use crate::output::Output;
-use crate::progress::{Snapshot, watch};
+use crate::progress::{DEAD_MAX, Snapshot, watch};
 use crate::view::{details, run_line, stage_table};
 use quorate_core::text::on_one_line;
 use quorate_work_queue::{
@@ -14,8 +14,6 @@ use std::time::Duration;
 
 /// The time between two screens.
 const REFRESH: Duration = Duration::from_millis(300);
-/// Maximum number of dead jobs to describe.
-const DEAD_MAX: usize = 3;
 /// How many of the oldest jobs of a queue are searched for a job that a worker has returned.
 const JOBS_EXAMINED_MAX: usize = 10;
 
