@@ -55,12 +55,11 @@ impl<M: StateMachine> Replica<M> {
         }
         let best = match &self.transfer {
             Some(asked) => self.best_follower(now, |node, _| !asked.contains(&node)),
-            None if self.disk_nearly_full => {
-                self.best_follower(now, |_, report| !report.disk_nearly_full)
-            }
-            None if self.has_slowest_disk(now) => self.best_follower(now, |node, report| {
-                !report.disk_nearly_full && self.has_caught_up(node, now)
-            }),
+            // A follower that is behind cannot take over, and raft accepts no entry while it waits for that follower.
+            None if self.disk_nearly_full || self.has_slowest_disk(now) => self
+                .best_follower(now, |node, report| {
+                    !report.disk_nearly_full && self.has_caught_up(node, now)
+                }),
             None => None,
         };
         match (best, &mut self.transfer) {

@@ -223,6 +223,23 @@ fn a_removal_does_not_rely_on_a_member_whose_disk_hangs() {
     assert!(detail.contains("no majority"), "{detail}");
 }
 
+/// Proves that a leader with a nearly full disk can remove a member that has space but cannot take over the leadership.
+#[test]
+fn a_nearly_full_leader_removes_a_member_whose_disk_hangs() {
+    let mut cluster = Cluster::new(3, 4);
+    let leader = cluster.elect();
+    let (hung, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.run(200);
+    cluster.nodes[hung].disk_delay = 60_000 * MS;
+    cluster.add(1);
+    for node in [other, leader] {
+        cluster.nodes[node].disk_nearly_full = true;
+        cluster.input(node, Input::DiskNearlyFull(true));
+        cluster.run(1_000);
+    }
+    assert_eq!(cluster.complete(change(&[], &[hung])).len(), 2);
+}
+
 #[test]
 fn a_node_that_missed_changes_follows_an_unknown_leader_after_it_has_learned_the_members() {
     let mut cluster = Cluster::new(3, 5);
