@@ -26,6 +26,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 pub struct Faults {
     /// The capacity in bytes. An append beyond it writes the bytes that fit, and fails.
     pub capacity: Option<u64>,
+    /// Whether the disk reports that it is nearly full.
+    pub nearly_full: bool,
     /// The number of syncs of files or of the directory that will fail. Their data stays visible but never becomes
     /// durable, even if a later sync succeeds. Linux behaves in the same way.
     pub failing_syncs: u32,
@@ -348,5 +350,9 @@ impl Disk for SimDisk {
         state.unsynced.clear();
         state.collect();
         Ok(())
+    }
+
+    fn is_nearly_full(&self) -> bool {
+        self.state().faults.nearly_full
     }
 }

@@ -122,6 +122,27 @@ fn a_full_disk_deletes_files_that_are_no_longer_needed() {
     assert_eq!(indexes(&open(&disk.crash(1)).1), [30, 31, 32, 33, 34]);
 }
 
+/// Proves that a nearly full disk needs no further writes to free its files. The leader rejects the requests that cause them.
+#[test]
+fn a_nearly_full_disk_deletes_all_files_that_a_snapshot_replaces() {
+    let disk = formatted();
+    let (mut log, _) = open(&disk);
+    for index in 1..=30 {
+        log.write_and_sync(&[write(index, index, 1, 0)]).unwrap();
+    }
+    store_snapshot(&disk, &meta(1, 1));
+    log.write_and_sync(&[rebase(&meta(1, 1), false)]).unwrap();
+    store_snapshot(&disk, &meta(30, 1));
+    disk.set_faults(Faults {
+        nearly_full: true,
+        ..Faults::default()
+    });
+    log.write_and_sync(&[rebase(&meta(30, 1), false)]).unwrap();
+    assert_eq!(names(&disk, "snapshot-").len(), 1);
+    assert!(segments(&disk) <= 2, "the last one, and perhaps a new one");
+    assert_eq!(open(&disk.crash(1)).1.snapshot, Some(meta(30, 1)));
+}
+
 #[test]
 fn a_new_segment_waits_for_space_while_writes_continue() {
     let mut waited = 0;

@@ -8,10 +8,14 @@ use crate::log::{Disk, DiskFile, files, names, segment, snapshot};
 
 impl<D: Disk> Log<D> {
     /// Removes an unnecessary file, and starts a new segment if the current one is full. Removes only one file at a
-    /// time, because the next write waits for it.
+    /// time, because the next write waits for it. While the disk is nearly full, it removes further files, because the
+    /// leader then rejects requests and there may be no next write.
     pub(super) fn maintain(&mut self) -> Result<(), LogError> {
-        if self.may_free_files {
+        while self.may_free_files {
             self.free()?;
+            if !self.is_nearly_full() {
+                break;
+            }
         }
         if self.current.len >= self.segment_bytes {
             self.roll()?;
