@@ -418,6 +418,29 @@ async fn progress_and_checkpoints_arrive() {
     finish((stop, task)).await;
 }
 
+/// Proves that a progress report is sent again if its heartbeat is lost. Otherwise, the queue would take the job for stalled.
+#[tokio::test(start_paused = true)]
+async fn progress_is_sent_until_it_is_acknowledged() {
+    let fake = FakeQueue::new(10_000);
+    fake.push("1");
+    let stop = CancellationToken::new();
+    let (sender, mut started) = tokio::sync::mpsc::unbounded_channel();
+    let task = tokio::spawn(
+        worker(&fake, &stop).run(move |_: Job<u32>, context: Context| {
+            sender.send(context).unwrap();
+            std::future::pending::<Result<(), JobError>>()
+        }),
+    );
+    let context = started.recv().await.unwrap();
+    fake.lock().mute = true;
+    context.progress(1.0, 2.0, "steps", "");
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    fake.lock().mute = false;
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    assert_eq!(fake.lock().progress.len(), 1);
+    task.abort();
+}
+
 /// Proves that the progress of one job cannot cost another one its lease: neither an invalid number, nor a report that overtakes
 /// a heartbeat.
 #[tokio::test(start_paused = true)]

@@ -3,7 +3,7 @@
 //! This module is pure. Times are readings of `CLOCK_BOOTTIME`.
 
 use super::context::{Shared, StopReason};
-use crate::machine::{Lease, Settlement};
+use crate::machine::{Lease, Progress, Settlement};
 use quorate_core::lease::{ClientLease, LeaseParams};
 use quorate_core::types::MonoInstant;
 use std::sync::Arc;
@@ -34,6 +34,8 @@ pub(crate) struct HeldLease {
     /// When the handler was asked to stop.
     stopped_at: Option<MonoInstant>,
     length: Duration,
+    /// The last progress report until it is acknowledged, with the number of the first heartbeat that contained it.
+    pub(crate) progress: Option<(u64, Progress)>,
     /// The task of the handler, until it is aborted.
     pub(crate) handler: Option<AbortOnDropHandle<()>>,
 }
@@ -61,6 +63,7 @@ impl HeldLease {
             phase: Phase::Unconfirmed(Box::new(lease)),
             stopped_at: None,
             length: Duration::from_millis(params.lease_ms),
+            progress: None,
             handler: None,
         };
         held.publish();

@@ -1,7 +1,8 @@
 //! Heartbeats, which renew the leases that are held, and the responses to them.
 //!
 //! A *complete* heartbeat lists all leases of the session. The other kind only reports progress, and lists only the leases that
-//! have new progress. The queue ends a lease that two consecutive complete heartbeats omit.
+//! have new progress. The queue ends a lease that two consecutive complete heartbeats omit. Complete heartbeats repeat a
+//! progress report until it is acknowledged, because the queue revokes a lease that seems to make no progress.
 
 use super::super::context::StopReason;
 use super::super::held_lease::{HeldLease, Phase};
@@ -179,23 +180,25 @@ impl Engine {
         let mut leases = Vec::with_capacity(self.held.len());
         let mut progress: Vec<(LeaseId, Progress)> = Vec::new();
         let mut interval = IDLE;
-        for (id, held) in &self.held {
-            if !self.is_current_session(&held.shared) {
+        let number = self.heartbeats.number + 1;
+        for (id, held) in &mut self.held {
+            if self.session != Some(held.shared.session) {
                 continue;
             }
             interval = interval.min(held.length() / PER_LEASE);
-            let report = held.shared.take_progress();
-            if is_complete || report.is_some() {
-                leases.push(*id);
+            match held.shared.take_progress() {
+                Some(report) => held.progress = Some((number, report)),
+                None if is_complete => {}
+                None => continue,
             }
-            progress.extend(report.map(|report| (*id, report)));
+            leases.push(*id);
+            progress.extend(held.progress.clone().map(|(_, report)| (*id, report)));
         }
         if !is_complete && leases.is_empty() {
             return;
         }
         let heartbeats = &mut self.heartbeats;
-        heartbeats.number += 1;
-        let number = heartbeats.number;
+        heartbeats.number = number;
         heartbeats.progress_at = now + PROGRESS_EVERY;
         heartbeats.record_sent(number, now, is_complete);
         if is_complete {
@@ -258,6 +261,7 @@ impl Engine {
                 continue;
             };
             held.renewed(sent.at);
+            held.progress.take_if(|(first, _)| *first <= number);
             if matches!(held.phase, Phase::Unconfirmed(_)) && held.is_valid(now) {
                 self.start(id, now);
             }

@@ -19,7 +19,7 @@ mod heartbeats;
 mod meters;
 mod settles;
 
-use super::context::{Shared, Signals};
+use super::context::Signals;
 use super::held_lease::HeldLease;
 use super::link::QueueLink;
 use super::running::ExitDelay;
@@ -321,10 +321,6 @@ impl Engine {
         if error.code == Code::SessionExpired {
             self.session_lost(now);
         }
-    }
-
-    fn is_current_session(&self, shared: &Shared) -> bool {
-        self.session == Some(shared.session)
     }
 
     /// Closes the session, which releases its leases. If this fails, the session expires instead.
