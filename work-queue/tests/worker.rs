@@ -175,6 +175,28 @@ async fn a_handler_never_outlives_its_lease() {
     task.abort();
 }
 
+/// Proves that a handler is asked to stop before a short lease expires, also if it had to wait for a heartbeat to start.
+#[tokio::test(start_paused = true)]
+async fn a_handler_that_starts_after_a_heartbeat_is_stopped_in_time() {
+    let fake = FakeQueue::new(500);
+    let stop = CancellationToken::new();
+    let (sender, mut started) = tokio::sync::mpsc::unbounded_channel();
+    let task = tokio::spawn(
+        worker(&fake, &stop).run(move |_: Job<u32>, context: Context| {
+            sender.send(context).unwrap();
+            std::future::pending::<Result<(), JobError>>()
+        }),
+    );
+    // The last heartbeat is then too old to make the new lease valid.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    fake.push("1");
+    let context = started.recv().await.unwrap();
+    fake.lock().mute = true;
+    context.cancelled().await;
+    assert!(context.is_valid());
+    task.abort();
+}
+
 /// Proves that the handler of a cancelled job is asked to stop, and that a release confirms its end.
 #[tokio::test(start_paused = true)]
 async fn the_handler_of_a_cancelled_job_is_stopped() {

@@ -101,9 +101,6 @@ impl Engine {
             return;
         }
         let valid = held.is_valid(now);
-        self.next_deadline_check = self
-            .next_deadline_check
-            .min(held.next_due(self.worker.grace));
         self.held.insert(id, held);
         if valid {
             self.start(id, now);
@@ -121,6 +118,9 @@ impl Engine {
         else {
             return;
         };
+        self.next_deadline_check = self
+            .next_deadline_check
+            .min(held.next_due(self.worker.grace));
         let running = Arc::new(RunningJob {
             lease: id,
             service: self.worker.queue.service(),
