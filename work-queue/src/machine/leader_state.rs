@@ -107,9 +107,9 @@ impl QueueLeaderState {
             };
             self.leases.start(lease, LeaseParams::new(lease_ms), now);
         }
-        if is_revoked(&grant) {
+        if is_revoked(&grant) || stall_ms == 0 {
             self.stalls.stop(lease);
-        } else if known.is_none() && stall_ms > 0 {
+        } else if known.is_none() {
             self.stalls.start(lease, local(stall_ms), now);
         }
         self.unclaimed.remove(&lease);

@@ -342,6 +342,27 @@ fn progress_that_does_not_change_is_a_stall_and_progress_that_does_is_not() {
     );
 }
 
+/// Proves that a job which makes progress does not stall if `stall_ms` is turned off and its lease is extended.
+#[test]
+fn an_extension_after_stall_ms_was_turned_off_causes_no_stall() {
+    let (mut leader, session, lease) = TestLeader::with_lease(3_000);
+    leader.run(Command::Configure {
+        queue: name("q"),
+        settings: Settings::default().into(),
+    });
+    leader.run(Command::Extend {
+        lease,
+        session: None,
+        lease_ms: D,
+    });
+    leader.ms = 2_000;
+    leader.renew(Renewal {
+        progress: vec![(lease, Progress::default())],
+        ..heartbeat(session, 1, &[lease])
+    });
+    assert_eq!(leader.due_at(3_000), []);
+}
+
 #[test]
 fn a_delayed_heartbeat_does_not_count_as_progress() {
     let (mut leader, session, lease) = TestLeader::with_lease(3_000);
