@@ -84,17 +84,12 @@ impl Worker {
     /// removed.
     fn alarm(&self) -> Option<LogTime> {
         let all = || self.queues.values();
-        match self.is_needed() {
-            true => all()
-                .flat_map(|it| it.until.into_iter().chain(it.suspect_until))
-                .min(),
-            false => Some(
-                all()
-                    .map(|it| it.since)
-                    .fold(self.seen, Ord::max)
-                    .saturating_add_ms(RETENTION_MS),
-            ),
-        }
+        let removal = (!self.is_needed()).then(|| {
+            let last = all().map(|it| it.since).fold(self.seen, Ord::max);
+            last.saturating_add_ms(RETENTION_MS)
+        });
+        let ends = all().flat_map(|it| it.until.into_iter().chain(it.suspect_until));
+        ends.chain(removal).min()
     }
 
     fn memory(&self, name: &str) -> u64 {

@@ -388,6 +388,21 @@ fn a_worker_that_fails_at_once_cannot_use_up_the_attempts_while_the_others_are_b
     assert_eq!(rig.take("bad", Resources::new(), 1).len(), 1);
 }
 
+/// Proves that a worker leaves a job to others for at most `duration_ms`, even if it has no session during that time.
+#[test]
+fn the_suspicion_of_a_worker_without_sessions_ends() {
+    let mut rig = Rig::with(|settings| settings.quarantine = Some(Quarantine::default()));
+    rig.enqueue(vec![job("a"); 2]);
+    rig.take("good", Resources::new(), 1);
+    (0..3).for_each(|_| rig.work("bad", fail("broken")));
+    let sessions = Vec::from_iter(rig.machine.sessions.iter().map(|(id, _)| *id));
+    rig.run(Command::ForgetSessions { sessions }).unwrap();
+    let request = asks("bad", Resources::new(), 1);
+    assert!(rig.machine.wait_key(&request).is_some());
+    rig.pass(60_000);
+    assert!(rig.machine.wait_key(&request).is_none());
+}
+
 #[test]
 fn a_stopped_worker_is_removed_after_an_hour_unless_it_is_quarantined() {
     let mut rig = Rig::with(|_| {});
