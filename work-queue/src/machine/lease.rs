@@ -184,12 +184,8 @@ impl QueueStateMachine {
             self.take_turn(queue, priority, keys);
         }
         self.count_attempt(queue, is_copy);
-        // Leasing a job can make work available to other workers, so the waiting ones are woken:
-        // - With quarantines, a suspect worker receives nothing while a job that it has just failed is first in line
-        //   (`must_leave_to_others`). If that was this job, the worker can now take the next one.
-        // - With speculation, each ordinary attempt earns credit (`count_attempt`), which may now suffice for a speculative copy.
-        let settings = &self.queue(queue).settings;
-        if settings.quarantine.is_some() || settings.speculation.is_some() {
+        // Each ordinary attempt earns credit (`count_attempt`), which may now suffice for a speculative copy.
+        if self.queue(queue).settings.speculation.is_some() {
             self.emit_ready(ctx, queue);
         }
         ctx.events.push(Event::Lease(grant.lease));

@@ -389,7 +389,11 @@ impl QueueStateMachine {
         if has_dependencies && before.resolution() != after.resolution() {
             self.resolve(id.into(), after.resolution());
         }
-        if is_new_state && after.state == State::Ready {
+        // A suspect worker receives nothing while a job that it has just failed is first in line (`must_leave_to_others`). If
+        // that was this job, the worker can now take the next one.
+        let may_unblock =
+            before.state == State::Ready && self.queue(queue).settings.quarantine.is_some();
+        if is_new_state && (after.state == State::Ready || may_unblock) {
             self.emit_ready(ctx, queue);
         }
         if let Some((batch, _)) = batch

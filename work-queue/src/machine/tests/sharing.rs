@@ -403,6 +403,18 @@ fn the_suspicion_of_a_worker_without_sessions_ends() {
     assert!(rig.machine.wait_key(&request).is_none());
 }
 
+/// Proves that a suspect worker is woken when the job that it leaves to others is cancelled, so that it takes the next one.
+#[test]
+fn cancelling_the_job_that_a_suspect_worker_leaves_to_others_wakes_it() {
+    let mut rig = Rig::with(|settings| settings.quarantine = Some(Quarantine::default()));
+    let ids = rig.enqueue(vec![job("a"); 3]);
+    rig.take("good", Resources::new(), 1);
+    (0..3).for_each(|_| rig.work("bad", fail("broken")));
+    assert_eq!(rig.take("bad", Resources::new(), 1), []);
+    assert!(rig.wakes(|rig| _ = rig.run(Command::CancelJob { job: ids[1] })));
+    assert_eq!(rig.take("bad", Resources::new(), 1)[0].job, ids[2]);
+}
+
 #[test]
 fn a_stopped_worker_is_removed_after_an_hour_unless_it_is_quarantined() {
     let mut rig = Rig::with(|_| {});
