@@ -73,7 +73,7 @@ impl QueueStateMachine {
             && can_move(job)
             && let Ok(queue) = self.queue_or_new(&name)
             && self
-                .check_job(queue, self.job(id).keys(), self.job(id).bytes())
+                .check_job(queue, self.job(id).keys(), moved_bytes(self.job(id)))
                 .is_ok()
         {
             if planted::is_active(Bug::DeadLetterTwice) {

@@ -166,6 +166,26 @@ fn dead_letters_cannot_return_and_stay_if_their_queue_is_full() {
     assert_eq!(code(rig.run(to("unknown"))), Code::NotFound);
 }
 
+/// Proves that only the bytes that move with a dead job must fit into the dead-letter queue.
+#[test]
+fn a_dead_letter_needs_no_room_for_its_attempts() {
+    let mut rig = Rig::new();
+    configure(&mut rig, "q", dead_letter("letters")).unwrap();
+    let settings = Settings {
+        max_bytes: 100,
+        ..Settings::default()
+    };
+    configure(&mut rig, "letters", settings).unwrap();
+    rig.enqueue(vec![job("a")]);
+    let lease = rig.lease_one();
+    let failure = Failure {
+        log_tail: text(&"x".repeat(200)),
+        ..Failure::dead("no disk")
+    };
+    rig.settle(lease.id, Settlement::Fail(failure)).unwrap();
+    assert!(rig.view(lease.job).moved_to.is_some());
+}
+
 #[test]
 fn a_dead_letter_without_an_error_of_a_worker_names_the_cause_of_its_death() {
     let mut rig = Rig::new();
