@@ -72,6 +72,21 @@ async fn a_guard_that_has_lost_is_no_candidate_and_runs_nothing() {
     assert!(stopped.elapsed() > SECOND / 3);
 }
 
+/// Proves that a campaign continues if its leadership is revoked before its first renewal, although the candidate is then passed
+/// over.
+#[tokio::test(start_paused = true)]
+async fn a_campaign_outlasts_a_leadership_that_was_never_valid() {
+    let cluster = Cluster::start().await;
+    let first = lead(&cluster.process("a")).await;
+    let waiting = campaign(&cluster.process("b").ttl(10 * SECOND));
+    sleep(SECOND).await;
+    cluster.disconnect("b");
+    first.resign().await.unwrap();
+    cluster.revoke("e").await.unwrap();
+    cluster.reconnect("b");
+    assert!(waiting.await.unwrap().unwrap().is_leader());
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_campaign_waits_during_an_outage_until_its_timeout() {
     let cluster = Cluster::start().await;

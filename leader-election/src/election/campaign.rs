@@ -126,7 +126,7 @@ impl Campaign {
         result
     }
 
-    /// Becomes a candidate and waits. Returns `None` if the candidacy ends before this process leads.
+    /// Becomes a candidate and waits. Returns `None` if the candidacy or a leadership ends before this process leads.
     async fn attempt(
         &self,
         key: &Key,
@@ -144,6 +144,8 @@ impl Campaign {
             Some(candidacy) => candidacy,
             None => candidacy.insert(Candidacy::of(&session, key).await),
         };
+        let earlier = session.lease(key).filter(|lease| lease.has_ended());
+        let earlier = earlier.map(|lease| lease.token);
         let campaigned = match candidacy
             .campaign(&caller, self.priority, &self.metadata)
             .await
@@ -158,9 +160,12 @@ impl Campaign {
         // The channel closes when the candidacy ends.
         while let Ok(()) = latest.changed().await {
             let lease = latest.borrow_and_update().clone();
-            if let Some(lease) = lease
-                && lease.becomes_valid().await
-            {
+            if let Some(lease) = lease.filter(|lease| Some(lease.token) != earlier) {
+                if !lease.becomes_valid().await {
+                    // If an operator ends the leadership, the candidate is passed over until it campaigns after that end.
+                    lease.ended().await;
+                    break;
+                }
                 // Observers in this process now consider the election's state stale when the lease expires, so they must
                 // recompute their deadlines.
                 handle.sessions.probe.recheck();
