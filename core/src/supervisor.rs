@@ -130,8 +130,12 @@ impl Helper {
     /// # Errors
     /// The path of the program is unknown.
     pub fn own() -> io::Result<Self> {
+        let path = std::env::current_exe()?;
+        // Linux appends this suffix when the file is replaced, for example by an upgrade.
+        let replaced = path.to_str().and_then(|it| it.strip_suffix(" (deleted)"));
+        let replaced = replaced.map(PathBuf::from);
         Ok(Self {
-            program: std::env::current_exe()?,
+            program: replaced.unwrap_or(path),
             args: vec![SUBCOMMAND.into()],
         })
     }

@@ -2,10 +2,12 @@
 //! if a process is paused or killed.
 
 use crate::support::{Dev, TIMEOUT, expect_exit, quorate, text, wait_for};
+use quorate_bench::clean_command;
 use quorate_core::runtime::healthcheck;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use serde_json::Value;
 use std::io::{BufRead as _, BufReader};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
@@ -249,6 +251,39 @@ fn is_gone_in_time(dev: &Dev, round: u32) -> bool {
     wait_for("the command is gone with its parent", || is_gone(next));
     written(&file("three"));
     in_time
+}
+
+/// Returns the exit code of `exec --once -- true`, whose program is replaced by a script while it waits for another leader. The
+/// script starts the supervisor, and finds the real program in `$Q`.
+fn exit_code_after_replacement(script: &str) -> Option<i32> {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let (program, replacement) = (dir.path().join("quorate"), dir.path().join("new"));
+    std::fs::hard_link(quorate(), &program).unwrap();
+    std::fs::write(&replacement, format!("#!/bin/sh\n{script}\n")).unwrap();
+    std::fs::set_permissions(&replacement, std::fs::Permissions::from_mode(0o755)).unwrap();
+    let dev = start();
+    let started = dev.path("started");
+    let lead = format!("echo $$ > {}; sleep 1000", started.display());
+    let leading = Exec::start(&dev, &["e"], &lead);
+    written(&started);
+    let mut exec = clean_command(&program);
+    exec.args(["election", "exec", "e", "--once", "--", "true"])
+        .env("QUORATE_SERVERS", &dev.election)
+        .env("Q", quorate());
+    let mut waiting = Exec(exec.spawn().unwrap());
+    wait_for("two candidates", || {
+        let shown = json(&dev, &["get", "e"]);
+        (shown["candidates"].as_array().unwrap().len() == 2).then_some(())
+    });
+    std::fs::rename(&replacement, &program).unwrap();
+    kill_process(leading.pid(), Signal::TERM).unwrap();
+    waiting.0.wait().unwrap().code()
+}
+
+/// Proves that a candidate starts its command after its own program has been replaced, as in an upgrade.
+#[test]
+fn a_command_starts_after_an_upgrade_of_the_program() {
+    assert_eq!(exit_code_after_replacement(r#"exec "$Q" "$@""#), Some(0));
 }
 
 #[test]
