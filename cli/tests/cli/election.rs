@@ -286,6 +286,47 @@ fn a_command_starts_after_an_upgrade_of_the_program() {
     assert_eq!(exit_code_after_replacement(r#"exec "$Q" "$@""#), Some(0));
 }
 
+/// Proves that a lease that ends before the command starts counts as a lost leadership, and not as a command that cannot run.
+#[test]
+fn a_lease_that_ends_before_the_start_is_a_lost_leadership() {
+    // The supervisor receives a deadline that has passed.
+    let script = r#"shift 2; exec "$Q" __exec 0 "$@""#;
+    assert_eq!(exit_code_after_replacement(script), Some(75));
+}
+
+/// Proves that a command that its supervisor has killed at the end of the lease does not count as having exited by itself.
+#[test]
+fn a_process_that_was_paused_beyond_its_lease_has_lost_its_leadership() {
+    let dev = start();
+    // A process that resumes notices either the end of its command or that of its lease first, so several are needed.
+    let pause = |number: u32| {
+        let election = format!("e{number}");
+        let started = dev.path(&election);
+        let script = format!("echo $$ > {}; sleep 1000", started.display());
+        let args = [
+            election.as_str(),
+            "--once",
+            "--ttl",
+            "3s",
+            "--kill-grace",
+            "100ms",
+        ];
+        let exec = Exec::start(&dev, &args, &script);
+        let pid = written(&started);
+        // The process must have begun to wait for its command.
+        std::thread::sleep(Duration::from_millis(50));
+        kill_process(exec.pid(), Signal::STOP).unwrap();
+        (exec, pid)
+    };
+    let paused: Vec<_> = (0..16).map(pause).collect();
+    for (mut exec, pid) in paused {
+        wait_for("the command has been killed", || is_gone(pid));
+        std::thread::sleep(Duration::from_millis(20));
+        kill_process(exec.pid(), Signal::CONT).unwrap();
+        assert_eq!(exec.0.wait().unwrap().code(), Some(75));
+    }
+}
+
 #[test]
 fn a_watch_prints_unknown_when_the_cluster_does_not_respond() {
     let dev = start();

@@ -7,6 +7,7 @@ use crate::errors::{Exit, Failure, Outcome};
 use crate::parse;
 use crate::runtime::cannot_start;
 use clap::Args;
+use quorate_core::clock;
 use quorate_core::output::{self, Destination};
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::runtime::{Pattern, Settings, Shutdown, telemetry};
@@ -172,6 +173,8 @@ impl Exec {
         };
         let mut command = match self.start(guard, deadline()).await {
             Ok(command) => command,
+            // The supervisor starts no command after the deadline.
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => return Ok(ExecOutcome::Lost),
             Err(error) => {
                 let program = self.command[0].to_string_lossy();
                 Destination::Stderr.line(format_args!("quorate: {program}: {error}"));
@@ -186,8 +189,13 @@ impl Exec {
             if left.is_zero() {
                 break ExecOutcome::Lost;
             }
+            let kill_at = deadline();
             tokio::select! {
-                exit = command.wait(deadline) => return exited(exit),
+                exit = command.wait(deadline) => return match exit {
+                    // The supervisor has killed the command while this process was paused or its host was suspended.
+                    Ok(supervisor::Exit::Signal(_)) if clock::boottime() >= kill_at => Ok(ExecOutcome::Lost),
+                    exit => exited(exit),
+                },
                 // The next iteration checks whether the lease has been renewed in the meantime.
                 () = tokio::time::sleep(left) => {}
                 () = shutdown.wait() => break ExecOutcome::Shutdown,
