@@ -7,7 +7,6 @@
 use super::input::{Items, key};
 use crate::errors::{Failure, Outcome};
 use crate::submit::Item as Input;
-use crate::submit::files::upload_files;
 use crate::submit::source::File;
 use futures::TryStreamExt as _;
 use quorate_core::runtime::ClusterInfo;
@@ -205,39 +204,36 @@ impl Watcher {
             sha256: "".into(),
             size: entry.size,
         };
-        let mut input = [Input {
-            index: 0,
-            text: path.to_string_lossy().into_owned(),
-            is_json: false,
-            file: None,
-        }];
-        let mut file = File {
-            path: path.clone(),
-            size: entry.size,
-            blob: None,
+        let blob = match (self.store.name_of(&url), root) {
+            (Some(name), _) => blob(&name),
+            // The writer of the directory may have replaced the file with a link since the scan.
+            (None, Some(root)) => self.queue.upload_below(root, &entry.name).await?,
+            (None, None) => {
+                let dir = tempfile::tempdir().map_err(|error| failed(&error))?;
+                let copy = dir.path().join(path.file_name().unwrap_or_default());
+                let fetched = self.watched.fetch(&blob(&entry.name), &copy).await;
+                fetched.map_err(|error| failed(&error))?;
+                self.queue.upload(&copy).await?
+            }
         };
-        if root.is_none() {
-            file.blob = Some(match self.store.name_of(&url) {
-                Some(name) => blob(&name),
-                None => {
-                    let dir = tempfile::tempdir().map_err(|error| failed(&error))?;
-                    let copy = dir.path().join(path.file_name().unwrap_or_default());
-                    let fetched = self.watched.fetch(&blob(&entry.name), &copy).await;
-                    fetched.map_err(|error| failed(&error))?;
-                    self.queue.upload(&copy).await?
-                }
-            });
-        }
-        input[0].file = Some(file);
         if root.is_some() {
-            upload_files(&self.queue, Some(&self.store), &mut input).await?;
             let now = path
-                .metadata()
+                .symlink_metadata()
                 .and_then(|it| Ok((it.len(), it.modified()?)));
             if now.ok() != Some((entry.size, entry.modified)) {
                 return Err(failed(&"it has changed during the upload"));
             }
         }
+        let input = [Input {
+            index: 0,
+            text: path.to_string_lossy().into_owned(),
+            is_json: false,
+            file: Some(File {
+                path,
+                size: entry.size,
+                blob: Some(blob),
+            }),
+        }];
         Ok(run.feed(0, self.items.make(&input)?, true).await?)
     }
 }
@@ -329,5 +325,25 @@ mod tests {
         watcher.scan(&mut files).await.unwrap();
         assert!(files["a"].is_done);
         assert_eq!(watcher.queue.runs("p", 10).await.unwrap().len(), 1);
+    }
+
+    /// Proves that a watcher does not upload the target of a symbolic link that has replaced a file or its directory since the scan.
+    #[tokio::test]
+    async fn a_link_that_replaces_a_listed_file_is_not_followed() {
+        for replaced in ["sub/a", "sub"] {
+            let [dir, private, store] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+            let (dir, private) = (dir.path(), private.path());
+            std::fs::create_dir(dir.join("sub")).unwrap();
+            std::fs::create_dir(private.join("sub")).unwrap();
+            let (mut watcher, files) = with_open_runs(dir, &["sub/a"]).await;
+            watcher.store = Blobs::open(&format!("file://{}", store.path().display())).unwrap();
+            watcher.queue = watcher.queue.clone().blobs(watcher.store.clone());
+            // The target has the size and the modification time that were listed.
+            std::fs::rename(dir.join(replaced), private.join(replaced)).unwrap();
+            std::os::unix::fs::symlink(private.join(replaced), dir.join(replaced)).unwrap();
+            let Version { open, entry, .. } = &files["sub/a"];
+            assert!(watcher.feed(open.as_ref().unwrap(), entry).await.is_err());
+            assert_eq!(watcher.store.list("").try_next().await.unwrap(), None);
+        }
     }
 }

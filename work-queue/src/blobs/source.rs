@@ -1,6 +1,7 @@
 //! The content that is written to the store, and the size and hash by which content is verified.
 
 use super::{BlobError, Chunks, chunks_of};
+use crate::dir::Dir;
 use crate::machine::Blob;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -47,6 +48,15 @@ impl Source {
     pub(crate) fn open(path: &Path) -> Result<Self, BlobError> {
         let what = path.display().to_string();
         match std::fs::File::open(path) {
+            Ok(file) => Ok(Self::file(file, what)),
+            Err(error) => Err(BlobError::failed(what, error)),
+        }
+    }
+
+    /// Opens a regular file by its path below `dir`, without following a symbolic link in that path.
+    pub(crate) fn open_below(dir: &Path, file: &str) -> Result<Self, BlobError> {
+        let what = dir.join(file).display().to_string();
+        match Dir::existing(dir).and_then(|dir| dir.open_file(file)) {
             Ok(file) => Ok(Self::file(file, what)),
             Err(error) => Err(BlobError::failed(what, error)),
         }

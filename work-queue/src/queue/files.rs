@@ -69,6 +69,15 @@ impl Queue {
         stored.await.map_err(|error| store_error(&error))
     }
 
+    /// Like [`Queue::upload`], but for a directory to which others can write. `file` is a path relative to `dir`. The call fails if
+    /// that path contains a symbolic link, or does not lead to a regular file.
+    pub async fn upload_below(&self, dir: &Path, file: &str) -> Result<Blob, Error> {
+        let blobs = self.required_blobs()?;
+        let name = file.rsplit('/').next().unwrap_or_default();
+        let stored = self.store_shared(blobs, "submitted", name, || Source::open_below(dir, file));
+        stored.await.map_err(|error| store_error(&error))
+    }
+
     /// Stores content as `KIND/SHA256/RANDOM/NAME` in the folder of the cluster. The hash lets a later call find the file. The
     /// random part gives the same content a new name after the cleanup has deleted it.
     pub(super) async fn store_shared(
