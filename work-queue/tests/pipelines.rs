@@ -3,8 +3,8 @@
 use crate::library::both;
 use futures::TryStreamExt as _;
 use quorate_work_queue::{
-    Blobs, Code, Context, Dead, Error, Item, Job, NewRun, PipelineSpec, Queue, Run, RunState,
-    Settings, Worker, WorkerHandle,
+    BlobSettings, Blobs, Code, Context, Dead, Error, Item, Job, NewRun, PipelineSpec, Queue, Run,
+    RunState, Settings, Worker, WorkerHandle,
 };
 use std::time::Duration;
 
@@ -208,4 +208,35 @@ async fn an_uploaded_file_is_not_the_payload_of_its_item() {
         let payload = queue.decode_item::<Option<u32>>(item).await.unwrap();
         assert_eq!(payload, None, "{name}");
     }
+}
+
+/// Proves that continuing a run fails if the cleanup has deleted a file of the input that the run still lacks.
+#[tokio::test]
+async fn a_run_is_not_continued_with_a_deleted_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let blobs = Blobs::open(&format!("file://{}", dir.path().display())).unwrap();
+    let queue = Queue::in_memory().await.unwrap().blobs(blobs);
+    let spec = PipelineSpec::from_yaml("stages: [{name: copy, kind: copier}]").unwrap();
+    queue.put_pipeline("p", spec).await.unwrap();
+    let path = dir.path().join("file");
+    std::fs::write(&path, "7").unwrap();
+    // The file is in the second request.
+    let mut whole = NewRun::new(vec![Item::default(); 1_001]);
+    let file = queue.upload(&path).await.unwrap();
+    whole.items[1_000].inputs.push(file);
+    (whole.key, whole.fingerprint) = (Some("k".into()), Some(1));
+    let mut part = whole.clone();
+    part.items.truncate(1_000);
+    part.open = true;
+    queue.start_run("p", part).await.unwrap();
+
+    let mut settings = BlobSettings::default();
+    settings.keep_ms = 0;
+    queue.configure_blobs(settings).await.unwrap();
+    assert_eq!(queue.collect_blobs(false).await.unwrap().deleted_files, 1);
+    let error = queue.start_run("p", whole).await.unwrap_err();
+    assert!(
+        error.code == Code::NotFound && error.detail.contains("lacks a part"),
+        "{error}"
+    );
 }

@@ -154,8 +154,13 @@ impl Queue {
             existing,
         };
         match run.send(requests, close, Some(Backoff::default())).await {
-            // The run was removed after its retention, but its key still applies (`key_window_ms`).
-            Err(error) if existing && error.code == Code::NotFound => Ok(run),
+            // The run was removed after its retention, but its key still applies (`key_window_ms`). A deleted file causes the
+            // same code, and matters only if the run still needs it.
+            Err(error)
+                if existing && error.code == Code::NotFound && run.needs_no_input().await =>
+            {
+                Ok(run)
+            }
             Err(mut error) => {
                 error.detail += &format!("; run {id} lacks a part of its input");
                 Err(error)
@@ -286,6 +291,14 @@ impl Run {
             }
         }
         Ok(())
+    }
+
+    /// Whether the run is known to be closed or removed.
+    async fn needs_no_input(&self) -> bool {
+        match self.view().await {
+            Ok(view) => !view.open,
+            Err(error) => error.code == Code::NotFound,
+        }
     }
 
     /// Cancels the run and its jobs.
