@@ -131,9 +131,12 @@ impl Endpoint {
             let body = error_body(body).await;
             return Err(rejected(head.status, &head.headers, &body));
         }
-        let emits = lease.stage.as_ref().filter(|stage| stage.kind.emits());
-        if let Some(stage) = emits.filter(|_| has_type(&head.headers, LINES)) {
-            return emit(body, Outbox::new(context, stage.emitted)).await;
+        if let Some(stage) = lease.stage.as_ref().filter(|stage| stage.kind.emits()) {
+            let outbox = Outbox::new(context, stage.emitted);
+            if has_type(&head.headers, LINES) {
+                return emit(body, outbox).await;
+            }
+            outbox.finish()?;
         }
         let body = Limited::new(body, limits::RESULT_BYTES_MAX).collect().await;
         let body = body.map(http_body_util::Collected::to_bytes);

@@ -1,8 +1,12 @@
 //! Proves that the agent runs jobs with an HTTP endpoint in place of a command.
 
 use super::{Bench, failure, job};
-use quorate_work_queue::agent::JobExecutor;
+use quorate_work_queue::agent::{self, JobExecutor};
 use quorate_work_queue::machine::{Completion, Settlement};
+use quorate_work_queue::{
+    Context, Dead, Item, Job, NewRun, PipelineSpec, Queue, Run, RunState, Worker,
+};
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Starts an application next to the agent. It responds with the status that the payload names.
@@ -99,4 +103,38 @@ async fn a_long_error_response_is_truncated_and_not_dropped() {
     let bench = Bench::with(10_000, JobExecutor::Http(url), tempfile::tempdir().unwrap());
     let failed = failure(bench.one(job("502")).await);
     assert_eq!(&*failed.log_tail, "x".repeat(4096));
+}
+
+/// Waits until a run is held or final.
+async fn stopped(run: &Run) -> RunState {
+    let mut view = run.view().await.unwrap();
+    while view.state == RunState::Running {
+        view = run.next_change(&view, Duration::MAX).await.unwrap();
+    }
+    view.state
+}
+
+/// Proves that a response without items does not complete a job of which an earlier attempt has emitted items.
+#[tokio::test]
+async fn a_plain_response_does_not_complete_a_job_that_has_emitted_items() {
+    let queue = Queue::in_memory().await.unwrap();
+    let spec = PipelineSpec::from_yaml("stages: [{name: a, queue: q, job: {max_attempts: 1}}]");
+    queue.put_pipeline("p", spec.unwrap()).await.unwrap();
+    let new = NewRun::new(vec![queue.item(&200).await.unwrap()]);
+    let run = queue.start_run("p", new).await.unwrap();
+    let interrupted = |_: Job<u32>, context: Context| async move {
+        context.emit(0, vec![Item::default()]).await.unwrap();
+        Err::<(), _>(Dead::new("the other items are missing"))
+    };
+    let worker = Worker::new(&queue, "q").spawn(interrupted).unwrap();
+    assert_eq!(stopped(&run).await, RunState::Held);
+    worker.stop().await.unwrap();
+    run.retry().await.unwrap();
+
+    let url = application().await;
+    let bench = Bench::with(10_000, JobExecutor::Http(url), tempfile::tempdir().unwrap());
+    let (config, stop) = (bench.config.clone(), bench.stop.clone());
+    let agent = tokio::spawn(async move { agent::run(&queue, config, stop).await });
+    assert_eq!(stopped(&run).await, RunState::Held);
+    bench.finish(agent).await;
 }
