@@ -103,7 +103,7 @@ impl QueueStateMachine {
             let Some(index) = self.index.get_mut(&queue) else {
                 return false;
             };
-            index.open_batches += 1;
+            index.users += 1;
             index.held_bytes += bytes;
         }
         if let Some((queue, job)) = batch.join.as_deref() {
@@ -147,7 +147,7 @@ impl QueueStateMachine {
         self.memory -= new_job_memory(job);
         let index = self.index_mut(queue);
         adjust(&mut index.held_bytes, job.bytes() as u64, false);
-        adjust(&mut index.open_batches, 1, false);
+        adjust(&mut index.users, 1, false);
         self.count_join(queue, job, false);
     }
 
@@ -435,7 +435,7 @@ impl QueueStateMachine {
             let id = JobId(ctx.next_id(self.index(again.queue).slot));
             self.add(ctx, id, again);
         }
-        adjust(&mut self.index_mut(queue).open_batches, 1, false);
+        adjust(&mut self.index_mut(queue).users, 1, false);
         let retention = self.queue(queue).settings.retention_ms;
         let (retention_ms, resolution) = match state {
             BatchState::Completed => (retention.completed, Resolution::Completed),

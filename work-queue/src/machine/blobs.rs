@@ -165,7 +165,7 @@ impl Folders {
             self.count(done.log.as_deref(), add);
         }
         for failure in execution
-            .attempts
+            .recent_attempts
             .iter()
             .filter_map(|it| it.failure.as_ref())
         {

@@ -101,7 +101,7 @@ impl QueueStateMachine {
             "queue {name} contains jobs that are not final ({busy}); purge it and wait for its workers first"
         );
         ensure!(
-            index.open_batches == 0 && index.needed_jobs() == 0,
+            index.users == 0 && index.needed_jobs() == 0,
             NotEmpty,
             "queue {name} serves batches or runs that are not final; wait for them or cancel them first"
         );

@@ -14,7 +14,7 @@
 use super::dependency::Resolution;
 use super::lanes::Lanes;
 use super::planted::{self, Bug};
-use super::rows::{Job, JobFlags, LiveLease, count_mut};
+use super::rows::{Grant, Job, JobFlags, count_mut};
 use super::types::{Counts, JobId, NewJob, Retention, State};
 use quorate_core::hash;
 use quorate_core::table::{DenseSet, SortedSet};
@@ -64,7 +64,7 @@ fn key(prefix: u8, number: u64) -> u64 {
 }
 
 /// Whether a live lease counts toward the concurrency limits. Without the planted bug, each one does, even while it is revoked.
-fn occupies(grant: &LiveLease) -> bool {
+fn occupies(grant: &Grant) -> bool {
     !(planted::is_active(Bug::SlotFreedEarly) && grant.revoking.is_some())
 }
 
@@ -195,8 +195,9 @@ pub(super) struct QueueIndex {
     /// Size of the jobs in `evictable`.
     pub(super) evictable_bytes: u64,
     pub(super) dedupe: BTreeMap<Arc<str>, JobId>,
-    /// Number of batches that are not closed, and of stages of runs that are not final, that name this queue.
-    pub(super) open_batches: u64,
+    /// The number of things that keep the queue from being deleted: batches that are not closed, join jobs that are not enqueued
+    /// yet, and stages of runs that are not final.
+    pub(super) users: u64,
     /// The time of this queue's entry in `QueueStateMachine::timers`.
     pub(super) timer: Option<LogTime>,
 }

@@ -16,7 +16,7 @@
 //! therefore never use a lease if two heartbeats that omit it may still arrive.
 
 use super::planted::{self, Bug};
-use super::rows::{Job, LiveLease};
+use super::rows::{Grant, Job};
 use super::store::QueueStateMachine;
 use super::types::{
     AttemptOutcome, Command, Event, ExpireCause, LeaseId, Progress, Renewal, Renewed, RevokeCause,
@@ -67,7 +67,7 @@ pub struct QueueLeaderState {
 /// The leader's state of a live lease.
 #[derive(Debug)]
 struct Watch {
-    grant: LiveLease,
+    grant: Grant,
     /// When the grant was applied on this replica, or when this leader term began.
     since: MonoInstant,
     /// Number of consecutive numbered heartbeats that did not list the lease. `missed` also includes those without a number.
@@ -97,7 +97,7 @@ impl QueueLeaderState {
         };
         let stall_ms = machine.queue(job.queue).settings.stall_ms;
         let known = self.watched.remove(&lease);
-        let is_revoked = |grant: &LiveLease| grant.revoking.is_some();
+        let is_revoked = |grant: &Grant| grant.revoking.is_some();
         if known.as_ref().is_none_or(|known| !is_revoked(&known.grant)) {
             let early = planted::is_active(Bug::ExpiryTooEarly) && known.is_none();
             let lease_ms = if early {

@@ -1,11 +1,11 @@
 //! Grants, extends and revokes leases, and stores the checkpoints of their holders.
 //!
-//! A lease is *live* until it ends, even if it has been revoked. A *grant* is the record that a job stores for a live lease
-//! ([`LiveLease`]), whereas a [`Lease`] is what the worker receives.
+//! A lease is *live* until it ends, even if it has been revoked. A [`Grant`] is the record that a job stores for a live lease,
+//! whereas a [`Lease`] is what the worker receives.
 
 use super::planted::{self, Bug};
 use super::requester::Requester;
-use super::rows::{AttemptRow, JobFlags, LiveLease, QueueId};
+use super::rows::{AttemptRow, Grant, JobFlags, QueueId};
 use super::settle::LeaseEnd;
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{
@@ -24,8 +24,8 @@ use std::sync::Arc;
 /// these comparisons. Jobs with equal requirements need only one comparison.
 const REQUIREMENTS_PER_STEP: usize = 50;
 
-/// Loads the first 512 bytes of each payload into the processor's cache, which changes no result. Every replica reads them next,
-/// to hash the reply. In a short loop, the processor fetches many of them at the same time instead of one after the other.
+/// Loads the first 512 bytes of each payload into the processor's cache. This only affects the speed: the reply is about to be
+/// hashed, so that replicas can detect a divergence, and a short loop lets the processor fetch the payloads in parallel.
 fn preload_payloads(leases: &[Lease]) {
     const CACHE_LINE_BYTES: usize = 64;
     for lease in leases {
@@ -111,20 +111,20 @@ impl QueueStateMachine {
                 continue;
             }
             bytes += job_bytes;
-            let grant = LiveLease {
+            let grant = Grant {
                 lease: LeaseId(ctx.next_id(hash_slot)),
                 session,
                 lease_ms,
                 extensions: 0,
                 heartbeat: request.heartbeat,
                 revoking: None,
-                checkpoint: 0,
+                checkpoint_number: 0,
             };
             if leases.is_empty() {
                 let ready = usize::try_from(self.index(queue).counts.ready).unwrap_or(max);
                 leases.reserve_exact(max.min(ready));
             }
-            self.grant(ctx, id, grant);
+            self.start_attempt(ctx, id, grant);
             leases.push(self.view(id, grant.lease, lease_ms));
         }
         preload_payloads(&leases);
@@ -132,7 +132,7 @@ impl QueueStateMachine {
     }
 
     /// Leases a ready job, or starts a speculative copy of a running one.
-    fn grant(&mut self, ctx: &mut Ctx<'_>, id: JobId, grant: LiveLease) {
+    fn start_attempt(&mut self, ctx: &mut Ctx<'_>, id: JobId, grant: Grant) {
         let (now, job, worker) = (
             ctx.time,
             self.job(id),
@@ -146,23 +146,23 @@ impl QueueStateMachine {
         let mut forgotten = None;
         self.change(ctx, id, |job| {
             let execution = job.execution.get_or_insert_default();
-            execution.deliveries = execution.deliveries.saturating_add(1);
+            execution.attempt_count = execution.attempt_count.saturating_add(1);
             if is_copy {
                 assert_eq!(
                     execution.copy_attempt, 0,
                     "a job gets at most one speculative copy"
                 );
                 (execution.copy, execution.copy_attempt) =
-                    (Some(Box::new(grant)), execution.deliveries);
+                    (Some(Box::new(grant)), execution.attempt_count);
             } else {
                 assert!(execution.grant.is_none(), "a ready job has no live lease");
                 (execution.grant, job.state, job.at) = (Some(grant), State::Leased, now);
             }
-            if execution.attempts.len() >= limits::ATTEMPTS_KEPT_MAX {
-                forgotten = Some(execution.attempts.remove(0).lease);
+            if execution.recent_attempts.len() >= limits::ATTEMPTS_KEPT_MAX {
+                forgotten = Some(execution.recent_attempts.remove(0).lease);
             }
-            execution.attempts.push(AttemptRow {
-                number: execution.deliveries,
+            execution.recent_attempts.push(AttemptRow {
+                number: execution.attempt_count,
                 lease: grant.lease,
                 session: grant.session,
                 worker,
@@ -215,12 +215,7 @@ impl QueueStateMachine {
     }
 
     /// Changes the grant of a live lease, which belongs to the original attempt or to the speculative copy.
-    fn change_grant(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        lease: LeaseId,
-        edit: impl FnOnce(&mut LiveLease),
-    ) {
+    fn change_grant(&mut self, ctx: &mut Ctx<'_>, lease: LeaseId, edit: impl FnOnce(&mut Grant)) {
         self.change(ctx, self.leases[&lease], |job| {
             let execution = job.execution_mut();
             let mut grants = execution
@@ -237,8 +232,8 @@ impl QueueStateMachine {
 
     /// Restarts a lease with the longer of `lease_ms` and its current duration. The stored duration must not shrink, because the
     /// holder may rely on the old one until it gets the response, and a new leader starts its timer with the stored one.
-    /// The response states the requested `lease_ms`, even if the stored duration is longer. The lease of a cancelled job is not
-    /// extended.
+    /// The response states the requested `lease_ms`, even if the stored duration is longer. The lease is not extended if its
+    /// job was cancelled, or if another attempt has completed it.
     pub(super) fn extend(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -288,12 +283,14 @@ impl QueueStateMachine {
             return Err(super::check::ended(job, lease, AttemptOutcome::Cancelled));
         }
         let cancel_requested = self.is_cancelled(job);
-        let last = job.grant(lease).map_or(0, |grant| grant.checkpoint);
+        let last = job.grant(lease).map_or(0, |grant| grant.checkpoint_number);
         if number == 0 || number >= last || planted::is_active(Bug::CheckpointGoesBack) {
             self.change(ctx, id, |job| {
                 job.execution_mut().checkpoint = Some(data);
             });
-            self.change_grant(ctx, lease, |grant| grant.checkpoint = last.max(number));
+            self.change_grant(ctx, lease, |grant| {
+                grant.checkpoint_number = last.max(number)
+            });
         }
         Ok(Reply::LeaseUpdated {
             cancel_requested,
@@ -322,6 +319,7 @@ impl QueueStateMachine {
                 (Some(RevokeCause::Stalled), _) => AttemptOutcome::Stalled,
                 (Some(RevokeCause::Cancelled), _) => AttemptOutcome::Cancelled,
                 (None, ExpireCause::Silent) => AttemptOutcome::Lost,
+                // The worker's heartbeats omit the lease, so the worker has never received it.
                 (None, ExpireCause::Unlisted) => AttemptOutcome::Unclaimed,
                 (None, ExpireCause::Revoked) => continue,
             };

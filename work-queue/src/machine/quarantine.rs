@@ -199,7 +199,7 @@ impl QueueStateMachine {
         let Some(execution) = job.execution.as_ref().filter(|_| has_quarantine) else {
             return BTreeMap::new();
         };
-        let faults = execution.attempts.iter().filter_map(|attempt| {
+        let faults = execution.recent_attempts.iter().filter_map(|attempt| {
             let (at, outcome) = attempt.ended?;
             is_fault(outcome).then(|| (attempt.worker.clone(), at))
         });

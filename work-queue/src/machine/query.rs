@@ -285,7 +285,7 @@ impl QueueStateMachine {
             losses: execution.losses,
             releases: execution.releases,
             attempts: execution
-                .attempts
+                .recent_attempts
                 .iter()
                 .map(|attempt| attempt.view(execution))
                 .collect(),

@@ -73,7 +73,7 @@ pub(super) enum QueueSweep {
     Delete,
 }
 
-/// A session, which is one run of a worker.
+/// A session, which lasts from the start of a worker to its end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Session {
     pub(super) worker: Arc<str>,
@@ -119,15 +119,15 @@ impl JobFlags {
     /// The job was retried after its deadline, which no longer applies.
     pub(super) const DEADLINE_WAIVED: u8 = 32;
 
-    pub(super) fn has(self, mark: u8) -> bool {
-        self.0 & mark != 0
+    pub(super) fn has(self, flag: u8) -> bool {
+        self.0 & flag != 0
     }
 
-    pub(super) fn set(&mut self, mark: u8, on: bool) {
+    pub(super) fn set(&mut self, flag: u8, on: bool) {
         if on {
-            self.0 |= mark;
+            self.0 |= flag;
         } else {
-            self.0 &= !mark;
+            self.0 &= !flag;
         }
     }
 }
@@ -165,11 +165,11 @@ pub(super) struct JobLinks {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ExecutionState {
     /// The live lease. A completed job still has one while the slower of two concurrent attempts is being revoked.
-    pub(super) grant: Option<LiveLease>,
+    pub(super) grant: Option<Grant>,
     /// The most recent attempts, oldest first.
-    pub(super) attempts: SmallVec<[AttemptRow; 1]>,
+    pub(super) recent_attempts: SmallVec<[AttemptRow; 1]>,
     /// Number of leases granted so far.
-    pub(super) deliveries: u32,
+    pub(super) attempt_count: u32,
     pub(super) failures: u32,
     pub(super) losses: u32,
     pub(super) releases: u32,
@@ -177,14 +177,14 @@ pub(super) struct ExecutionState {
     /// Empty completions share one allocation, except for those that were restored from a snapshot.
     pub(super) outcome: Option<Arc<Completion>>,
     /// The second live lease, while a speculative copy runs next to the original attempt.
-    pub(super) copy: Option<Box<LiveLease>>,
+    pub(super) copy: Option<Box<Grant>>,
     /// The number of the attempt that was a speculative copy, or 0. A job gets at most one copy.
     pub(super) copy_attempt: u32,
 }
 
-/// The stored state of a live lease, which is also called a *grant*.
+/// The stored state of a live lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct LiveLease {
+pub(super) struct Grant {
     pub(super) lease: LeaseId,
     pub(super) session: SessionId,
     pub(super) lease_ms: u64,
@@ -195,7 +195,7 @@ pub(super) struct LiveLease {
     /// Set once the lease is revoked. It is then no longer renewed and ends at its expiry.
     pub(super) revoking: Option<RevokeCause>,
     /// Number of the last checkpoint.
-    pub(super) checkpoint: u64,
+    pub(super) checkpoint_number: u64,
 }
 
 /// An attempt. It is stored so that a retried settlement gets the original response.
@@ -363,7 +363,7 @@ impl Job {
     pub(super) fn attempts(&self) -> u32 {
         self.execution
             .as_ref()
-            .map_or(0, |execution| execution.deliveries)
+            .map_or(0, |execution| execution.attempt_count)
     }
 
     /// Returns the job as it was enqueued.
@@ -386,7 +386,7 @@ impl Job {
     }
 
     /// Returns the live leases.
-    pub(super) fn grants(&self) -> impl Iterator<Item = &LiveLease> {
+    pub(super) fn grants(&self) -> impl Iterator<Item = &Grant> {
         let execution = self.execution.as_deref();
         let both = execution.map_or([None; 2], |execution| {
             [execution.grant.as_ref(), execution.copy.as_deref()]
@@ -395,7 +395,7 @@ impl Job {
     }
 
     /// Returns a lease if it is live.
-    pub(super) fn grant(&self, lease: LeaseId) -> Option<&LiveLease> {
+    pub(super) fn grant(&self, lease: LeaseId) -> Option<&Grant> {
         self.grants().find(|grant| grant.lease == lease)
     }
 
@@ -419,7 +419,7 @@ impl Job {
     /// Returns the most recent attempts, oldest first.
     pub(super) fn stored_attempts(&self) -> &[AttemptRow] {
         match &self.execution {
-            Some(execution) => execution.attempts.as_slice(),
+            Some(execution) => execution.recent_attempts.as_slice(),
             None => &[],
         }
     }
@@ -496,16 +496,20 @@ impl ExecutionState {
     /// Returns the attempt that determined the state of a job that is no longer leased. This is normally the last attempt. Of a
     /// speculative copy and its original, it is the one that completed the job, or else the one that ended later.
     pub(super) fn decisive(&self) -> Option<&AttemptRow> {
-        let mut newest_first = self.attempts.iter().rev();
+        let mut newest_first = self.recent_attempts.iter().rev();
         let last = newest_first.next()?;
         let rank = |attempt: &AttemptRow| {
             let ended = attempt.ended;
             ended.map(|(at, outcome)| (outcome == AttemptOutcome::Completed, at))
         };
-        let twin = newest_first
+        let original = newest_first
             .next()
             .filter(|_| last.number == self.copy_attempt);
-        Some(twin.filter(|twin| rank(twin) > rank(last)).unwrap_or(last))
+        Some(
+            original
+                .filter(|original| rank(original) > rank(last))
+                .unwrap_or(last),
+        )
     }
 
     fn overhead(&self) -> usize {
@@ -513,14 +517,14 @@ impl ExecutionState {
         let outputs = outcome.map_or(0, |done| {
             done.outputs.len() + done.handover.as_ref().map_or(0, |it| 1 + it.routes.len())
         });
-        let attempts = self.attempts.iter();
+        let attempts = self.recent_attempts.iter();
         let attempts = attempts.map(|attempt| ATTEMPT_MEMORY + attempt.worker.len());
         EXECUTION_MEMORY + PAIR_MEMORY * outputs + attempts.sum::<usize>()
     }
 
     fn bytes(&self) -> usize {
         let failures = self
-            .attempts
+            .recent_attempts
             .iter()
             .filter_map(|attempt| attempt.failure.as_ref());
         self.checkpoint.as_ref().map_or(0, Bytes::len)

@@ -164,7 +164,7 @@ impl QueueStateMachine {
                 let Some(index) = self.index.get_mut(&queue) else {
                     return false;
                 };
-                index.open_batches += 1;
+                index.users += 1;
             }
         }
         if run.needs_sweep {
@@ -299,7 +299,7 @@ impl QueueStateMachine {
         run.next_job = Some(RunJob::first(id));
         let (pipeline, key) = (run.pipeline.clone(), run.key.clone());
         for queue in Vec::from_iter(run.stages.iter().filter_map(|stage| stage.queue)) {
-            adjust(&mut self.index_mut(queue).open_batches, 1, false);
+            adjust(&mut self.index_mut(queue).users, 1, false);
         }
         self.change_version(&pipeline, |version| version.unfinished -= 1);
         if let Some(key) = key.filter(|_| is_cancelled) {

@@ -1,6 +1,6 @@
-//! Sessions. A session is one run of a worker, and holds its leases.
+//! Sessions. A session lasts from the start of a worker to its end, and holds its leases.
 
-use super::rows::{Job, LiveLease, QueueId, Session};
+use super::rows::{Grant, Job, QueueId, Session};
 use super::settle::LeaseEnd;
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{
@@ -132,7 +132,7 @@ impl QueueStateMachine {
     }
 
     /// Adds a lease of a job with these requirements to its session and its worker.
-    pub(super) fn link_lease(&mut self, grant: &LiveLease, queue: QueueId, requires: &Resources) {
+    pub(super) fn link_lease(&mut self, grant: &Grant, queue: QueueId, requires: &Resources) {
         let session = grant.session;
         let row = self
             .sessions
@@ -154,7 +154,7 @@ impl QueueStateMachine {
     }
 
     /// Removes a lease that has ended from its session and its worker.
-    pub(super) fn unlink_lease(&mut self, grant: &LiveLease, queue: QueueId, requires: &Resources) {
+    pub(super) fn unlink_lease(&mut self, grant: &Grant, queue: QueueId, requires: &Resources) {
         let session = grant.session;
         let row = self
             .sessions
@@ -201,7 +201,7 @@ impl QueueStateMachine {
     }
 
     /// Returns the state of a live lease.
-    pub(super) fn live_grant(&self, lease: LeaseId) -> Option<&LiveLease> {
+    pub(super) fn live_grant(&self, lease: LeaseId) -> Option<&Grant> {
         self.live_job(lease)?.grant(lease)
     }
 

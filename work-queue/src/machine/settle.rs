@@ -159,7 +159,7 @@ impl QueueStateMachine {
         let grant = *job.grant(lease).expect("the lease is live");
         let (queue, keys, is_cancelled) = (job.queue, job.keys().cloned(), self.is_cancelled(job));
         let sharing = keys.as_ref().map_or(Sharing::NONE, |keys| &keys.sharing);
-        let has_twin = job.grants().count() > 1;
+        let has_other_attempt = job.grants().count() > 1;
         let settings = &self.queue(queue).settings;
         let backoff = settings.backoff;
         let may_unblock =
@@ -194,7 +194,7 @@ impl QueueStateMachine {
                 .chain(copy)
                 .find(|other| other.lease != lease);
             let attempt = execution
-                .attempts
+                .recent_attempts
                 .iter_mut()
                 .rfind(|attempt| attempt.lease == lease);
             let attempt = attempt.expect("the attempt is stored");
@@ -202,7 +202,7 @@ impl QueueStateMachine {
             let failure = &attempt.failure;
             if done.is_some() {
                 (execution.outcome, execution.checkpoint) = (done, None);
-            } else if has_twin || job.state == State::Completed {
+            } else if has_other_attempt || job.state == State::Completed {
                 return;
             }
             let mut uncounted = 0;
@@ -242,7 +242,7 @@ impl QueueStateMachine {
                 }
             };
         });
-        if has_twin
+        if has_other_attempt
             && outcome == AttemptOutcome::Completed
             && !planted::is_active(Bug::BothCopiesRecorded)
         {

@@ -92,11 +92,8 @@ impl Tally {
         count(queues.entry(queue).or_default());
     }
 
-    pub(super) fn enqueued(&mut self, queue: QueueId, state: State) {
+    pub(super) fn enqueued(&mut self, queue: QueueId) {
         self.count(queue, |it| it.enqueued += 1);
-        if state.is_final() {
-            self.finished(queue, state);
-        }
     }
 
     /// Counts a lease. A speculative copy has not waited.

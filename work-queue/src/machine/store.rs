@@ -52,8 +52,8 @@ pub(super) struct Capacity {
     pub(super) unused_folders: usize,
     pub(super) kept_jobs: u64,
     pub(super) kept_bytes: u64,
-    /// Maximum steps of each kind that [`super::QueueStateMachine::advance`] takes in a log entry. At a few microseconds each,
-    /// they take a few milliseconds.
+    /// Maximum steps of each kind that [`QueueStateMachine::advance_steps`] takes in a log entry. At a few microseconds each, they
+    /// take a few milliseconds.
     pub(super) steps: usize,
     /// Total steps for those operations of a log entry that may touch many rows, such as grants and purges.
     pub(super) operation_steps: usize,
@@ -286,7 +286,7 @@ impl QueueStateMachine {
         let batch = job.batch();
         self.history
             .record(&mut self.header.revision, ctx.time, id, &job);
-        self.tally.enqueued(job.queue, job.state);
+        self.tally.enqueued(job.queue);
         assert!(self.link(id, job), "a new job has a new ID: {id}");
         if let Some((batch, _)) = batch {
             let fields = IndexedFields::of(id, self.job(id));
@@ -476,7 +476,8 @@ impl QueueStateMachine {
             || self.is_run_cancelled(job)
     }
 
-    /// Whether the job, its batch or its run was cancelled, even if the sweep has not reached the job yet.
+    /// Whether the job, its batch or its run was cancelled, even if the sweep has not reached the job yet. This is also true
+    /// while an attempt is being revoked because a concurrent one has completed the job.
     pub(super) fn is_cancelled(&self, job: &Job) -> bool {
         job.cancel_requested() || self.is_batch_cancelled(job) || self.is_run_cancelled(job)
     }

@@ -17,7 +17,7 @@ text_id! {
     RunId "run ID" "r" "^r1[0-9a-f]{16}$"
 }
 text_id! {
-    /// ID of a session, which is one run of a worker.
+    /// ID of a session, which lasts from the start of a worker to its end.
     SessionId "session ID" "s" "^s1[0-9a-f]{16}$"
 }
 text_id! {
