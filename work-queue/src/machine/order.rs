@@ -1,6 +1,7 @@
 //! The choice of the job that a worker receives: limits, priorities, ageing, fairness and deadlines.
 //!
 //! A *plain* job has no concurrency key, no fairness key and no requirements. All others are *keyed*, and `lanes` orders them.
+//! An *urgent* job is one that has a deadline. The highest priority is 0.
 
 use super::lanes::{Candidate, NEVER, Policy as _, by_priority};
 use super::planted::{self, Bug};
@@ -9,8 +10,8 @@ use super::rows::{Job, QueueId};
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{JobId, NewJob, Order, State};
 
-/// Returns the value by which the first jobs of different priorities are compared: the time of the enqueue plus `ageing_ms` for
-/// each priority level. If `ageing_ms` is 0, only the priority counts. The lowest value comes first. It does not change with
+/// Returns the value by which the first jobs of different priorities are compared: the time of the enqueue plus
+/// `priority * ageing_ms`. If `ageing_ms` is 0, only the priority counts. The lowest value comes first. It does not change with
 /// time, because all jobs age equally.
 fn precedence(job: &Job, ageing_ms: u64) -> (u64, u8) {
     if ageing_ms == 0 || planted::is_active(Bug::AgeingIgnored) {
@@ -40,8 +41,6 @@ impl QueueStateMachine {
 
     fn next_ready(&self, queue: QueueId, requester: &Requester<'_>) -> Option<JobId> {
         let (index, policy) = (self.index(queue), self.policy(queue));
-        // A priority is represented by the job that it would lease next, which need not be its oldest one. With ageing, an old job
-        // that is never chosen would otherwise let its priority win every time.
         let plain = |from: u8| {
             let (priority, oldest) = index.first_plain(from)?;
             let urgent = policy
@@ -57,6 +56,8 @@ impl QueueStateMachine {
             ))
         };
         let ageing_ms = self.queue(queue).settings.ageing_ms;
+        // Passes candidates to `take`: the next job of each priority, for the plain jobs and for each set of requirements that the
+        // worker meets. If `take` returns false, the lower priorities of that group are skipped.
         let visit = |take: &mut dyn FnMut(Candidate) -> bool| {
             by_priority(plain).all(&mut *take);
             index
@@ -67,6 +68,7 @@ impl QueueStateMachine {
             *first = Some(other.min(first.unwrap_or(other)));
         };
         if ageing_ms == 0 {
+            // Without ageing, only the highest priority of each group can win.
             let mut first = None;
             visit(&mut |candidate| {
                 keep_lower(&mut first, candidate);
@@ -74,6 +76,8 @@ impl QueueStateMachine {
             });
             return first.map(|(_, _, (_, id))| id);
         }
+        // Priorities are compared by the age of their next job, and not of their oldest one. Otherwise, an old job that the order by
+        // deadline always passes over would make its priority win every time.
         let mut firsts = [None; NewJob::PRIORITY_MAX as usize + 1];
         visit(&mut |candidate| {
             keep_lower(&mut firsts[usize::from(candidate.0)], candidate);
@@ -106,7 +110,7 @@ impl QueueStateMachine {
             .urgent(job.priority)
             .take_while(|other| by_deadline && *other != id);
         let older = ready(job.priority).take_while(|other| !is_urgent(job) && *other != id);
-        // This scan is bounded: it runs only if there are fewer than `max` urgent jobs, and skips only those.
+        // This scan is bounded: it skips only urgent jobs, and `take(max)` reaches it only if there are fewer than `max` of them.
         let older = older.filter(|other| !is_urgent(self.job(*other)));
         others.chain(urgent).chain(older).take(max).count()
     }

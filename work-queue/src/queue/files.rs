@@ -154,7 +154,7 @@ impl Queue {
     }
 
     /// Whether the blob store is down. Workers then request no jobs.
-    pub(crate) fn is_store_down(&self) -> bool {
+    pub(crate) fn is_blob_store_down(&self) -> bool {
         self.files
             .as_ref()
             .is_some_and(|files| files.blobs.is_down())

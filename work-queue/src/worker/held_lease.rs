@@ -41,19 +41,19 @@ pub(crate) struct HeldLease {
 }
 
 impl HeldLease {
-    /// Returns a lease that was granted after `sent`. `is_confirmed` is false if the queue may already have ended the lease,
-    /// because heartbeats did not list it.
+    /// Returns a lease that was granted after `sent`. `is_timely` is false if heartbeats have omitted the lease, so that the queue
+    /// may already have ended it.
     pub(crate) fn granted(
         lease: Lease,
         shared: Arc<Shared>,
         sent: MonoInstant,
         now: MonoInstant,
-        is_confirmed: bool,
+        is_timely: bool,
     ) -> Self {
         let params = LeaseParams::new(lease.lease_ms);
         let mut holder = ClientLease::granted(params, sent);
         // A handler starts only if at least half of the validity is left. Otherwise, the lease must be renewed first.
-        if !is_confirmed || !holder.is_valid(now + params.holder_validity() / 2) {
+        if !is_timely || !holder.is_valid(now + params.holder_validity() / 2) {
             holder = ClientLease::replayed(params);
         }
         let held = Self {

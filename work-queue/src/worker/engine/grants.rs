@@ -21,10 +21,11 @@ const UNLISTED_MAX: usize = 2;
 /// The circumstances in which the leases of one message arrive.
 #[derive(Clone, Copy)]
 struct Arrival {
-    /// A time before the grant. It is meaningful only if `is_confirmed` is true.
+    /// A time before the grant. It is meaningful only if `is_timely` is true.
     sent: MonoInstant,
-    /// Whether the queue cannot have ended the leases because heartbeats did not list them.
-    is_confirmed: bool,
+    /// Whether `sent` is known, and fewer than `UNLISTED_MAX` complete heartbeats have followed it. Otherwise, the queue may already
+    /// have ended the leases.
+    is_timely: bool,
     /// Whether the worker may start the jobs. Otherwise, it releases them.
     may_start: bool,
 }
@@ -38,7 +39,7 @@ impl Engine {
     pub(super) fn take_credits(&mut self) -> u32 {
         if self.link.as_ref().is_none_or(QueueLink::is_at_follower)
             || !self.accepts_jobs()
-            || self.worker.queue.is_store_down()
+            || self.worker.queue.is_blob_store_down()
         {
             return 0;
         }
@@ -57,15 +58,17 @@ impl Engine {
         }
     }
 
-    /// Accepts leases. `heartbeat` is the number of the last heartbeat that the server had received when it requested them.
+    /// Accepts leases. The server turns credits into requests for work. `heartbeat` is the number of the last heartbeat that it had
+    /// received when it made the request for these leases.
     pub(super) fn granted(&mut self, leases: Vec<Lease>, heartbeat: u64, now: MonoInstant) {
         self.requested = self.requested.saturating_sub(leases.len());
         let sent = self.heartbeats.sent_at(heartbeat);
-        // These heartbeats omit the leases. If they reach a new leader, it ends the leases even if the old one has renewed them.
+        // All heartbeats after `heartbeat` omit the leases. Those that are not acknowledged may still reach a new leader, which would
+        // end the leases even if the old leader has renewed them.
         let may_end_early = self.heartbeats.unacknowledged_since(heartbeat) >= UNLISTED_MAX;
         let arrival = Arrival {
             sent: sent.unwrap_or(now),
-            is_confirmed: sent.is_some() && self.heartbeats.since(heartbeat) < UNLISTED_MAX,
+            is_timely: sent.is_some() && self.heartbeats.since(heartbeat) < UNLISTED_MAX,
             may_start: self.accepts_jobs() && !may_end_early,
         };
         for lease in leases {
@@ -90,9 +93,9 @@ impl Engine {
             slot.unwrap_or(usize::MAX),
             Arc::clone(&self.signals),
         ));
-        let mut held = HeldLease::granted(lease, shared, arrival.sent, now, arrival.is_confirmed);
+        let mut held = HeldLease::granted(lease, shared, arrival.sent, now, arrival.is_timely);
         self.heartbeats
-            .within(now + held.length() / super::heartbeats::PER_LEASE);
+            .send_next_by(now + held.length() / super::heartbeats::PER_LEASE);
         if slot.is_none() {
             // The worker cannot run the job now, so it releases the lease. This does not count as a failed attempt.
             held.invalidate();

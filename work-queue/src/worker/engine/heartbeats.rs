@@ -115,7 +115,7 @@ impl Heartbeats {
     }
 
     /// Makes the next heartbeat due no later than `at`.
-    pub(super) fn within(&mut self, at: MonoInstant) {
+    pub(super) fn send_next_by(&mut self, at: MonoInstant) {
         self.next = self.next.min(at);
     }
 
@@ -245,7 +245,7 @@ impl Engine {
             Err(error) => {
                 let backoff = &mut self.heartbeats.backoff;
                 let delay = backoff.failed(&error, "a heartbeat was not acknowledged");
-                self.heartbeats.within(now + delay);
+                self.heartbeats.send_next_by(now + delay);
                 if error.code == Code::SessionExpired {
                     self.session_lost(now);
                 }
