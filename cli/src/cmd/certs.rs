@@ -232,10 +232,11 @@ impl Certs {
 
     fn write(&self, name: &str, issued: &Issued, files: &mut Vec<CertFile>) -> Outcome {
         let [cert, key] = self.paths(name);
-        // `recover` depends on this order.
+        // `recover` depends on this order. A certificate without its key is removed, so that it can never be published.
         prepare(&key, &issued.key, SECRET_MODE)?;
-        prepare(&cert, &issued.cert, 0o644)?;
-        publish(&key)?;
+        prepare(&cert, &issued.cert, 0o644)
+            .and_then(|()| publish(&key))
+            .inspect_err(|_| drop(std::fs::remove_file(partial(&cert))))?;
         publish(&cert)?;
         files.extend([cert, key].map(|file| CertFile {
             file,

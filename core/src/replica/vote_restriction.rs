@@ -3,9 +3,9 @@
 //!
 //! A vote asserts that the candidate's log contains every entry that the voter has acknowledged. A replica that may have lost
 //! entries can assert this only after every other voter has requested a vote, and has thereby reported the end of its log. Only
-//! requests after the start of this replica count. The candidate's log must be at least as up to date as all of these logs and as this
-//! replica's own. If the replica has acknowledged and lost a committed entry, another voter still has that entry, and therefore
-//! so does such a candidate. The replica votes only for such a candidate. This also applies to its vote for itself.
+//! requests after the start of this replica count. The candidate's log must be at least as up to date as all of these logs and as
+//! this replica's own. If the replica has acknowledged and lost a committed entry, another voter still has that entry, and
+//! therefore so does such a candidate. The replica votes only for such a candidate. This also applies to its vote for itself.
 //!
 //! The lost write may also have held a later term and a vote. The replica therefore starts in a much later term than the one
 //! that it recovers (`SUSPECT_TERM_STEP` in `log/writer/opening.rs`). It then cannot vote twice in one term. It also rejects all

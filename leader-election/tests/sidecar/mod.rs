@@ -272,7 +272,7 @@ async fn validity_reported_during_a_drain_expires_before_the_successor_leads() {
         &[
             ("QUORATE_APP_PID", &pid),
             ("QUORATE_APP_DRAIN_URL", &url),
-            ("QUORATE_SESSION_TTL_MS", "3000"),
+            ("QUORATE_SESSION_TTL_MS", "6000"),
         ],
     )
     .await;
