@@ -289,7 +289,7 @@ impl QueueStateMachine {
                 job.execution_mut().checkpoint = Some(data);
             });
             self.change_grant(ctx, lease, |grant| {
-                grant.checkpoint_number = last.max(number)
+                grant.checkpoint_number = last.max(number);
             });
         }
         Ok(Reply::LeaseUpdated {
