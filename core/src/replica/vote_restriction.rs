@@ -2,16 +2,17 @@
 //! Such a replica has a *suspect log tail*.
 //!
 //! A vote asserts that the candidate's log contains every entry that the voter has acknowledged. A replica that may have lost
-//! entries can assert this only after every other voter has requested a vote, and has thereby reported the end of its log. Only
-//! requests after the start of this replica count. The candidate's log must be at least as up to date as all of these logs and as
-//! this replica's own. If the replica has acknowledged and lost a committed entry, another voter still has that entry, and
-//! therefore so does such a candidate. The replica votes only for such a candidate. This also applies to its vote for itself.
+//! entries can assert this only after every other voter has requested a vote, and has thereby reported the end of its log. The
+//! replica considers only the requests that it has received since it restarted. The candidate's log must be at least as up to date
+//! as all of these logs and as this replica's own. If the replica has acknowledged and lost a committed entry, another voter still
+//! has that entry, and therefore so does such a candidate. The replica votes only for such a candidate. This also applies to its
+//! vote for itself.
 //!
 //! The lost write may also have held a later term and a vote. The replica therefore starts in a much later term than the one
 //! that it recovers (`SUSPECT_TERM_STEP` in `log/writer/opening.rs`). It then cannot vote twice in one term. It also rejects all
 //! leaders of earlier terms, such as one that its lost vote has deposed, or one that still counts the lost entries as stored here.
-//! This assumes that the step exceeds the distance to the lost term, which is false if the lost write recorded such a step of
-//! another replica.
+//! This works only if the lost term is less than `SUSPECT_TERM_STEP` above the recovered one. That can be false if the lost write
+//! recorded a term that another replica had itself raised by `SUSPECT_TERM_STEP`.
 //!
 //! The restriction ends when the replica has applied an entry of the term in which it started, or a later one. The leader of that
 //! term has committed all earlier entries, and this log matches the leader's up to there. (Alagappan et al.,

@@ -24,12 +24,11 @@ pub(super) struct Election {
     pub(super) changed: u64,
     /// The current leadership. It is in an `Arc`, because the stored changes of the election share it.
     pub(super) leader: Option<Arc<Leadership>>,
-    /// The end of the *lock delay*, a configurable time during which no leader is elected. The delay begins when the lease of a
-    /// leadership expires, whether or not it was revoked. Any other end causes no delay, such as a revocation that the holder
-    /// confirms.
+    /// The end of the *lock delay*, a configurable time during which no leader is elected. It follows only a leadership whose lease
+    /// has expired. This includes a revoked lease whose holder has never confirmed that it has stopped.
     pub(super) locked_until: Option<LogTime>,
-    /// The candidate that a transfer named. If there is a lock delay, this candidate is elected when the delay ends, provided
-    /// that it is still a candidate.
+    /// The candidate that a transfer named. It is elected next, at once or after the lock delay, provided that it is still a
+    /// candidate.
     successor: Option<Name>,
     /// The candidates, in the order in which they joined.
     pub(super) candidates: Vec<CandidateEntry>,
@@ -74,8 +73,9 @@ impl Election {
     /// Returns the sort key of a candidate. The lowest key wins: first the preferred candidate, then the others from the
     /// highest priority to the lowest. In a tie, the one that has joined earlier wins, because `candidates` is in that order.
     ///
-    /// A candidate is *passed over* after it has resigned or an operator has ended its leadership, until it campaigns again or a
-    /// leader is elected. This key only sorts such a candidate last. [`Self::best_candidate`] excludes it.
+    /// A candidate is *passed over* after it has resigned, or an operator has revoked or force-released its leadership. This lasts
+    /// until it campaigns again or a leader is elected. This key only sorts such a candidate last. [`Self::best_candidate`] excludes
+    /// it.
     pub(super) fn rank(&self, candidate: &Candidate) -> (bool, bool, Reverse<u32>) {
         let preferred = self.prefers(&candidate.candidate) && !candidate.passed_over;
         (

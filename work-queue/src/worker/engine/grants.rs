@@ -15,13 +15,14 @@ use std::sync::Arc;
 use std::task::Poll;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Number of consecutive heartbeats that do not list a lease before the queue takes the lease back.
+/// The queue ends a lease after this many consecutive complete heartbeats (see `heartbeats`) have omitted it.
 const UNLISTED_MAX: usize = 2;
 
 /// The circumstances in which the leases of one message arrive.
 #[derive(Clone, Copy)]
 struct Arrival {
-    /// A time before the grant. It is meaningful only if `is_timely` is true.
+    /// When the worker sent the last heartbeat before the request for the leases. This is before the grant, so their validity can
+    /// count from it. It is meaningful only if `is_timely` is true.
     sent: MonoInstant,
     /// Whether `sent` is known, and fewer than `UNLISTED_MAX` complete heartbeats have followed it. Otherwise, the queue may already
     /// have ended the leases.
@@ -58,13 +59,13 @@ impl Engine {
         }
     }
 
-    /// Accepts leases. The server turns credits into requests for work. `heartbeat` is the number of the last heartbeat that it had
-    /// received when it made the request for these leases.
+    /// Accepts leases that the server has requested from the queue on the worker's behalf. `heartbeat` is the number of the last
+    /// heartbeat that the server had received by then.
     pub(super) fn granted(&mut self, leases: Vec<Lease>, heartbeat: u64, now: MonoInstant) {
         self.requested = self.requested.saturating_sub(leases.len());
         let sent = self.heartbeats.sent_at(heartbeat);
-        // All heartbeats after `heartbeat` omit the leases. Those that are not acknowledged may still reach a new leader, which would
-        // end the leases even if the old leader has renewed them.
+        // The heartbeats sent since `heartbeat` omit these leases, which have only just arrived. An unacknowledged one may still reach
+        // a new leader. Two of them would make it end the leases, even if a later heartbeat has renewed them at the old leader.
         let may_end_early = self.heartbeats.unacknowledged_since(heartbeat) >= UNLISTED_MAX;
         let arrival = Arrival {
             sent: sent.unwrap_or(now),
