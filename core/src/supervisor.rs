@@ -277,6 +277,11 @@ impl Supervised {
         Ok(exit)
     }
 
+    /// Returns the last deadline that was transmitted to the supervisor.
+    pub fn deadline(&self) -> MonoInstant {
+        self.deadline
+    }
+
     /// Transmits a later deadline. Kills a supervisor that does not enforce the present one.
     fn extend(&mut self, deadline: MonoInstant) {
         if let Some(control) = &self.control

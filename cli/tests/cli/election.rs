@@ -294,6 +294,14 @@ fn a_lease_that_ends_before_the_start_is_a_lost_leadership() {
     assert_eq!(exit_code_after_replacement(script), Some(75));
 }
 
+/// Proves that a signal that ends the command within the lease determines the exit code.
+#[test]
+fn a_command_that_is_killed_within_its_lease_has_exited_by_itself() {
+    let dev = start();
+    let mut exec = Exec::start(&dev, &["e", "--once"], "kill -9 $$");
+    assert_eq!(exec.0.wait().unwrap().code(), Some(137));
+}
+
 /// Proves that a command that its supervisor has killed at the end of the lease does not count as having exited by itself.
 #[test]
 fn a_process_that_was_paused_beyond_its_lease_has_lost_its_leadership() {

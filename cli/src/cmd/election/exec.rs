@@ -171,7 +171,8 @@ impl Exec {
             let slack = u64::try_from(SLACK.as_nanos()).unwrap_or(u64::MAX);
             MonoInstant(guard.valid_until().0.saturating_sub(slack))
         };
-        let mut command = match self.start(guard, deadline()).await {
+        let first_deadline = deadline();
+        let mut command = match self.start(guard, first_deadline).await {
             Ok(command) => command,
             // The supervisor starts no command after the deadline.
             Err(error) if error.kind() == io::ErrorKind::TimedOut => return Ok(ExecOutcome::Lost),
@@ -189,7 +190,9 @@ impl Exec {
             if left.is_zero() {
                 break ExecOutcome::Lost;
             }
-            let kill_at = deadline();
+            // This is earlier than `deadline()` if the supervisor has not learned of the last renewal yet. Until its first
+            // extension, `command.deadline()` is the start time.
+            let kill_at = command.deadline().max(first_deadline);
             tokio::select! {
                 exit = command.wait(deadline) => return match exit {
                     // The supervisor has killed the command while this process was paused or its host was suspended.
