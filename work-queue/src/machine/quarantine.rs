@@ -61,6 +61,11 @@ impl WorkerRecord {
         }
     }
 
+    /// Whether the worker is on probation or suspect.
+    pub(super) fn is_restricted(&self) -> bool {
+        self.state == WorkerState::Probation || self.suspect_until.is_some()
+    }
+
     /// Returns its approximate memory in bytes.
     pub(super) fn memory(&self) -> usize {
         match &self.cause {
@@ -206,8 +211,8 @@ impl QueueStateMachine {
         faults.collect()
     }
 
-    /// Returns a worker's record. The caller must change neither its memory size nor the worker's next timeout (`Worker::alarm`).
-    /// Such changes need `change_record`.
+    /// Returns a worker's record. The caller must not change its memory size, `is_restricted`, or the worker's next timeout
+    /// (`Worker::alarm`). Such changes need `change_record`.
     fn record_mut(&mut self, name: &Arc<str>, queue: QueueId) -> Option<&mut WorkerRecord> {
         self.workers.get_mut(name)?.queues.get_mut(&queue)
     }

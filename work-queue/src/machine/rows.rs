@@ -62,6 +62,16 @@ pub(super) struct Queue {
     /// from an earlier position.
     pub(super) first_revision: u64,
     pub(super) stragglers: Stragglers,
+    /// The number of its workers that are on probation or suspect (see `quarantine`). A restore counts them again.
+    #[serde(skip)]
+    pub(super) restricted_workers: u64,
+}
+
+impl Queue {
+    /// Whether a worker may be waiting because it is on probation or suspect. Both outlast the setting `quarantine`.
+    pub(super) fn may_restrict_workers(&self) -> bool {
+        self.settings.quarantine.is_some() || self.restricted_workers > 0
+    }
 }
 
 /// Work on all jobs of a queue that is spread over many log entries.

@@ -160,10 +160,11 @@ impl QueueStateMachine {
         let (queue, keys, is_cancelled) = (job.queue, job.keys().cloned(), self.is_cancelled(job));
         let sharing = keys.as_ref().map_or(Sharing::NONE, |keys| &keys.sharing);
         let has_other_attempt = job.grants().count() > 1;
-        let settings = &self.queue(queue).settings;
+        let row = self.queue(queue);
+        let settings = &row.settings;
         let backoff = settings.backoff;
         let may_unblock =
-            keys.is_some() || settings.concurrency.max.is_some() || settings.quarantine.is_some();
+            keys.is_some() || settings.concurrency.max.is_some() || row.may_restrict_workers();
         let max_attempts = job.option(|options| options.max_attempts);
         let max_attempts = max_attempts.unwrap_or(settings.max_attempts);
         let attempt = job.attempt(lease).expect("the attempt is stored");

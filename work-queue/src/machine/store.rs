@@ -231,6 +231,7 @@ impl QueueStateMachine {
             draining: false,
             first_revision: self.header.revision,
             stragglers: Default::default(),
+            restricted_workers: 0,
         };
         let is_new = self.link_queue(id, queue);
         assert!(is_new, "a new queue has a new name: {name}");
@@ -391,8 +392,7 @@ impl QueueStateMachine {
         }
         // A suspect worker receives nothing while a job that it has just failed is first in line (`must_leave_to_others`). If
         // that was this job, the worker can now take the next one.
-        let may_unblock =
-            before.state == State::Ready && self.queue(queue).settings.quarantine.is_some();
+        let may_unblock = before.state == State::Ready && self.queue(queue).may_restrict_workers();
         if is_new_state && (after.state == State::Ready || may_unblock) {
             self.emit_ready(ctx, queue);
         }

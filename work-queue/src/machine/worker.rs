@@ -1,6 +1,7 @@
 //! Workers, their resources and their leases. A worker consists of all sessions with the same name.
 
 use super::advance::Alarm;
+use super::index::adjust;
 use super::quarantine::WorkerRecord;
 use super::rows::{PAIR_MEMORY, QueueId};
 use super::store::{Ctx, QueueStateMachine};
@@ -138,6 +139,7 @@ impl QueueStateMachine {
             let index = self.index.get_mut(queue);
             index.is_some_and(|index| index.workers.insert(name.clone()))
         });
+        self.count_restrictions(&row, true);
         has_queues && self.workers.insert(name, row).is_none()
     }
 
@@ -148,7 +150,17 @@ impl QueueStateMachine {
         for queue in row.queues.keys() {
             self.index_mut(*queue).workers.remove(name);
         }
+        self.count_restrictions(&row, false);
         Some(row)
+    }
+
+    /// Updates `Queue::restricted_workers` for a worker that is stored (`add`) or removed.
+    fn count_restrictions(&mut self, worker: &Worker, add: bool) {
+        for (queue, _) in worker.queues.iter().filter(|(_, it)| it.is_restricted()) {
+            if let Some(queue) = self.queues.get_mut(queue) {
+                adjust(&mut queue.restricted_workers, 1, add);
+            }
+        }
     }
 
     /// Records that a worker with these resources has opened a session or requests the jobs of a queue.

@@ -363,6 +363,40 @@ fn a_worker_that_fails_what_others_complete_is_quarantined_and_returns_through_p
 }
 
 #[test]
+fn a_worker_on_probation_is_woken_even_if_the_quarantine_setting_was_removed() {
+    let mut rig = Rig::with(|settings| settings.quarantine = Some(Quarantine::default()));
+    rig.enqueue(vec![job("a"); 6]);
+    for _ in 0..3 {
+        rig.work("bad", fail("broken"));
+        rig.work("good", complete("done"));
+    }
+    rig.pass(60_000);
+    let lease = rig.take("bad", Resources::new(), 1)[0].id;
+    rig.set(|settings| settings.quarantine = None);
+    rig.machine = rig.restored(1_000);
+    assert_eq!(rig.take("bad", Resources::new(), 1), []);
+    assert!(rig.wakes(|rig| rig.settle(lease, complete("done")).unwrap()));
+    assert!(!rig.wakes(|rig| rig.work("bad", complete("done"))));
+}
+
+#[test]
+fn a_suspect_worker_is_woken_even_if_the_quarantine_setting_was_removed() {
+    for cancels in [false, true] {
+        let mut rig = Rig::with(|settings| settings.quarantine = Some(Quarantine::default()));
+        let ids = rig.enqueue(vec![job("a"); 3]);
+        let lease = rig.take("good", Resources::new(), 1)[0].id;
+        (0..3).for_each(|_| rig.work("bad", fail("broken")));
+        rig.set(|settings| settings.quarantine = None);
+        assert_eq!(rig.take("bad", Resources::new(), 1), []);
+        assert!(rig.wakes(|rig| match cancels {
+            true => _ = rig.run(Command::CancelJob { job: ids[1] }),
+            false => rig.settle(lease, complete("done")).unwrap(),
+        }));
+        assert_eq!(rig.take("bad", Resources::new(), 1).len(), 1);
+    }
+}
+
+#[test]
 fn jobs_that_fail_everywhere_quarantine_nobody() {
     let mut rig = Rig::with(|settings| settings.quarantine = Some(Quarantine::default()));
     rig.enqueue(vec![job("poison"); 4]);
