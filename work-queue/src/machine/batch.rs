@@ -41,7 +41,7 @@ impl QueueStateMachine {
         );
         let queues = [Some(name), join.as_ref().map(|(name, _)| name)];
         for queue in queues.iter().filter_map(|name| self.names.get((*name)?)) {
-            self.check_not_draining(*queue)?;
+            self.quota(*queue).check_not_draining()?;
         }
         // The checks come first, so that a rejected batch creates no queue. A new queue has room for any one job.
         if let Some((join_name, job)) = &join {
@@ -126,7 +126,7 @@ impl QueueStateMachine {
     fn check_join(&self, name: &Name, queue: QueueId, job: &NewJob) -> Result<(), Error> {
         let (bytes, max) = (job.bytes() as u64, self.queue(queue).settings.max_bytes);
         let advice = match bytes > max {
-            true => super::check::shrink_advice(1),
+            true => super::quota::shrink_advice(1),
             false => "wait for its workers",
         };
         ensure!(
@@ -139,7 +139,8 @@ impl QueueStateMachine {
             requires: job.sharing().requires.clone(),
             ..Sharing::default()
         };
-        self.check_quotas(queue, [(&*Keys::new(&sharing.into()), 0)])
+        self.quota(queue)
+            .check_keys([(&*Keys::new(&sharing.into()), 0)])
     }
 
     /// Frees the room that was reserved in its queue for a join job, because the job is now enqueued or never will be.

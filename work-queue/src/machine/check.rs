@@ -1,5 +1,4 @@
-//! Checks the sessions and leases that a command names, and returns errors for those that have ended. Also has the advice for
-//! jobs that exceed a quota.
+//! Checks the sessions and leases that a command names, and returns errors for those that have ended.
 
 use super::rows::Job;
 use super::store::QueueStateMachine;
@@ -96,13 +95,4 @@ pub(super) fn ended(job: &Job, lease: LeaseId, outcome: AttemptOutcome) -> Error
         "lease {lease} has ended and the job was leased again; stop the work of the old lease"
     );
     Error::new(Code::StaleFencingToken, detail)
-}
-
-/// Returns the advice for this number of new jobs, which together exceed a quota even in an empty queue. It names no request,
-/// because the jobs may come from a schedule, a redrive or a pipeline.
-pub(super) fn shrink_advice(jobs: u64) -> &'static str {
-    match jobs {
-        1 => "store large payloads as blobs",
-        _ => "add fewer jobs at a time",
-    }
 }

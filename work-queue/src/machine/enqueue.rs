@@ -1,20 +1,15 @@
 //! `Enqueue`: adds all jobs of a request, or none.
 
-use super::index::QueueIndex;
-use super::keys::Keys;
 use super::planted::{self, Bug};
+use super::quota::Quota;
 use super::rows::{Job, JobFlags, JobLinks, JobOptions, QueueId};
 use super::store::{Ctx, QueueStateMachine};
-use super::types::{BatchId, BatchState, Dedupe, JobId, NewJob, Reply, Settings, State};
+use super::types::{BatchId, BatchState, Dedupe, JobId, NewJob, Reply, State};
 use bytes::Bytes;
-use quorate_core::error::{Code, Error};
-use quorate_core::text::count;
+use quorate_core::error::Error;
 use quorate_core::types::{LogTime, Name};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// Retry hint for an enqueue to a full queue.
-pub(super) const FULL_RETRY_AFTER_MS: u64 = 1_000;
 
 impl QueueStateMachine {
     pub(super) fn enqueue(
@@ -86,13 +81,9 @@ impl QueueStateMachine {
 
     fn open_window(&mut self, queue: QueueId, id: JobId, job: &NewJob, now: LogTime) {
         if let (Some(key), Some(Dedupe::WindowMs(ms))) = (&job.dedupe_key, job.rules().dedupe) {
-            let ms = if planted::is_active(Bug::WindowTooShort) {
-                ms / 8
-            } else {
-                ms
-            };
-            self.windows
-                .insert((queue, key.clone()), (id, now.saturating_add_ms(ms)));
+            let is_short = planted::is_active(Bug::WindowTooShort);
+            let end = now.saturating_add_ms(if is_short { ms / 8 } else { ms });
+            self.windows.insert((queue, key.clone()), (id, end));
         }
     }
 
@@ -144,104 +135,13 @@ impl QueueStateMachine {
             keyed.extend(keys.map(|keys| (keys, bytes)));
         }
         self.check_dependencies(&dependent)?;
-        match queue {
-            _ if new_jobs == 0 => Ok(()),
-            Some(queue) => {
-                self.check_room(queue, new_jobs, new_bytes)?;
-                self.check_quotas(queue, keyed)
-            }
-            None => Self::check_first_jobs(name, new_jobs, new_bytes, keyed),
-        }
-    }
-
-    /// Fails if a queue does not accept one job of this size.
-    pub(super) fn check_job(
-        &self,
-        queue: QueueId,
-        keys: Option<&Arc<Keys>>,
-        bytes: u64,
-    ) -> Result<(), Error> {
-        self.check_room(queue, 1, bytes)?;
-        self.check_quotas(queue, keys.map(|keys| (&**keys, bytes)))
-    }
-
-    /// Fails if a queue is draining.
-    pub(super) fn check_not_draining(&self, queue: QueueId) -> Result<(), Error> {
-        let row = self.queue(queue);
-        if !row.draining || planted::is_active(Bug::DrainAcceptsJobs) {
+        if new_jobs == 0 {
             return Ok(());
         }
-        let left = count(self.index(queue).counts.unfinished(), "unfinished job");
-        let detail = format!(
-            "queue {} is draining and has {left}; wait until it is empty, or resume it",
-            row.name
-        );
-        Err(Error::new(Code::OverQuota, detail).retry_after_ms(FULL_RETRY_AFTER_MS))
-    }
-
-    /// Fails if a queue is draining, or has no room for this number of jobs and bytes.
-    fn check_room(&self, queue: QueueId, new_jobs: u64, new_bytes: u64) -> Result<(), Error> {
-        self.check_not_draining(queue)?;
-        self.check_not_full(queue, new_jobs, new_bytes)
-    }
-
-    /// Fails if a queue has no room for this number of jobs and bytes.
-    pub(super) fn check_not_full(
-        &self,
-        queue: QueueId,
-        new_jobs: u64,
-        new_bytes: u64,
-    ) -> Result<(), Error> {
-        let (row, index) = (self.queue(queue), self.index(queue));
-        Self::check_not_full_of(&row.name, &row.settings, index, new_jobs, new_bytes)
-    }
-
-    /// Fails if a queue that does not exist yet would not accept these jobs. `keyed` has those with keys, each with its size.
-    pub(super) fn check_first_jobs<'a>(
-        name: &Name,
-        new_jobs: u64,
-        new_bytes: u64,
-        keyed: impl IntoIterator<Item = (&'a Keys, u64)>,
-    ) -> Result<(), Error> {
-        let (settings, index) = (Settings::default(), QueueIndex::default());
-        Self::check_not_full_of(name, &settings, &index, new_jobs, new_bytes)?;
-        Self::check_quotas_of(name, &settings, &index.lanes, keyed)
-    }
-
-    /// Like [`Self::check_not_full`], for a queue that need not exist yet.
-    fn check_not_full_of(
-        name: &Name,
-        settings: &Settings,
-        index: &QueueIndex,
-        new_jobs: u64,
-        new_bytes: u64,
-    ) -> Result<(), Error> {
-        for (what, new, held, max) in [
-            ("jobs", new_jobs, index.held_jobs, settings.max_jobs),
-            ("bytes", new_bytes, index.held_bytes, settings.max_bytes),
-        ] {
-            ensure!(
-                new <= max,
-                TooLarge,
-                "queue {name} cannot take {new} {what}, because its limit is {max}; raise max_{what}, or {}",
-                super::check::shrink_advice(new_jobs)
-            );
-            let (needed, dead) = (held + new, index.held_dead());
-            if needed > max {
-                let remove_dead = format!("retry or cancel its {}", count(dead, "dead job"));
-                let remedy = match dead {
-                    0 => "wait for its workers".to_owned(),
-                    _ if dead == index.held_jobs => remove_dead,
-                    _ => format!("wait for its workers, {remove_dead}"),
-                };
-                let detail = format!(
-                    "queue {name} would contain {needed} {what}, but its limit is {max}; {remedy}, or raise max_{what}"
-                );
-                let error = Error::new(Code::OverQuota, detail);
-                return Err(error.retry_after_ms(FULL_RETRY_AFTER_MS));
-            }
-        }
-        Ok(())
+        let quota = queue.map_or_else(|| Quota::of_new_queue(name), |queue| self.quota(queue));
+        quota.check_not_draining()?;
+        quota.check_totals(new_jobs, new_bytes)?;
+        quota.check_keys(keyed)
     }
 
     fn check_open(&self, id: BatchId, index: u32) -> Result<(), Error> {

@@ -9,9 +9,9 @@
 //! therefore always leads back to one item of one earlier stage, which makes paths unique.
 
 use super::check;
-use super::keys::Keys;
 use super::pipeline::{ItemKey, Purpose, StageLink};
 use super::planted::{self, Bug};
+use super::quota::{Demand, Quota};
 use super::rows::{Job, JobLinks, QueueId};
 use super::run::count_duplicates;
 use super::store::{Ctx, QueueStateMachine};
@@ -236,7 +236,7 @@ impl QueueStateMachine {
     ) -> Result<(), Error> {
         // The check takes time even if it fails. The execution is charged separately.
         self.charge(plan);
-        let mut added = BTreeMap::<&Name, Vec<(Option<Arc<Keys>>, u64)>>::new();
+        let mut added = BTreeMap::<&Name, Vec<Demand>>::new();
         for (stage, effect) in &plan.effects {
             if let (Effect::Job(_, job), Some(queue)) = (effect, &plan.spec.stages[*stage].queue) {
                 let cached = job.sharing.as_ref().map(|it| self.keys_cache.get(it));
@@ -248,22 +248,13 @@ impl QueueStateMachine {
             }
         }
         for (name, jobs) in &added {
-            let bytes: u64 = jobs.iter().map(|job| job.1).sum();
-            let keyed = jobs
-                .iter()
-                .filter_map(|(keys, bytes)| Some((keys.as_deref()?, *bytes)));
-            let Some(&queue) = self.names.get(*name) else {
+            match (self.names.get(*name), emitter) {
                 // The start of a run creates its queues after this check.
-                Self::check_first_jobs(name, jobs.len() as u64, bytes, keyed)?;
-                continue;
-            };
-            match emitter {
-                None => self.check_not_draining(queue)?,
-                Some(own) if own == queue => continue,
-                Some(_) => {}
+                (None, _) => Quota::of_new_queue(name).check(jobs)?,
+                (Some(&queue), None) => self.quota(queue).check(jobs)?,
+                (Some(&queue), Some(own)) if own == queue => {}
+                (Some(&queue), Some(_)) => self.quota(queue).check_room(jobs)?,
             }
-            self.check_not_full(queue, jobs.len() as u64, bytes)?;
-            self.check_quotas(queue, keyed)?;
         }
         Ok(())
     }

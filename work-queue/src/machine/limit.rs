@@ -1,4 +1,4 @@
-//! Limits on concurrency and rate, the turns of fairness keys, and their quotas.
+//! Limits on concurrency and rate, and the turns of fairness keys.
 //!
 //! A rate is a token bucket in the form of the generic cell rate algorithm: a bucket stores the time at which it is full again.
 //! It also stores whether it is empty, and only its alarm clears that flag. The choice of the next job therefore does not depend
@@ -8,19 +8,16 @@
 //! *round* orders the flows (see `lanes`) by the revision (see `history`) at which each has joined it or has ended its last turn.
 
 use super::advance::Alarm;
-use super::enqueue::FULL_RETRY_AFTER_MS;
 use super::index::IndexedFields;
 use super::keys::{Key, Keys};
 use super::lanes::{Flow, Lanes, Policy};
 use super::planted::{self, Bug};
 use super::rows::QueueId;
 use super::store::{Ctx, QueueStateMachine};
-use super::types::{Fairness, Order, Settings, State, limits};
-use quorate_core::error::{Code, Error};
+use super::types::{Fairness, Order, Settings, State};
 use quorate_core::table::Table;
-use quorate_core::types::{LogTime, Name};
+use quorate_core::types::LogTime;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 const NANOS_PER_MS: u64 = 1_000_000;
 
@@ -312,66 +309,5 @@ impl QueueStateMachine {
         if has_new_rate || has_new_order {
             self.update_lanes(queue, |lanes, policy| lanes.update_all(policy));
         }
-    }
-
-    /// Fails if new jobs, each with its size, exceed the quota of a fairness key or the limit on different requirements.
-    pub(super) fn check_quotas<'a>(
-        &self,
-        queue: QueueId,
-        jobs: impl IntoIterator<Item = (&'a Keys, u64)>,
-    ) -> Result<(), Error> {
-        let (row, lanes) = (self.queue(queue), &self.index(queue).lanes);
-        Self::check_quotas_of(&row.name, &row.settings, lanes, jobs)
-    }
-
-    /// Like [`Self::check_quotas`], for a queue that need not exist yet.
-    pub(super) fn check_quotas_of<'a>(
-        name: &Name,
-        settings: &Settings,
-        lanes: &Lanes,
-        jobs: impl IntoIterator<Item = (&'a Keys, u64)>,
-    ) -> Result<(), Error> {
-        let limits = [settings.max_jobs_per_key, settings.max_bytes_per_key];
-        let (mut added, mut classes) = (BTreeMap::new(), BTreeMap::new());
-        for (keys, bytes) in jobs {
-            let sharing = &keys.sharing;
-            if let (Some(key), Some(text)) = (keys.fairness, &sharing.fairness_key)
-                && limits != [None; 2]
-            {
-                let (_, added) = added.entry(key).or_insert((text, [0; 2]));
-                *added = [added[0] + 1, added[1] + bytes];
-            }
-            if !sharing.requires.is_empty() && !lanes.knows(keys.requirements) {
-                classes.insert(keys.requirements, sharing.requires.elements());
-            }
-        }
-        let max = limits::REQUIREMENTS_MAX;
-        let full =
-            |detail| Err(Error::new(Code::OverQuota, detail).retry_after_ms(FULL_RETRY_AFTER_MS));
-        if !classes.is_empty() && lanes.requirement_count() + classes.values().sum::<usize>() > max
-        {
-            return full(format!(
-                "requires: the different requirements in queue {name} would have more than {max} resources and labels; round quantities up, so that more jobs have the same"
-            ));
-        }
-        for (digest, (key, added)) in added {
-            let held: [u64; 2] = lanes.held(digest).into();
-            for (place, what) in ["jobs", "bytes"].into_iter().enumerate() {
-                let (new, max) = (added[place], limits[place].unwrap_or(u64::MAX));
-                ensure!(
-                    new <= max,
-                    TooLarge,
-                    "queue {name} cannot take {new} {what} for fairness key {key:?}, because its limit is {max}; raise max_{what}_per_key, or {}",
-                    super::check::shrink_advice(added[0])
-                );
-                let needed = held[place] + new;
-                if needed > max && !planted::is_active(Bug::QuotaIgnored) {
-                    return full(format!(
-                        "fairness key {key:?} would have {needed} {what} in queue {name}, but its limit is {max}; wait for its jobs, or raise max_{what}_per_key"
-                    ));
-                }
-            }
-        }
-        Ok(())
     }
 }

@@ -43,6 +43,7 @@ mod pipeline;
 pub mod planted;
 mod quarantine;
 mod query;
+mod quota;
 mod redrive;
 mod requester;
 mod restore;

@@ -3,15 +3,14 @@
 //! A job that moves to another queue gets a new ID there, because an ID contains a hash of its queue's name. The old row remains
 //! for its retention, with its attempts and the new ID. Jobs of a batch or run never move, because the batch or run needs them.
 
-use super::keys::Keys;
 use super::planted::{self, Bug};
+use super::quota::Demand;
 use super::rows::{Job, JobLinks, QueueId};
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{JobId, NewJob, Origin, Redrive, Reply, State, limits};
 use quorate_core::error::Error;
 use quorate_core::text;
 use quorate_core::types::{LogTime, Name};
-use std::sync::Arc;
 
 fn can_move(job: &Job) -> bool {
     job.batch().is_none() && job.joins().is_none() && job.stage().is_none()
@@ -27,9 +26,10 @@ fn copy_of(job: &Job) -> NewJob {
     }
 }
 
-/// Returns the size that a job has after a move.
-fn moved_bytes(job: &Job) -> u64 {
-    (copy_of(job).bytes() + job.last_error().map_or(0, |error| error.len())) as u64
+/// Returns the keys and the size that a job has after a move.
+fn demand(job: &Job) -> Demand {
+    let bytes = copy_of(job).bytes() + job.last_error().map_or(0, |error| error.len());
+    (job.keys().cloned(), bytes as u64)
 }
 
 /// Whether a job passes the filters of a redrive.
@@ -72,9 +72,7 @@ impl QueueStateMachine {
         if let Some(name) = self.queue(job.queue).settings.dead_letter.clone()
             && can_move(job)
             && let Ok(queue) = self.queue_or_new(&name)
-            && self
-                .check_job(queue, self.job(id).keys(), moved_bytes(self.job(id)))
-                .is_ok()
+            && self.quota(queue).check(&[demand(self.job(id))]).is_ok()
         {
             if planted::is_active(Bug::DeadLetterTwice) {
                 self.enqueue_copy(ctx, id, queue, None);
@@ -156,8 +154,8 @@ impl QueueStateMachine {
                 self.can_retry(id)
             };
             if is_eligible && is_selected(redrive, job, now) {
-                let bytes = moved_bytes(job);
-                match to.map_or(Ok(()), |to| self.check_job(to, job.keys(), bytes)) {
+                let demand = [demand(job)];
+                match to.map_or(Ok(()), |to| self.quota(to).check(&demand)) {
                     Err(error) if count == 0 => return Err(error),
                     // This request returns the jobs so far. The next request fails with this error.
                     Err(_) => {
@@ -167,7 +165,7 @@ impl QueueStateMachine {
                     Ok(()) => count += 1,
                 }
                 if redrive.dry_run {
-                    counted.push((job.keys().cloned(), bytes));
+                    counted.extend(demand);
                 }
                 if !redrive.dry_run || planted::is_active(Bug::DryRunMoves) {
                     let from = Some(LogTime(paced_us / 1_000)).filter(|from| *from > now);
@@ -188,18 +186,10 @@ impl QueueStateMachine {
         Ok(Reply::Redriven(count.into(), next))
     }
 
-    /// Fails if a queue has no room for all jobs that a dry run has counted, which are given by their keys and sizes. A dry run
-    /// cannot stop at the quota like a real one, because its next request would find the same room again.
-    fn check_all_fit(&self, to: QueueId, jobs: &[(Option<Arc<Keys>>, u64)]) -> Result<(), Error> {
-        let fit = |count: &usize| {
-            let first = &jobs[..*count];
-            let bytes: u64 = first.iter().map(|(_, bytes)| bytes).sum();
-            let keyed = first
-                .iter()
-                .filter_map(|(keys, bytes)| Some((keys.as_deref()?, *bytes)));
-            self.check_not_full(to, *count as u64, bytes).is_ok()
-                && self.check_quotas(to, keyed).is_ok()
-        };
+    /// Fails if a queue has no room for all jobs that a dry run has counted. A dry run cannot stop at the quota like a real one,
+    /// because its next request would find the same room again.
+    fn check_all_fit(&self, to: QueueId, jobs: &[Demand]) -> Result<(), Error> {
+        let fit = |count: &usize| self.quota(to).check_room(&jobs[..*count]).is_ok();
         let fitting = Vec::from_iter(1..=jobs.len()).partition_point(fit);
         ensure!(
             fitting == jobs.len(),

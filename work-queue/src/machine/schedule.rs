@@ -260,12 +260,10 @@ impl QueueStateMachine {
             )
         });
         let full = self.names.get(queue).and_then(|queue| {
-            self.check_job(
-                *queue,
-                job.sharing.as_ref().map(Keys::new).as_ref(),
-                job.bytes() as u64,
-            )
-            .err()
+            let keys = job.sharing.as_ref().map(Keys::new);
+            self.quota(*queue)
+                .check(&[(keys, job.bytes() as u64)])
+                .err()
         });
         running
             .into_iter()

@@ -1,0 +1,168 @@
+//! Decides whether a queue accepts new jobs: its drain, its limits on jobs and bytes, and those of its fairness keys.
+
+use super::index::QueueIndex;
+use super::keys::Keys;
+use super::planted::{self, Bug};
+use super::rows::QueueId;
+use super::store::QueueStateMachine;
+use super::types::{Settings, limits};
+use quorate_core::error::{Code, Error};
+use quorate_core::text::count;
+use quorate_core::types::Name;
+use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock};
+
+/// Retry hint for an enqueue to a full queue.
+const FULL_RETRY_AFTER_MS: u64 = 1_000;
+
+/// The keys of a job, if it has any, and its size in bytes.
+pub(super) type Demand = (Option<Arc<Keys>>, u64);
+
+/// The limits of a queue, and the jobs that count towards them.
+pub(super) struct Quota<'a> {
+    name: &'a Name,
+    settings: &'a Settings,
+    index: &'a QueueIndex,
+    is_draining: bool,
+}
+
+impl QueueStateMachine {
+    pub(super) fn quota(&self, queue: QueueId) -> Quota<'_> {
+        let row = self.queue(queue);
+        Quota {
+            name: &row.name,
+            settings: &row.settings,
+            index: self.index(queue),
+            is_draining: row.draining,
+        }
+    }
+}
+
+impl<'a> Quota<'a> {
+    /// Returns the quota of a queue that does not exist yet.
+    pub(super) fn of_new_queue(name: &'a Name) -> Self {
+        static EMPTY: LazyLock<(Settings, QueueIndex)> = LazyLock::new(Default::default);
+        Self {
+            name,
+            settings: &EMPTY.0,
+            index: &EMPTY.1,
+            is_draining: false,
+        }
+    }
+
+    /// Fails if the queue is draining, or has no room for these jobs.
+    pub(super) fn check(&self, jobs: &[Demand]) -> Result<(), Error> {
+        self.check_not_draining()?;
+        self.check_room(jobs)
+    }
+
+    pub(super) fn check_not_draining(&self) -> Result<(), Error> {
+        if !self.is_draining || planted::is_active(Bug::DrainAcceptsJobs) {
+            return Ok(());
+        }
+        let left = count(self.index.counts.unfinished(), "unfinished job");
+        full(format!(
+            "queue {} is draining and has {left}; wait until it is empty, or resume it",
+            self.name
+        ))
+    }
+
+    /// Fails if these jobs exceed a limit of the queue or of their keys.
+    pub(super) fn check_room(&self, jobs: &[Demand]) -> Result<(), Error> {
+        self.check_totals(jobs.len() as u64, jobs.iter().map(|job| job.1).sum())?;
+        self.check_keys(
+            jobs.iter()
+                .filter_map(|(keys, bytes)| Some((keys.as_deref()?, *bytes))),
+        )
+    }
+
+    /// Fails if the queue has no room for this number of jobs and bytes.
+    pub(super) fn check_totals(&self, new_jobs: u64, new_bytes: u64) -> Result<(), Error> {
+        let (name, settings, index) = (self.name, self.settings, self.index);
+        for (what, new, held, max) in [
+            ("jobs", new_jobs, index.held_jobs, settings.max_jobs),
+            ("bytes", new_bytes, index.held_bytes, settings.max_bytes),
+        ] {
+            ensure!(
+                new <= max,
+                TooLarge,
+                "queue {name} cannot take {new} {what}, because its limit is {max}; raise max_{what}, or {}",
+                shrink_advice(new_jobs)
+            );
+            let (needed, dead) = (held + new, index.held_dead());
+            if needed > max {
+                let remove_dead = format!("retry or cancel its {}", count(dead, "dead job"));
+                let remedy = match dead {
+                    0 => "wait for its workers".to_owned(),
+                    _ if dead == index.held_jobs => remove_dead,
+                    _ => format!("wait for its workers, {remove_dead}"),
+                };
+                return full(format!(
+                    "queue {name} would contain {needed} {what}, but its limit is {max}; {remedy}, or raise max_{what}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if new jobs, each with its size, exceed the quota of a fairness key or the limit on different requirements.
+    pub(super) fn check_keys<'k>(
+        &self,
+        jobs: impl IntoIterator<Item = (&'k Keys, u64)>,
+    ) -> Result<(), Error> {
+        let (name, settings, lanes) = (self.name, self.settings, &self.index.lanes);
+        let limits = [settings.max_jobs_per_key, settings.max_bytes_per_key];
+        let (mut added, mut classes) = (BTreeMap::new(), BTreeMap::new());
+        for (keys, bytes) in jobs {
+            let sharing = &keys.sharing;
+            if let (Some(key), Some(text)) = (keys.fairness, &sharing.fairness_key)
+                && limits != [None; 2]
+            {
+                let (_, added) = added.entry(key).or_insert((text, [0; 2]));
+                *added = [added[0] + 1, added[1] + bytes];
+            }
+            if !sharing.requires.is_empty() && !lanes.knows(keys.requirements) {
+                classes.insert(keys.requirements, sharing.requires.elements());
+            }
+        }
+        let max = limits::REQUIREMENTS_MAX;
+        if !classes.is_empty() && lanes.requirement_count() + classes.values().sum::<usize>() > max
+        {
+            return full(format!(
+                "requires: the different requirements in queue {name} would have more than {max} resources and labels; round quantities up, so that more jobs have the same"
+            ));
+        }
+        for (digest, (key, added)) in added {
+            let held: [u64; 2] = lanes.held(digest).into();
+            for (place, what) in ["jobs", "bytes"].into_iter().enumerate() {
+                let (new, max) = (added[place], limits[place].unwrap_or(u64::MAX));
+                ensure!(
+                    new <= max,
+                    TooLarge,
+                    "queue {name} cannot take {new} {what} for fairness key {key:?}, because its limit is {max}; raise max_{what}_per_key, or {}",
+                    shrink_advice(added[0])
+                );
+                let needed = held[place] + new;
+                if needed > max && !planted::is_active(Bug::QuotaIgnored) {
+                    return full(format!(
+                        "fairness key {key:?} would have {needed} {what} in queue {name}, but its limit is {max}; wait for its jobs, or raise max_{what}_per_key"
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn full(detail: String) -> Result<(), Error> {
+    Err(Error::new(Code::OverQuota, detail).retry_after_ms(FULL_RETRY_AFTER_MS))
+}
+
+/// Returns the advice for this number of new jobs, which together exceed a quota even in an empty queue. It names no request,
+/// because the jobs may come from a schedule, a redrive or a pipeline.
+pub(super) fn shrink_advice(jobs: u64) -> &'static str {
+    match jobs {
+        1 => "store large payloads as blobs",
+        _ => "add fewer jobs at a time",
+    }
+}
