@@ -284,20 +284,13 @@ impl QueueStateMachine {
     }
 
     pub(super) fn blob_store_view(&self, names: &[Arc<str>], now: LogTime) -> BlobStoreView {
-        let BlobsHeader {
-            settings,
-            usage,
-            measured,
-        } = self.header.blobs;
+        let states = names.iter().map(|name| self.folder_state(name, now));
         BlobStoreView {
             cluster_id: "".into(),
-            settings,
-            usage,
-            measured,
-            states: names
-                .iter()
-                .map(|name| self.folder_state(name, now))
-                .collect(),
+            settings: self.header.blobs.settings,
+            usage: self.header.blobs.usage,
+            measured: self.header.blobs.measured,
+            states: states.collect(),
         }
     }
 
@@ -319,41 +312,7 @@ impl QueueStateMachine {
     ) -> Result<Reply, Error> {
         self.claim_steps(names.len() + EXPIRED_AT_ONCE)?;
         let now = ctx.time;
-        let keep_ms = self.header.blobs.settings.keep_ms;
-        let mut states = Vec::with_capacity(names.len());
-        for name in names {
-            let state = self.folder_state(name, now);
-            let (unused_since, expires_ms, new_state) = match state {
-                FolderState::Unused => (
-                    Some(now),
-                    keep_ms.saturating_add(ABANDONED_MS),
-                    FolderState::Kept,
-                ),
-                _ => (None, MARK_MS, state),
-            };
-            states.push(match Folder::of(name) {
-                Some(folder) if matches!(state, FolderState::Unused | FolderState::Due) => {
-                    self.folders.unlink(folder);
-                    if self.folders.rows.len() < self.capacity.unused_folders {
-                        let expires = now.saturating_add_ms(expires_ms);
-                        assert!(
-                            self.folders.link(
-                                folder,
-                                FolderRow {
-                                    unused_since,
-                                    expires
-                                }
-                            ),
-                            "{name} is unused"
-                        );
-                        new_state
-                    } else {
-                        FolderState::Unused
-                    }
-                }
-                _ => state,
-            });
-        }
+        let states = Vec::from_iter(names.iter().map(|name| self.collect_folder(name, now)));
         for _ in 0..EXPIRED_AT_ONCE {
             match self.folders.expiry.first() {
                 Some(&(expires, folder)) if expires <= now => self.folders.unlink(folder),
@@ -364,5 +323,27 @@ impl QueueStateMachine {
             (self.header.blobs.usage, self.header.blobs.measured) = (usage, Some(now));
         }
         Ok(Reply::Folders(states))
+    }
+
+    /// Starts the keep time of the folder of a file, or marks it as deleted, if its state allows that. Returns its new state.
+    fn collect_folder(&mut self, name: &str, now: LogTime) -> FolderState {
+        let keep_ms = self.header.blobs.settings.keep_ms;
+        let abandoned_ms = keep_ms.saturating_add(ABANDONED_MS);
+        let (state, unused_since, expires_ms) = match self.folder_state(name, now) {
+            FolderState::Unused => (FolderState::Kept, Some(now), abandoned_ms),
+            FolderState::Due => (FolderState::Due, None, MARK_MS),
+            state => return state,
+        };
+        let folder = Folder::of(name).expect("a file outside of folders counts as used");
+        self.folders.unlink(folder);
+        if self.folders.rows.len() >= self.capacity.unused_folders {
+            return FolderState::Unused;
+        }
+        let row = FolderRow {
+            unused_since,
+            expires: now.saturating_add_ms(expires_ms),
+        };
+        assert!(self.folders.link(folder, row), "{name} is unused");
+        state
     }
 }

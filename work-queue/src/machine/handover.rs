@@ -389,10 +389,8 @@ impl QueueStateMachine {
         let Some(done) = done.filter(|_| link.emitted == 0 && !is_lost) else {
             return;
         };
-        let (spec, run) = (
-            Arc::clone(self.pipelines.spec(link.run)),
-            self.pipelines.run(link.run),
-        );
+        let spec = Arc::clone(self.pipelines.spec(link.run));
+        let run = self.pipelines.run(link.run);
         let (index, stage) = (link.stage, &spec.stages[link.stage]);
         let none = Handover::default();
         let handover = done.handover.as_deref().unwrap_or(&none);
@@ -411,11 +409,8 @@ impl QueueStateMachine {
             }
             kind if kind.filters_or_routes() => {
                 let targets = targets(stage, &handover.routes);
-                plan.leave(
-                    index,
-                    ItemInTransit::new(link.path.clone(), item),
-                    targets.as_deref(),
-                );
+                let transit = ItemInTransit::new(link.path.clone(), item);
+                plan.leave(index, transit, targets.as_deref());
             }
             _ => plan.leave(index, link.child(0, item), None),
         }

@@ -198,35 +198,25 @@ impl QueueStateMachine {
         });
         let now = position(self.header.revision, job.map_or(0, |(_, job)| job.changes));
         let events = events.unwrap_or_else(|| {
-            let present = job.map(|(id, job)| {
-                let at = if job.state == State::Delayed {
-                    job.delayed_since()
-                } else {
-                    job.at
-                };
-                EventKind::Job(JobChange {
-                    job: id,
-                    state: job.state,
-                    attempts: job.attempts(),
-                    at,
-                })
+            let event = |position, kind| QueueEvent { position, kind };
+            let Some((id, job)) = job else {
+                return vec![event(
+                    now,
+                    after.map_or(EventKind::Start, |_| EventKind::Reset),
+                )];
+            };
+            let present = EventKind::Job(JobChange {
+                job: id,
+                state: job.state,
+                attempts: job.attempts(),
+                at: match job.state {
+                    State::Delayed => job.delayed_since(),
+                    _ => job.at,
+                },
             });
-            let kinds = [
-                after.map(|_| EventKind::Reset),
-                present.or(after.is_none().then_some(EventKind::Start)),
-            ];
-            kinds
-                .into_iter()
-                .flatten()
-                .map(|kind| QueueEvent {
-                    // The reset keeps the old position, so that a client that disconnects right after it still receives the state
-                    // of its job.
-                    position: after
-                        .filter(|_| kind == EventKind::Reset && job.is_some())
-                        .unwrap_or(now),
-                    kind,
-                })
-                .collect()
+            // The reset keeps the old position, so that a client that disconnects right after it still receives the state of its job.
+            let reset = after.map(|after| event(after, EventKind::Reset));
+            reset.into_iter().chain([event(now, present)]).collect()
         });
         // A dead job can be retried, unless it has moved to a dead-letter queue.
         let has_ended = job.is_some_and(|(_, job)| {

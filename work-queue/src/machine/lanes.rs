@@ -7,6 +7,7 @@
 
 use super::index::{IndexedFields, adjust, toggle};
 use super::keys::{Key, Keys};
+use super::limit::Policy;
 use super::types::{JobId, Resources, State};
 use quorate_core::table::{LookupMap, SortedSet};
 use quorate_core::types::LogTime;
@@ -36,19 +37,6 @@ pub(super) fn by_priority(
     std::iter::from_fn(move || first(from).inspect(|(priority, ..)| from = priority + 1))
 }
 
-/// The settings and the replicated state on which the lanes depend.
-pub(super) trait Policy {
-    fn is_by_deadline(&self) -> bool;
-    fn is_fair(&self) -> bool;
-    /// Returns the *turn* of a flow, which is its place in the order in which the flows of its priority are served. Lower numbers
-    /// come first, and no two of these flows have the same one.
-    fn turn(&self, flow: &Flow) -> u64;
-    /// Whether a job may start for a concurrency key with this number of live leases.
-    fn is_open(&self, key: Key, live_leases: u64) -> bool;
-    /// Whether this number of live leases has reached the limit of a concurrency key.
-    fn is_full(&self, key: Key, live_leases: u64) -> bool;
-}
-
 /// The key and the priority of a lane, as one number that is fast to compare.
 type LaneId = u128;
 
@@ -75,12 +63,12 @@ struct Lane {
 }
 
 impl Lane {
-    fn is_open(&self, live_leases: &LookupMap<Key, u64>, policy: &impl Policy) -> bool {
-        let is_open = |key| policy.is_open(key, live_leases.get(&key).copied().unwrap_or(0));
+    fn is_open(&self, live_leases: &LookupMap<Key, u64>, policy: &Policy<'_>) -> bool {
+        let is_open = |key| policy.allows(Some(key), live_leases.get(&key).copied().unwrap_or(0));
         self.concurrency.is_none_or(is_open)
     }
 
-    fn first(&self, policy: &impl Policy) -> Option<(Flow, Rank)> {
+    fn first(&self, policy: &Policy<'_>) -> Option<(Flow, Rank)> {
         let (deadline, (id, key)) = match self.urgent.first().filter(|_| policy.is_by_deadline()) {
             Some(&(deadline, id)) => (deadline, *self.jobs.iter_from(&(id, None)).next()?),
             None => (NEVER, *self.jobs.first()?),
@@ -103,7 +91,7 @@ struct Heads {
 
 impl Heads {
     /// Makes the first job of an open lane compete, in place of the lane's previous head. No job of a closed lane competes.
-    fn update(&mut self, lane: &mut Lane, is_open: bool, policy: &impl Policy) {
+    fn update(&mut self, lane: &mut Lane, is_open: bool, policy: &Policy<'_>) {
         let new = is_open.then(|| lane.first(policy)).flatten();
         let mut old = std::mem::replace(&mut lane.head, new);
         if old == new {
@@ -170,7 +158,7 @@ impl Lanes {
         &mut self,
         (keys, bytes): (&Keys, u64),
         (before, after): (Option<&IndexedFields>, Option<&IndexedFields>),
-        policy: &impl Policy,
+        policy: &Policy<'_>,
     ) {
         // Returns the new value of a property if it has changed.
         let changed = |is: fn(&IndexedFields) -> bool| {
@@ -243,35 +231,30 @@ impl Lanes {
                 self.requirement_count -= requires.elements();
             }
             None => {
-                self.classes.insert(
-                    key,
-                    RequirementClass {
-                        requires: requires.clone(),
-                        jobs: 1,
-                        ..RequirementClass::default()
-                    },
-                );
+                let class = self.classes.entry(key).or_default();
+                (class.requires, class.jobs) = (requires.clone(), 1);
                 self.requirement_count += requires.elements();
             }
         }
     }
 
     /// Records that a job with this concurrency key has `new` live leases instead of `old`.
-    fn replace_live_leases(&mut self, key: Key, old: u32, new: u32, policy: &impl Policy) {
+    fn replace_live_leases(&mut self, key: Key, old: u32, new: u32, policy: &Policy<'_>) {
         let live_leases = self.live_leases.get_or_insert_with(key, || 0);
         let (before, after) = (*live_leases, *live_leases + u64::from(new) - u64::from(old));
         *live_leases = after;
         if after == 0 {
             self.live_leases.remove(&key);
         }
-        if policy.is_full(key, before) != policy.is_full(key, after) {
+        let is_full = |leases| policy.reached_limit(Some(key), leases).is_some();
+        if is_full(before) != is_full(after) {
             self.update_key(key, policy);
         }
     }
 
     /// Opens or closes the lanes of a concurrency key.
-    pub(super) fn update_key(&mut self, key: Key, policy: &impl Policy) {
-        let is_open = policy.is_open(key, self.live_leases(key));
+    pub(super) fn update_key(&mut self, key: Key, policy: &Policy<'_>) {
+        let is_open = policy.allows(Some(key), self.live_leases(key));
         let all = Key::tagged(Some(key), 0)..Key::tagged(Some(key), BY_FAIRNESS);
         for class in self.classes.values_mut() {
             for (_, lane) in class.lanes.range_mut(all.clone()) {
@@ -292,7 +275,7 @@ impl Lanes {
     }
 
     /// Updates all lanes after a change of the settings.
-    pub(super) fn update_all(&mut self, policy: &impl Policy) {
+    pub(super) fn update_all(&mut self, policy: &Policy<'_>) {
         for class in self.classes.values_mut() {
             class.heads = Heads::default();
             for lane in class.lanes.values_mut() {
@@ -323,7 +306,7 @@ impl Lanes {
         keys: &Keys,
         priority: u8,
         rank: Rank,
-        policy: &impl Policy,
+        policy: &Policy<'_>,
         max: usize,
     ) -> usize {
         let class = self.classes.get(&keys.requirements);
@@ -349,15 +332,9 @@ impl Lanes {
         turn: u64,
         max: usize,
     ) -> usize {
-        let turns = self
-            .classes
-            .get(&requirements)
-            .map(|class| &class.heads.ranks);
-        turns.map_or(0, |turns| {
-            turns
-                .range((priority, 0)..(priority, turn))
-                .take(max)
-                .count()
+        self.classes.get(&requirements).map_or(0, |class| {
+            let earlier = class.heads.ranks.range((priority, 0)..(priority, turn));
+            earlier.take(max).count()
         })
     }
 

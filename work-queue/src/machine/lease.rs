@@ -90,7 +90,7 @@ impl QueueStateMachine {
             } else {
                 &IDLE
             };
-            let requester = Requester::new(&name, request, queue, health, usage);
+            let requester = Requester::new(&name, &request.provides, queue, health, usage);
             let Some(id) = self.next_job(queue, &requester) else {
                 if planted::is_active(Bug::LeasedToTwo)
                     && leases.is_empty()
@@ -133,16 +133,13 @@ impl QueueStateMachine {
 
     /// Leases a ready job, or starts a speculative copy of a running one.
     fn start_attempt(&mut self, ctx: &mut Ctx<'_>, id: JobId, grant: Grant) {
-        let (now, job, worker) = (
-            ctx.time,
-            self.job(id),
-            self.worker_of(grant.session).clone(),
-        );
+        let (now, job) = (ctx.time, self.job(id));
+        let worker = self.worker_of(grant.session).clone();
         let (queue, priority, keys) = (job.queue, job.priority, job.keys().cloned());
         let (keys, is_copy) = (keys.as_deref(), !job.is_waiting());
         let requires = &keys.map_or(Sharing::NONE, |keys| &keys.sharing).requires;
         let waited_ms = (!is_copy).then(|| now.saturating_ms_since(job.at));
-        self.tally.leased(queue, waited_ms);
+        self.tally.of(queue).leased(waited_ms);
         let mut forgotten = None;
         self.change(ctx, id, |job| {
             let execution = job.execution.get_or_insert_default();
@@ -218,15 +215,10 @@ impl QueueStateMachine {
     fn change_grant(&mut self, ctx: &mut Ctx<'_>, lease: LeaseId, edit: impl FnOnce(&mut Grant)) {
         self.change(ctx, self.leases[&lease], |job| {
             let execution = job.execution_mut();
-            let mut grants = execution
-                .grant
-                .iter_mut()
-                .chain(execution.copy.as_deref_mut());
-            edit(
-                grants
-                    .find(|grant| grant.lease == lease)
-                    .expect("the lease is live"),
-            );
+            let copy = execution.copy.as_deref_mut();
+            let mut grants = execution.grant.iter_mut().chain(copy);
+            let grant = grants.find(|grant| grant.lease == lease);
+            edit(grant.expect("the lease is live"));
         });
     }
 

@@ -10,7 +10,7 @@
 use super::advance::Alarm;
 use super::index::IndexedFields;
 use super::keys::{Key, Keys};
-use super::lanes::{Flow, Lanes, Policy};
+use super::lanes::{Flow, Lanes};
 use super::planted::{self, Bug};
 use super::rows::QueueId;
 use super::store::{Ctx, QueueStateMachine};
@@ -51,15 +51,15 @@ pub(super) struct Turn {
     pub(super) ready: u64,
 }
 
-/// The rules of one queue.
-pub(super) struct QueuePolicy<'a> {
+/// The settings and the replicated state that decide which jobs of a queue may start, and in which order.
+pub(super) struct Policy<'a> {
     queue: QueueId,
     settings: &'a Settings,
     buckets: &'a Table<BucketKey, Bucket>,
     turns: &'a Table<(QueueId, Flow), Turn>,
 }
 
-impl QueuePolicy<'_> {
+impl Policy<'_> {
     /// Returns the time at which the bucket of a key or of the queue has a token, if it has none.
     pub(super) fn empty_until(&self, key: Option<Key>) -> Option<LogTime> {
         rate_of(self.settings, key.is_some()).0?;
@@ -79,28 +79,20 @@ impl QueuePolicy<'_> {
     pub(super) fn allows(&self, key: Option<Key>, live_leases: u64) -> bool {
         self.reached_limit(key, live_leases).is_none() && self.empty_until(key).is_none()
     }
-}
 
-impl Policy for QueuePolicy<'_> {
-    fn is_by_deadline(&self) -> bool {
+    pub(super) fn is_by_deadline(&self) -> bool {
         self.settings.order == Order::Deadline && !planted::is_active(Bug::DeadlineOrderIgnored)
     }
 
-    fn is_fair(&self) -> bool {
+    pub(super) fn is_fair(&self) -> bool {
         self.settings.fairness == Fairness::Weighted
     }
 
-    fn turn(&self, flow: &Flow) -> u64 {
+    /// Returns the *turn* of a flow, which is its place in the order in which the flows of its priority are served. Lower numbers
+    /// come first, and no two of these flows have the same one.
+    pub(super) fn turn(&self, flow: &Flow) -> u64 {
         let turn = self.is_fair().then(|| self.turns.get(&(self.queue, *flow)));
         turn.flatten().map_or(0, |turn| turn.number)
-    }
-
-    fn is_open(&self, key: Key, live_leases: u64) -> bool {
-        self.allows(Some(key), live_leases)
-    }
-
-    fn is_full(&self, key: Key, live_leases: u64) -> bool {
-        self.reached_limit(Some(key), live_leases).is_some()
     }
 }
 
@@ -132,8 +124,8 @@ pub(super) fn round_up(number: f64) -> u64 {
 }
 
 impl QueueStateMachine {
-    pub(super) fn policy(&self, queue: QueueId) -> QueuePolicy<'_> {
-        QueuePolicy {
+    pub(super) fn policy(&self, queue: QueueId) -> Policy<'_> {
+        Policy {
             queue,
             settings: &self.queue(queue).settings,
             buckets: &self.buckets,
@@ -141,11 +133,11 @@ impl QueueStateMachine {
         }
     }
 
-    fn update_lanes(&mut self, queue: QueueId, update: impl FnOnce(&mut Lanes, &QueuePolicy<'_>)) {
+    fn update_lanes(&mut self, queue: QueueId, update: impl FnOnce(&mut Lanes, &Policy<'_>)) {
         let (Some(row), Some(index)) = (self.queues.get(&queue), self.index.get_mut(&queue)) else {
             return;
         };
-        let policy = QueuePolicy {
+        let policy = Policy {
             queue,
             settings: &row.settings,
             buckets: &self.buckets,
@@ -172,15 +164,12 @@ impl QueueStateMachine {
                 Some(turn) if turn.ready > 1 => turn.ready -= 1,
                 Some(_) => drop(self.turns.remove(&flow)),
                 None => {
-                    let (number, deficit, ready) = (self.header.revision, 0, 1);
-                    self.turns.insert(
-                        flow,
-                        Turn {
-                            number,
-                            deficit,
-                            ready,
-                        },
-                    );
+                    let turn = Turn {
+                        number: self.header.revision,
+                        deficit: 0,
+                        ready: 1,
+                    };
+                    self.turns.insert(flow, turn);
                 }
             }
         }
@@ -205,12 +194,10 @@ impl QueueStateMachine {
         // rest of a longer turn would pass to later jobs.
         let weight = keys.and_then(|keys| keys.fairness.and(keys.sharing.weight));
         let weight = weight.unwrap_or(1) + u32::from(planted::is_active(Bug::TurnTooLong));
-        let deficit = if turn.deficit == 0 {
-            weight
-        } else {
-            turn.deficit
-        };
-        turn.deficit = deficit.saturating_sub(1);
+        if turn.deficit == 0 {
+            turn.deficit = weight;
+        }
+        turn.deficit = turn.deficit.saturating_sub(1);
         if turn.deficit == 0 {
             let number = self.header.revision;
             turn.number = number;
@@ -242,14 +229,12 @@ impl QueueStateMachine {
             false => removal(full_ns),
         };
         self.unlink_bucket(&place);
-        self.link_bucket(
-            place,
-            Bucket {
-                full_ns,
-                is_empty,
-                alarm,
-            },
-        );
+        let bucket = Bucket {
+            full_ns,
+            is_empty,
+            alarm,
+        };
+        self.link_bucket(place, bucket);
         if let Some(key) = key.filter(|_| is_empty) {
             self.update_lanes(queue, |lanes, policy| lanes.update_key(key, policy));
         }
@@ -257,21 +242,15 @@ impl QueueStateMachine {
 
     /// Handles the alarm of a bucket.
     pub(super) fn refill(&mut self, ctx: &mut Ctx<'_>, place: &BucketKey) {
-        let Some(old) = self.unlink_bucket(place) else {
+        let Some(mut bucket) = self.unlink_bucket(place) else {
             return;
         };
-        let (alarm, is_empty) = (removal(old.full_ns), false);
-        if alarm > ctx.time {
-            self.link_bucket(
-                *place,
-                Bucket {
-                    is_empty,
-                    alarm,
-                    ..old
-                },
-            );
+        let was_empty = std::mem::take(&mut bucket.is_empty);
+        bucket.alarm = removal(bucket.full_ns);
+        if bucket.alarm > ctx.time {
+            self.link_bucket(*place, bucket);
         }
-        if old.is_empty {
+        if was_empty {
             if let Some(key) = place.1 {
                 self.update_lanes(place.0, |lanes, policy| lanes.update_key(key, policy));
             }
@@ -307,7 +286,7 @@ impl QueueStateMachine {
         let (has_new_rate, has_new_order) = (new.rate != old.rate, order(new) != order(old));
         while has_new_rate && self.remove_bucket(queue) {}
         if has_new_rate || has_new_order {
-            self.update_lanes(queue, |lanes, policy| lanes.update_all(policy));
+            self.update_lanes(queue, Lanes::update_all);
         }
     }
 }

@@ -181,7 +181,8 @@ impl StateMachine for QueueStateMachine {
 
     fn wait_key(&self, command: &Command) -> Option<WaitKey> {
         let request = asks_for_work_only(command)?;
-        if request.max == 0 || self.session_of(request).is_err() {
+        let session = self.session_of(request).ok()?;
+        if request.max == 0 {
             return None;
         }
         let object = request.queue.clone();
@@ -189,7 +190,8 @@ impl StateMachine for QueueStateMachine {
             let class = request.provides.fingerprint();
             return Some(WaitKey { object, class });
         };
-        let requester = self.requester(queue, request);
+        let worker = session.map_or(&request.worker, |session| self.worker_of(session));
+        let requester = self.requester(queue, worker, &request.provides);
         if self.next_job(queue, &requester).is_some() {
             return None;
         }

@@ -3,7 +3,7 @@
 //! A *plain* job has no concurrency key, no fairness key and no requirements. All others are *keyed*, and `lanes` orders them.
 //! An *urgent* job is one that has a deadline. The highest priority is 0.
 
-use super::lanes::{Candidate, NEVER, Policy as _, by_priority};
+use super::lanes::{Candidate, NEVER, by_priority};
 use super::planted::{self, Bug};
 use super::requester::Requester;
 use super::rows::{Job, QueueId};
@@ -92,10 +92,8 @@ impl QueueStateMachine {
     pub(super) fn jobs_ahead(&self, id: JobId, job: &Job, max: usize) -> usize {
         let (index, settings) = (self.index(job.queue), &self.queue(job.queue).settings);
         if let Some(keys) = job.keys().filter(|keys| keys.sharing.is_keyed()) {
-            let (rank, policy) = (
-                (job.deadline().unwrap_or(NEVER), id),
-                self.policy(job.queue),
-            );
+            let rank = (job.deadline().unwrap_or(NEVER), id);
+            let policy = self.policy(job.queue);
             return index.lanes.ahead(keys, job.priority, rank, &policy, max);
         }
         let ready = |priority| index.in_state(State::Ready, priority);

@@ -91,18 +91,18 @@ impl WorkerRecord {
 
     /// Ends a quarantine that has expired.
     pub(super) fn start_probation(&mut self, now: LogTime) {
-        let cause = self.cause.take();
-        self.enter(WorkerState::Probation, now, None, cause);
+        (self.state, self.since, self.until) = (WorkerState::Probation, now, None);
     }
 
-    fn enter(
-        &mut self,
-        state: WorkerState,
-        now: LogTime,
-        until: Option<LogTime>,
-        cause: Option<Cause>,
-    ) {
-        (self.state, self.since, self.until, self.cause) = (state, now, until, cause);
+    fn quarantine(&mut self, now: LogTime, until: Option<LogTime>, cause: Cause) {
+        (self.state, self.since) = (WorkerState::Quarantined, now);
+        (self.until, self.cause) = (until, Some(cause));
+    }
+
+    /// Ends a quarantine, a probation or a suspicion.
+    fn release(&mut self, now: LogTime) {
+        (self.state, self.since, self.until, self.cause) = (WorkerState::Active, now, None, None);
+        self.clear(now);
     }
 
     fn clear(&mut self, now: LogTime) {
@@ -161,20 +161,15 @@ impl QueueStateMachine {
                 self.change_record(name, queue, now, |record| record.suspect_until = until);
             }
             if is_on_probation && rule.is_some() {
-                self.set_state(
-                    name,
-                    queue,
-                    now,
-                    (WorkerState::Quarantined, until),
-                    Some(Cause::Probation(id)),
-                );
+                let cause = Cause::Probation(id);
+                self.change_record(name, queue, now, |it| it.quarantine(now, until, cause));
             }
             return;
         }
         if is_on_probation
             || (record.state == WorkerState::Active && record.suspect_until.is_some())
         {
-            self.set_state(name, queue, now, (WorkerState::Active, None), None);
+            self.change_record(name, queue, now, |it| it.release(now));
         } else if record.state == WorkerState::Active {
             record.clear(now);
         }
@@ -185,13 +180,8 @@ impl QueueStateMachine {
             {
                 record.strikes += 1;
                 if record.strikes >= rule.failures {
-                    self.set_state(
-                        &other,
-                        queue,
-                        now,
-                        (WorkerState::Quarantined, until),
-                        Some(Cause::Strikes(id)),
-                    );
+                    let cause = Cause::Strikes(id);
+                    self.change_record(&other, queue, now, |it| it.quarantine(now, until, cause));
                 }
             }
         }
@@ -200,11 +190,10 @@ impl QueueStateMachine {
     /// Returns the workers that have failed a job, each with the time of its last failure. The result is empty unless the queue
     /// has quarantine settings.
     pub(super) fn faults(&self, job: &Job) -> BTreeMap<Arc<str>, LogTime> {
-        let has_quarantine = self.queue(job.queue).settings.quarantine.is_some();
-        let Some(execution) = job.execution.as_ref().filter(|_| has_quarantine) else {
+        if self.queue(job.queue).settings.quarantine.is_none() {
             return BTreeMap::new();
-        };
-        let faults = execution.recent_attempts.iter().filter_map(|attempt| {
+        }
+        let faults = job.stored_attempts().iter().filter_map(|attempt| {
             let (at, outcome) = attempt.ended?;
             is_fault(outcome).then(|| (attempt.worker.clone(), at))
         });
@@ -227,22 +216,6 @@ impl QueueStateMachine {
         self.change_worker(name, now, |row| edit(row.queues.entry(queue).or_default()));
     }
 
-    fn set_state(
-        &mut self,
-        name: &Arc<str>,
-        queue: QueueId,
-        now: LogTime,
-        (state, until): (WorkerState, Option<LogTime>),
-        cause: Option<Cause>,
-    ) {
-        self.change_record(name, queue, now, |record| {
-            record.enter(state, now, until, cause);
-            if state == WorkerState::Active {
-                record.clear(now);
-            }
-        });
-    }
-
     /// Quarantines a worker with this reason, or releases it if `reason` is `None`.
     pub(super) fn quarantine(
         &mut self,
@@ -253,16 +226,10 @@ impl QueueStateMachine {
     ) -> Result<Reply, Error> {
         let queue = self.queue_id(queue)?;
         self.worker(name)?;
-        let state = reason
-            .as_ref()
-            .map_or(WorkerState::Active, |_| WorkerState::Quarantined);
-        self.set_state(
-            name,
-            queue,
-            ctx.time,
-            (state, None),
-            reason.map(Cause::Operator),
-        );
+        self.change_record(name, queue, ctx.time, |record| match reason {
+            Some(reason) => record.quarantine(ctx.time, None, Cause::Operator(reason)),
+            None => record.release(ctx.time),
+        });
         self.emit_ready(ctx, queue);
         Ok(Reply::Done)
     }

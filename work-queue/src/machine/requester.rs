@@ -4,7 +4,7 @@ use super::planted::{self, Bug};
 use super::quarantine::is_fault;
 use super::rows::{Job, QueueId};
 use super::store::QueueStateMachine;
-use super::types::{LeaseRequest, Resources, WorkerState};
+use super::types::{Resources, WorkerState};
 use super::worker::{IDLE, Usage};
 use quorate_core::hash;
 use std::collections::BTreeMap;
@@ -37,14 +37,14 @@ impl Health {
 impl<'a> Requester<'a> {
     pub(super) fn new(
         name: &'a Arc<str>,
-        request: &'a LeaseRequest,
+        provides: &'a Resources,
         queue: QueueId,
         health: Health,
         usage: &'a Usage,
     ) -> Self {
         Self {
             name,
-            provides: &request.provides,
+            provides,
             used: &usage.quantities,
             health,
             running: usage.running(queue),
@@ -86,40 +86,15 @@ pub(super) fn worker_class(name: &str) -> u64 {
 }
 
 impl QueueStateMachine {
-    /// Returns the worker of a request. The name of its session takes precedence.
+    /// Returns a worker that requests work with these resources.
     pub(super) fn requester<'a>(
-        &'a self,
-        queue: QueueId,
-        request: &'a LeaseRequest,
-    ) -> Requester<'a> {
-        let session = request
-            .session
-            .and_then(|session| self.sessions.get(&session));
-        let name = session.map_or(&request.worker, |session| &session.worker);
-        Requester::new(
-            name,
-            request,
-            queue,
-            self.health(name, queue),
-            self.usage(name),
-        )
-    }
-
-    /// Returns a known worker as if it requested work with these resources.
-    pub(super) fn known_requester<'a>(
         &'a self,
         queue: QueueId,
         name: &'a Arc<str>,
         provides: &'a Resources,
     ) -> Requester<'a> {
-        let usage = self.usage(name);
-        Requester {
-            name,
-            provides,
-            used: &usage.quantities,
-            health: self.health(name, queue),
-            running: usage.running(queue),
-        }
+        let health = self.health(name, queue);
+        Requester::new(name, provides, queue, health, self.usage(name))
     }
 
     pub(super) fn health(&self, name: &Arc<str>, queue: QueueId) -> Health {

@@ -168,15 +168,13 @@ impl QueueStateMachine {
         let max_attempts = job.option(|options| options.max_attempts);
         let max_attempts = max_attempts.unwrap_or(settings.max_attempts);
         let attempt = job.attempt(lease).expect("the attempt is stored");
-        let (worker, duration_ms) = (
-            attempt.worker.clone(),
-            now.saturating_ms_since(attempt.started),
-        );
+        let worker = attempt.worker.clone();
+        let duration_ms = now.saturating_ms_since(attempt.started);
         self.record_outcome(now, (queue, id), (&worker, outcome), self.faults(job));
         if sharing.idempotent && done.is_some() {
             self.record_duration(queue, duration_ms);
         }
-        self.tally.attempt_ended(queue, outcome, duration_ms);
+        self.tally.of(queue).attempt_ended(outcome, duration_ms);
         self.unlink_lease(&grant, queue, &sharing.requires);
         ctx.events.push(Event::Lease(lease));
         if may_unblock {
@@ -184,10 +182,8 @@ impl QueueStateMachine {
             self.wake_after_lease(ctx, queue, freed);
         }
         self.change(ctx, id, |job| {
-            let execution = job
-                .execution
-                .as_mut()
-                .expect("a leased job has an execution state");
+            let is_completed = job.state == State::Completed;
+            let execution = job.execution_mut();
             let copy = execution.copy.take().map(|copy| *copy);
             execution.grant = execution
                 .grant
@@ -203,7 +199,7 @@ impl QueueStateMachine {
             let failure = &attempt.failure;
             if done.is_some() {
                 (execution.outcome, execution.checkpoint) = (done, None);
-            } else if has_other_attempt || job.state == State::Completed {
+            } else if has_other_attempt || is_completed {
                 return;
             }
             let mut uncounted = 0;

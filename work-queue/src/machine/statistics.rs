@@ -56,6 +56,24 @@ impl Activity {
         AttemptOutcome::Cancelled,
     ];
 
+    /// Counts a lease. A speculative copy has not waited.
+    pub(super) fn leased(&mut self, waited_ms: Option<u64>) {
+        self.leases += 1;
+        if let Some(ms) = waited_ms {
+            self.waits.record_ms(ms);
+        }
+    }
+
+    pub(super) fn attempt_ended(&mut self, outcome: AttemptOutcome, ms: u64) {
+        if let Some(at) = Self::OUTCOMES.iter().position(|it| *it == outcome) {
+            self.attempts[at] += 1;
+        }
+        self.lease_times.record_ms(ms);
+        if outcome == AttemptOutcome::Completed {
+            self.run_times.record_ms(ms);
+        }
+    }
+
     fn merge(&mut self, other: &Self) {
         self.enqueued += other.enqueued;
         self.leases += other.leases;
@@ -84,42 +102,13 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    fn count(&mut self, queue: QueueId, count: impl FnOnce(&mut Activity)) {
+    /// Returns the counters for the entry that is being applied.
+    pub(super) fn of(&mut self, queue: QueueId) -> &mut Activity {
         let queues = match self.is_counting {
             true => &mut self.queues,
             false => &mut self.followed,
         };
-        count(queues.entry(queue).or_default());
-    }
-
-    pub(super) fn enqueued(&mut self, queue: QueueId) {
-        self.count(queue, |it| it.enqueued += 1);
-    }
-
-    /// Counts a lease. A speculative copy has not waited.
-    pub(super) fn leased(&mut self, queue: QueueId, waited_ms: Option<u64>) {
-        self.count(queue, |it| {
-            it.leases += 1;
-            if let Some(ms) = waited_ms {
-                it.waits.record_ms(ms);
-            }
-        });
-    }
-
-    pub(super) fn attempt_ended(&mut self, queue: QueueId, outcome: AttemptOutcome, ms: u64) {
-        self.count(queue, |it| {
-            if let Some(at) = Activity::OUTCOMES.iter().position(|it| *it == outcome) {
-                it.attempts[at] += 1;
-            }
-            it.lease_times.record_ms(ms);
-            if outcome == AttemptOutcome::Completed {
-                it.run_times.record_ms(ms);
-            }
-        });
-    }
-
-    pub(super) fn finished(&mut self, queue: QueueId, state: State) {
-        self.count(queue, |it| *count_mut(&mut it.finished, state) += 1);
+        queues.entry(queue).or_default()
     }
 
     pub(super) fn forget_queue(&mut self, queue: QueueId) {

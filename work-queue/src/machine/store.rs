@@ -18,7 +18,7 @@ use super::lanes::Flow;
 use super::limit::{Bucket, BucketKey, Turn};
 use super::pipeline::Pipelines;
 use super::planted::{self, Bug};
-use super::rows::{Batch, Job, JobFlags, Queue, QueueId, QueueSweep, Session};
+use super::rows::{Batch, Job, JobFlags, Queue, QueueId, QueueSweep, Session, count_mut};
 use super::schedule::ScheduleRow;
 use super::statistics::Tally;
 use super::types::{
@@ -287,7 +287,7 @@ impl QueueStateMachine {
         let batch = job.batch();
         self.history
             .record(&mut self.header.revision, ctx.time, id, &job);
-        self.tally.enqueued(job.queue);
+        self.tally.of(job.queue).enqueued += 1;
         assert!(self.link(id, job), "a new job has a new ID: {id}");
         if let Some((batch, _)) = batch {
             let fields = IndexedFields::of(id, self.job(id));
@@ -326,12 +326,8 @@ impl QueueStateMachine {
             index.dedupe.insert(key.clone(), id);
         }
         dependency::relink(&mut self.dependents, id, &job, 0, job.unmet());
-        self.reindex(
-            job.queue,
-            keyed(&job),
-            None,
-            Some(&IndexedFields::of(id, &job)),
-        );
+        let fields = IndexedFields::of(id, &job);
+        self.reindex(job.queue, keyed(&job), None, Some(&fields));
         for grant in job.grants() {
             self.link_lease(grant, job.queue, &job.sharing().requires);
         }
@@ -412,7 +408,7 @@ impl QueueStateMachine {
             self.join_changed(ctx, batch, after.state);
         }
         if is_new_state && after.state.is_final() {
-            self.tally.finished(queue, after.state);
+            *count_mut(&mut self.tally.of(queue).finished, after.state) += 1;
             self.wake_schedule(ctx, id);
             if after.state == State::Dead {
                 self.move_dead_letter(ctx, id);

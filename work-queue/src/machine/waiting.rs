@@ -2,7 +2,6 @@
 
 use super::dependency::masked;
 use super::keys::Key;
-use super::lanes::Policy as _;
 use super::planted::{self, Bug};
 use super::rows::{Job, JobFlags, Queue, QueueId};
 use super::store::QueueStateMachine;
@@ -318,7 +317,7 @@ impl QueueStateMachine {
             {
                 return None;
             }
-            let requester = self.known_requester(job.queue, name, &worker.provides);
+            let requester = self.requester(job.queue, name, &worker.provides);
             if !requester.may_start() {
                 return Some(format!(
                     "worker {name} is on probation, and runs one job at a time until it completes one"

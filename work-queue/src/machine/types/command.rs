@@ -308,10 +308,6 @@ pub enum Command {
     },
 }
 
-#[deny(
-    clippy::wildcard_enum_match_arm,
-    reason = "each new command needs a decision"
-)]
 impl Command {
     /// Returns the command that only requests work.
     pub fn lease(request: LeaseRequest) -> Self {
@@ -323,60 +319,52 @@ impl Command {
 
     /// Returns the jobs that the command enqueues, or stores for later.
     pub fn new_jobs(&self) -> &[NewJob] {
-        if let Self::Enqueue { jobs, .. } = self {
-            jobs
-        } else if let Self::CreateBatch {
-            join: Some((_, job)),
-            ..
-        } = self
-        {
-            std::slice::from_ref(job)
-        } else if let Self::PutSchedule { schedule, .. } = self {
-            std::slice::from_ref(&schedule.job)
-        } else {
-            &[]
+        match self {
+            Self::Enqueue { jobs, .. } => jobs,
+            Self::CreateBatch {
+                join: Some(join), ..
+            } => std::slice::from_ref(&join.1),
+            Self::PutSchedule { schedule, .. } => std::slice::from_ref(&schedule.job),
+            _ => &[],
         }
     }
 
     /// Like [`Command::new_jobs`], but for modification.
     pub fn new_jobs_mut(&mut self) -> &mut [NewJob] {
-        if let Self::Enqueue { jobs, .. } = self {
-            jobs
-        } else if let Self::CreateBatch {
-            join: Some((_, job)),
-            ..
-        } = self
-        {
-            std::slice::from_mut(job)
-        } else if let Self::PutSchedule { schedule, .. } = self {
-            std::slice::from_mut(&mut schedule.job)
-        } else {
-            &mut []
+        match self {
+            Self::Enqueue { jobs, .. } => jobs,
+            Self::CreateBatch {
+                join: Some(join), ..
+            } => std::slice::from_mut(&mut join.1),
+            Self::PutSchedule { schedule, .. } => std::slice::from_mut(&mut schedule.job),
+            _ => &mut [],
         }
     }
 
     /// Returns the items that the command adds to a run.
     pub fn new_items(&self) -> &[Item] {
-        if let Self::StartRun { run, .. } = self {
-            &run.items
-        } else if let Self::FeedRun { items, .. } | Self::Emit { items, .. } = self {
-            items
-        } else {
-            &[]
+        match self {
+            Self::StartRun { run, .. } => &run.items,
+            Self::FeedRun { items, .. } | Self::Emit { items, .. } => items,
+            _ => &[],
         }
     }
 
     /// Like [`Command::new_items`], but for modification.
     pub fn new_items_mut(&mut self) -> &mut [Item] {
-        if let Self::StartRun { run, .. } = self {
-            &mut run.items
-        } else if let Self::FeedRun { items, .. } | Self::Emit { items, .. } = self {
-            items
-        } else {
-            &mut []
+        match self {
+            Self::StartRun { run, .. } => &mut run.items,
+            Self::FeedRun { items, .. } | Self::Emit { items, .. } => items,
+            _ => &mut [],
         }
     }
+}
 
+#[deny(
+    clippy::wildcard_enum_match_arm,
+    reason = "each new command needs a decision"
+)]
+impl Command {
     /// Returns the effect of the command on the size of the state.
     pub(crate) fn growth(&self) -> Growth {
         match self {

@@ -196,7 +196,7 @@ impl Stage {
             StageKind::Map | StageKind::Join | StageKind::Reduce => true,
             StageKind::Filter | StageKind::Splitter => self.label.is_none(),
             StageKind::Copier | StageKind::Sharder | StageKind::Merger => {
-                self.queue.is_some() || !self.command.is_empty() || self.http.is_some()
+                self.queue.is_some() || self.is_runnable()
             }
         }
     }
