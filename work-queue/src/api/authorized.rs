@@ -409,11 +409,7 @@ impl Authorized {
         let may_read = |name: &Name| caller.may(Role::Reader, name.into());
         macro_rules! page {
             ($list:ident $content:ident $view:ident $key:ident, $after:expr, $limit:expr, $show:expr $(, $field:ident: $value:expr)?) => {{
-                let len = if $limit == 0 {
-                    limits::PAGE_DEFAULT
-                } else {
-                    $limit
-                };
+                let len = limits::page_len($limit);
                 let fetch = |after| async move {
                     let query = Query::$list {
                         after,

@@ -1,6 +1,5 @@
 //! Executes queries on the tables and, for progress, on the state of the leader.
 
-use super::index::QueueIndex;
 use super::leader_state::QueueLeaderState;
 use super::rows::{Batch, ExecutionState, Job, QueueId};
 use super::store::QueueStateMachine;
@@ -21,15 +20,6 @@ const SCAN_MAX: usize = 5_000;
 const AHEAD_MAX: usize = 10_000;
 const AHEAD_IN_LIST_MAX: usize = 20;
 
-fn page_len(limit: u32) -> usize {
-    let limit = if limit == 0 {
-        limits::PAGE_DEFAULT
-    } else {
-        limit
-    };
-    usize::try_from(limit).unwrap_or(usize::MAX)
-}
-
 /// Returns the range of the keys after `key`, or of all keys.
 fn keys_after<K>(key: Option<K>) -> (Bound<K>, Bound<K>) {
     (
@@ -38,16 +28,18 @@ fn keys_after<K>(key: Option<K>) -> (Bound<K>, Bound<K>) {
     )
 }
 
-/// Returns the first items of a list, and the last of them if more follow.
-fn page<I: Copy, V>(
-    items: impl Iterator<Item = I>,
+/// Returns the views of the first rows, each of which comes with its size. If more rows follow, it also returns the `key` of
+/// the last view.
+pub(super) fn page<R, V, K>(
+    rows: impl Iterator<Item = (R, u64)>,
     limit: u32,
-    view: impl Fn(I) -> V,
-) -> (Vec<V>, Option<I>) {
-    let (len, mut items) = (page_len(limit), items.peekable());
-    let page: Vec<I> = items.by_ref().take(len).collect();
-    let last = items.peek().and(page.last()).copied();
-    (page.into_iter().map(view).collect(), last)
+    view: impl Fn(R) -> V,
+    key: impl Fn(&V) -> K,
+) -> (Vec<V>, Option<K>) {
+    let (rows, next) = sized_page(rows, limit);
+    let views = Vec::from_iter(rows.into_iter().map(view));
+    let last = next.and(views.last()).map(key);
+    (views, last)
 }
 
 /// Splits rows, each with its size, into a page and the first row of the next page.
@@ -57,7 +49,9 @@ pub(super) fn sized_page<R>(
 ) -> (Vec<R>, Option<R>) {
     let (mut page, mut bytes) = (Vec::new(), 0);
     for (row, size) in rows {
-        if page.len() == page_len(limit) || bytes >= limits::ANSWER_BYTES_MAX as u64 {
+        if page.len() == limits::page_len(limit) as usize
+            || bytes >= limits::ANSWER_BYTES_MAX as u64
+        {
             return (page, Some(row));
         }
         bytes += size;
@@ -82,9 +76,10 @@ impl QueueStateMachine {
                 Answer::Queue(Box::new(self.queue_view(id, now)))
             }
             Query::Queues { after, limit } => {
-                let view = |(_, id): (&Name, &QueueId)| self.queue_view(*id, now);
-                let (queues, next) = page(self.names.range(keys_after(after)), limit, view);
-                Answer::Queues(queues, next.map(|(name, _)| name.clone()))
+                let ids = self.names.range(keys_after(after)).map(|(_, id)| (*id, 0));
+                let view = |id| self.queue_view(id, now);
+                let (views, last) = page(ids, limit, view, |it| it.name.clone());
+                Answer::Queues(views, last)
             }
             Query::Job { job } | Query::WaitJob { job, .. } => {
                 let row = self.existing_job(job)?;
@@ -99,27 +94,34 @@ impl QueueStateMachine {
             } => {
                 let id = self.queue_id(&queue)?;
                 let after = after.unwrap_or_default();
-                self.jobs_page(leader, id, state, label.as_ref(), after, limit, now)
+                let view = |id, job: &Job| self.job_view(leader, id, job, now, AHEAD_IN_LIST_MAX);
+                self.jobs_page(id, state, label.as_ref(), after, limit, view)
             }
             Query::Batch { batch } | Query::WaitBatch { batch, .. } => {
                 Answer::Batch(Box::new(self.batch_view(batch, self.batch(batch)?, now)))
             }
             Query::Batches { after, limit } => {
                 let view = |(id, batch): (&BatchId, &Batch)| self.batch_view(*id, batch, now);
-                let (batches, next) = page(self.batches.range(keys_after(after)), limit, view);
-                Answer::Batches(batches, next.map(|(id, _)| *id))
+                let rows = self.batches.range(keys_after(after)).map(|row| (row, 0));
+                let (views, last) = page(rows, limit, view, |it| it.id);
+                Answer::Batches(views, last)
             }
             Query::BatchResults { batch, from, limit } => self.results_page(batch, from, limit)?,
             Query::Events { subject, after, .. } => {
                 let (events, next) = self.events(&subject, after)?;
                 Answer::Events(events, next)
             }
-            Query::Schedule { name } => Answer::Schedule(Box::new(self.schedule_view(
-                &name,
-                self.schedule(&name)?,
-                now,
-            ))),
-            Query::Schedules { after, limit } => self.schedules_page(after, limit, now),
+            Query::Schedule { name } => {
+                let row = self.schedule(&name)?;
+                Answer::Schedule(Box::new(self.schedule_view(&name, row, now)))
+            }
+            Query::Schedules { after, limit } => {
+                let rows = self.schedules.range(keys_after(after));
+                let rows = rows.map(|row| (row, row.1.memory()));
+                let view = |(name, row)| self.schedule_view(name, row, now);
+                let (views, last) = page(rows, limit, view, |it| it.name.clone());
+                Answer::Schedules(views, last)
+            }
             Query::Worker { worker } => {
                 Answer::Worker(Box::new(self.worker_view(&worker, self.worker(&worker)?)))
             }
@@ -130,11 +132,10 @@ impl QueueStateMachine {
             } => self.workers_page(after, limit, queue.as_ref()),
             Query::Pipeline { pipeline, version } => self.pipeline_view(&pipeline, version)?,
             Query::Pipelines { after, limit } => self.pipelines_page(after, limit),
-            Query::Run { pipeline, run, .. } => Answer::Run(Box::new(self.run_view(
-                run,
-                self.existing_run(&pipeline, run)?,
-                now,
-            ))),
+            Query::Run { pipeline, run, .. } => {
+                let row = self.existing_run(&pipeline, run)?;
+                Answer::Run(Box::new(self.run_view(run, row, now)))
+            }
             Query::Runs {
                 pipeline,
                 after,
@@ -166,21 +167,16 @@ impl QueueStateMachine {
         Some(queue.as_str().into())
     }
 
-    #[allow(
-        clippy::too_many_arguments,
-        reason = "the fields of one query, in their order"
-    )]
     fn jobs_page(
         &self,
-        leader: &QueueLeaderState,
         queue: QueueId,
         state: Option<State>,
         label: Option<&(Arc<str>, Arc<str>)>,
         after: JobId,
         limit: u32,
-        now: LogTime,
+        view: impl Fn(JobId, &Job) -> JobView,
     ) -> Answer {
-        let limit = page_len(limit);
+        let limit = limits::page_len(limit) as usize;
         let scan = if label.is_some() { SCAN_MAX } else { limit };
         let ids = self.index(queue).page(state, after, scan + 1);
         let mut page = Vec::new();
@@ -194,7 +190,7 @@ impl QueueStateMachine {
             if label.is_none_or(|label| job.has_label(label)) {
                 // The overhead counts too, because the view has a text for each dependency and can be much larger than the job.
                 bytes += usize::try_from(job.bytes() + job.overhead()).unwrap_or(usize::MAX);
-                page.push(self.job_view(leader, *id, job, now, AHEAD_IN_LIST_MAX));
+                page.push(view(*id, job));
             }
         }
         Answer::Jobs(page, None)
@@ -213,14 +209,6 @@ impl QueueStateMachine {
         Ok(Answer::BatchResults(views, next.map(|view| view.index)))
     }
 
-    fn schedules_page(&self, after: Option<Name>, limit: u32, now: LogTime) -> Answer {
-        let rows = self.schedules.range(keys_after(after));
-        let views = rows.map(|(name, row)| (self.schedule_view(name, row, now), row.memory()));
-        let (views, next) = sized_page(views, limit);
-        let last = next.and(views.last()).map(|view| view.name.clone());
-        Answer::Schedules(views, last)
-    }
-
     fn workers_page(&self, after: Option<Arc<str>>, limit: u32, queue: Option<&Name>) -> Answer {
         let from = keys_after(after);
         let names: Box<dyn Iterator<Item = &Arc<str>> + '_> =
@@ -234,32 +222,24 @@ impl QueueStateMachine {
             let bytes = quorate_core::codec::encode(&view).len() as u64;
             Some((view, bytes))
         });
-        let (views, next) = sized_page(views, limit);
-        let last = next.and(views.last()).map(|view| view.name.clone());
+        let (views, last) = page(views, limit, |view| view, |it| it.name.clone());
         Answer::Workers(views, last)
     }
 
     fn queue_view(&self, id: QueueId, now: LogTime) -> QueueView {
         let (row, index) = (self.queue(id), self.index(id));
+        let oldest = index.ready_heads().map(|id| self.job(id).enqueued).min();
         QueueView {
             name: row.name.clone(),
             settings: row.settings.clone(),
             paused: row.paused,
             counts: index.counts,
             bytes: index.held_bytes,
-            oldest_age_ms: self.oldest_age_ms(index, now),
+            oldest_age_ms: oldest.map_or(0, |at| now.saturating_ms_since(at)),
             waiting: self.queue_waiting(id, now),
             draining: row.draining,
             held_dead: index.held_dead(),
         }
-    }
-
-    fn oldest_age_ms(&self, index: &QueueIndex, now: LogTime) -> u64 {
-        index
-            .ready_heads()
-            .map(|id| now.saturating_ms_since(self.job(id).enqueued))
-            .max()
-            .unwrap_or(0)
     }
 
     fn job_view(

@@ -2,7 +2,7 @@
 
 use super::limit::round_up;
 use super::pipeline::{ItemKey, Purpose, RunJob, RunRow, StageRow, Version};
-use super::query::sized_page;
+use super::query::{page, sized_page};
 use super::rows::Job;
 use super::store::QueueStateMachine;
 use super::types::{
@@ -64,9 +64,9 @@ impl QueueStateMachine {
         let from = after.map_or(Bound::Unbounded, |name| Bound::Excluded((name, u64::MAX)));
         let rows = self.pipelines.versions.range((from, Bound::Unbounded));
         let rows = rows.filter(|(_, row)| row.is_current);
-        let (rows, next) = sized_page(rows.map(|row| (row, row.1.memory())), limit);
-        let last = next.and(rows.last()).map(|(key, _)| key.0.clone());
-        Answer::Pipelines(rows.into_iter().map(pipeline_view).collect(), last)
+        let rows = rows.map(|row| (row, row.1.memory()));
+        let (views, last) = page(rows, limit, pipeline_view, |it| it.name.clone());
+        Answer::Pipelines(views, last)
     }
 
     pub(super) fn runs_page(
@@ -83,15 +83,10 @@ impl QueueStateMachine {
         let from = Bound::Excluded((name.clone(), after.unwrap_or_default()));
         let ids = self.pipelines.by_pipeline.range((from, Bound::Unbounded));
         let ids = ids.take_while(|(other, _)| other == name);
-        let (ids, next) = sized_page(
-            ids.map(|(_, id)| (*id, self.pipelines.run(*id).memory())),
-            limit,
-        );
-        let last = next.and(ids.last().copied());
-        let views = ids
-            .into_iter()
-            .map(|id| self.run_view(id, self.pipelines.run(id), now));
-        Ok(Answer::Runs(views.collect(), last))
+        let ids = ids.map(|(_, id)| (*id, self.pipelines.run(*id).memory()));
+        let view = |id| self.run_view(id, self.pipelines.run(id), now);
+        let (views, last) = page(ids, limit, view, |it| it.id);
+        Ok(Answer::Runs(views, last))
     }
 
     pub(super) fn run_view(&self, id: RunId, run: &RunRow, now: LogTime) -> RunView {

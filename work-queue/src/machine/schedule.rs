@@ -245,29 +245,20 @@ impl QueueStateMachine {
             .filter(|_| !planted::is_active(Bug::OverlapIgnored))
     }
 
-    /// Returns the rules that would hold back the tick with this job, with their explanations.
-    fn obstacles(
-        &self,
-        row: &ScheduleRow,
-        job: &NewJob,
-    ) -> impl Iterator<Item = (Rule, String)> + use<> {
-        let Schedule { queue, overlap, .. } = &row.schedule;
-        let running = self.running(row).filter(|_| *overlap == Overlap::Hold);
-        let running = running.map(|job| {
-            (
-                Rule::Overlap,
-                format!("the previous job {job} is not final"),
-            )
-        });
-        let full = self.names.get(queue).and_then(|queue| {
-            let keys = job.sharing.as_ref().map(Keys::new);
-            self.quota(*queue)
-                .check(&[(keys, job.bytes() as u64)])
-                .err()
-        });
-        running
-            .into_iter()
-            .chain(full.map(|error| (Rule::Quota, error.detail)))
+    /// Returns the rules that would hold back the tick at `at` with this job.
+    fn obstacles(&self, row: &ScheduleRow, job: &NewJob, at: LogTime) -> Vec<Waiting> {
+        let mut reasons = Vec::new();
+        if let (Overlap::Hold, Some(previous)) = (row.schedule.overlap, self.running(row)) {
+            let detail = format!("the previous job {previous} is not final");
+            reasons.push(Waiting::new(Rule::Overlap, detail, at));
+        }
+        let demand = (job.sharing.as_ref().map(Keys::new), job.bytes() as u64);
+        if let Some(queue) = self.names.get(&row.schedule.queue)
+            && let Err(error) = self.quota(*queue).check(&[demand])
+        {
+            reasons.push(Waiting::new(Rule::Quota, error.detail, at));
+        }
+        reasons
     }
 
     /// Handles the tick that the leader has computed.
@@ -309,12 +300,10 @@ impl QueueStateMachine {
         next: LogTime,
     ) -> Timer {
         let job = row.job(name, at);
-        let queue = match (
-            self.obstacles(row, &job).next(),
-            self.queue_or_new(&row.schedule.queue),
-        ) {
+        let obstacle = self.obstacles(row, &job, at).first().map(|it| it.rule);
+        let queue = match (obstacle, self.queue_or_new(&row.schedule.queue)) {
             (None, Ok(queue)) => queue,
-            (Some((Rule::Overlap, _)), _) => return Timer::Off,
+            (Some(Rule::Overlap), _) => return Timer::Off,
             _ => return Timer::At(ctx.time.saturating_add_ms(RETRY_MS)),
         };
         let is_too_late = match row.schedule.missed {
@@ -356,22 +345,9 @@ impl QueueStateMachine {
         let waiting = match next.first() {
             _ if row.schedule.paused => {
                 let detail = format!("schedule {name} is paused; resume it");
-                vec![Waiting {
-                    rule: Rule::Paused,
-                    detail,
-                    since: row.after,
-                    jobs: 0,
-                }]
+                vec![Waiting::new(Rule::Paused, detail, row.after)]
             }
-            Some(&since) if since <= now => self
-                .obstacles(row, &row.job(name, since))
-                .map(|(rule, detail)| Waiting {
-                    rule,
-                    detail,
-                    since,
-                    jobs: 0,
-                })
-                .collect(),
+            Some(&at) if at <= now => self.obstacles(row, &row.job(name, at), at),
             _ => Vec::new(),
         };
         ScheduleView {

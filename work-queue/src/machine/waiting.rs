@@ -40,12 +40,26 @@ fn between(from: LogTime, to: LogTime) -> String {
     humantime::format_duration(Duration::from_millis(whole)).to_string()
 }
 
+impl Waiting {
+    pub(super) fn new(rule: Rule, detail: String, since: LogTime) -> Self {
+        Self {
+            rule,
+            detail,
+            since,
+            jobs: 0,
+        }
+    }
+
+    /// Sets the number of jobs that the rule holds back.
+    fn holding(self, jobs: u64) -> Self {
+        Self { jobs, ..self }
+    }
+}
+
 fn paused(queue: &Queue) -> Option<Waiting> {
-    queue.paused.then(|| Waiting {
-        rule: Rule::Paused,
-        detail: format!("queue {} is paused; resume it", queue.name),
-        since: queue.paused_at,
-        jobs: 0,
+    queue.paused.then(|| {
+        let detail = format!("queue {} is paused; resume it", queue.name);
+        Waiting::new(Rule::Paused, detail, queue.paused_at)
     })
 }
 
@@ -66,12 +80,8 @@ fn no_worker(queue: &Queue, leased: u64, ready: LogTime, now: LogTime) -> Waitin
             between(last_request, now)
         ),
     };
-    Waiting {
-        rule: Rule::NoWorker,
-        detail,
-        since: ready.max(queue.last_request.unwrap_or(ready)),
-        jobs: 0,
-    }
+    let since = ready.max(queue.last_request.unwrap_or(ready));
+    Waiting::new(Rule::NoWorker, detail, since)
 }
 
 fn delayed(job: &Job, until: LogTime, now: LogTime) -> Waiting {
@@ -84,12 +94,7 @@ fn delayed(job: &Job, until: LogTime, now: LogTime) -> Waiting {
         }
         Some((number, _)) => format!("attempt {number} failed; retrying in {left}"),
     };
-    Waiting {
-        rule: Rule::Delayed,
-        detail,
-        since: job.delayed_since(),
-        jobs: 0,
-    }
+    Waiting::new(Rule::Delayed, detail, job.delayed_since())
 }
 
 impl QueueStateMachine {
@@ -102,12 +107,7 @@ impl QueueStateMachine {
         now: LogTime,
         ahead_max: usize,
     ) -> Vec<Waiting> {
-        let reason = |rule, detail| Waiting {
-            rule,
-            detail,
-            since: job.at.min(now),
-            jobs: 0,
-        };
+        let reason = |rule, detail| Waiting::new(rule, detail, job.at.min(now));
         if !job.is_waiting() {
             if job.run_key(id).is_some_and(|key| key.is_dead) && !self.is_run_cancelled(job) {
                 let detail = "dead, and its run waits until it is retried or skipped";
@@ -154,7 +154,7 @@ impl QueueStateMachine {
             if !queue.paused && is_unhindered && !planted::is_active(Bug::ReasonMissing) {
                 reasons.push(no_worker(queue, index.counts.leased, job.at, now));
             }
-            reasons.extend(obstacles.into_iter().map(|it| Waiting { jobs: 0, ..it }));
+            reasons.extend(obstacles.into_iter().map(|it| it.holding(0)));
         } else if job.state == State::Delayed {
             reasons.push(delayed(job, job.at, now));
         } else if let Some(until) = job
@@ -192,64 +192,47 @@ impl QueueStateMachine {
     /// are examined only if the queue has at most `workers_max`.
     fn obstacles_of(&self, job: &Job, now: LogTime, workers_max: usize) -> Vec<Waiting> {
         let (index, policy) = (self.index(job.queue), self.policy(job.queue));
-        let (queue, key) = (
-            &self.queue(job.queue).name,
-            job.sharing().concurrency_key.as_ref(),
-        );
+        let queue = &self.queue(job.queue).name;
+        let key = job.sharing().concurrency_key.as_ref();
         let digest = job.keys().and_then(|keys| keys.concurrency);
         let of_key = digest.zip(key).map(|(digest, key)| {
-            let live_leases = index.lanes.live_leases(digest);
-            (
-                Some(digest),
-                live_leases,
-                format!("concurrency key {key:?}"),
-            )
+            let subject = format!("concurrency key {key:?}");
+            (Some(digest), index.lanes.live_leases(digest), subject)
         });
         let (in_class, in_lane) = index.lanes.ready_like(
             job.keys().map(|keys| &**keys),
             job.priority,
             index.counts.ready,
         );
-        let mut reasons = Vec::new();
-        for (key, live_leases, subject) in [(None, index.live_leases, format!("queue {queue}"))]
-            .into_iter()
-            .chain(of_key)
-        {
+        let (since, mut reasons) = (job.at.min(now), Vec::new());
+        let of_queue = (None, index.live_leases, format!("queue {queue}"));
+        for (key, live_leases, subject) in [of_queue].into_iter().chain(of_key) {
             let jobs = key.map_or(index.counts.ready, |_| in_lane);
             if let Some(limit) = policy.reached_limit(key, live_leases) {
                 let detail = format!(
                     "{subject} has {}, and its limit is {limit}",
                     count(live_leases, "lease")
                 );
-                reasons.push((Rule::Concurrency, detail, jobs));
+                reasons.push(Waiting::new(Rule::Concurrency, detail, since).holding(jobs));
             }
             if let Some(until) = policy.empty_until(key) {
                 let left = between(now, until);
-                reasons.push((
-                    Rule::Rate,
-                    format!("{subject} has reached its rate; its next job can start in {left}"),
-                    jobs,
-                ));
+                let detail =
+                    format!("{subject} has reached its rate; its next job can start in {left}");
+                reasons.push(Waiting::new(Rule::Rate, detail, since).holding(jobs));
             }
         }
-        let since = job.at.min(now);
-        let missing =
-            (index.workers.len() <= workers_max).then(|| self.missing_worker(job, since, in_class));
+        if index.workers.len() <= workers_max {
+            reasons.extend(
+                self.missing_worker(job, since)
+                    .map(|it| it.holding(in_class)),
+            );
+        }
         reasons
-            .into_iter()
-            .map(|(rule, detail, jobs)| Waiting {
-                rule,
-                detail,
-                since,
-                jobs,
-            })
-            .chain(missing.flatten())
-            .collect()
     }
 
-    /// Returns the reason if resources or quarantines keep all known workers from running a job that became ready at `ready`. It
-    /// applies to this number of `jobs`.
-    fn missing_worker(&self, job: &Job, ready: LogTime, jobs: u64) -> Option<Waiting> {
+    /// Returns the reason if resources or quarantines keep all known workers from running a job that became ready at `ready`.
+    fn missing_worker(&self, job: &Job, ready: LogTime) -> Option<Waiting> {
         let (requires, idle) = (&job.sharing().requires, BTreeMap::new());
         let (mut quarantined, mut insufficient, mut busy) = (None, None, 0_u64);
         for name in &self.index(job.queue).workers {
@@ -294,12 +277,7 @@ impl QueueStateMachine {
                 (Rule::Resources, detail, ready)
             }
         };
-        Some(Waiting {
-            rule,
-            jobs,
-            detail,
-            since,
-        })
+        Some(Waiting::new(rule, detail, since))
     }
 
     /// Returns the reason if a worker that provides the resources of a ready job may not lease it, because it is on probation or
@@ -331,12 +309,7 @@ impl QueueStateMachine {
                 )
             })
         })?;
-        Some(Waiting {
-            rule: Rule::Quarantine,
-            detail,
-            since: job.at.min(now),
-            jobs: 0,
-        })
+        Some(Waiting::new(Rule::Quarantine, detail, job.at.min(now)))
     }
 
     /// Describes a dependency that a job waits for.
@@ -385,24 +358,17 @@ impl QueueStateMachine {
         let plain = index.first_plain(0).map(|(_, id)| (id, None));
         // A sampled ready job that no limit, resource or quarantine holds back, so that it lacks only a worker.
         let mut unhindered = None;
-        for (ready, first) in plain
-            .into_iter()
-            .chain(index.lanes.samples().take(SAMPLES_MAX))
-        {
-            let obstacles = self.obstacles_of(self.job(ready), now, WORKERS_MAX);
+        let obstacles_of = |id| self.obstacles_of(self.job(id), now, WORKERS_MAX);
+        let keyed = index.lanes.samples().take(SAMPLES_MAX);
+        for (ready, first) in plain.into_iter().chain(keyed) {
+            let obstacles = obstacles_of(ready);
             unhindered = unhindered.or(obstacles.is_empty().then_some(ready));
             // If no job runs, a key that has reached its rate must not hide that the other keys have no worker.
             if unhindered.is_none() && counts.leased == 0 {
-                unhindered = first.filter(|id| {
-                    self.obstacles_of(self.job(*id), now, WORKERS_MAX)
-                        .is_empty()
-                });
+                unhindered = first.filter(|id| obstacles_of(*id).is_empty());
             }
             for obstacle in obstacles {
-                match reasons
-                    .iter_mut()
-                    .find(|known| known.detail == obstacle.detail)
-                {
+                match reasons.iter_mut().find(|it| it.detail == obstacle.detail) {
                     Some(known) => known.jobs = counts.ready.min(known.jobs + obstacle.jobs),
                     None => reasons.push(obstacle),
                 }
@@ -414,7 +380,7 @@ impl QueueStateMachine {
         if let Some(ready) = unhindered {
             let held: u64 = reasons.iter().map(|it| it.jobs).sum();
             let restricted = self.restricted_worker(self.job(ready), now, WORKERS_MAX);
-            reasons.extend(restricted.map(|it| Waiting { jobs: 1, ..it }));
+            reasons.extend(restricted.map(|it| it.holding(1)));
             let mut reason = no_worker(queue, counts.leased, self.job(ready).at, now);
             reason.jobs = counts.ready.saturating_sub(held).max(1);
             if index.workers.len() > WORKERS_MAX {
@@ -435,12 +401,8 @@ impl QueueStateMachine {
                 count(counts.delayed, "delayed job"),
                 between(now, at)
             );
-            reasons.push(Waiting {
-                rule: Rule::Delayed,
-                detail,
-                since: self.job(job).delayed_since(),
-                jobs: counts.delayed,
-            });
+            let since = self.job(job).delayed_since();
+            reasons.push(Waiting::new(Rule::Delayed, detail, since).holding(counts.delayed));
         }
         if let Some(oldest) = index.in_state(State::Blocked, 0).next() {
             let job = self.job(oldest);
@@ -449,12 +411,7 @@ impl QueueStateMachine {
                 .map(|(_, dependency)| self.describe(dependency.id))
                 .unwrap_or_default();
             let detail = format!("{}; {oldest} {first}", count(counts.blocked, "blocked job"));
-            reasons.push(Waiting {
-                rule: Rule::Dependency,
-                detail,
-                since: job.at,
-                jobs: counts.blocked,
-            });
+            reasons.push(Waiting::new(Rule::Dependency, detail, job.at).holding(counts.blocked));
         }
         reasons
     }

@@ -107,3 +107,8 @@ pub const RUN_RETENTION_MS: u64 = 86_400_000;
 
 /// Maximum number of names in one request of a cleanup. Even the longest ones then fit into a log entry.
 pub const BLOB_NAMES_MAX: usize = 500;
+
+/// Returns the maximum number of items in the page of a query with this `limit`.
+pub(crate) fn page_len(limit: u32) -> u32 {
+    if limit == 0 { PAGE_DEFAULT } else { limit }
+}
