@@ -47,7 +47,7 @@ macro_rules! methods {
                 create_batch CreateBatchRequest CreateBatchResponse = CreateBatch { queue, join, on_dead, key }
                     [check: new_batch(join.as_mut().map(|(_, job)| job), key.as_ref()), apply: create_batch(&queue, join, on_dead, key)];
                 seal_batch SealBatchRequest Done = SealBatch { batch, expected }
-                    [check: range("expected", *expected, 0..=limits::BATCH_JOBS_MAX.into()), apply: seal_batch(batch, expected)];
+                    [check: range("expected", *expected, 0..=limits::BATCH_JOBS_MAX), apply: seal_batch(batch, expected)];
                 cancel_batch CancelBatchRequest Done = CancelBatch { batch }
                     [check: Ok(()), apply: cancel_batch(batch)];
                 put_schedule PutScheduleRequest Done = PutSchedule { name, schedule }

@@ -2,7 +2,7 @@
 
 use crate::machine::{Blob, limits};
 use quorate_core::error::Error;
-use std::fmt::Display;
+use std::fmt::{Debug, Display};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -32,26 +32,10 @@ pub(super) fn each<T>(
 }
 
 /// Checks a number.
-pub(crate) fn range(
-    field: &str,
-    value: impl Into<u64>,
-    range: RangeInclusive<u64>,
-) -> Result<(), Error> {
-    let (value, first, last) = (value.into(), range.start(), range.end());
-    ensure!(
-        range.contains(&value),
-        InvalidArgument,
-        "{field}: {value} is out of range; use {first} to {last}"
-    );
-    Ok(())
-}
-
-/// Checks a floating-point number.
-pub(super) fn float_range(
-    field: &str,
-    value: f64,
-    range: RangeInclusive<f64>,
-) -> Result<(), Error> {
+pub(crate) fn range<T>(field: &str, value: T, range: RangeInclusive<T>) -> Result<(), Error>
+where
+    T: Copy + PartialOrd + Debug + Display,
+{
     let (first, last) = (range.start(), range.end());
     ensure!(
         range.contains(&value),
@@ -59,6 +43,14 @@ pub(super) fn float_range(
         "{field}: {value:?} is out of range; use {first} to {last}"
     );
     Ok(())
+}
+
+/// Checks a number that may be absent, and is otherwise at least 1.
+pub(super) fn positive<T>(field: &str, value: Option<T>, max: T) -> Result<(), Error>
+where
+    T: Copy + PartialOrd + Debug + Display + From<u8>,
+{
+    value.map_or(Ok(()), |value| range(field, value, 1.into()..=max))
 }
 
 /// Checks the length of a list.

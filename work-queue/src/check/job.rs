@@ -1,6 +1,6 @@
 //! Checks new jobs, and schedules, which contain one.
 
-use super::field::{at_most, blobs, bytes, optional, range, text, within};
+use super::field::{at_most, blobs, bytes, optional, positive, range, text, within};
 use super::resources::resources;
 use crate::machine::{Dedupe, JobRules, NewJob, Schedule, Sharing, limits};
 use quorate_core::error::Error;
@@ -10,10 +10,10 @@ use std::sync::Arc;
 pub(crate) fn new_job(job: &mut NewJob) -> Result<(), Error> {
     bytes("payload", job.payload.len(), limits::PAYLOAD_BYTES_MAX)?;
     blobs("inputs", &job.inputs)?;
-    range("priority", job.priority, 0..=NewJob::PRIORITY_MAX.into())?;
-    job.max_attempts.map_or(Ok(()), attempts)?;
+    range("priority", job.priority, 0..=NewJob::PRIORITY_MAX)?;
+    positive("max_attempts", job.max_attempts, limits::ATTEMPTS_MAX)?;
     if let Some((_, index)) = job.batch {
-        range("index", index, 0..=u64::from(limits::BATCH_JOBS_MAX) - 1)?;
+        range("index", index, 0..=limits::BATCH_JOBS_MAX - 1)?;
         ensure!(
             job.dedupe_key.is_none(),
             InvalidArgument,
@@ -62,11 +62,7 @@ fn rules(job: &NewJob) -> Result<(), Error> {
 pub(super) fn sharing(sharing: &Sharing) -> Result<(), Error> {
     optional("concurrency_key", sharing.concurrency_key.as_ref())?;
     optional("fairness_key", sharing.fairness_key.as_ref())?;
-    range(
-        "weight",
-        sharing.weight.unwrap_or(1),
-        1..=limits::WEIGHT_MAX.into(),
-    )?;
+    positive("weight", sharing.weight, limits::WEIGHT_MAX)?;
     resources("requires", &sharing.requires)
 }
 
@@ -87,10 +83,6 @@ pub(super) fn labels(labels: &mut [(Arc<str>, Arc<str>)]) -> Result<(), Error> {
         );
     }
     Ok(())
-}
-
-pub(super) fn attempts(max: u32) -> Result<(), Error> {
-    range("max_attempts", max, 1..=limits::ATTEMPTS_MAX.into())
 }
 
 pub(super) fn schedule(schedule: &mut Schedule) -> Result<(), Error> {

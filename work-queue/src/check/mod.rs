@@ -23,7 +23,9 @@ use crate::machine::{
     Settlement, State, limits,
 };
 use crate::methods::methods;
-use field::{COUNT_MAX, at_most, blob, blobs, bytes, each, optional, truncate, truncate_start};
+use field::{
+    COUNT_MAX, at_most, blob, blobs, bytes, each, optional, positive, truncate, truncate_start,
+};
 use quorate_core::error::Error;
 use quorate_core::types::Name;
 use std::sync::Arc;
@@ -131,7 +133,7 @@ pub fn query(query: &Query) -> Result<(), Error> {
         _ => {}
     }
     let page_size = query.page_size().unwrap_or(0);
-    range("page_size", page_size, 0..=limits::PAGE_MAX.into())?;
+    range("page_size", page_size, 0..=limits::PAGE_MAX)?;
     wait_ms(crate::millis(query.wait()))
 }
 
@@ -204,7 +206,7 @@ fn progress(progress: &mut Progress) -> Result<(), Error> {
 /// Checks the options of a redrive of this queue.
 pub(crate) fn redrive(queue: &Name, redrive: &Redrive) -> Result<(), Error> {
     for (field, value) in [("max", redrive.max), ("rate", redrive.rate)] {
-        range(field, value.unwrap_or(1), 1..=i32::MAX as u64)?;
+        positive(field, value, i32::MAX as u32)?;
     }
     optional("error_contains", redrive.error_contains.as_ref())?;
     if let Some((key, _)) = &redrive.label {
@@ -238,7 +240,7 @@ fn blob_names(names: &[Arc<str>]) -> Result<(), Error> {
 fn lease_request(request: &LeaseRequest) -> Result<(), Error> {
     text("worker", &request.worker)?;
     resources("provides", &request.provides)?;
-    let max = limits::LEASES_PER_REQUEST_MAX as u64;
+    let max = limits::LEASES_PER_REQUEST_MAX as u32;
     range("max", request.max, 1..=max)?;
     request.lease_ms.map_or(Ok(()), lease_ms)
 }

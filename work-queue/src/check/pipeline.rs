@@ -1,7 +1,7 @@
 //! Reads and validates the definitions of pipelines, and checks the items of runs.
 
-use super::field::{at_most, blobs, bytes, each, optional, range, text, within};
-use super::job::{attempts, labels};
+use super::field::{at_most, blobs, bytes, each, optional, positive, range, text, within};
+use super::job::labels;
 use crate::machine::{
     Item, NewJob, NewRun, PipelineSpec, Sharing, Stage, StageJob, StageKind, limits,
 };
@@ -231,7 +231,7 @@ fn options(pipeline: &Name, stage: &mut Stage) -> Result<(), Error> {
     ] {
         value.map_or(Ok(()), |value| text(field, value))?;
     }
-    range("drop_exit_code", stage.drop_exit_code.unwrap_or(1), 1..=255)?;
+    positive("drop_exit_code", stage.drop_exit_code, 255)?;
     if kind == StageKind::Sharder {
         let Some(shards) = stage.shards else {
             bail!(
@@ -239,11 +239,11 @@ fn options(pipeline: &Name, stage: &mut Stage) -> Result<(), Error> {
                 "shards: the field is missing; set it to the number of shards"
             );
         };
-        range("shards", shards, 1..=limits::SHARDS_MAX.into())?;
+        range("shards", shards, 1..=limits::SHARDS_MAX)?;
     }
     if kind == StageKind::Reduce {
         let group = *stage.group.get_or_insert(2);
-        range("group", group, 2..=limits::GROUP_MAX.into())?;
+        range("group", group, 2..=limits::GROUP_MAX)?;
     }
     if has_jobs && stage.queue.is_none() {
         let Ok(queue) = Name::new(&format!("{pipeline}--{}", stage.name)) else {
@@ -261,7 +261,7 @@ fn options(pipeline: &Name, stage: &mut Stage) -> Result<(), Error> {
 fn job(job: &StageJob) -> Result<(), Error> {
     let priority = job.priority.unwrap_or(0);
     range("priority", priority, 0..=NewJob::PRIORITY_MAX.into())?;
-    job.max_attempts.map_or(Ok(()), attempts)?;
+    positive("max_attempts", job.max_attempts, limits::ATTEMPTS_MAX)?;
     for name in [Stage::SHARD, Stage::COMMANDS] {
         ensure!(
             job.requires.labels_of(name).is_none(),

@@ -71,7 +71,7 @@ impl Scaler {
         let slots = slots.map_or(Ok(1), |text| text.parse::<u32>());
         let slots =
             slots.map_err(|_| Error::invalid("slots: use a whole number, such as \"4\""))?;
-        range("slots", slots, 1..=limits::LEASES_PER_RENEWAL_MAX as u64)?;
+        range("slots", slots, 1..=limits::LEASES_PER_RENEWAL_MAX as u32)?;
         Ok(Trigger {
             api: self.api.clone(),
             caller,
