@@ -11,8 +11,8 @@
 use super::needs::{self, ALL, Need, Object};
 use crate::check;
 use crate::machine::{
-    Answer, BatchView, Command, LeaseId, NewJob, ObjectId, PipelineView, Query, QueueView, Renewal,
-    Renewed, Reply, ScheduleView, SessionId, WorkerView, limits,
+    Answer, Command, LeaseId, NewJob, ObjectId, Query, Renewal, Renewed, Reply, SessionId,
+    WorkerView, limits,
 };
 use crate::messaging::{self, Side};
 use crate::service::{ClusterInfo, QueueService, RequestContext};
@@ -408,7 +408,7 @@ impl Authorized {
         check::query(&query)?;
         let may_read = |name: &Name| caller.may(Role::Reader, name.into());
         macro_rules! page {
-            ($list:ident $content:ident $view:ident $key:ident, $after:expr, $limit:expr, $show:expr $(, $field:ident: $value:expr)?) => {{
+            ($list:ident $content:ident $key:ident, $after:expr, $limit:expr, $show:expr $(, $field:ident: $value:expr)?) => {{
                 let len = limits::page_len($limit);
                 let fetch = |after| async move {
                     let query = Query::$list {
@@ -418,30 +418,30 @@ impl Authorized {
                     };
                     self.service.query(caller, query).await?.$content()
                 };
-                let key = |view: &$view| view.$key.to_owned();
-                let (items, next) = visible_page(($after, len), fetch, $show, key).await?;
+                let page = visible_page(($after, len), fetch, $show, |it| it.$key.to_owned());
+                let (items, next) = page.await?;
                 Answer::$list(items, next)
             }};
         }
         Ok(match query {
             Query::Queues { after, limit } => {
-                page!(Queues queues QueueView name, after, limit, |it: &mut QueueView| may_read(&it.name))
+                page!(Queues queues name, after, limit, |it| may_read(&it.name))
             }
             Query::Batches { after, limit } => {
-                page!(Batches batches BatchView id, after, limit, |it: &mut BatchView| may_read(&it.queue))
+                page!(Batches batches id, after, limit, |it| may_read(&it.queue))
             }
             Query::Schedules { after, limit } => {
-                page!(Schedules schedules ScheduleView name, after, limit, |it: &mut ScheduleView| may_read(&it.name))
+                page!(Schedules schedules name, after, limit, |it| may_read(&it.name))
             }
             Query::Pipelines { after, limit } => {
-                page!(Pipelines pipelines PipelineView name, after, limit, |it: &mut PipelineView| may_read(&it.name))
+                page!(Pipelines pipelines name, after, limit, |it| may_read(&it.name))
             }
             Query::Workers {
                 after,
                 limit,
                 queue: None,
             } => {
-                page!(Workers workers WorkerView name, after, limit, |it: &mut WorkerView| redact(caller, it), queue: None)
+                page!(Workers workers name, after, limit, |it| redact(caller, it), queue: None)
             }
             // The caller may read the queue, and therefore see each of its workers.
             query @ Query::Workers { .. } => {

@@ -2,7 +2,7 @@
 
 use super::Api;
 use crate::queue::bulk::{CancelledJobs, JobSelection, cancel_selected};
-use crate::service::RequestContext;
+use crate::service::{QueueService as _, RequestContext};
 use quorate_core::access::Role;
 use quorate_core::error::Error;
 use quorate_core::types::Name;

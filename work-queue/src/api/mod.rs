@@ -17,13 +17,15 @@ mod poll;
 
 pub(crate) use dashboard::worker_page;
 
-use crate::machine::{Command, Reply};
+use crate::blobs::Blobs;
+use crate::machine::{Command, Query, QueueView, Reply};
 use crate::service::{QueueService, RequestContext};
 use authorized::Authorized;
 use elements::{ELEMENT_BYTES, Elements as _};
 use quorate_core::budget::FetchLimit;
-use quorate_core::error::Error;
+use quorate_core::error::{Code, Error};
 use quorate_core::runtime::backpressure;
+use quorate_core::types::Name;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
@@ -33,23 +35,13 @@ const PAGES_MAX: usize = 4;
 /// State that all handlers share.
 #[derive(Clone)]
 pub struct Api {
-    service: Arc<dyn QueueService>,
-    /// The same object as `service`. Its concrete type also checks access to blobs.
-    authorized: Arc<Authorized>,
+    service: Arc<Authorized>,
     blobs: Option<rest::BlobStore>,
     version: &'static str,
     /// `serve`, `sidecar` or `dev`. This is not an access role.
     role: &'static str,
     drain: CancellationToken,
     pages: Arc<FetchLimit>,
-}
-
-impl std::fmt::Debug for Api {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Api")
-            .field("role", &self.role)
-            .finish_non_exhaustive()
-    }
 }
 
 impl Api {
@@ -61,10 +53,8 @@ impl Api {
         version: &'static str,
         drain: CancellationToken,
     ) -> Self {
-        let authorized = Arc::new(Authorized::new(service));
         Self {
-            service: Arc::clone(&authorized) as _,
-            authorized,
+            service: Arc::new(Authorized::new(service)),
             blobs: None,
             version,
             role,
@@ -75,8 +65,8 @@ impl Api {
 
     /// Adds a blob store, which `/v1/blobs` serves.
     #[must_use]
-    pub fn with_blobs(mut self, blobs: Option<rest::BlobStore>) -> Self {
-        self.blobs = blobs;
+    pub(crate) fn with_blobs(mut self, blobs: Option<Blobs>) -> Self {
+        self.blobs = blobs.map(rest::BlobStore::from);
         self
     }
 
@@ -84,6 +74,18 @@ impl Api {
     async fn execute(&self, caller: &RequestContext, command: Command) -> Result<Reply, Error> {
         backpressure::charge_request(command.elements() * ELEMENT_BYTES)?;
         self.service.execute(caller, command).await
+    }
+
+    /// Returns a queue for an autoscaler, which may start before the queue exists.
+    async fn queue_if_exists(
+        &self,
+        caller: &RequestContext,
+        queue: Name,
+    ) -> Result<Option<QueueView>, Error> {
+        match self.service.query(caller, Query::Queue { queue }).await {
+            Err(error) if error.code == Code::NotFound => Ok(None),
+            answer => answer?.queue().map(Some),
+        }
     }
 
     /// Returns one router with REST, `/openapi.json`, gRPC and its reflection. The container runtime adds `/v1/info`,

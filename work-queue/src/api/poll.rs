@@ -10,7 +10,7 @@ use crate::machine::{
     Answer, Command, LeaseRequest, Leased, Position, Query, QueueEvent, SessionId, Settle, Settled,
     Subject,
 };
-use crate::service::RequestContext;
+use crate::service::{QueueService as _, RequestContext};
 use crate::worker::work_stream::WORK_WAIT_MAX;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;

@@ -12,7 +12,6 @@ mod sidecar;
 pub use replica::{dev_replica, replica};
 pub use sidecar::sidecar;
 
-use crate::api::rest::BlobStore;
 use crate::api::{Api, grpc};
 use crate::blobs::Blobs;
 use crate::service::QueueService;
@@ -84,8 +83,7 @@ pub fn compose(
     stop: BoxFuture<'static, ()>,
 ) -> Result<StartedService, Failure> {
     let blobs = open_blobs(starting)?;
-    let api = Api::new(service, role, VERSION, starting.drain.clone())
-        .with_blobs(blobs.map(BlobStore::from));
+    let api = Api::new(service, role, VERSION, starting.drain.clone()).with_blobs(blobs);
     Ok(StartedService {
         api: api.router()?,
         dashboard: Some(api.dashboard()),

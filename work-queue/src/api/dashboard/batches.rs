@@ -1,10 +1,8 @@
 //! The list of batches, and the page of a batch.
 
-use super::{Paging, ROWS, by_state, class, optional, word};
-use crate::api::Api;
+use super::{Paging, ROWS, Visitor, by_state, class, optional, word};
 use crate::machine::{BatchId, BatchView, ChildView, Command, Query};
 use askama::Template;
-use axum::extract::State;
 use axum::response::Response;
 use quorate_core::access::Role;
 use quorate_core::error::Error;
@@ -26,19 +24,14 @@ struct List {
 }
 
 pub(super) async fn list(
-    State(api): State<Api>,
-    visit: Visit,
+    visit: Visitor,
     Params(paging): Params<Paging>,
 ) -> Result<Response, Error> {
     let after = optional("page_token", &paging.page_token)?;
     let query = Query::Batches { after, limit: ROWS };
-    let (batches, next) = api.query(&visit.caller, query).await?.batches()?;
-    Ok(visit.page(
-        "Batches",
-        "Batches",
-        &["/v1/batches".to_owned()],
-        &List { batches, next },
-    ))
+    let (batches, next) = visit.query(query).await?.batches()?;
+    let json = ["/v1/batches".to_owned()];
+    Ok(visit.page("Batches", "Batches", &json, &List { batches, next }))
 }
 
 #[derive(Template)]
@@ -52,22 +45,18 @@ struct Page<'a> {
 }
 
 pub(super) async fn show(
-    State(api): State<Api>,
-    visit: Visit,
+    visit: Visitor,
     Path(id): Path<BatchId>,
     Params(paging): Params<Paging>,
 ) -> Result<Response, Error> {
-    let batch = api
-        .query(&visit.caller, Query::Batch { batch: id })
-        .await?
-        .batch()?;
+    let batch = visit.query(Query::Batch { batch: id }).await?.batch()?;
     let from = optional("page_token", &paging.page_token)?;
     let query = Query::BatchResults {
         batch: id,
         from,
         limit: ROWS / 2,
     };
-    let (children, next) = api.query(&visit.caller, query).await?.results()?;
+    let (children, next) = visit.query(query).await?.results()?;
     let may_produce = |queue: &Name| visit.may(Role::Producer, queue.as_str());
     let may_cancel = may_produce(&batch.queue) && batch.join_queue.as_ref().is_none_or(may_produce);
     let page = Page {
@@ -78,21 +67,12 @@ pub(super) async fn show(
         can_cancel: !batch.state.is_final() && may_cancel,
     };
     let json = ["", "/results"].map(|end| format!("/v1/batches/{id}{end}"));
-    Ok(visit.page(
-        &format!("Batch of {}", batch.queue),
-        "Batches",
-        &json,
-        &page,
-    ))
+    let title = format!("Batch of {}", batch.queue);
+    Ok(visit.page(&title, "Batches", &json, &page))
 }
 
-pub(super) async fn cancel(
-    State(api): State<Api>,
-    visit: Visit,
-    Path(batch): Path<BatchId>,
-) -> Result<Response, Error> {
-    api.execute(&visit.caller, Command::CancelBatch { batch })
-        .await?;
+pub(super) async fn cancel(visit: Visitor, Path(batch): Path<BatchId>) -> Result<Response, Error> {
+    visit.execute(Command::CancelBatch { batch }).await?;
     Ok(visit.done(
         "The batch is cancelled.".to_owned(),
         &format!("/ui/batches/{batch}"),

@@ -1,15 +1,13 @@
 //! The list of jobs with its bulk actions, and the page of a job.
 
-use super::{ROWS, by_state, encoded, no_such_action, optional, word, worker_page};
+use super::{ROWS, Visitor, by_state, encoded, no_such_action, optional, word, worker_page};
 use crate::JobSelection;
-use crate::api::Api;
 use crate::api::rest::label;
 use crate::machine::{
     Attempt, AttemptOutcome, Command, DependencyId, JobId, JobView, Query, QueueView, Redrive,
     State,
 };
 use askama::Template;
-use axum::extract;
 use axum::response::Response;
 use base64::Engine as _;
 use quorate_core::access::Role;
@@ -142,15 +140,12 @@ impl List<'_> {
 }
 
 pub(super) async fn list(
-    extract::State(api): extract::State<Api>,
-    visit: Visit,
+    visit: Visitor,
     Path(name): Path<Name>,
     Params(filter): Params<Filter>,
 ) -> Result<Response, Error> {
-    let (queue, state) = (
-        api.queue(&visit, &name).await?,
-        filter.state.unwrap_or(State::Ready),
-    );
+    let queue = visit.queue(&name).await?;
+    let state = filter.state.unwrap_or(State::Ready);
     let query = Query::Jobs {
         queue: name.clone(),
         state: Some(state),
@@ -158,7 +153,7 @@ pub(super) async fn list(
         after: optional("page_token", &filter.page_token)?,
         limit: ROWS / 2,
     };
-    let (jobs, next) = api.query(&visit.caller, query).await?.jobs()?;
+    let (jobs, next) = visit.query(query).await?.jobs()?;
     let label = &filter.label;
     let can_act = visit.may(Role::Operator, name.as_str()) && (!jobs.is_empty() || next.is_some());
     let have_all_moved = next.is_none() && jobs.iter().all(|job| job.moved_to.is_some());
@@ -215,8 +210,7 @@ impl Preview<'_> {
 }
 
 pub(super) async fn redrive(
-    extract::State(api): extract::State<Api>,
-    visit: Visit,
+    visit: Visitor,
     Path(queue): Path<Name>,
     Form(filter): Form<Filter>,
 ) -> Result<Response, Error> {
@@ -241,7 +235,7 @@ pub(super) async fn redrive(
         redrive,
         after: optional("page_token", &filter.page_token)?,
     };
-    let (count, next) = api.execute(&visit.caller, command).await?.redriven()?;
+    let (count, next) = visit.execute(command).await?.redriven()?;
     if !filter.dry_run {
         let outcome = match to {
             Some(to) => format!("Moved {} to the queue {to}.", count.of("job")),
@@ -277,8 +271,7 @@ pub(super) async fn redrive(
 }
 
 pub(super) async fn cancel(
-    extract::State(api): extract::State<Api>,
-    visit: Visit,
+    visit: Visitor,
     Path(queue): Path<Name>,
     Form(filter): Form<Filter>,
 ) -> Result<Response, Error> {
@@ -291,7 +284,10 @@ pub(super) async fn cancel(
         through: optional("through", &filter.through)?,
         dry_run: filter.dry_run,
     };
-    let cancelled = api.cancel_jobs(&visit.caller, &queue, selection).await?;
+    let cancelled = visit
+        .api
+        .cancel_jobs(&visit.caller, &queue, selection)
+        .await?;
     if !filter.dry_run {
         let outcome = format!("Cancelled {}.", cancelled.count.of("job"));
         return Ok(visit.done(outcome, &filter.path(&queue, state)));
@@ -432,15 +428,8 @@ fn dependency_page(id: &DependencyId) -> String {
     }
 }
 
-pub(super) async fn show(
-    extract::State(api): extract::State<Api>,
-    visit: Visit,
-    Path(id): Path<JobId>,
-) -> Result<Response, Error> {
-    let job = api
-        .query(&visit.caller, Query::Job { job: id })
-        .await?
-        .job()?;
+pub(super) async fn show(visit: Visitor, Path(id): Path<JobId>) -> Result<Response, Error> {
+    let job = visit.query(Query::Job { job: id }).await?.job()?;
     let can_act = visit.may(Role::Producer, job.queue.as_str()) && job.moved_to.is_none();
     let page = Page {
         visit: &visit,
@@ -451,17 +440,12 @@ pub(super) async fn show(
             && !matches!(job.state, State::Completed | State::Cancelled),
         can_retry: can_act && matches!(job.state, State::Dead | State::Delayed),
     };
-    Ok(visit.page(
-        &format!("Job of {}", job.queue),
-        "Queues",
-        &[format!("/v1/jobs/{id}")],
-        &page,
-    ))
+    let json = [format!("/v1/jobs/{id}")];
+    Ok(visit.page(&format!("Job of {}", job.queue), "Queues", &json, &page))
 }
 
 pub(super) async fn act(
-    extract::State(api): extract::State<Api>,
-    visit: Visit,
+    visit: Visitor,
     Path((job, action)): Path<(JobId, String)>,
 ) -> Result<Response, Error> {
     let (command, outcome) = match &*action {
@@ -469,6 +453,6 @@ pub(super) async fn act(
         "retry" => (Command::RetryJob { job }, "The job runs again."),
         _ => return Err(no_such_action()),
     };
-    api.execute(&visit.caller, command).await?;
+    visit.execute(command).await?;
     Ok(visit.done(outcome.to_owned(), &format!("/ui/jobs/{job}")))
 }

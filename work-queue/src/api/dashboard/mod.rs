@@ -9,10 +9,14 @@ mod queues;
 mod workers;
 
 use super::Api;
-use crate::machine::{BatchId, Counts, JobId, Query, RunId, State};
+use crate::machine::{
+    Answer, BatchId, Command, Counts, JobId, PipelineView, Query, QueueView, Reply, RunId, State,
+};
+use axum::Router;
+use axum::extract::FromRequestParts;
 use axum::response::Redirect;
 use axum::routing::{get, post};
-use axum::{Router, extract};
+use http::request::Parts;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use quorate_core::access::Role;
 use quorate_core::error::Error;
@@ -21,6 +25,7 @@ use quorate_core::runtime::extract::Query as Params;
 use quorate_core::types::Name;
 use serde::Deserialize;
 use std::fmt::Display;
+use std::ops::Deref;
 use std::str::FromStr;
 
 /// The number of rows in a list.
@@ -68,6 +73,50 @@ impl Api {
             &sections,
             "a name or an ID",
         )
+    }
+}
+
+/// A visit of a page, with access to the API on behalf of its user. It dereferences to the [`Visit`].
+struct Visitor {
+    api: Api,
+    visit: Visit,
+}
+
+impl FromRequestParts<Api> for Visitor {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, Error> {
+        let (visit, api) = (Visit::from_request_parts(parts, api).await?, api.clone());
+        Ok(Self { api, visit })
+    }
+}
+
+impl Deref for Visitor {
+    type Target = Visit;
+
+    fn deref(&self) -> &Visit {
+        &self.visit
+    }
+}
+
+impl Visitor {
+    async fn query(&self, query: Query) -> Result<Answer, Error> {
+        self.api.query(&self.caller, query).await
+    }
+
+    async fn execute(&self, command: Command) -> Result<Reply, Error> {
+        self.api.execute(&self.caller, command).await
+    }
+
+    async fn queue(&self, name: &Name) -> Result<QueueView, Error> {
+        let queue = name.clone();
+        self.query(Query::Queue { queue }).await?.queue()
+    }
+
+    async fn pipeline(&self, name: &Name, version: Option<u64>) -> Result<PipelineView, Error> {
+        let pipeline = name.clone();
+        let query = Query::Pipeline { pipeline, version };
+        self.query(query).await?.pipeline()
     }
 }
 
@@ -135,21 +184,17 @@ struct Find {
     q: String,
 }
 
-async fn find(
-    extract::State(api): extract::State<Api>,
-    visit: Visit,
-    Params(Find { q }): Params<Find>,
-) -> Result<Redirect, Error> {
+async fn find(visit: Visitor, Params(Find { q }): Params<Find>) -> Result<Redirect, Error> {
     let text = q.trim();
     let path = if let Ok(job) = text.parse::<JobId>() {
         format!("/ui/jobs/{job}")
     } else if let Ok(batch) = text.parse::<BatchId>() {
         format!("/ui/batches/{batch}")
     } else if let Ok(run) = text.parse::<RunId>() {
-        let pipeline = pipelines::of_run(&api, &visit, run).await?;
+        let pipeline = pipelines::of_run(&visit, run).await?;
         format!("/ui/pipelines/{pipeline}/runs/{run}")
     } else if let Ok(name) = Name::new(text) {
-        match is_only_a_pipeline(&api, &visit, &name).await {
+        match is_only_a_pipeline(&visit, &name).await {
             true => format!("/ui/pipelines/{name}"),
             false => format!("/ui/queues/{name}"),
         }
@@ -162,15 +207,8 @@ async fn find(
 }
 
 /// Whether the user can read a pipeline with this name, but no queue. Errors are left to the page that the search opens.
-async fn is_only_a_pipeline(api: &Api, visit: &Visit, name: &Name) -> bool {
-    let pipeline = Query::Pipeline {
-        pipeline: name.clone(),
-        version: None,
-    };
-    let queue = Query::Queue {
-        queue: name.clone(),
-    };
+async fn is_only_a_pipeline(visit: &Visitor, name: &Name) -> bool {
     visit.may(Role::Reader, name.as_str())
-        && api.query(&visit.caller, pipeline).await.is_ok()
-        && api.query(&visit.caller, queue).await.is_err()
+        && visit.pipeline(name, None).await.is_ok()
+        && visit.queue(name).await.is_err()
 }

@@ -1,11 +1,9 @@
 //! The list of pipelines, and the pages of a pipeline and of a run.
 
-use super::{Paging, ROWS, class, no_such_action, optional};
-use crate::api::Api;
+use super::{Paging, ROWS, Visitor, class, no_such_action, optional};
 use crate::graph::Layout;
 use crate::machine::{Answer, Command, JobId, PipelineView, Query, RunId, RunView, StageState};
 use askama::Template;
-use axum::extract::State;
 use axum::response::Response;
 use quorate_core::access::Role;
 use quorate_core::error::{Code, Error};
@@ -104,13 +102,12 @@ struct List {
 }
 
 pub(super) async fn list(
-    State(api): State<Api>,
-    visit: Visit,
+    visit: Visitor,
     Params(paging): Params<Paging>,
 ) -> Result<Response, Error> {
     let after = optional("page_token", &paging.page_token)?;
     let query = Query::Pipelines { after, limit: ROWS };
-    let (pipelines, next) = api.query(&visit.caller, query).await?.pipelines()?;
+    let (pipelines, next) = visit.query(query).await?.pipelines()?;
     let json = ["/v1/pipelines".to_owned()];
     Ok(visit.page("Pipelines", "Pipelines", &json, &List { pipelines, next }))
 }
@@ -125,51 +122,42 @@ struct Page {
 }
 
 pub(super) async fn show(
-    State(api): State<Api>,
-    visit: Visit,
+    visit: Visitor,
     Path(name): Path<Name>,
     Params(paging): Params<Paging>,
 ) -> Result<Response, Error> {
-    let query = Query::Pipeline {
-        pipeline: name.clone(),
-        version: None,
-    };
-    let pipeline = api.query(&visit.caller, query).await?.pipeline()?;
+    let pipeline = visit.pipeline(&name, None).await?;
     let after = optional("page_token", &paging.page_token)?;
     let query = Query::Runs {
         pipeline: name.clone(),
         after,
         limit: ROWS / 2,
     };
-    let (runs, next) = api.query(&visit.caller, query).await?.runs()?;
+    let (runs, next) = visit.query(query).await?.runs()?;
     let graph = graph(&pipeline, None);
     let json = ["", "/runs"].map(|end| format!("/v1/pipelines/{name}{end}"));
-    Ok(visit.page(
-        name.as_str(),
-        "Pipelines",
-        &json,
-        &Page {
-            pipeline,
-            graph,
-            runs,
-            next,
-        },
-    ))
+    let page = Page {
+        pipeline,
+        graph,
+        runs,
+        next,
+    };
+    Ok(visit.page(name.as_str(), "Pipelines", &json, &page))
 }
 
 /// Returns the pipeline of a run, among those that the user may read. The ID of a run contains the `Slot` of its pipeline's name,
 /// so only the pipelines with that slot are queried.
-pub(super) async fn of_run(api: &Api, visit: &Visit, run: RunId) -> Result<Name, Error> {
+pub(super) async fn of_run(visit: &Visitor, run: RunId) -> Result<Name, Error> {
     let mut after = None;
     loop {
         let query = Query::Pipelines { after, limit: ROWS };
-        let (pipelines, next) = api.query(&visit.caller, query).await?.pipelines()?;
+        let (pipelines, next) = visit.query(query).await?.pipelines()?;
         for PipelineView { name, .. } in pipelines {
             if Slot::of(&name) != Slot::of_id(run.0) {
                 continue;
             }
             let query = Query::run(name.clone(), run);
-            match api.query(&visit.caller, query).await {
+            match visit.query(query).await {
                 Ok(_) => return Ok(name),
                 Err(error) if error.code == Code::NotFound => {}
                 Err(error) => return Err(error),
@@ -199,19 +187,11 @@ struct RunPage<'a> {
 }
 
 pub(super) async fn show_run(
-    State(api): State<Api>,
-    visit: Visit,
+    visit: Visitor,
     Path((name, id)): Path<(Name, RunId)>,
 ) -> Result<Response, Error> {
-    let run = api
-        .query(&visit.caller, Query::run(name.clone(), id))
-        .await?
-        .run()?;
-    let query = Query::Pipeline {
-        pipeline: name.clone(),
-        version: Some(run.version),
-    };
-    let pipeline = api.query(&visit.caller, query).await?.pipeline()?;
+    let run = visit.query(Query::run(name.clone(), id)).await?.run()?;
+    let pipeline = visit.pipeline(&name, Some(run.version)).await?;
     let mut errors = Vec::new();
     for stage in &run.stages {
         let queue = stage.queue.as_ref();
@@ -220,7 +200,7 @@ pub(super) async fn show_run(
         }
         for &job in stage.dead_jobs.iter().take(ERRORS_MAX - errors.len()) {
             // The job may have been removed since the run was read.
-            let answer = api.query(&visit.caller, Query::Job { job }).await;
+            let answer = visit.query(Query::Job { job }).await;
             if let Ok(view) = answer.and_then(Answer::job) {
                 errors.push((&stage.name, job, super::jobs::status(&view)));
             }
@@ -244,8 +224,7 @@ pub(super) async fn show_run(
 }
 
 pub(super) async fn act(
-    State(api): State<Api>,
-    visit: Visit,
+    visit: Visitor,
     Path((pipeline, run, action)): Path<(Name, RunId, String)>,
 ) -> Result<Response, Error> {
     let path = format!("/ui/pipelines/{pipeline}/runs/{run}");
@@ -260,6 +239,6 @@ pub(super) async fn act(
         ),
         _ => return Err(no_such_action()),
     };
-    api.execute(&visit.caller, command).await?;
+    visit.execute(command).await?;
     Ok(visit.done(outcome.to_owned(), &path))
 }

@@ -2,11 +2,9 @@
 
 use super::jobs::Table as JobTable;
 use super::workers::state as worker_state;
-use super::{Paging, ROWS, no_such_action, optional, word, worker_page};
-use crate::api::Api;
+use super::{Paging, ROWS, Visitor, no_such_action, optional, word, worker_page};
 use crate::machine::{Command, Query, QueueView, Rule, State, WorkerQueue, WorkerView};
 use askama::Template;
-use axum::extract;
 use axum::response::Response;
 use quorate_core::access::Role;
 use quorate_core::error::Error;
@@ -34,6 +32,18 @@ struct Table {
 }
 
 impl Table {
+    /// Returns a page of the queues, and the `after` value of the next page.
+    async fn load(visit: &Visitor, after: Option<Name>) -> Result<(Self, Option<Name>), Error> {
+        let query = Query::Queues { after, limit: ROWS };
+        let (queues, next) = visit.query(query).await?.queues()?;
+        let table = Self {
+            queues,
+            series: visit.series("queue", None),
+            hints: visit.hints(None),
+        };
+        Ok((table, next))
+    }
+
     fn series(&self, queue: &QueueView) -> Option<&Series> {
         let found =
             (self.series).binary_search_by(|it| it.key.name.as_str().cmp(queue.name.as_str()));
@@ -57,30 +67,6 @@ impl Table {
             () if queue.counts.unfinished() == 0 => "ready",
             () => "held",
         }
-    }
-}
-
-impl Api {
-    async fn queue_table(
-        &self,
-        visit: &Visit,
-        after: Option<Name>,
-    ) -> Result<(Table, Option<Name>), Error> {
-        let query = Query::Queues { after, limit: ROWS };
-        let (queues, next) = self.query(&visit.caller, query).await?.queues()?;
-        let table = Table {
-            queues,
-            series: visit.series("queue", None),
-            hints: visit.hints(None),
-        };
-        Ok((table, next))
-    }
-
-    pub(super) async fn queue(&self, visit: &Visit, queue: &Name) -> Result<QueueView, Error> {
-        let query = Query::Queue {
-            queue: queue.clone(),
-        };
-        self.query(&visit.caller, query).await?.queue()
     }
 }
 
@@ -136,11 +122,8 @@ struct Overview<'a> {
     cluster: Html,
 }
 
-pub(super) async fn overview(
-    extract::State(api): extract::State<Api>,
-    visit: Visit,
-) -> Result<Response, Error> {
-    let (table, cluster) = futures::join!(api.queue_table(&visit, None), visit.cluster_summary());
+pub(super) async fn overview(visit: Visitor) -> Result<Response, Error> {
+    let (table, cluster) = futures::join!(Table::load(&visit, None), visit.cluster_summary());
     let (mut table, next) = table?;
     let mut queues = std::mem::take(&mut table.queues);
     let mut oldest = Vec::from_iter(queues.iter().filter(|it| it.counts.ready > 0).cloned());
@@ -177,12 +160,11 @@ struct List {
 }
 
 pub(super) async fn list(
-    extract::State(api): extract::State<Api>,
-    visit: Visit,
+    visit: Visitor,
     Params(paging): Params<Paging>,
 ) -> Result<Response, Error> {
     let after = optional("page_token", &paging.page_token)?;
-    let (table, next) = api.queue_table(&visit, after).await?;
+    let (table, next) = Table::load(&visit, after).await?;
     let table = Html::of(&table);
     let json = ["/v1/queues", "/v1/history?kind=queue"].map(String::from);
     Ok(visit.page("Queues", "Queues", &json, &List { table, next }))
@@ -251,12 +233,8 @@ impl Page<'_> {
     }
 }
 
-pub(super) async fn show(
-    extract::State(api): extract::State<Api>,
-    visit: Visit,
-    Path(name): Path<Name>,
-) -> Result<Response, Error> {
-    let queue = api.queue(&visit, &name).await?;
+pub(super) async fn show(visit: Visitor, Path(name): Path<Name>) -> Result<Response, Error> {
+    let queue = visit.queue(&name).await?;
     let state = [
         State::Ready,
         State::Leased,
@@ -274,13 +252,13 @@ pub(super) async fn show(
         after: None,
         limit: PREVIEW_ROWS as u32 / 2,
     };
-    let (jobs, _) = api.query(&visit.caller, query).await?.jobs()?;
+    let (jobs, _) = visit.query(query).await?.jobs()?;
     let query = Query::Workers {
         after: None,
         limit: WORKERS_COMPARED_MAX,
         queue: Some(name.clone()),
     };
-    let (all_workers, next) = api.query(&visit.caller, query).await?.workers()?;
+    let (all_workers, next) = visit.query(query).await?.workers()?;
     let workers = all_workers.iter();
     let workers =
         workers.filter_map(|it| Some((it, it.queues.iter().find(|it| it.queue == name)?)));
@@ -322,8 +300,7 @@ pub(super) struct Confirmation {
 }
 
 pub(super) async fn act(
-    extract::State(api): extract::State<Api>,
-    visit: Visit,
+    visit: Visitor,
     Path((name, action)): Path<(Name, String)>,
     Form(form): Form<Confirmation>,
 ) -> Result<Response, Error> {
@@ -342,7 +319,7 @@ pub(super) async fn act(
         ),
         _ => return Err(no_such_action()),
     };
-    let count = api.execute(&visit.caller, command).await?.count();
+    let count = visit.execute(command).await?.count();
     let count = count.map_or_else(
         |_| String::new(),
         |count| format!(" Cancelled {}.", count.of("job")),

@@ -1,10 +1,8 @@
 //! The list of workers, and the page of a worker.
 
-use super::{ROWS, encoded, no_such_action, optional, worker_page};
-use crate::api::Api;
+use super::{ROWS, Visitor, encoded, no_such_action, optional, worker_page};
 use crate::machine::{Command, Query, WorkerQueue, WorkerState, WorkerView};
 use askama::Template;
-use axum::extract::State;
 use axum::response::Response;
 use quorate_core::access::Role;
 use quorate_core::error::Error;
@@ -45,8 +43,7 @@ struct List<'a> {
 }
 
 pub(super) async fn list(
-    State(api): State<Api>,
-    visit: Visit,
+    visit: Visitor,
     Params(filter): Params<Filter>,
 ) -> Result<Response, Error> {
     let queue: Option<Name> = optional("queue", &filter.queue)?;
@@ -55,7 +52,7 @@ pub(super) async fn list(
         limit: ROWS,
         queue: queue.clone(),
     };
-    let (workers, next) = api.query(&visit.caller, query).await?.workers()?;
+    let (workers, next) = visit.query(query).await?.workers()?;
     let mut hints = visit.hints(None);
     hints.retain(|hint| hint.page.starts_with(&worker_page("")));
     let json = [match &queue {
@@ -97,15 +94,14 @@ pub(super) struct Named {
 }
 
 pub(super) async fn show(
-    State(api): State<Api>,
-    visit: Visit,
+    visit: Visitor,
     Params(Named { name }): Params<Named>,
 ) -> Result<Response, Error> {
     let json = [format!("/v1/workers/{}", encoded(&name))];
     let query = Query::Worker {
         worker: name.into(),
     };
-    let worker = api.query(&visit.caller, query).await?.worker()?;
+    let worker = visit.query(query).await?.worker()?;
     let mut hints = visit.hints(None);
     hints.retain(|hint| hint.page == worker_page(&worker.name));
     let page = Page {
@@ -123,8 +119,7 @@ pub(super) struct InQueue {
 }
 
 pub(super) async fn act(
-    State(api): State<Api>,
-    visit: Visit,
+    visit: Visitor,
     Path(action): Path<String>,
     Form(InQueue { name, queue }): Form<InQueue>,
 ) -> Result<Response, Error> {
@@ -144,6 +139,6 @@ pub(super) async fn act(
         ),
         _ => return Err(no_such_action()),
     };
-    api.execute(&visit.caller, command).await?;
+    visit.execute(command).await?;
     Ok(visit.done(outcome, &path))
 }

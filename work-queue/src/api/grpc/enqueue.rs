@@ -6,7 +6,7 @@
 use super::Answers;
 use crate::api::{Api, trace};
 use crate::machine::Command;
-use crate::service::RequestContext;
+use crate::service::{QueueService as _, RequestContext};
 use crate::wire::Wire as _;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};

@@ -4,7 +4,7 @@
 use super::Answers;
 use crate::api::Api;
 use crate::check::range;
-use crate::machine::{Query, limits};
+use crate::machine::limits;
 use crate::service::RequestContext;
 use futures::{StreamExt as _, stream};
 use quorate_core::access::Role;
@@ -88,19 +88,9 @@ impl Trigger {
 
     /// Returns the depth of the queue. A queue that does not exist yet has no jobs.
     async fn depth(&self) -> Result<u64, Error> {
-        let queue = self.queue.clone();
-        match self
-            .api
-            .service
-            .query(&self.caller, Query::Queue { queue })
-            .await
-        {
-            Err(error) if error.code == Code::NotFound => Ok(0),
-            answer => {
-                let queue = answer?.queue()?;
-                Ok(queue.counts.depth(queue.paused, &queue.settings))
-            }
-        }
+        let name = self.queue.clone();
+        let queue = self.api.queue_if_exists(&self.caller, name).await?;
+        Ok(queue.map_or(0, |it| it.counts.depth(it.paused, &it.settings)))
     }
 
     /// Waits until an active queue becomes inactive, or the reverse. Returns false if the server stops first.

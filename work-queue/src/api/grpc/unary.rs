@@ -8,7 +8,7 @@ use crate::machine::{
     Answer, Command, LeaseRequest, Query, Renewal, Reply, State, unexpected_reply,
 };
 use crate::methods::methods;
-use crate::service::RequestContext;
+use crate::service::{QueueService as _, RequestContext};
 use crate::wire::{Wire, read};
 use crate::worker::work_stream;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -185,7 +185,7 @@ macro_rules! server {
             ) -> Answered<Self::WorkStream> {
                 let caller = grpc_caller(&request)?;
                 let requests = requests(&self.0, request);
-                let responses = work_stream::serve(Arc::clone(&self.0.service), caller, requests);
+                let responses = work_stream::serve(self.0.service.clone(), caller, requests);
                 Ok(Response::new(responses.map_err(Status::from).boxed()))
             }
         }

@@ -9,7 +9,7 @@ use crate::blobs::{BlobError, Blobs, Content, OWN, Source};
 use crate::check::is_sha256;
 use crate::machine::{Answer, Blob, BlobUsage, Command, JobView, Query, Settle, Settlement};
 use crate::queue::{cleanup, files::check_quota};
-use crate::service::RequestContext;
+use crate::service::{QueueService as _, RequestContext};
 use axum::body::{Body, BodyDataStream};
 use axum::extract::{Request, State};
 use axum::response::Response;
@@ -40,7 +40,7 @@ const SEGMENTS_MAX: usize = 8;
 
 /// The blob store of a container.
 #[derive(Clone, Debug)]
-pub struct BlobStore {
+pub(crate) struct BlobStore {
     blobs: Blobs,
     uploads: Arc<Semaphore>,
 }
@@ -230,7 +230,7 @@ pub(super) async fn put(
 ) -> Result<(StatusCode, Json<Blob>), Error> {
     let store = store(&api)?;
     check_name(&name)?;
-    api.authorized.check_upload(&caller, &name).await?;
+    api.service.check_upload(&caller, &name).await?;
     if name.starts_with(OWN) {
         let query = Query::BlobStore { names: Vec::new() };
         let view = api.service.query(&caller, query).await?.blob_store()?;
@@ -321,7 +321,7 @@ pub(super) async fn get(
         .unwrap_or(&name);
     let blobs = &store(&api)?.blobs;
     let name = blobs.name_of(name).unwrap_or_else(|| name.to_owned());
-    api.authorized.check_download(&caller, &name).await?;
+    api.service.check_download(&caller, &name).await?;
     let read = async {
         let Content { size, stream } = blobs.read(&name).await?;
         if expected.sha256.is_none() {

@@ -7,6 +7,7 @@ use crate::machine::{
     self, Command, LeaseId, LeaseRequest, Progress, Renewal, SessionId, Settle, limits,
     unexpected_reply,
 };
+use crate::service::QueueService as _;
 use quorate_core::error::Error;
 use quorate_core::runtime::problem::Problem;
 use quorate_core::types::Name;

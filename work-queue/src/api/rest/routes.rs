@@ -14,10 +14,11 @@ use crate::machine::{
     Answer, BatchId, BlobSettings, BlobUsage, Command, JobId, LeaseId, PipelineSpec, Query,
     Renewal, Reply, RunId, Settings, limits,
 };
+use crate::service::QueueService as _;
 use axum::Router;
 use axum::routing::MethodRouter;
 use http::StatusCode;
-use quorate_core::error::{Code, Error};
+use quorate_core::error::Error;
 use quorate_core::runtime::extract::{Json, OptionalJson, Path, Query as Params, Raw};
 use quorate_core::types::Name;
 use std::collections::BTreeMap;
@@ -114,11 +115,8 @@ routes! {
         get "/v1/queues/{queue}/scaling" queue_scaling (queue: Name) [query: ScalingQuery] -> 200 Scaling: |call| {
             let slots = query.slots.unwrap_or(1);
             range("slots", slots, 1..=limits::LEASES_PER_RENEWAL_MAX as u64)?;
-            Ok(match call.api.service.query(&call.caller, Query::Queue { queue }).await {
-                Err(error) if error.code == Code::NotFound => Scaling::default(),
-                answer => Scaling::from((answer?.queue()?, slots)),
-            }
-            .into())
+            let queue = call.api.queue_if_exists(&call.caller, queue).await?;
+            Ok(queue.map_or_else(Scaling::default, |queue| Scaling::from((queue, slots))).into())
         };
     }
     "jobs" {
