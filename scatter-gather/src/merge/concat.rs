@@ -3,7 +3,7 @@
 //! Without a JSON pointer, it joins whole bodies, which is useful for lines and CSV. With a JSON pointer, it joins the arrays
 //! at that pointer.
 
-use super::fold::Fold;
+use super::fold::{Fold, Staged};
 use super::{MergeFailure, Merged, Pointer, RejectedAnswer, ShardAnswer, json};
 use crate::gather::Reason;
 use bytes::{Bytes, BytesMut};
@@ -36,7 +36,7 @@ pub(super) struct Concat {
     bytes: usize,
 }
 
-pub(super) struct Part {
+struct Part {
     content_type: Option<Box<str>>,
     /// The whole body, or the text between the brackets of the array.
     text: Bytes,
@@ -71,8 +71,6 @@ impl Concat {
 }
 
 impl Fold for Concat {
-    type Staged = (u32, Part);
-
     fn check(&self) -> Result<(), Error> {
         if self.options.pointer.is_some() && !self.options.separator.is_empty() {
             return Err(Error::invalid(
@@ -86,7 +84,7 @@ impl Fold for Concat {
         self.options.pointer.iter().collect()
     }
 
-    fn stage(&self, answer: &ShardAnswer) -> Result<(Self::Staged, usize), RejectedAnswer> {
+    fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
         let part = if let Some(pointer) = &self.options.pointer {
             let raw = json::require(answer, pointer)?;
             // Only checks the array: the text between the brackets is kept unchanged.
@@ -104,12 +102,10 @@ impl Fold for Concat {
             }
         };
         let bytes = self.bytes + ENTRY_BYTES + part.text.len();
-        Ok(((answer.index, part), bytes))
-    }
-
-    fn commit(&mut self, (index, part): Self::Staged) {
-        self.bytes += ENTRY_BYTES + part.text.len();
-        self.parts.insert(index, part);
+        Ok(Staged::new(bytes, move || {
+            self.bytes = bytes;
+            self.parts.insert(answer.index, part);
+        }))
     }
 
     fn finish(&self) -> Result<Merged, MergeFailure> {

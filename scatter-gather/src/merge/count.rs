@@ -1,9 +1,8 @@
 //! `count`: counts answers, or the elements of an array in each answer.
 
-use super::fold::Fold;
+use super::fold::{Fold, Staged};
 use super::{MergeFailure, Merged, Pointer, RejectedAnswer, ShardAnswer, json};
 use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
 
 /// The options of `count`.
 #[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
@@ -31,27 +30,19 @@ impl Count {
 }
 
 impl Fold for Count {
-    type Staged = u64;
-
     fn result_pointers(&self) -> Vec<&Pointer> {
         vec![&self.options.pointer]
     }
 
-    fn stage(&self, answer: &ShardAnswer) -> Result<(u64, usize), RejectedAnswer> {
+    fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
         let pointer = &self.options.pointer;
         let more = match &self.options.of {
             _ if answer.nested => json::read(json::require(answer, pointer)?, "a count", pointer)?,
             None => 1,
-            Some(of) => {
-                let elements = json::require(answer, of)?;
-                json::read::<Vec<&RawValue>>(elements, "an array", of)?.len() as u64
-            }
+            Some(of) => json::elements(answer, of)?.len() as u64,
         };
-        Ok((self.count.saturating_add(more), size_of::<Self>()))
-    }
-
-    fn commit(&mut self, count: u64) {
-        self.count = count;
+        let count = self.count.saturating_add(more);
+        Ok(Staged::new(size_of::<Self>(), move || self.count = count))
     }
 
     fn finish(&self) -> Result<Merged, MergeFailure> {

@@ -1,39 +1,30 @@
 //! `each`: runs several mergers on the same answers and returns their results in one document, for example the best
 //! hits of a `top_k` and the facets of a `group_by`. An answer that one merger rejects is ignored by all.
 
-use super::fold::{AnyFold, Fold};
+use super::fold::{Fold, Staged};
 use super::{JsonOptions, MergeFailure, Merged, Pointer, RejectedAnswer, ShardAnswer, json_merge};
 use quorate_core::error::Error;
-use std::any::Any;
 
 /// The maximum number of mergers.
 const PARTS_MAX: usize = 16;
 
 /// The mergers of `each`.
 pub(super) struct Each {
-    parts: Vec<Box<dyn AnyFold>>,
+    pub(super) parts: Vec<Box<dyn Fold>>,
 }
 
 impl Each {
-    pub(super) fn new(parts: Vec<Box<dyn AnyFold>>) -> Self {
-        Self { parts }
-    }
-
     fn join(
         &self,
-        result: impl Fn(&dyn AnyFold) -> Result<Merged, MergeFailure>,
+        result: impl Fn(&dyn Fold) -> Result<Merged, MergeFailure>,
     ) -> Result<Merged, MergeFailure> {
         let parts = self.parts.iter().map(|part| Ok(result(&**part)?.body));
-        json_merge::merge_documents(
-            &parts.collect::<Result<Vec<_>, _>>()?,
-            JsonOptions::default(),
-        )
+        let parts: Vec<_> = parts.collect::<Result<_, _>>()?;
+        json_merge::merge_documents(&parts, JsonOptions::default())
     }
 }
 
 impl Fold for Each {
-    type Staged = Vec<Box<dyn Any + Send>>;
-
     fn check(&self) -> Result<(), Error> {
         let refuse = |problem: String| Err(Error::invalid(format!("merge.each: {problem}")));
         if self.parts.is_empty() || self.parts.len() > PARTS_MAX {
@@ -66,28 +57,21 @@ impl Fold for Each {
             .collect()
     }
 
-    fn stage(&self, answer: &ShardAnswer) -> Result<(Self::Staged, usize), RejectedAnswer> {
+    fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
         let mut all = Vec::with_capacity(self.parts.len());
-        let mut bytes = 0;
-        for part in &self.parts {
-            let (staged, part_bytes) = part.stage(answer)?;
-            all.push(staged);
-            bytes += part_bytes;
+        for part in &mut self.parts {
+            all.push(part.stage(answer)?);
         }
-        Ok((all, bytes))
-    }
-
-    fn commit(&mut self, staged: Self::Staged) {
-        for (part, staged) in self.parts.iter_mut().zip(staged) {
-            part.commit(staged);
-        }
+        let bytes = all.iter().map(|staged| staged.bytes).sum();
+        let commit = || all.into_iter().for_each(Staged::commit);
+        Ok(Staged::new(bytes, commit))
     }
 
     fn partial(&self) -> Result<Merged, MergeFailure> {
-        self.join(|part| part.partial())
+        self.join(Fold::partial)
     }
 
     fn finish(&self) -> Result<Merged, MergeFailure> {
-        self.join(|part| part.finish())
+        self.join(Fold::finish)
     }
 }

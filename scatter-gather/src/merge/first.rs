@@ -1,7 +1,7 @@
 //! `first`: returns one answer unchanged. If there are several, it returns the answer of the first shard in the map, so that
 //! the result does not depend on the order of arrival. With the policy `{"first":1}`, it returns the fastest answer.
 
-use super::fold::Fold;
+use super::fold::{Fold, Staged};
 use super::{MergeFailure, Merged, RejectedAnswer, ShardAnswer};
 
 /// The state of `first`.
@@ -11,25 +11,18 @@ pub(super) struct First {
 }
 
 impl Fold for First {
-    type Staged = Option<(u32, Merged)>;
-
-    fn stage(&self, answer: &ShardAnswer) -> Result<(Self::Staged, usize), RejectedAnswer> {
+    fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
         if let Some((index, kept)) = &self.kept
             && *index <= answer.index
         {
-            return Ok((None, kept.body.len()));
+            return Ok(Staged::new(kept.body.len(), || {}));
         }
         let merged = Merged {
             content_type: answer.content_type.clone(),
             body: answer.body.clone(),
         };
-        Ok((Some((answer.index, merged)), answer.body.len()))
-    }
-
-    fn commit(&mut self, staged: Self::Staged) {
-        if staged.is_some() {
-            self.kept = staged;
-        }
+        let keep = || self.kept = Some((answer.index, merged));
+        Ok(Staged::new(answer.body.len(), keep))
     }
 
     fn finish(&self) -> Result<Merged, MergeFailure> {

@@ -6,7 +6,7 @@
 //! the limit is rejected. A dropped group is never kept again, because `groups_max` names already sort before it. Therefore the
 //! sums of the kept groups are exact.
 
-use super::fold::Fold;
+use super::fold::{Fold, Staged};
 use super::number::Sum;
 use super::sum;
 use super::{
@@ -57,7 +57,7 @@ pub(super) struct GroupBy {
 }
 
 /// The changes that an answer causes.
-pub(super) struct Change {
+struct Change {
     /// The new sums of the groups of the answer.
     groups: BTreeMap<Box<str>, Sum>,
     /// The number of stored groups to drop. They are those whose names sort last.
@@ -74,6 +74,39 @@ impl GroupBy {
             other: Sum::default(),
             bytes: 0,
         }
+    }
+
+    /// Returns the changes that an answer causes.
+    fn change(&self, answer: &ShardAnswer) -> Result<Change, RejectedAnswer> {
+        let pointer = &self.options.pointer;
+        let raw = json::require(answer, pointer)?;
+        let given: BTreeMap<Box<str>, &RawValue> =
+            json::read(raw, "an object of numbers", pointer)?;
+        let mut change = Change {
+            groups: BTreeMap::new(),
+            dropped: 0,
+            other: self.other.clone(),
+            bytes: self.bytes,
+        };
+        let mut new = 0;
+        for (name, value) in given {
+            let mut sum = sum::number(value, pointer)?;
+            match self.groups.get(&name) {
+                Some(stored) => sum.add(stored)?,
+                None => new += 1,
+            }
+            change.groups.insert(name, sum);
+        }
+        if let Some(other) = &self.options.other
+            && let Some(raw) = json::at(json::text(&answer.body)?, other)?
+        {
+            change.other.add(&sum::number(raw, other)?)?;
+        }
+        self.limit(&mut change, new)?;
+        let added = change.groups.keys();
+        let added = added.filter(|name| !self.groups.contains_key(*name));
+        change.bytes += added.map(|name| GROUP_BYTES + name.len()).sum::<usize>();
+        Ok(change)
     }
 
     /// Adds the groups whose names sort last to `other` and drops them, until at most `groups_max` are left. `new` is the
@@ -129,8 +162,6 @@ impl GroupBy {
 }
 
 impl Fold for GroupBy {
-    type Staged = Change;
-
     fn check(&self) -> Result<(), Error> {
         let refuse = |problem: &str| Err(Error::invalid(format!("merge.group_by.{problem}")));
         let options = &self.options;
@@ -154,46 +185,16 @@ impl Fold for GroupBy {
         places
     }
 
-    fn stage(&self, answer: &ShardAnswer) -> Result<(Change, usize), RejectedAnswer> {
-        let pointer = &self.options.pointer;
-        let raw = json::require(answer, pointer)?;
-        let given: BTreeMap<Box<str>, &RawValue> =
-            json::read(raw, "an object of numbers", pointer)?;
-        let mut change = Change {
-            groups: BTreeMap::new(),
-            dropped: 0,
-            other: self.other.clone(),
-            bytes: self.bytes,
-        };
-        let mut new = 0;
-        for (name, value) in given {
-            let mut sum = sum::number(value, pointer)?;
-            match self.groups.get(&name) {
-                Some(stored) => sum.add(stored)?,
-                None => new += 1,
+    fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
+        let change = self.change(answer)?;
+        Ok(Staged::new(change.bytes, move || {
+            for _ in 0..change.dropped {
+                self.groups.pop_last();
             }
-            change.groups.insert(name, sum);
-        }
-        if let Some(other) = &self.options.other
-            && let Some(raw) = json::at(json::text(&answer.body)?, other)?
-        {
-            change.other.add(&sum::number(raw, other)?)?;
-        }
-        self.limit(&mut change, new)?;
-        let added = change.groups.keys();
-        let added = added.filter(|name| !self.groups.contains_key(*name));
-        change.bytes += added.map(|name| GROUP_BYTES + name.len()).sum::<usize>();
-        let bytes = change.bytes;
-        Ok((change, bytes))
-    }
-
-    fn commit(&mut self, change: Change) {
-        for _ in 0..change.dropped {
-            self.groups.pop_last();
-        }
-        self.groups.extend(change.groups);
-        self.other = change.other;
-        self.bytes = change.bytes;
+            self.groups.extend(change.groups);
+            self.other = change.other;
+            self.bytes = change.bytes;
+        }))
     }
 
     fn partial(&self) -> Result<Merged, MergeFailure> {
@@ -206,7 +207,7 @@ impl Fold for GroupBy {
             return self.partial();
         }
         let mut groups: Vec<_> = self.groups.iter().collect();
-        groups.sort_by(|(a_name, a), (b_name, b)| b.cmp(a).then(a_name.cmp(b_name)));
+        groups.sort_by(|(a_name, a), (b_name, b)| b.compare(a).then(a_name.cmp(b_name)));
         let mut other = self.other.clone();
         for (_, sum) in groups.drain(top..) {
             let added = other.add(sum);
@@ -236,10 +237,9 @@ mod tests {
             nested: false,
         };
         let many = (0..1_000).map(|i| (i.to_string(), serde_json::Value::from(1)));
-        let (all, _) = merger.stage(&answer(many.collect())).unwrap();
-        merger.commit(all);
+        merger.stage(&answer(many.collect())).unwrap().commit();
         let few = serde_json::json!({"7": 1, "a": 1, "0a": 1});
-        let (change, _) = merger.stage(&answer(few)).unwrap();
+        let change = merger.change(&answer(few)).unwrap();
         assert_eq!((change.groups.len(), change.dropped), (2, 1));
     }
 }

@@ -3,13 +3,12 @@
 //! The bounds 1, 5, 10 define four buckets: up to 1, up to 5, up to 10, and above. A leaf sends the counts, or the
 //! numbers themselves if the definition has `values`.
 
-use super::fold::Fold;
+use super::fold::{Fold, Staged};
 use super::number::Decimal;
 use super::{MergeFailure, Merged, Pointer, RejectedAnswer, ShardAnswer, json};
 use quorate_core::error::Error;
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
-use serde_json::value::RawValue;
 
 /// The maximum number of bounds.
 const BOUNDS_MAX: usize = 1_000;
@@ -55,19 +54,15 @@ impl Histogram {
             pointer, values, ..
         } = &self.options;
         if let Some(values) = values.as_ref().filter(|_| !answer.nested) {
-            let numbers = json::require(answer, values)?;
             let mut counts = vec![0; self.counts.len()];
-            for number in json::read::<Vec<&RawValue>>(numbers, "an array", values)? {
+            for number in json::elements(answer, values)? {
                 let number = json::decimal(number, values)?;
                 counts[self.bounds.partition_point(|bound| *bound < number)] += 1;
             }
             return Ok(counts);
         }
-        let counts: Vec<u64> = json::read(
-            json::require(answer, pointer)?,
-            "an array of counts",
-            pointer,
-        )?;
+        let raw = json::require(answer, pointer)?;
+        let counts: Vec<u64> = json::read(raw, "an array of counts", pointer)?;
         if counts.len() != self.counts.len() {
             return Err(RejectedAnswer::malformed(format!(
                 "the answer has {} buckets at {pointer}, and the histogram has {}",
@@ -80,8 +75,6 @@ impl Histogram {
 }
 
 impl Fold for Histogram {
-    type Staged = Vec<u64>;
-
     fn check(&self) -> Result<(), Error> {
         let bounds = &self.bounds;
         let increasing = bounds.windows(2).all(|pair| pair[0] < pair[1]);
@@ -97,19 +90,14 @@ impl Fold for Histogram {
         vec![&self.options.pointer]
     }
 
-    fn stage(&self, answer: &ShardAnswer) -> Result<(Vec<u64>, usize), RejectedAnswer> {
+    fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
         let mut counts = self.counts_of(answer)?;
         for (count, kept) in counts.iter_mut().zip(&self.counts) {
             *count = count.checked_add(*kept).ok_or_else(|| {
                 RejectedAnswer::malformed("the count of a bucket is out of range")
             })?;
         }
-        let bytes = counts.len() * 16;
-        Ok((counts, bytes))
-    }
-
-    fn commit(&mut self, counts: Vec<u64>) {
-        self.counts = counts;
+        Ok(Staged::new(counts.len() * 16, || self.counts = counts))
     }
 
     fn finish(&self) -> Result<Merged, MergeFailure> {

@@ -65,6 +65,14 @@ pub(super) fn read<'a, T: serde::Deserialize<'a>>(
         .map_err(|_| RejectedAnswer::malformed(format!("the answer's {pointer} is not {what}")))
 }
 
+/// Returns the elements of the array at `pointer`.
+pub(super) fn elements<'a>(
+    answer: &'a ShardAnswer,
+    pointer: &Pointer,
+) -> Result<Vec<&'a RawValue>, RejectedAnswer> {
+    read(require(answer, pointer)?, "an array", pointer)
+}
+
 /// Reads a number for comparisons.
 pub(super) fn decimal(raw: &RawValue, pointer: &Pointer) -> Result<Decimal, RejectedAnswer> {
     Decimal::read(raw.get()).ok_or_else(|| no_number(pointer))

@@ -4,7 +4,7 @@
 //! define how to resolve it. The bodies are stored unchanged and merged at the end in the order of the shards, so that
 //! `first` and `last` do not depend on the order of arrival.
 
-use super::fold::Fold;
+use super::fold::{Fold, Staged};
 use super::{MergeFailure, Merged, RejectedAnswer, ShardAnswer, json};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -72,24 +72,20 @@ impl JsonMerge {
 }
 
 impl Fold for JsonMerge {
-    type Staged = (u32, Bytes, usize);
-
     fn reads_json(&self) -> bool {
         true
     }
 
-    fn stage(&self, answer: &ShardAnswer) -> Result<(Self::Staged, usize), RejectedAnswer> {
+    fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
         let text = json::document(answer)?.get().as_bytes();
         let body = answer.body.slice_ref(text);
         // While documents are merged, a member or element takes more memory than its text.
         let parts = text.iter().filter(|byte| matches!(byte, b':' | b','));
-        let bytes = body.len() + PART_BYTES * parts.count();
-        Ok(((answer.index, body, bytes), self.bytes + bytes))
-    }
-
-    fn commit(&mut self, (index, body, bytes): Self::Staged) {
-        self.bytes += bytes;
-        self.bodies.insert(index, body);
+        let bytes = self.bytes + body.len() + PART_BYTES * parts.count();
+        Ok(Staged::new(bytes, move || {
+            self.bytes = bytes;
+            self.bodies.insert(answer.index, body);
+        }))
     }
 
     fn finish(&self) -> Result<Merged, MergeFailure> {

@@ -4,7 +4,7 @@
 //! matter. The result is the body of the first shard with the winning answer. A *ballot* counts the votes for one distinct
 //! answer.
 
-use super::fold::Fold;
+use super::fold::{Fold, Staged};
 use super::{MergeFailure, Merged, Pointer, RejectedAnswer, ShardAnswer, json};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -34,7 +34,8 @@ pub(super) struct Majority {
     bytes: usize,
 }
 
-pub(super) struct Ballot {
+#[derive(Default)]
+struct Ballot {
     votes: u64,
     /// The first shard with this answer.
     index: u32,
@@ -103,13 +104,11 @@ impl Majority {
 }
 
 impl Fold for Majority {
-    type Staged = (Vec<(Bytes, Ballot)>, usize);
-
     fn reads_json(&self) -> bool {
         self.options.pointer.is_some()
     }
 
-    fn stage(&self, answer: &ShardAnswer) -> Result<(Self::Staged, usize), RejectedAnswer> {
+    fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
         let ballots = self.ballots(answer)?;
         let added = ballots.iter().map(|(choice, ballot)| {
             match self.ballots.get(choice) {
@@ -119,24 +118,17 @@ impl Fold for Majority {
             }
         });
         let bytes = self.bytes + added.sum::<usize>();
-        Ok(((ballots, bytes), bytes))
-    }
-
-    fn commit(&mut self, (ballots, bytes): Self::Staged) {
-        self.bytes = bytes;
-        for (choice, ballot) in ballots {
-            let kept = self.ballots.entry(choice).or_insert(Ballot {
-                votes: 0,
-                index: u32::MAX,
-                content_type: None,
-                body: Bytes::new(),
-            });
-            let votes = kept.votes.saturating_add(ballot.votes);
-            if ballot.index < kept.index || kept.votes == 0 {
-                *kept = ballot;
+        Ok(Staged::new(bytes, move || {
+            self.bytes = bytes;
+            for (choice, ballot) in ballots {
+                let kept = self.ballots.entry(choice).or_default();
+                let votes = kept.votes.saturating_add(ballot.votes);
+                if ballot.index < kept.index || kept.votes == 0 {
+                    *kept = ballot;
+                }
+                kept.votes = votes;
             }
-            kept.votes = votes;
-        }
+        }))
     }
 
     fn partial(&self) -> Result<Merged, MergeFailure> {

@@ -1,6 +1,6 @@
 //! `min` and `max`: return the smallest or largest number at a pointer, as its leaf wrote it.
 
-use super::fold::Fold;
+use super::fold::{Fold, Staged};
 use super::number::Decimal;
 use super::{MergeFailure, Merged, Pointer, RejectedAnswer, ShardAnswer, json};
 use std::cmp::Ordering;
@@ -14,7 +14,7 @@ pub(super) struct MinMax {
 }
 
 /// A number, its shard, and its text.
-pub(super) struct BestNumber {
+struct BestNumber {
     number: Decimal,
     index: u32,
     text: Box<str>,
@@ -31,13 +31,11 @@ impl MinMax {
 }
 
 impl Fold for MinMax {
-    type Staged = Option<BestNumber>;
-
     fn result_pointers(&self) -> Vec<&Pointer> {
         vec![&self.pointer]
     }
 
-    fn stage(&self, answer: &ShardAnswer) -> Result<(Self::Staged, usize), RejectedAnswer> {
+    fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
         let raw = json::require(answer, &self.pointer)?;
         let number = json::decimal(raw, &self.pointer)?;
         let bytes = size_of::<Self>() + number.bytes() + raw.get().len();
@@ -54,13 +52,7 @@ impl Fold for MinMax {
             index: answer.index,
             text: raw.get().into(),
         });
-        Ok((best, bytes))
-    }
-
-    fn commit(&mut self, staged: Self::Staged) {
-        if staged.is_some() {
-            self.best = staged;
-        }
+        Ok(Staged::new(bytes, || self.best = best.or(self.best.take())))
     }
 
     fn finish(&self) -> Result<Merged, MergeFailure> {

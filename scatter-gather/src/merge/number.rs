@@ -162,6 +162,12 @@ impl Sum {
         )))
     }
 
+    /// Compares the values of two sums, so that `1` equals `1.0`.
+    pub(super) fn compare(&self, other: &Self) -> Ordering {
+        let fraction = self.fraction.max(other.fraction);
+        self.scaled(fraction).cmp(&other.scaled(fraction))
+    }
+
     /// Returns the mantissa of this sum with `fraction` decimal places, which must be at least as many as it has.
     fn scaled(&self, fraction: u32) -> Cow<'_, BigInt> {
         match fraction - self.fraction {
@@ -173,19 +179,6 @@ impl Sum {
     /// Returns the size on the heap in bytes.
     pub(super) fn bytes(&self) -> usize {
         usize::try_from(self.mantissa.bits() / 8).unwrap_or(usize::MAX)
-    }
-}
-
-impl PartialOrd for Sum {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Sum {
-    fn cmp(&self, other: &Self) -> Ordering {
-        let fraction = self.fraction.max(other.fraction);
-        self.scaled(fraction).cmp(&other.scaled(fraction))
     }
 }
 

@@ -82,19 +82,10 @@ impl FromStr for Pointer {
 }
 
 fn unescape(token: &str) -> Option<String> {
-    let mut plain = String::with_capacity(token.len());
-    let mut chars = token.chars();
-    while let Some(c) = chars.next() {
-        plain.push(match c {
-            '~' => match chars.next()? {
-                '0' => '~',
-                '1' => '/',
-                _ => return None,
-            },
-            c => c,
-        });
-    }
-    Some(plain)
+    let mut escapes = token.split('~').skip(1);
+    let is_valid = escapes.all(|rest| rest.starts_with(['0', '1']));
+    // In the other order, `~01` would become `/` (RFC 6901, section 4).
+    is_valid.then(|| token.replace("~1", "/").replace("~0", "~"))
 }
 
 impl fmt::Display for Pointer {

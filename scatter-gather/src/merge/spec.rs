@@ -7,7 +7,7 @@ use super::concat::{Concat, ConcatOptions};
 use super::count::{Count, CountOptions};
 use super::each::Each;
 use super::first::First;
-use super::fold::{AnyFold, Limited};
+use super::fold::{Fold, Limited};
 use super::group_by::{GroupBy, GroupByOptions};
 use super::histogram::{Histogram, HistogramOptions};
 use super::json_merge::{JsonMerge, JsonOptions};
@@ -181,7 +181,7 @@ impl MergeSpec {
     }
 
     /// Returns the initial state of the merger. Returns `None` for a merge container, which keeps its own state.
-    pub(super) fn fold(&self) -> Option<Box<dyn AnyFold>> {
+    pub(super) fn fold(&self) -> Option<Box<dyn Fold>> {
         Some(match self.clone() {
             Self::Concat(options) => Box::new(Concat::new(options)),
             Self::TopK(options) => Box::new(TopK::new(options)),
@@ -196,7 +196,7 @@ impl MergeSpec {
             Self::Majority(options) => Box::new(Majority::new(options)),
             Self::Each(parts) => {
                 let parts: Option<Vec<_>> = parts.iter().map(Self::fold).collect();
-                Box::new(Each::new(parts?))
+                Box::new(Each { parts: parts? })
             }
             Self::Http(_) | Self::Grpc(_) => return None,
         })
@@ -222,7 +222,7 @@ fn has_array_as_options(definition: &Value) -> bool {
 pub struct Builtin(MergeSpec);
 
 impl Builtin {
-    fn fold(&self) -> Box<dyn AnyFold> {
+    fn fold(&self) -> Box<dyn Fold> {
         let fold = self.0.fold();
         fold.expect("a Builtin is created only from a specification that has a fold")
     }

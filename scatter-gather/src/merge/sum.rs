@@ -1,6 +1,6 @@
 //! `sum`: adds up the numbers at a pointer.
 
-use super::fold::Fold;
+use super::fold::{Fold, Staged};
 use super::number::Sum;
 use super::{MergeFailure, Merged, Pointer, RejectedAnswer, ShardAnswer, json};
 use serde_json::value::RawValue;
@@ -26,21 +26,15 @@ impl SumFold {
 }
 
 impl Fold for SumFold {
-    type Staged = Sum;
-
     fn result_pointers(&self) -> Vec<&Pointer> {
         vec![&self.pointer]
     }
 
-    fn stage(&self, answer: &ShardAnswer) -> Result<(Sum, usize), RejectedAnswer> {
+    fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
         let mut sum = number(json::require(answer, &self.pointer)?, &self.pointer)?;
         sum.add(&self.sum)?;
         let bytes = size_of::<Sum>() + sum.bytes();
-        Ok((sum, bytes))
-    }
-
-    fn commit(&mut self, sum: Sum) {
-        self.sum = sum;
+        Ok(Staged::new(bytes, || self.sum = sum))
     }
 
     fn finish(&self) -> Result<Merged, MergeFailure> {

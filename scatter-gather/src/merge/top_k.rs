@@ -4,7 +4,7 @@
 //! scores have the same order for every order of arrival. If the option `key` is set, only the best element for each key
 //! counts.
 
-use super::fold::Fold;
+use super::fold::{Fold, Staged};
 use super::number::Decimal;
 use super::{MergeFailure, Merged, Pointer, RejectedAnswer, ShardAnswer, json};
 use quorate_core::error::Error;
@@ -65,7 +65,7 @@ pub(super) struct TopK {
     kept: Vec<Entry>,
 }
 
-pub(super) struct Entry {
+struct Entry {
     rank: Rank,
     element: Box<str>,
 }
@@ -76,12 +76,6 @@ struct Rank {
     key: Option<Box<str>>,
     index: u32,
     position: usize,
-}
-
-/// An element to keep after an answer is merged: the position of an element that is already kept, or a new element.
-pub(super) enum Pick {
-    Kept(usize),
-    New(Entry),
 }
 
 impl TopK {
@@ -113,8 +107,7 @@ impl TopK {
 
     /// Returns the elements of an answer that may be among the best, with their texts.
     fn read<'a>(&self, answer: &'a ShardAnswer) -> Result<Vec<(Rank, &'a str)>, RejectedAnswer> {
-        let raw = json::require(answer, &self.options.pointer)?;
-        let elements: Vec<&RawValue> = json::read(raw, "an array", &self.options.pointer)?;
+        let elements = json::elements(answer, &self.options.pointer)?;
         let full = self.kept.len() == self.capacity();
         let worst = self.kept.last().filter(|_| full);
         let mut found = Vec::new();
@@ -164,8 +157,6 @@ fn part<'e>(
 }
 
 impl Fold for TopK {
-    type Staged = Vec<Pick>;
-
     fn check(&self) -> Result<(), Error> {
         let (k, all) = (self.options.k, self.capacity());
         if k == 0 || all > KEPT_MAX {
@@ -185,7 +176,7 @@ impl Fold for TopK {
         vec![&self.options.pointer]
     }
 
-    fn stage(&self, answer: &ShardAnswer) -> Result<(Self::Staged, usize), RejectedAnswer> {
+    fn stage<'a>(&'a mut self, answer: &'a ShardAnswer) -> Result<Staged<'a>, RejectedAnswer> {
         let new = self.read(answer)?;
         let kept = self.kept.iter().map(|entry| (&entry.rank, &*entry.element));
         let all = kept.chain(new.iter().map(|(rank, element)| (rank, *element)));
@@ -205,26 +196,19 @@ impl Fold for TopK {
         let sizes = all.iter().map(|(_, (rank, element))| size(rank, element));
         let bytes = sizes.sum();
         let page: Vec<usize> = all.into_iter().map(|(at, _)| at).collect();
-        // Only the new elements that are kept are copied.
-        let mut new: Vec<_> = new.into_iter().map(Some).collect();
-        let picks = page.into_iter().filter_map(|at| {
-            let Some(at) = at.checked_sub(self.kept.len()) else {
-                return Some(Pick::Kept(at));
-            };
-            let (rank, element) = new[at].take()?;
-            let element = element.into();
-            Some(Pick::New(Entry { rank, element }))
-        });
-        Ok((picks.collect(), bytes))
-    }
-
-    fn commit(&mut self, picks: Self::Staged) {
-        let mut before: Vec<_> = self.kept.drain(..).map(Some).collect();
-        let page = picks.into_iter().filter_map(|pick| match pick {
-            Pick::Kept(at) => before[at].take(),
-            Pick::New(entry) => Some(entry),
-        });
-        self.kept.extend(page);
+        Ok(Staged::new(bytes, move || {
+            let mut old: Vec<_> = self.kept.drain(..).map(Some).collect();
+            let mut new: Vec<_> = new.into_iter().map(Some).collect();
+            self.kept.extend(page.into_iter().filter_map(|at| {
+                let Some(at) = at.checked_sub(old.len()) else {
+                    return old[at].take();
+                };
+                // Only the new elements that are kept are copied.
+                let (rank, element) = new[at].take()?;
+                let element = element.into();
+                Some(Entry { rank, element })
+            }));
+        }))
     }
 
     fn partial(&self) -> Result<Merged, MergeFailure> {
