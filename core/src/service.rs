@@ -142,6 +142,14 @@ pub struct ClusterInfo {
 }
 
 impl ClusterInfo {
+    /// Returns the state of an endpoint that can serve requests, and belongs to no cluster.
+    pub fn ready() -> Self {
+        Self {
+            ready: true,
+            ..Self::default()
+        }
+    }
+
     /// Returns the state of an endpoint that cannot serve requests, for this reason.
     pub fn unready(reason: impl Into<String>) -> Self {
         Self {

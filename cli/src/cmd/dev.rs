@@ -85,7 +85,7 @@ async fn container(pattern: Pattern, settings: Settings, shutdown: Shutdown) -> 
         ..program.spec("dev")
     };
     let exit = run(spec, settings, shutdown.clone(), |starting| async move {
-        let service = (program.dev)(starting.clone()).await?;
+        let service = (program.serve.start)(starting.clone()).await?;
         tokio::spawn(greet(program, starting, service.status.clone()));
         Ok(service)
     });

@@ -80,6 +80,8 @@ impl ContainerSpec {
 /// The input for the start of a service.
 #[derive(Clone, Debug)]
 pub struct StartContext {
+    /// `serve`, `sidecar` or `dev`.
+    pub role: &'static str,
     /// The settings.
     pub settings: Arc<Settings>,
     /// The address of the API listener.
@@ -109,17 +111,27 @@ pub struct StartedService {
     pub stop: BoxFuture<'static, ()>,
 }
 
+impl StartedService {
+    /// Returns a service that is always ready, and has nothing to stop.
+    pub fn new(api: Router, grpc_services: &[&str], dashboard: Option<Dashboard>) -> Self {
+        let (sender, status) = watch::channel(ClusterInfo::ready());
+        Self {
+            api,
+            grpc_services: grpc_services.iter().map(ToString::to_string).collect(),
+            dashboard,
+            status,
+            stop: Box::pin(async move { drop(sender) }),
+        }
+    }
+}
+
 /// Runs a container until `shutdown` is triggered or the service fails. Failures are logged.
-pub async fn run<S, F>(
+pub async fn run<F: Future<Output = Result<StartedService, Failure>>>(
     spec: ContainerSpec,
     settings: Settings,
     shutdown: Shutdown,
-    start: S,
-) -> Exit
-where
-    S: FnOnce(StartContext) -> F,
-    F: Future<Output = Result<StartedService, Failure>>,
-{
+    start: impl FnOnce(StartContext) -> F,
+) -> Exit {
     match Box::pin(serve(spec, Arc::new(settings), &shutdown, start)).await {
         Ok(()) => Exit::Ok,
         Err(failure) => {
@@ -129,16 +141,12 @@ where
     }
 }
 
-async fn serve<S, F>(
+async fn serve<F: Future<Output = Result<StartedService, Failure>>>(
     spec: ContainerSpec,
     settings: Arc<Settings>,
     shutdown: &Shutdown,
-    start: S,
-) -> Result<(), Failure>
-where
-    S: FnOnce(StartContext) -> F,
-    F: Future<Output = Result<StartedService, Failure>>,
-{
+    start: impl FnOnce(StartContext) -> F,
+) -> Result<(), Failure> {
     raise_fd_limit();
     let metrics = Metrics::install(&spec, &settings);
     let (api, api_listener) = listen::open("listen", spec.api, &settings.listen)?;
@@ -205,6 +213,7 @@ where
 
     let begin = Instant::now();
     let context = StartContext {
+        role: spec.role,
         settings: Arc::clone(&settings),
         api,
         ops,

@@ -23,7 +23,6 @@
 //!         about: "The API beside an application",
 //!         start: |starting| Box::pin(start_sidecar(starting)),
 //!     },
-//!     dev: |starting| Box::pin(start_server(starting)),
 //!     greeting: |starting| format!("my queue is ready at http://{}", starting.api),
 //! };
 //!
@@ -56,7 +55,7 @@ mod protobuf_limit;
 mod recorder;
 pub mod remote;
 #[cfg(feature = "replica")]
-pub mod replica;
+mod replica;
 mod request_metrics;
 pub mod roles;
 pub mod serve;

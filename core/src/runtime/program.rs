@@ -28,13 +28,11 @@ pub struct Program {
     pub version: &'static str,
     /// The description of the pattern.
     pub about: &'static str,
-    /// A server.
+    /// A server. `quorate dev` starts it too, with the role `dev`.
     pub serve: Role,
     /// A sidecar beside an application.
     pub sidecar: Role,
-    /// Starts a server for development. It stores its data in memory unless the settings contain a data directory.
-    pub dev: Start,
-    /// Returns the text that `quorate dev` prints when that server is ready: its addresses, and the first steps.
+    /// Returns the text that `quorate dev` prints when the server is ready: its addresses, and the first steps.
     pub greeting: fn(&StartContext) -> String,
 }
 
@@ -155,7 +153,6 @@ mod tests {
             about: "About the pattern",
             serve: role("serve", "About the server"),
             sidecar: role("sidecar", "About the sidecar"),
-            dev: start,
             greeting: |_| String::new(),
         };
         let mut command = program.command();

@@ -6,6 +6,7 @@ use crate::error::Error;
 use crate::retry::Backoff;
 use crate::service::ClusterInfo;
 use crate::token::BearerToken;
+use futures::future::BoxFuture;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -43,19 +44,17 @@ impl Settings {
 
 /// Polls the state of the cluster behind a container for as long as the container runs. The readiness of a sidecar is that
 /// of its cluster and does not depend on the application.
-pub fn status<F>(
-    cluster: impl Fn() -> F + Send + 'static,
+pub fn status<C: Send + 'static>(
+    client: C,
+    cluster: fn(&C) -> BoxFuture<'_, Result<ClusterInfo, Error>>,
     drain: CancellationToken,
-) -> watch::Receiver<ClusterInfo>
-where
-    F: Future<Output = Result<ClusterInfo, Error>> + Send,
-{
+) -> watch::Receiver<ClusterInfo> {
     let (container, status) = watch::channel(ClusterInfo::unready("connecting to the servers"));
     // The task continues during the graceful shutdown, because the container treats a closed channel as a failure.
     tokio::spawn(async move {
         let mut backoff = Backoff::default();
         while !container.is_closed() {
-            container.send_replace(match cluster().await {
+            container.send_replace(match cluster(&client).await {
                 Ok(info) => {
                     backoff.succeeded("connected to the servers again");
                     // The container itself is not a node of the cluster.

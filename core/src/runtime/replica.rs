@@ -1,28 +1,47 @@
 //! The replica of a container: its configuration from the settings, and its state.
 
-use super::container::StartContext;
+use super::container::{StartContext, StartedService};
 use super::exit::Failure;
 use super::listen;
 use super::settings::Settings;
 use crate::client;
+use crate::machine::StateMachine;
+use crate::metrics::Scrape;
 use crate::node::backup::Schedule;
-use crate::node::{Config, NodeState, NodeStatus, StartError};
+use crate::node::{Config, Node, NodeState, NodeStatus, StartError};
 use crate::service::ClusterInfo;
 use crate::types::NodeId;
-use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::watch;
 
 impl StartContext {
-    /// Returns the configuration of the replica. Without a data directory, the replica stores everything in memory.
+    /// Starts the replica. `collect` returns its metrics, as in [`Metrics::collect_with`](super::Metrics::collect_with).
     ///
     /// # Errors
-    /// The settings contradict each other, or the listener for peers breaks the bind rules.
-    pub fn replica(&self, data_dir: Option<PathBuf>) -> Result<Config, Failure> {
+    /// The settings contradict each other, the data directory cannot be used, or the listener for peers cannot be opened.
+    pub async fn start_node<M: StateMachine, F: Future<Output = Scrape> + Send + 'static>(
+        &self,
+        collect: fn(Node<M>, usize) -> F,
+    ) -> Result<Node<M>, Failure> {
+        let node = Node::start(self.replica()?).await?;
+        let measured = node.clone();
+        let collect = move |max| collect(measured.clone(), max);
+        self.metrics.collect_with(collect);
+        Ok(node)
+    }
+
+    /// Returns the configuration of the replica. Without a data directory, the replica stores everything in memory.
+    fn replica(&self) -> Result<Config, Failure> {
         let settings = &self.settings;
+        if settings.data_dir.is_none() && self.role != "dev" {
+            return Err(Failure::config(
+                "data_dir is required; set QUORATE_DATA_DIR (--data-dir) to a directory on a disk that survives restarts \
+                 (`quorate dev` needs none)",
+            ));
+        }
         let mut config = Config {
             peer_tls: settings.peer_tls(),
-            data_dir,
+            data_dir: settings.data_dir.clone(),
             memory_bytes: settings.memory_bytes,
             upgrade_automatically: settings.upgrade_automatically,
             backup: settings.backup.clone().map(|location| Schedule {
@@ -94,18 +113,16 @@ impl StartContext {
         settings.servers_ca = settings.servers_ca.or(settings.peer_tls_ca.clone());
         settings.cluster().map(Some)
     }
+}
 
-    /// Returns the data directory, which `serve` requires.
-    ///
-    /// # Errors
-    /// The setting is missing.
-    pub fn require_data_dir(&self) -> Result<PathBuf, Failure> {
-        self.settings.data_dir.clone().ok_or_else(|| {
-            Failure::config(
-                "data_dir is required; set QUORATE_DATA_DIR (--data-dir) to a directory on a disk that survives restarts \
-                 (`quorate dev` needs none)",
-            )
-        })
+impl StartedService {
+    /// Makes a replica in this process the cluster of this service. The service has its state, and shuts it down at the end.
+    #[must_use]
+    pub fn with_node<M: StateMachine>(mut self, node: Node<M>) -> Self {
+        let cluster = node.clone();
+        self.status = status(node.status());
+        self.stop = Box::pin(async move { node.shutdown().await });
+        self.with_cluster(cluster)
     }
 }
 
@@ -121,7 +138,7 @@ impl From<StartError> for Failure {
 
 /// Converts the state of a replica for its container. When the replica has failed, the returned channel closes, which stops the
 /// container.
-pub fn status(mut node: watch::Receiver<NodeStatus>) -> watch::Receiver<ClusterInfo> {
+fn status(mut node: watch::Receiver<NodeStatus>) -> watch::Receiver<ClusterInfo> {
     let (container, status) = watch::channel(ClusterInfo::default());
     tokio::spawn(async move {
         loop {
@@ -148,8 +165,9 @@ mod tests {
         let flags = FlagValues::new();
         let settings = Settings::load_from(Pattern::WorkQueue, &flags, variables).unwrap();
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
-        let spec = ContainerSpec::new(Pattern::WorkQueue, "serve", "1");
+        let spec = ContainerSpec::new(Pattern::WorkQueue, "dev", "1");
         let context = StartContext {
+            role: spec.role,
             metrics: Metrics::install(&spec, &settings),
             settings: settings.into(),
             api: any,
@@ -157,7 +175,7 @@ mod tests {
             bind_policy: BindPolicy::Enforce,
             drain: tokio_util::sync::CancellationToken::new(),
         };
-        context.replica(None)
+        context.replica()
     }
 
     /// A replica that cannot know its own number does not start, and a single replica needs no settings.

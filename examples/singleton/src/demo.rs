@@ -231,12 +231,7 @@ async fn elections() -> Result<(SocketAddr, Shutdown)> {
         ..ContainerSpec::new(Pattern::LeaderElection, "dev", server::VERSION)
     };
     let shutdown = Shutdown::manual();
-    tokio::spawn(container(
-        spec,
-        settings,
-        shutdown.clone(),
-        server::dev_replica,
-    ));
+    tokio::spawn(container(spec, settings, shutdown.clone(), server::replica));
     Ok((address, shutdown))
 }
 

@@ -121,7 +121,7 @@ fn serve(variables: &[(&str, &str)]) -> std::net::SocketAddr {
         ops: Some(ops),
         ..ContainerSpec::new(Pattern::WorkQueue, "dev", "0")
     };
-    let start = quorate_work_queue::server::dev_replica;
+    let start = quorate_work_queue::server::replica;
     tokio::spawn(runtime::run(
         spec,
         settings.unwrap(),

@@ -8,16 +8,11 @@ mod metrics;
 mod replica;
 mod sidecar;
 
-pub use replica::{dev_replica, replica};
+pub use replica::replica;
 pub use sidecar::sidecar;
 
-use crate::api::{Api, grpc};
-use futures::future::BoxFuture;
-use quorate_core::runtime::{
-    ClusterInfo, Failure, Pattern, Program, Role, StartContext, StartedService,
-};
+use quorate_core::runtime::{Failure, Pattern, Program, Role, StartContext};
 use quorate_core::types::Name;
-use tokio::sync::watch;
 
 /// The version of this build, which `/v1/info` returns.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -38,7 +33,6 @@ pub const PROGRAM: Program = Program {
         about: "The API beside an application, connected to the cluster in QUORATE_SERVERS",
         start: |starting| Box::pin(sidecar(starting)),
     },
-    dev: |starting| Box::pin(dev_replica(starting)),
     greeting,
 };
 
@@ -56,21 +50,6 @@ Become the leader, and show the current leader:
   curl -s http://{api}/v1/elections/planner
   QUORATE_SERVERS=http://{api} quorate election exec planner -- sh -c 'echo leading with $ELECTION_FENCING_TOKEN; sleep 60'"
     )
-}
-
-fn started(
-    api: &Api,
-    routes: axum::Router,
-    status: watch::Receiver<ClusterInfo>,
-    stop: BoxFuture<'static, ()>,
-) -> StartedService {
-    StartedService {
-        api: routes,
-        dashboard: Some(api.dashboard()),
-        grpc_services: vec![grpc::SERVICE.to_owned()],
-        status,
-        stop,
-    }
 }
 
 /// Parses the value of a setting as a name.

@@ -30,7 +30,7 @@ pub struct Container {
 impl Container {
     /// Starts a server that stores everything in memory.
     pub async fn start() -> Self {
-        Self::run("dev", &[], server::dev_replica).await
+        Self::run("dev", &[], server::replica).await
     }
 
     /// Starts a sidecar of this container.

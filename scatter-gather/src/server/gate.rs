@@ -4,10 +4,9 @@ use crate::api::gate_router;
 use crate::gate::Gate;
 use crate::pool::LeafUrl;
 use crate::server::{metrics, upstream};
-use quorate_core::runtime::{ClusterInfo, Failure, StartContext, StartedService};
+use quorate_core::runtime::{Failure, StartContext, StartedService};
 use std::future::ready;
 use std::sync::Arc;
-use tokio::sync::watch;
 
 /// Returns a gate in front of the leaf that the setting `upstream` names. The gate is ready even if the leaf is not.
 ///
@@ -29,16 +28,7 @@ pub async fn gate(starting: StartContext) -> Result<StartedService, Failure> {
     starting
         .metrics
         .collect_with(move |_| ready(metrics::of_gate(&measured)));
-    let (status, seen) = watch::channel(ClusterInfo {
-        ready: true,
-        ..ClusterInfo::default()
-    });
-    Ok(StartedService {
-        api: gate_router(gate, settings.requires_credentials(), token)?,
-        // All paths belong to the leaf.
-        dashboard: None,
-        grpc_services: Vec::new(),
-        status: seen,
-        stop: Box::pin(async move { drop(status) }),
-    })
+    let api = gate_router(gate, settings.requires_credentials(), token)?;
+    // There is no dashboard, because all paths belong to the leaf.
+    Ok(StartedService::new(api, &[], None))
 }

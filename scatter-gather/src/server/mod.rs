@@ -31,7 +31,6 @@ pub const PROGRAM: Program = Program {
         about: "A gate in front of the leaf in QUORATE_UPSTREAM",
         start: |starting| Box::pin(gate(starting)),
     },
-    dev: |starting| Box::pin(root(starting)),
     greeting,
 };
 

@@ -24,12 +24,9 @@ pub async fn root(starting: StartContext) -> Result<StartedService, Failure> {
     starting
         .metrics
         .collect_with(move |max| ready(metrics::of_root(&measured, max)));
-    let (status, seen) = tokio::sync::watch::channel(ClusterInfo {
-        ready: true,
-        ..ClusterInfo::default()
-    });
-    // The container stops when the sender is dropped, so the task that watches the file holds it, or else `stop` does.
-    let mut status = Some(status);
+    let definable = settings.fanouts_api || starting.api.ip().is_loopback();
+    let api = Api::new(Arc::clone(&root), definable);
+    let mut service = StartedService::new(api.router()?, &[SERVICE], Some(api.dashboard()));
     if let Some(path) = settings.fanouts_file.clone() {
         let reading = path.clone();
         let loaded = tokio::task::spawn_blocking(move || load(&reading)).await;
@@ -38,17 +35,9 @@ pub async fn root(starting: StartContext) -> Result<StartedService, Failure> {
         root.put_file(&loaded.fanouts)
             .map_err(|why| Failure::config(format!("fanouts_file {}: {why}", path.display())))?;
         tracing::info!(file = %path.display(), fanouts = loaded.fanouts.len(), "applied the definitions");
-        if let Some(status) = status.take() {
-            tokio::spawn(watch(Arc::clone(&root), path, loaded.text, status));
-        }
+        let status = tokio::sync::watch::Sender::new(ClusterInfo::ready());
+        service.status = status.subscribe();
+        tokio::spawn(watch(root, path, loaded.text, status));
     }
-    let definable = settings.fanouts_api || starting.api.ip().is_loopback();
-    let api = Api::new(root, definable);
-    Ok(StartedService {
-        api: api.router()?,
-        dashboard: Some(api.dashboard()),
-        grpc_services: vec![SERVICE.to_owned()],
-        status: seen,
-        stop: Box::pin(async move { drop(status) }),
-    })
+    Ok(service)
 }

@@ -9,18 +9,14 @@ mod metrics;
 mod replica;
 mod sidecar;
 
-pub use replica::{dev_replica, replica};
+pub use replica::replica;
 pub use sidecar::sidecar;
 
 use crate::api::{Api, grpc};
 use crate::blobs::Blobs;
 use crate::service::QueueService;
-use futures::future::BoxFuture;
-use quorate_core::runtime::{
-    ClusterInfo, Failure, Pattern, Program, Role, StartContext, StartedService,
-};
+use quorate_core::runtime::{Failure, Pattern, Program, Role, StartContext, StartedService};
 use std::sync::Arc;
-use tokio::sync::watch;
 
 /// Version of this build, as `/v1/info` returns it.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -41,7 +37,6 @@ pub const PROGRAM: Program = Program {
         about: "The API beside an application, connected to the cluster in QUORATE_SERVERS",
         start: |starting| Box::pin(sidecar(starting)),
     },
-    dev: |starting| Box::pin(dev_replica(starting)),
     greeting,
 };
 
@@ -73,24 +68,15 @@ Enqueue a job, lease it, look at the queue:
     )
 }
 
-/// Builds the routes of a service. `role` is `serve`, `sidecar` or `dev`. `status` reports whether the service is
-/// ready. `stop` stops the service after the last response.
+/// Builds the routes and the pages of a service.
 pub fn compose(
     service: Arc<dyn QueueService>,
-    role: &'static str,
     starting: &StartContext,
-    status: watch::Receiver<ClusterInfo>,
-    stop: BoxFuture<'static, ()>,
 ) -> Result<StartedService, Failure> {
     let blobs = open_blobs(starting)?;
-    let api = Api::new(service, role, VERSION, starting.drain.clone()).with_blobs(blobs);
-    Ok(StartedService {
-        api: api.router()?,
-        dashboard: Some(api.dashboard()),
-        grpc_services: vec![grpc::SERVICE.to_owned(), grpc::SCALER.to_owned()],
-        status,
-        stop,
-    })
+    let api = Api::new(service, starting.role, VERSION, starting.drain.clone()).with_blobs(blobs);
+    let (grpc_services, dashboard) = (&[grpc::SERVICE, grpc::SCALER], Some(api.dashboard()));
+    Ok(StartedService::new(api.router()?, grpc_services, dashboard))
 }
 
 fn open_blobs(starting: &StartContext) -> Result<Option<Blobs>, Failure> {

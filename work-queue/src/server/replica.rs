@@ -9,43 +9,15 @@ use quorate_core::error::Error;
 use quorate_core::runtime::monitor::Sampler;
 use quorate_core::runtime::{Failure, StartContext, StartedService};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Starts a replica that stores its log in the data directory, which must be set.
+/// Starts a replica that stores its log in the data directory, which only `quorate dev` may omit.
 ///
 /// # Errors
 /// Fails if the settings contradict each other, the data directory is rejected, or a port is in use.
 pub async fn replica(starting: StartContext) -> Result<StartedService, Failure> {
-    let data_dir = starting.require_data_dir()?;
-    start(starting, "serve", Some(data_dir)).await
-}
-
-/// Starts a replica for `quorate dev`. Without a data directory, it keeps all data in memory.
-///
-/// # Errors
-/// See [`replica`].
-pub async fn dev_replica(starting: StartContext) -> Result<StartedService, Failure> {
-    let data_dir = starting.settings.data_dir.clone();
-    start(starting, "dev", data_dir).await
-}
-
-async fn start(
-    starting: StartContext,
-    role: &'static str,
-    data_dir: Option<PathBuf>,
-) -> Result<StartedService, Failure> {
-    let node = QueueNode::start(starting.replica(data_dir)?).await?;
-    let measured = node.clone();
-    starting
-        .metrics
-        .collect_with(move |max| metrics::collect(measured.clone(), max));
-    let status = quorate_core::runtime::replica::status(node.status());
-    let stop = {
-        let node = node.clone();
-        Box::pin(async move { node.shutdown().await })
-    };
-    let mut service = compose(Arc::new(node.clone()), role, &starting, status, stop)?;
+    let node = starting.start_node(metrics::collect).await?;
+    let mut service = compose(Arc::new(node.clone()), &starting)?;
     if let Some(blobs) = open_blobs(&starting)? {
         let cleanup = cleanup::run(node.clone(), blobs);
         tokio::spawn(starting.drain.clone().run_until_cancelled_owned(cleanup));
@@ -58,7 +30,7 @@ async fn start(
         move |observed: &Observed, history| hints::examine(observed, history, &mut unserved),
     );
     service.dashboard = service.dashboard.map(|it| it.with_sampler(sampler));
-    Ok(service.with_cluster(node))
+    Ok(service.with_node(node))
 }
 
 /// Takes a sample for the history. It reads one page of queues and one of workers.

@@ -16,13 +16,7 @@ pub async fn sidecar(starting: StartContext) -> Result<StartedService, Failure> 
     let config = starting.settings.cluster()?;
     let client = Client::new(&config).map_err(|error| Failure::config(error.detail))?;
     let nodes = Cluster::new(&config).map_err(|error| Failure::config(error.detail))?;
-    let asked = client.clone();
-    let cluster = move || {
-        let client = asked.clone();
-        async move { client.cluster().await }
-    };
-    let status = remote::status(cluster, starting.drain.clone());
-    let stop = Box::pin(async {});
-    let service = compose(Arc::new(client), "sidecar", &starting, status, stop)?;
+    let mut service = compose(Arc::new(client.clone()), &starting)?;
+    service.status = remote::status(client, |client| client.cluster(), starting.drain);
     Ok(service.with_cluster(nodes))
 }

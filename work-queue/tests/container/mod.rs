@@ -13,14 +13,12 @@ pub mod rest;
 use backend::Backend;
 use quorate_core::runtime::settings::FlagValues;
 use quorate_core::runtime::{
-    ClusterInfo, ContainerSpec, Exit, Failure, Pattern, Settings, Shutdown, StartContext,
-    StartedService, run,
+    ContainerSpec, Exit, Failure, Pattern, Settings, Shutdown, StartContext, StartedService, run,
 };
 use quorate_work_queue::client::Client;
 use quorate_work_queue::server::{self, compose};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
-use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 /// A running container.
@@ -44,13 +42,7 @@ impl Container {
         let backend = Arc::new(Backend::default());
         let behind = Arc::clone(&backend);
         let mut container = Self::run("serve", variable, |starting| async move {
-            let (sender, status) = watch::channel(ClusterInfo {
-                ready: true,
-                ..ClusterInfo::default()
-            });
-            // The sender lives until the service is stopped.
-            let stop = Box::pin(async move { drop(sender) });
-            let service = compose(behind, "serve", &starting, status, stop)?;
+            let service = compose(behind, &starting)?;
             Ok(service.with_cluster(Backend::default()))
         })
         .await;

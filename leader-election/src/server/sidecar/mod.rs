@@ -12,8 +12,8 @@ mod service;
 #[cfg(test)]
 mod tests;
 
-use super::{name, started};
-use crate::api::Api;
+use super::name;
+use crate::api::{Api, grpc};
 use crate::client::Client;
 use crate::election::{Election, SessionManager};
 use crate::service::ElectionService;
@@ -36,12 +36,7 @@ pub async fn sidecar(starting: StartContext) -> Result<StartedService, Failure> 
     let nodes = Cluster::new(&config).map_err(|error| Failure::config(error.detail))?;
     let candidate = name("candidate_id", settings.candidate_id.as_ref())?;
     let election = name("election", settings.election.as_ref())?;
-    let asked = client.clone();
-    let cluster = move || {
-        let client = asked.clone();
-        async move { client.cluster().await }
-    };
-    let status = remote::status(cluster, starting.drain.clone());
+    let status = remote::status(client.clone(), |it| it.cluster(), starting.drain.clone());
 
     let app = AppMonitor::start(settings)?;
     let ttl = Duration::from_millis(settings.session_ttl_ms.0);
@@ -76,9 +71,11 @@ pub async fn sidecar(starting: StartContext) -> Result<StartedService, Failure> 
             "compat_4040 answers for one election: set QUORATE_ELECTION (--election) to its name",
         ));
     }
-    let stop = Box::pin(async move {
+    let mut started = StartedService::new(router, &[grpc::SERVICE], Some(api.dashboard()));
+    started.status = status;
+    started.stop = Box::pin(async move {
         service.stop().await;
         background.cancel();
     });
-    Ok(started(&api, router, status, stop).with_cluster(nodes))
+    Ok(started.with_cluster(nodes))
 }
