@@ -17,6 +17,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
+/// The timeout of a request whose client sets none.
+pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
+
 /// The context of a request.
 #[derive(Clone, Debug)]
 pub struct RequestContext {
@@ -62,7 +65,7 @@ impl Default for RequestContext {
             source: None,
             is_interactive: false,
             key: None,
-            timeout: Duration::from_secs(10),
+            timeout: TIMEOUT_DEFAULT,
             wait: Duration::ZERO,
             client_closed: CancellationToken::new(),
             budget: Budget::default(),

@@ -1,11 +1,13 @@
 //! The client for operators of a cluster, over gRPC.
 
-use super::{Channel, Config, RetryPolicy, Servers, StubFactory, failure};
+use super::{Channel, Config, Servers, StubFactory, failure, message_of};
 use crate::error::{Code, Error, Kind};
-use crate::service::{BackupStream, ClusterService, RequestContext};
+use crate::retry::RetryPolicy::{self, Always, IfNotExecuted};
+use crate::service::{BackupStream, ClusterService, TIMEOUT_DEFAULT};
 use crate::types::Principal;
 use async_trait::async_trait;
-use futures::StreamExt as _;
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _};
 use quorate_proto::cluster::cluster_client::ClusterClient;
 use quorate_proto::cluster::{
     ChangeRequest, ExamineRequest, ExamineResponse, GetRequest, GetResponse, SnapshotRequest,
@@ -16,6 +18,7 @@ use std::time::Duration;
 use tonic::{Request, Response, Status};
 
 type Grpc = ClusterClient<Channel>;
+type Method<Q, R> = fn(&mut Grpc, Request<Q>) -> BoxFuture<'_, Result<Response<R>, Status>>;
 
 #[derive(Debug)]
 struct Clusters;
@@ -57,8 +60,7 @@ impl Cluster {
         let (server, mut grpc) = self.servers.current();
         let request = self.servers.request(GetRequest {}, timeout, None)?;
         match tokio::time::timeout(timeout, grpc.get(request)).await {
-            Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(self.servers.explain(server, failure(&status))),
+            Ok(response) => message_of(response).map_err(|it| self.servers.explain(server, it)),
             Err(_) => {
                 let server = self.servers.name(server);
                 let problem = format!("no response from {server} within {timeout:?}");
@@ -68,26 +70,18 @@ impl Cluster {
     }
 
     /// Sends a request, and retries it as far as `policy` allows.
-    async fn call<Q: Clone, R, F>(
+    async fn call<Q: Clone, R>(
         &self,
         policy: RetryPolicy,
         message: Q,
-        call: impl Fn(Grpc, Request<Q>) -> F,
-    ) -> Result<R, Error>
-    where
-        F: Future<Output = Result<Response<R>, Status>>,
-    {
-        let attempt = |grpc, limit| {
+        method: Method<Q, R>,
+    ) -> Result<R, Error> {
+        let attempt = |mut grpc, limit| {
             let request = self.servers.request(message.clone(), limit, None);
-            let response = request.map(|request| call(grpc, request));
-            async move {
-                let response = response?.await.map_err(|status| failure(&status))?;
-                Ok(response.into_inner())
-            }
+            async move { message_of(method(&mut grpc, request?).await) }
         };
-        let timeout = RequestContext::default().timeout;
         self.servers
-            .call_with_retry(timeout, Duration::ZERO, policy, attempt)
+            .call_with_retry(TIMEOUT_DEFAULT, Duration::ZERO, policy, attempt)
             .await
     }
 }
@@ -103,37 +97,26 @@ fn relayed(cluster: GetResponse) -> GetResponse {
 #[async_trait]
 impl ClusterService for Cluster {
     async fn describe(&self) -> Result<GetResponse, Error> {
-        let get =
-            |mut grpc: Grpc, request: Request<GetRequest>| async move { grpc.get(request).await };
-        self.call(RetryPolicy::Always, GetRequest {}, get)
-            .await
-            .map(relayed)
+        let request = GetRequest {};
+        let response = self.call(Always, request, |grpc, it| grpc.get(it).boxed());
+        response.await.map(relayed)
     }
 
     async fn change(&self, _: &Principal, request: ChangeRequest) -> Result<GetResponse, Error> {
-        let change = |mut grpc: Grpc, request: Request<ChangeRequest>| async move {
-            grpc.change(request).await
-        };
-        self.call(RetryPolicy::IfNotExecuted, request, change)
-            .await
-            .map(relayed)
+        let response = self.call(IfNotExecuted, request, |grpc, it| grpc.change(it).boxed());
+        response.await.map(relayed)
     }
 
     async fn transfer(&self, _: &Principal, to: u64) -> Result<GetResponse, Error> {
-        let transfer = |mut grpc: Grpc, request: Request<TransferRequest>| async move {
-            grpc.transfer(request).await
-        };
-        self.call(RetryPolicy::IfNotExecuted, TransferRequest { to }, transfer)
-            .await
-            .map(relayed)
+        let request = TransferRequest { to };
+        let response = self.call(IfNotExecuted, request, |grpc, it| grpc.transfer(it).boxed());
+        response.await.map(relayed)
     }
 
     async fn upgrade(&self, _: &Principal, level: u16) -> Result<u16, Error> {
-        let upgrade = |mut grpc: Grpc, request: Request<UpgradeRequest>| async move {
-            grpc.upgrade(request).await
-        };
         let level = level.into();
-        let response = self.call(RetryPolicy::Always, UpgradeRequest { level }, upgrade);
+        let request = UpgradeRequest { level };
+        let response = self.call(Always, request, |grpc, it| grpc.upgrade(it).boxed());
         Ok(u16::try_from(response.await?.level).unwrap_or(u16::MAX))
     }
 
@@ -142,19 +125,15 @@ impl ClusterService for Cluster {
             // The request has no gRPC timeout, because the timeout would apply to the whole stream.
             let mut request = Request::new(SnapshotRequest {});
             self.servers.authorize(&mut request);
-            async move {
-                grpc.snapshot(request)
-                    .await
-                    .map_err(|status| failure(&status))
-            }
+            async move { message_of(grpc.snapshot(request).await) }
         };
         // A server may wait for its leader for as long as a normal attempt lasts, so each attempt gets one more second.
-        let (timeout, wait) = (RequestContext::default().timeout, Duration::from_secs(1));
+        let (timeout, wait) = (TIMEOUT_DEFAULT, Duration::from_secs(1));
         let response = self
             .servers
-            .call_with_retry(timeout, wait, RetryPolicy::Always, attempt)
+            .call_with_retry(timeout, wait, Always, attempt)
             .await?;
-        let chunks = response.into_inner().map(|chunk| {
+        let chunks = response.map(|chunk| {
             chunk
                 .map(|chunk| chunk.data)
                 .map_err(|status| match failure(&status) {
@@ -169,11 +148,9 @@ impl ClusterService for Cluster {
     }
 
     async fn facts(&self) -> Result<ExamineResponse, Error> {
-        let examine = |mut grpc: Grpc, request: Request<ExamineRequest>| async move {
-            grpc.examine(request).await
-        };
-        // `RetryPolicy::Always` would limit each attempt to 2 s, which is too short for this request.
-        self.call(RetryPolicy::IfNotExecuted, ExamineRequest {}, examine)
-            .await
+        // `Always` would limit each attempt to 2 s, which is too short for this request.
+        let request = ExamineRequest {};
+        let response = self.call(IfNotExecuted, request, |grpc, it| grpc.examine(it).boxed());
+        response.await
     }
 }

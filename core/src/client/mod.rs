@@ -12,7 +12,7 @@ pub use crate::retry::RetryPolicy;
 pub use crate::sequence::SequenceNumbers;
 pub use crate::token::BearerToken;
 pub use cluster::Cluster;
-pub use servers::{Servers, failure};
+pub use servers::{Servers, failure, message_of};
 pub use stream::Duplex;
 
 use crate::tls::CertFiles;

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use tonic::transport::Endpoint;
-use tonic::{Request, Status};
+use tonic::{Request, Response, Status};
 
 /// The interval of pings on an idle connection, which detect a dead connection before it is needed.
 const PING_EVERY: Duration = Duration::from_secs(5);
@@ -286,12 +286,21 @@ fn connect<A: StubFactory>(
     // The channel runs its connections on the runtime on which it is created.
     let runtime = background::handle();
     let _entered = runtime.enter();
-    let channel = endpoint.connect_with_connector_lazy(connector);
+    let connect = tower::service_fn(move |server| connector.clone().connect(server));
+    let channel = endpoint.connect_with_connector_lazy(connect);
     Ok(Server {
         name: address.to_owned(),
         stub: A::from_channel(checked(channel)),
         mismatch,
     })
+}
+
+/// Returns the message of a response.
+///
+/// # Errors
+/// The [`failure`] of the call.
+pub fn message_of<T>(response: Result<Response<T>, Status>) -> Result<T, Error> {
+    Ok(response.map_err(|status| failure(&status))?.into_inner())
 }
 
 /// Converts the status of a failed call. A request that never reached a server was not executed.

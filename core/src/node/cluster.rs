@@ -7,7 +7,7 @@ use super::peers::number_of;
 use crate::error::{Code, Error};
 use crate::machine::StateMachine;
 use crate::replica::{Change, Control, Member, Members, Request, Response, Role, id_from_wire};
-use crate::service::{BackupStream, ClusterService, RequestContext};
+use crate::service::{BackupStream, ClusterService, TIMEOUT_DEFAULT};
 use crate::standalone::JOIN;
 use crate::types::{ClusterId, DiskId, NodeId, Principal};
 use async_trait::async_trait;
@@ -84,8 +84,7 @@ impl<M: StateMachine> ClusterService for Node<M> {
     }
 
     async fn upgrade(&self, principal: &Principal, level: u16) -> Result<u16, Error> {
-        let timeout = RequestContext::default().timeout;
-        let active = self.control(principal, Control::Activate { level }, timeout);
+        let active = self.control(principal, Control::Activate { level }, TIMEOUT_DEFAULT);
         Ok(u16::try_from(active.await?).unwrap_or(u16::MAX))
     }
 

@@ -13,7 +13,9 @@ use crate::wire::{self, Wire as _};
 use crate::{numbered, observe};
 use async_trait::async_trait;
 use futures::{FutureExt as _, TryFutureExt as _};
-use quorate_core::client::{Channel, RetryPolicy, SequenceNumbers, StubFactory, failure};
+use quorate_core::client::{
+    Channel, RetryPolicy, SequenceNumbers, StubFactory, failure, message_of,
+};
 use quorate_core::error::{Code, Error};
 use quorate_core::machine::OpKey;
 use quorate_core::retry;
@@ -74,8 +76,7 @@ impl Call {
         let request = self
             .servers
             .request(message, self.timeout, self.key.as_ref())?;
-        let response = method(self.grpc, request).await;
-        Ok(response.map_err(|status| failure(&status))?.into_inner())
+        message_of(method(self.grpc, request).await)
     }
 }
 

@@ -16,7 +16,9 @@ use crate::service::{
 use crate::wire::Wire;
 use async_trait::async_trait;
 use enqueue::EnqueueStream;
-use quorate_core::client::{Channel, Duplex, RetryPolicy, SequenceNumbers, StubFactory, failure};
+use quorate_core::client::{
+    Channel, Duplex, RetryPolicy, SequenceNumbers, StubFactory, message_of,
+};
 use quorate_core::error::{Code, Error};
 use quorate_core::machine::OpKey;
 use quorate_core::types::Name;
@@ -24,7 +26,7 @@ use quorate_proto::queue as pb;
 use quorate_proto::queue::queues_client::QueuesClient;
 use std::sync::Arc;
 use std::time::Duration;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
 pub use quorate_core::client::Config;
 
@@ -58,11 +60,6 @@ impl StubFactory for Queues {
         let info = ClusterInfo::from_pb(grpc.get_info(request).await?.into_inner())?;
         Ok(info.leads().then_some(info.term))
     }
-}
-
-/// Returns the message of a response, or the error of the call.
-fn message_of<T>(response: Result<Response<T>, Status>) -> Result<T, Error> {
-    Ok(response.map_err(|status| failure(&status))?.into_inner())
 }
 
 /// A client. Cheap to clone. Clones share the connection and the sequence numbers.
