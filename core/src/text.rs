@@ -25,6 +25,12 @@ pub fn printable(text: &str) -> String {
     lines.join("\n")
 }
 
+/// Returns a `Content-Type` without its parameters, in lower case.
+pub fn media_type(content_type: &str) -> String {
+    let text = content_type.split(';').next();
+    text.unwrap_or_default().trim().to_ascii_lowercase()
+}
+
 /// Returns a number with its noun, which gets an `s` unless the number is 1.
 pub fn count(number: impl Into<u64>, noun: &str) -> String {
     let number = number.into();

@@ -24,6 +24,7 @@ use http::header::CONTENT_TYPE;
 use quorate_proto::cluster as pb;
 use quorate_proto::cluster::cluster_server::{self, ClusterServer};
 use serde::{Deserialize, Serialize};
+use std::fmt::Display;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
@@ -94,20 +95,12 @@ impl Cluster {
 
     async fn backup(&self, caller: &RequestContext) -> Result<BackupStream, Error> {
         let backup = self.0.backup(&caller.principal);
-        caller
-            .authorized("snapshot_cluster", Role::Admin, Scope::All, backup)
-            .await
+        authorized(caller, "snapshot_cluster", Role::Admin, Scope::All, backup).await
     }
 
     async fn facts(&self, caller: &RequestContext) -> Result<pb::ExamineResponse, Error> {
-        caller
-            .authorized(
-                "examine_cluster",
-                Role::Operator,
-                Scope::All,
-                self.0.facts(),
-            )
-            .await
+        let facts = self.0.facts();
+        authorized(caller, "examine_cluster", Role::Operator, Scope::All, facts).await
     }
 }
 
@@ -116,7 +109,7 @@ async fn authorized<T>(
     caller: &RequestContext,
     operation: &str,
     role: Role,
-    object: String,
+    object: impl Display,
     execute: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
     if !caller.may(role, Scope::All) {
@@ -343,19 +336,12 @@ struct DryRun {
 }
 
 impl DryRun {
-    /// Makes the change that `fill` describes, or only checks it.
-    async fn change(
-        self,
-        cluster: Cluster,
-        caller: RequestContext,
-        fill: impl FnOnce(&mut pb::ChangeRequest),
-    ) -> Result<Json<ClusterView>, Error> {
-        let mut request = pb::ChangeRequest {
+    /// Returns a request that changes nothing yet.
+    fn request(self) -> pb::ChangeRequest {
+        pb::ChangeRequest {
             dry_run: self.dry_run,
             ..Default::default()
-        };
-        fill(&mut request);
-        Ok(Json(cluster.change(&caller, request).await?.into()))
+        }
     }
 }
 
@@ -393,11 +379,9 @@ async fn add(
     Query(query): Query<DryRun>,
     extract::Json(new): extract::Json<NewMember>,
 ) -> Result<Json<ClusterView>, Error> {
-    query
-        .change(cluster, caller, |change| {
-            change.add.push(new.replacing(0));
-        })
-        .await
+    let mut change = query.request();
+    change.add.push(new.replacing(0));
+    Ok(Json(cluster.change(&caller, change).await?.into()))
 }
 
 /// Removes a member. Removing one that is still joining cancels its change.
@@ -409,9 +393,9 @@ async fn remove(
     Path(id): Path<u64>,
     Query(query): Query<DryRun>,
 ) -> Result<Json<ClusterView>, Error> {
-    query
-        .change(cluster, caller, |change| change.remove.push(id))
-        .await
+    let mut change = query.request();
+    change.remove.push(id);
+    Ok(Json(cluster.change(&caller, change).await?.into()))
 }
 
 /// Adds a member, and removes the old one when the new one has caught up.
@@ -429,11 +413,9 @@ async fn replace(
             "role: a replacement receives the role of the old member; omit this field",
         ));
     }
-    query
-        .change(cluster, caller, |change| {
-            change.add.push(new.replacing(id.get()));
-        })
-        .await
+    let mut change = query.request();
+    change.add.push(new.replacing(id.get()));
+    Ok(Json(cluster.change(&caller, change).await?.into()))
 }
 
 /// Makes a learner that has caught up a voter.
@@ -445,9 +427,9 @@ async fn promote(
     Path(id): Path<u64>,
     Query(query): Query<DryRun>,
 ) -> Result<Json<ClusterView>, Error> {
-    query
-        .change(cluster, caller, |change| change.promote.push(id))
-        .await
+    let mut change = query.request();
+    change.promote.push(id);
+    Ok(Json(cluster.change(&caller, change).await?.into()))
 }
 
 /// The next leader.
@@ -467,12 +449,8 @@ async fn transfer(
     QueryCaller(caller): QueryCaller,
     OptionalJson(next): OptionalJson<NextLeader>,
 ) -> Result<Json<ClusterView>, Error> {
-    Ok(Json(
-        cluster
-            .transfer(&caller, next.to.unwrap_or(0))
-            .await?
-            .into(),
-    ))
+    let to = next.to.unwrap_or(0);
+    Ok(Json(cluster.transfer(&caller, to).await?.into()))
 }
 
 /// The machine level to activate.

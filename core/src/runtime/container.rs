@@ -149,6 +149,8 @@ async fn serve<F: Future<Output = Result<StartedService, Failure>>>(
 ) -> Result<(), Failure> {
     raise_fd_limit();
     let metrics = Metrics::install(&spec, &settings);
+    let (common, state_sender) = Common::new(&spec, Phase::Starting);
+    let state = common.state.clone();
     let (api, api_listener) = listen::open("listen", spec.api, &settings.listen)?;
     let (ops, ops_listener) = listen::open("ops_listen", spec.ops, &settings.ops_listen)?;
     listen::check_api(api, &settings, spec.bind_policy)?;
@@ -158,13 +160,6 @@ async fn serve<F: Future<Output = Result<StartedService, Failure>>>(
     };
 
     // The API listener responds with 503 until the service is ready, so that clients never see a refused connection.
-    let (state_sender, state) = watch::channel(ContainerState::default());
-    let common = Common {
-        pattern: spec.pattern,
-        role: spec.role,
-        version: spec.version,
-        state: state.clone(),
-    };
     let (health_reporter, health_routes) = health::grpc().await;
     let always = info::router(common.clone()).merge(telemetry::filter::router());
     let guard = Guard::api(api, &settings)?;

@@ -7,6 +7,7 @@
 use super::{backpressure, json_decoder};
 use crate::connections::budget_of;
 use crate::error::{Code, Error};
+use crate::text;
 use axum::body::Body;
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use bytes::{Bytes, BytesMut};
@@ -165,13 +166,7 @@ fn check_json(headers: &HeaderMap) -> Result<(), Error> {
     let given = headers
         .get(CONTENT_TYPE)
         .map(|value| value.to_str().unwrap_or_default());
-    let essence = given
-        .unwrap_or_default()
-        .split(';')
-        .next()
-        .unwrap_or_default()
-        .trim()
-        .to_ascii_lowercase();
+    let essence = text::media_type(given.unwrap_or_default());
     let json = essence == "application/json"
         || (essence.starts_with("application/") && essence.ends_with("+json"));
     if json {

@@ -192,11 +192,8 @@ impl Guard {
     pub(super) fn owner_of(&self, token: &[u8]) -> Option<Identity> {
         self.listed(|| token_hash(token)).or_else(|| {
             let principal = self.tokens.as_ref()?.principal(token)?;
-            if self
-                .roles
-                .as_ref()
-                .is_some_and(|it| it.has_listed(&token_hash(token)))
-            {
+            let has_listed = |roles: &RolesFile| roles.has_listed(&token_hash(token));
+            if self.roles.as_deref().is_some_and(has_listed) {
                 return None;
             }
             Some(Identity {
@@ -229,18 +226,16 @@ impl Hosts {
     }
 
     fn check(&self, uri: &Uri, headers: &HeaderMap) -> Result<(), Error> {
-        let mut named = 0;
-        let in_headers = headers
-            .get_all(HOST)
-            .iter()
-            .map(|value| value.to_str().unwrap_or_default());
-        for authority in uri
-            .authority()
-            .map(http::uri::Authority::as_str)
-            .into_iter()
-            .chain(in_headers)
-        {
-            named += 1;
+        let in_uri = uri.authority().map(http::uri::Authority::as_str);
+        if in_uri.is_none() && !headers.contains_key(HOST) {
+            return Err(Error::new(
+                Code::Forbidden,
+                "the request has no Host header; send one",
+            ));
+        }
+        let in_headers = headers.get_all(HOST).iter();
+        let in_headers = in_headers.map(|value| value.to_str().unwrap_or_default());
+        for authority in in_uri.into_iter().chain(in_headers) {
             if !host_of(authority).is_some_and(|host| self.allows(host)) {
                 let shown: String = authority.chars().take(100).collect();
                 return Err(Error::new(
@@ -251,12 +246,6 @@ impl Hosts {
                     ),
                 ));
             }
-        }
-        if named == 0 {
-            return Err(Error::new(
-                Code::Forbidden,
-                "the request has no Host header; send one",
-            ));
         }
         Ok(())
     }

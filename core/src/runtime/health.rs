@@ -5,7 +5,9 @@
 
 use super::info::{Common, ContainerState, Phase};
 use super::metrics::Metrics;
+use super::{Pattern, dashboard};
 use crate::metrics::Format;
+use askama::Template;
 use axum::Router;
 use axum::extract::State;
 use axum::response::{Html, IntoResponse, Response};
@@ -13,7 +15,6 @@ use axum::routing::get;
 use http::header::{ACCEPT, CONTENT_SECURITY_POLICY, CONTENT_TYPE, VARY, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderMap, StatusCode};
 use serde_json::json;
-use std::fmt::Write as _;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tonic_health::ServingStatus;
@@ -69,6 +70,14 @@ async fn render(State(metrics): State<Arc<Metrics>>, headers: HeaderMap) -> Resp
     (headers, scrape.render(format)).into_response()
 }
 
+#[derive(Template)]
+#[template(path = "status.html")]
+struct StatusPage<'a> {
+    pattern: Pattern,
+    rows: &'a [(&'static str, String)],
+    has_dashboard: bool,
+}
+
 /// Returns the status page, which shows `/v1/info` and `/readyz` in human-readable form.
 async fn page(State(common): State<Common>) -> Response {
     let info = common.info();
@@ -85,23 +94,14 @@ async fn page(State(common): State<Common>) -> Response {
         ("node", known(info.node_id.map(|id| id.to_string()))),
         ("leader", known(leader)),
     ];
-    let dashboard = match (common.pattern, common.role) {
-        (_, "work") | (super::Pattern::ScatterGather, "sidecar") => "",
-        _ => "<p>The dashboard is at <code>/ui</code> on the API listener.</p>",
-    };
-    let mut table = String::new();
-    for (name, value) in rows {
-        // Writing to a string never fails.
-        let _ = write!(table, "<tr><th>{}<td>{}", escape(name), escape(&value));
-    }
-    let title = escape(&info.pattern);
-    let html = Html(format!(
-        "<!doctype html><html lang=en><meta charset=utf-8><meta http-equiv=refresh content=5>\
-         <title>quorate {title}</title>\
-         <style>body{{font:16px system-ui;margin:2em}}th{{text-align:left;padding-right:2em}}</style>\
-         <h1>quorate {title}</h1><table>{table}</table>\
-         <p><a href=/metrics>metrics</a> <a href=/readyz>readyz</a></p>{dashboard}</html>"
-    ));
+    let page = dashboard::Html::of(&StatusPage {
+        pattern: common.pattern,
+        rows: &rows,
+        has_dashboard: !matches!(
+            (common.pattern, common.role),
+            (_, "work") | (Pattern::ScatterGather, "sidecar")
+        ),
+    });
     let headers = [
         (
             CONTENT_SECURITY_POLICY,
@@ -109,15 +109,7 @@ async fn page(State(common): State<Common>) -> Response {
         ),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
     ];
-    (headers, html).into_response()
-}
-
-fn escape(text: &str) -> String {
-    text.replace('&', "&amp;")
-        .replace('<', "&lt;")
-        .replace('>', "&gt;")
-        .replace('"', "&quot;")
-        .replace('\'', "&#39;")
+    (headers, Html(page.to_string())).into_response()
 }
 
 /// Returns the routes of `grpc.health.v1` and the reporter that changes their responses. Initially nothing is serving.
@@ -158,12 +150,22 @@ pub(super) async fn report(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::runtime::{ClusterInfo, ContainerSpec};
 
-    #[test]
-    fn text_cannot_become_markup() {
-        assert_eq!(
-            escape("<a href='x'>&\""),
-            "&lt;a href=&#39;x&#39;&gt;&amp;&quot;"
+    async fn page_of(pattern: Pattern, role: &'static str, reason: &str) -> String {
+        let (common, state) = Common::new(&ContainerSpec::new(pattern, role, "1"), Phase::Running);
+        state.send_modify(|state| state.set_status(ClusterInfo::unready(reason)));
+        let body = page(State(common)).await.into_body();
+        let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
+        String::from_utf8(body.into()).unwrap()
+    }
+
+    #[tokio::test]
+    async fn text_cannot_become_markup() {
+        let page = page_of(Pattern::WorkQueue, "serve", "<a href='x'>&\"").await;
+        assert!(
+            page.contains("<td>&#60;a href=&#39;x&#39;&#62;&#38;&#34;<"),
+            "{page}"
         );
     }
 }

@@ -1,6 +1,7 @@
 //! The state of a container, and the two requests that every API has: `/v1/info` and `/v1/wait`.
 
 use super::api::QueryCaller;
+use super::container::ContainerSpec;
 use super::extract::Query;
 use super::settings::Pattern;
 use crate::error::{Code, Error};
@@ -123,6 +124,19 @@ pub(super) struct Common {
 }
 
 impl Common {
+    /// Returns the data of a container in this phase, and the sender of its state.
+    pub(super) fn new(spec: &ContainerSpec, phase: Phase) -> (Self, watch::Sender<ContainerState>) {
+        let (sender, state) = watch::channel(ContainerState::default());
+        sender.send_modify(|state| state.phase = phase);
+        let common = Self {
+            pattern: spec.pattern,
+            role: spec.role,
+            version: spec.version,
+            state,
+        };
+        (common, sender)
+    }
+
     pub(super) fn info(&self) -> Info {
         let status = &self.state.borrow().status;
         Info {

@@ -28,10 +28,6 @@ const REVOCATION_INTERVAL: Duration = Duration::from_millis(500);
 /// The header by which clients find the leader, which serves requests without forwarding them.
 const LEADER: HeaderName = HeaderName::from_static("quorate-leader");
 
-/// The principal that the client certificate of a connection names.
-#[derive(Clone, Debug)]
-pub(super) struct Certified(pub(super) Principal);
-
 /// The entry point of one listener.
 #[derive(Debug)]
 pub(super) struct Ingress {
@@ -87,19 +83,20 @@ impl Ingress {
         dashboard.filter(|_| is_page(request.uri().path()))
     }
 
-    /// Checks a request before it is queued, so that rejected requests occupy no memory.
+    /// Checks a request before it is queued, so that rejected requests occupy no memory. `certified` is the principal that the
+    /// client certificate of the connection names.
     ///
     /// # Errors
     /// The request is rejected.
-    pub(super) fn admit<B>(&self, mut request: Request<B>) -> Result<Request<B>, Error> {
-        let certified = request.extensions_mut().remove::<Certified>();
-        let certified = certified.map(|Certified(principal)| principal);
+    pub(super) fn admit<B>(
+        &self,
+        mut request: Request<B>,
+        certified: Option<&Principal>,
+    ) -> Result<Request<B>, Error> {
+        let (uri, headers) = (request.uri(), request.headers());
         let identity = match self.dashboard(&request) {
-            Some(site) => site.admit(&mut request, certified.as_ref()),
-            None => (self
-                .guard
-                .check(request.uri(), request.headers(), certified.as_ref()))
-            .map(Some),
+            Some(site) => site.admit(&mut request, certified),
+            None => self.guard.check(uri, headers, certified).map(Some),
         };
         let identity = identity.map_err(|error| {
             metrics::counter!("quorate_http_refused_total", "code" => error.code.as_str())
@@ -108,7 +105,7 @@ impl Ingress {
                 return error;
             }
             let mut caller = api::caller(request.extensions());
-            caller.principal = certified.unwrap_or(caller.principal);
+            caller.principal = certified.cloned().unwrap_or(caller.principal);
             caller.deny("authenticate", "", error)
         })?;
         // The dashboard responds with the form to sign in.

@@ -3,7 +3,7 @@
 use super::container::ContainerSpec;
 use super::exit::Failure;
 use super::guard::Guard;
-use super::info::{Common, ContainerState, Phase};
+use super::info::{Common, Phase};
 use super::serve::Server;
 use super::settings::Settings;
 use super::{Metrics, health, listen, problem};
@@ -78,16 +78,7 @@ pub fn serve_without_api(
     drain: CancellationToken,
 ) -> Result<(), Failure> {
     let metrics = Metrics::install(&spec, settings);
-    let (state_sender, state) = watch::channel(ContainerState {
-        phase: Phase::Running,
-        ..ContainerState::default()
-    });
-    let common = Common {
-        pattern: spec.pattern,
-        role: spec.role,
-        version: spec.version,
-        state,
-    };
+    let (common, state_sender) = Common::new(&spec, Phase::Running);
     let listener = listen::open("ops_listen", spec.ops, &settings.ops_listen)?;
     tracing::info!(ops = %listener.0, "listening");
     let end = CancellationToken::new();

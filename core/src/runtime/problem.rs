@@ -63,7 +63,7 @@ pub(super) fn grpc_status(headers: &HeaderMap) -> Option<u16> {
 }
 
 /// Returns the response for a rejected request.
-pub(super) fn reject(is_grpc: bool, error: Error) -> Response {
+pub fn reject(is_grpc: bool, error: Error) -> Response {
     if is_grpc {
         tonic::Status::from(error).into_http()
     } else {

@@ -7,13 +7,13 @@
 use super::backpressure;
 use super::body::{ResponseBody, count_head, count_messages};
 use super::guard::Guard;
-use super::ingress::{Certified, Ingress};
+use super::ingress::Ingress;
 use super::problem;
 use super::socket::Socket;
 use super::telemetry::request::RequestObserver;
 use crate::connections::{Connection, Connections, MEMORY_SHARE};
 use crate::memory;
-use crate::tls::listener::{Accepted, ListenerTls};
+use crate::tls::listener::ListenerTls;
 use axum::Router;
 use axum::body::Body;
 use futures::future::Either as EitherFuture;
@@ -56,7 +56,7 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The pause between two checks of a connection that has sent only a part of the preface.
 const PREFACE_PAUSE: Duration = Duration::from_millis(5);
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Server {
     pub(super) ingress: Arc<Ingress>,
     /// The limit on open connections. Further connections wait in the queue of the kernel if none can be closed for them.
@@ -146,14 +146,7 @@ impl Server {
         };
         while let Some((stream, slot)) = accept().await {
             let socket = Socket(Arc::new(stream));
-            let serving = serve_connection(
-                socket.clone(),
-                Arc::clone(&slot.0),
-                Arc::clone(&self.ingress),
-                self.tls.clone(),
-                self.drain.clone(),
-                self.name == "api",
-            );
+            let serving = serve_connection(self.clone(), socket.clone(), Arc::clone(&slot.0));
             let (abort, connection) = (self.abort.clone(), Arc::clone(&slot.0));
             let stop = async move {
                 tokio::select! {
@@ -177,29 +170,19 @@ async fn client_gone(socket: &Socket, connection: &Connection) {
     }
 }
 
-async fn serve_connection(
-    socket: Socket,
-    connection: Arc<Connection>,
-    ingress: Arc<Ingress>,
-    tls: Option<Arc<ListenerTls>>,
-    drain: CancellationToken,
-    is_api: bool,
-) {
+async fn serve_connection(server: Server, socket: Socket, connection: Arc<Connection>) {
+    let (ingress, drain, is_api) = (server.ingress, server.drain, server.name == "api");
     // A socket that rejects the option is about to fail.
     let keepalive = socket2::TcpKeepalive::new().with_time(TCP_KEEPALIVE);
     let _ = socket2::SockRef::from(&*socket.0).set_tcp_keepalive(&keepalive);
 
     let handshake = async {
-        let Some(tls) = tls else {
+        let Some(tls) = server.tls else {
             let http2 = is_http2(&socket.0).await.ok()?;
             return Some((Either::Left(socket.clone()), http2, None));
         };
         match tls.accept(socket.clone()).await {
-            Ok(Accepted {
-                stream,
-                http2,
-                principal,
-            }) => Some((Either::Right(Box::new(stream)), http2, principal)),
+            Ok(it) => Some((Either::Right(Box::new(it.stream)), it.http2, it.principal)),
             Err(error) => {
                 tracing::debug!(%error, "a TLS handshake on the API listener failed");
                 metrics::counter!("quorate_http_refused_total", "code" => "tls").increment(1);
@@ -221,14 +204,10 @@ async fn serve_connection(
     let requested = Arc::clone(&connection);
     let service = service_fn(move |mut request: Request<Incoming>| {
         let (ingress, connection) = (Arc::clone(&ingress), Arc::clone(&requested));
-        if let Some(principal) = &principal {
-            let certified = Certified(principal.clone());
-            request.extensions_mut().insert(certified);
-        }
         request.extensions_mut().insert(Arc::clone(&connection));
         let grpc = problem::is_grpc(request.headers());
         let mut observer = is_api.then(|| RequestObserver::new(&request)).flatten();
-        let admitted = ingress.admit(request);
+        let admitted = ingress.admit(request, principal.as_ref());
         if let (Some(observer), Ok(request)) = (&mut observer, &admitted) {
             observer.admitted(request);
         }

@@ -248,7 +248,7 @@ async fn metrics_count_by_route_and_the_status_page_escapes_markup() {
         }
         tokio::task::yield_now().await;
     };
-    assert!(page.contains("&lt;script&gt;") && !page.contains("<script>"));
+    assert!(page.contains("&#60;script&#62;") && !page.contains("<script>"));
     assert_eq!(running.end().await, Exit::Ok);
 }
 

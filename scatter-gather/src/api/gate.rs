@@ -85,13 +85,7 @@ async fn pass(State(shared): State<Shared>, request: Request) -> Response {
     let mut response = caller
         .authorized("forward", Role::Producer, Scope::All, forward)
         .await
-        .unwrap_or_else(|error| {
-            if grpc {
-                tonic::Status::from(error).into_http()
-            } else {
-                error.into_response()
-            }
-        });
+        .unwrap_or_else(|error| problem::reject(grpc, error));
     let load = shared.gate.load();
     let text = format!(
         "in_flight={};limit={};queued={}",

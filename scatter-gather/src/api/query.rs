@@ -1,11 +1,12 @@
 //! Queries: `POST /v1/fanouts/{f}/query`, and the routes of fan-outs.
 
 use super::Api;
+use crate::application;
 use crate::forward;
 use crate::root::{Answer, ENVELOPE, Envelope, Fanout, RequestSource, ScatterRequest};
 use axum::extract::{FromRequest as _, Request, State};
-use axum::response::{IntoResponse as _, Response};
-use http::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
+use axum::response::Response;
+use http::header::{ACCEPT, HeaderValue};
 use http::{HeaderMap, Method, StatusCode};
 use quorate_core::access::{Role, Scope};
 use quorate_core::error::{Code, Error};
@@ -118,7 +119,7 @@ async fn ask(
     request.query = uri.query().unwrap_or_default().to_owned();
     request.path = path;
     let answer = api.root.ask(fanout, request).await?;
-    Ok(respond(&answer, envelope, explain))
+    respond(&answer, envelope, explain)
 }
 
 fn wants_envelope(headers: &HeaderMap) -> bool {
@@ -128,37 +129,26 @@ fn wants_envelope(headers: &HeaderMap) -> bool {
         .any(|value| value.split(',').any(|one| one.trim().starts_with(ENVELOPE)))
 }
 
-fn respond(answer: &Answer, envelope: bool, explain: bool) -> Response {
-    let (content_type, body) = if envelope {
-        match serde_json::to_vec(&answer.envelope(explain)) {
-            Ok(body) => (Some(ENVELOPE.to_owned()), body.into()),
-            Err(error) => {
-                let code = quorate_core::Code::Internal;
-                return Error::new(
-                    code,
-                    format!("the report cannot be written as JSON: {error}"),
-                )
-                .into_response();
-            }
-        }
+fn respond(answer: &Answer, envelope: bool, explain: bool) -> Result<Response, Error> {
+    let mut response = if envelope {
+        let body = serde_json::to_vec(&answer.envelope(explain)).map_err(|error| {
+            Error::new(
+                Code::Internal,
+                format!("the report cannot be written as JSON: {error}"),
+            )
+        })?;
+        application::respond(Some(ENVELOPE), body.into())
     } else {
-        let given = answer.merged.content_type.as_deref();
-        (given.map(str::to_owned), answer.merged.body.clone())
+        let merged = &answer.merged;
+        application::respond(merged.content_type.as_deref(), merged.body.clone())
     };
-    let mut response = Response::new(axum::body::Body::from(body));
     *response.status_mut() = StatusCode::from_u16(answer.status).unwrap_or(StatusCode::OK);
     let headers = response.headers_mut();
-    if let Some(content_type) = content_type.and_then(|text| HeaderValue::from_str(&text).ok()) {
-        headers.insert(CONTENT_TYPE, content_type);
-    }
     let complete = if answer.complete { "true" } else { "false" };
     headers.insert("quorate-complete", HeaderValue::from_static(complete));
     if let Ok(shards) = HeaderValue::from_str(&answer.shards_header()) {
         headers.insert("quorate-shards", shards);
     }
-    headers.insert(
-        "quorate-map-version",
-        HeaderValue::from(answer.report.map.version),
-    );
-    response
+    headers.insert("quorate-map-version", answer.report.map.version.into());
+    Ok(response)
 }

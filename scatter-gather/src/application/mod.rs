@@ -26,7 +26,7 @@ mod merge;
 pub use leaf::leaf_router;
 pub use merge::merge_router;
 
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue};
 
@@ -34,9 +34,8 @@ use http::header::{CONTENT_TYPE, HeaderValue};
 const REQUEST_BYTES_MAX: usize = 64 << 20;
 
 /// Returns an HTTP response with this content type, which is omitted if it is not a valid header value.
-fn respond(content_type: Option<&str>, body: Bytes) -> Response {
-    let mut response = body.into_response();
-    response.headers_mut().remove(CONTENT_TYPE);
+pub(crate) fn respond(content_type: Option<&str>, body: Bytes) -> Response {
+    let mut response = Response::new(body.into());
     if let Some(value) = content_type.and_then(|text| HeaderValue::from_str(text).ok()) {
         response.headers_mut().insert(CONTENT_TYPE, value);
     }

@@ -8,6 +8,7 @@ use super::{MergeFailure, Merged, Pointer, RejectedAnswer, ShardAnswer, json};
 use crate::gather::Reason;
 use bytes::{Bytes, BytesMut};
 use quorate_core::error::Error;
+use quorate_core::text::media_type;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -56,8 +57,8 @@ impl Concat {
         let Some(kept) = self.parts.values().next() else {
             return Ok(());
         };
-        let kept = json::essence(kept.content_type.as_deref());
-        let given = json::essence(answer.content_type.as_deref());
+        let kept = media_type(kept.content_type.as_deref().unwrap_or_default());
+        let given = media_type(answer.content_type.as_deref().unwrap_or_default());
         if kept == given {
             return Ok(());
         }

@@ -4,6 +4,7 @@
 use super::number::Decimal;
 use super::{Pointer, RejectedAnswer, ShardAnswer};
 use crate::gather::Reason;
+use quorate_core::text::media_type;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -102,15 +103,9 @@ pub(super) fn check_type(answer: &ShardAnswer) -> Result<(), RejectedAnswer> {
     })
 }
 
-/// Returns a content type without its parameters, in lower case.
-pub(super) fn essence(content_type: Option<&str>) -> String {
-    let text = content_type.unwrap_or_default().split(';').next();
-    text.unwrap_or_default().trim().to_ascii_lowercase()
-}
-
 /// Whether a content type is JSON.
 pub(crate) fn is_json(content_type: &str) -> bool {
-    let essence = essence(Some(content_type));
+    let essence = media_type(content_type);
     essence == "application/json" || essence == "text/json" || essence.ends_with("+json")
 }
 

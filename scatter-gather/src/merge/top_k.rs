@@ -46,16 +46,11 @@ pub struct TopKOptions {
     /// The number of elements in the result.
     pub k: usize,
     /// The number of best elements to skip.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "crate::definition::is_default")]
     pub offset: usize,
     /// The order of the scores.
     #[serde(default)]
     pub order: Order,
-}
-
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde requires it")]
-fn is_zero(number: &usize) -> bool {
-    *number == 0
 }
 
 /// The state of `top_k`.
