@@ -135,6 +135,7 @@ fn create(
 ) -> BootstrapRound {
     let mut members = vec![me.me.clone()];
     let mut missing = Vec::new();
+    let mut restored = Vec::new();
     for (node, answer) in answers {
         let identified = answer
             .as_ref()
@@ -148,9 +149,9 @@ fn create(
                 let disk = disk.ok_or_else(|| {
                     format!("node {node} sends a malformed disk ID or malformed members")
                 })?;
-                Ok((identity, DiskId(disk), &response.initial_peers))
+                Ok((identity, DiskId(disk), response))
             });
-        let (identity, disk, theirs) = match identified {
+        let (identity, disk, response) = match identified {
             Ok(identified) => identified,
             Err(problem) => {
                 missing.push(problem);
@@ -166,7 +167,7 @@ fn create(
         if let Err(refusal) = me.check_versions(identity) {
             return BootstrapRound::Wait(refusal);
         }
-        let theirs: Vec<NodeId> = theirs.iter().copied().map(NodeId).collect();
+        let theirs: Vec<NodeId> = response.initial_peers.iter().copied().map(NodeId).collect();
         if theirs != me.initial_peers {
             return BootstrapRound::Wait(format!(
                 "node {node} was started with the peers {}, this node with {}; make {PEERS} the same on all",
@@ -174,6 +175,7 @@ fn create(
                 list(&me.initial_peers)
             ));
         }
+        restored.extend(response.restored.then_some(*node));
         members.push(Member {
             peer: config.peers.get(node).cloned().unwrap_or_default(),
             role: me.restored.map_or(Role::Voter, |_| Role::Joining),
@@ -181,14 +183,7 @@ fn create(
         });
     }
     let missing = missing.join(", ");
-    let restored = answers
-        .iter()
-        .filter(|(_, answer)| answer.as_ref().is_ok_and(|it| it.restored));
-    let restored = Vec::from_iter(
-        restored
-            .map(|(node, _)| *node)
-            .chain(me.restored.map(|_| me.me.raft_id)),
-    );
+    restored.extend(me.restored.map(|_| me.me.raft_id));
     BootstrapRound::Wait(if !config.may_bootstrap() && me.restored.is_none() {
         format!("no member of a cluster responds; check {JOIN} and {PEERS}. {missing}")
     } else if !missing.is_empty() {
@@ -246,11 +241,7 @@ fn join(me: &Member, config: &Config, cluster: ClusterId, members: Members) -> B
 }
 
 fn list(nodes: &[NodeId]) -> String {
-    nodes
-        .iter()
-        .map(ToString::to_string)
-        .collect::<Vec<_>>()
-        .join(",")
+    Vec::from_iter(nodes.iter().map(ToString::to_string)).join(",")
 }
 
 #[cfg(test)]

@@ -128,20 +128,11 @@ impl<M: StateMachine> Node<M> {
                 || identity.is_some_and(|it| id_from_wire(&it.disk_id) == Some(member.disk.0))
         };
         let addresses = members.all.iter().filter(responds);
-        let replaced = request
-            .add
-            .iter()
-            .map(|new| new.replaces)
-            .filter(|node| *node != 0);
+        let replaced = request.add.iter().map(|new| &new.replaces);
+        let remove = request.remove.iter().chain(replaced.filter(|id| **id != 0));
         Ok(Change {
             add,
-            remove: request
-                .remove
-                .iter()
-                .copied()
-                .chain(replaced)
-                .map(NodeId)
-                .collect(),
+            remove: remove.copied().map(NodeId).collect(),
             promote: request.promote.iter().copied().map(NodeId).collect(),
             addresses: addresses
                 .map(|member| (member.raft_id, peers.address(member).to_owned()))
@@ -167,18 +158,13 @@ impl<M: StateMachine> Node<M> {
             only.check_address(self.shared.peers.address(only))?;
         }
         let deadline = Instant::now() + NEW_NODE_WAIT;
+        let knows_cluster = |response: &HelloResponse| {
+            let identity = response.identity.as_ref();
+            !response.joins.is_empty() || identity.is_some_and(|it| !it.cluster_id.is_empty())
+        };
         let response = loop {
             let response = self.shared.peers.hello_at(peer).await;
-            let has_cluster = |it: &HelloResponse| {
-                it.identity
-                    .as_ref()
-                    .is_some_and(|it| !it.cluster_id.is_empty())
-            };
-            if response
-                .as_ref()
-                .is_ok_and(|it| !it.joins.is_empty() || has_cluster(it))
-                || Instant::now() >= deadline
-            {
+            if response.as_ref().is_ok_and(knows_cluster) || Instant::now() >= deadline {
                 break response;
             }
             tokio::time::sleep(NEW_NODE_PAUSE).await;

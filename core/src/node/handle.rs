@@ -69,6 +69,11 @@ impl<M: StateMachine> Shared<M> {
         self.status.borrow().node
     }
 
+    /// Passes an input to the replica, or drops it if the mailbox is full.
+    pub(super) fn offer(&self, input: Input<M>) {
+        let _ = self.mailbox.offer(DriverInput::Input(input));
+    }
+
     /// Ends the tasks and, through the driver, the threads.
     pub(super) fn stop(&self) {
         self.stopping.cancel();

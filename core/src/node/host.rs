@@ -74,16 +74,9 @@ fn certificates(files: &CertFiles) -> Vec<pb::Certificate> {
             failure: String::new(),
         })),
         Err(error) => {
-            let file = files
-                .own
-                .as_ref()
-                .map(|(cert, _)| cert)
-                .or(files.ca.as_ref());
-            let file = file
-                .map(|file| file.display().to_string())
-                .unwrap_or_default();
+            let file = files.paths().next().map(|file| file.display().to_string());
             vec![pb::Certificate {
-                file,
+                file: file.unwrap_or_default(),
                 failure: error.to_string(),
                 ..pb::Certificate::default()
             }]
@@ -95,9 +88,7 @@ fn examine_disk(dir: &Path, facts: &mut pb::Disk) -> io::Result<()> {
     facts.is_shared = fs::metadata(dir).is_ok_and(|dir| crate::log::is_shared(&dir));
     let dir = std::path::absolute(dir)?;
     let dir = dir.ancestors().find(|dir| dir.exists()).unwrap_or(&dir);
-    let volume = rustix::fs::statvfs(dir)?;
-    facts.free_bytes = volume.f_bavail.saturating_mul(volume.f_frsize);
-    facts.total_bytes = volume.f_blocks.saturating_mul(volume.f_frsize);
+    (facts.free_bytes, facts.total_bytes) = super::storage::volume_bytes(dir)?;
 
     let path = dir.join(format!("doctor-{:016x}", rand::random::<u64>()));
     let mut file = File::create_new(&path)?;

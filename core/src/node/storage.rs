@@ -21,13 +21,16 @@ pub(super) async fn watch(dir: PathBuf, state: watch::Sender<NodeState>) {
     }
 }
 
-fn measure(dir: &Path) -> io::Result<NodeState> {
+/// Returns the free and the total space of the volume of a directory.
+pub(super) fn volume_bytes(dir: &Path) -> io::Result<(u64, u64)> {
     let volume = rustix::fs::statvfs(dir)?;
-    let mut state = NodeState {
-        free_bytes: volume.f_bavail.saturating_mul(volume.f_frsize),
-        total_bytes: volume.f_blocks.saturating_mul(volume.f_frsize),
-        ..NodeState::default()
-    };
+    let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
+    Ok((bytes(volume.f_bavail), bytes(volume.f_blocks)))
+}
+
+fn measure(dir: &Path) -> io::Result<NodeState> {
+    let mut state = NodeState::default();
+    (state.free_bytes, state.total_bytes) = volume_bytes(dir)?;
     let files = std::fs::read_dir(dir)?.flatten();
     let snapshots = files.filter_map(|it| Some((snapshot_index(it.file_name().to_str()?)?, it)));
     if let Some((index, file)) = snapshots.max_by_key(|(index, _)| *index) {

@@ -5,6 +5,7 @@
 
 use super::{PeerName, TlsError};
 use crate::types::{Name, NodeId};
+use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, SanType,
@@ -45,7 +46,7 @@ pub fn host(text: &str) -> Result<String, TlsError> {
         Ok(ServerName::IpAddress(address)) if name == text => Ok(IpAddr::from(address).to_string()),
         Ok(_) => Ok(text.to_ascii_lowercase()),
         Err(_) => Err(TlsError::new(
-            "not a host name or an IP address; write it without a scheme and a port".to_owned(),
+            "not a host name or an IP address; write it without a scheme and a port",
         )),
     }
 }
@@ -55,8 +56,8 @@ pub fn host(text: &str) -> Result<String, TlsError> {
 /// # Errors
 /// The PEM text contains no certificate.
 pub fn hosts(cert: &str) -> Result<BTreeSet<String>, TlsError> {
-    let der = CertificateDer::from_pem_slice(cert.as_bytes()).map_err(failed)?;
-    let cert = webpki::EndEntityCert::try_from(&der).map_err(failed)?;
+    let der = CertificateDer::from_pem_slice(cert.as_bytes()).map_err(TlsError::new)?;
+    let cert = webpki::EndEntityCert::try_from(&der).map_err(TlsError::new)?;
     // webpki verifies addresses, but does not list them. Each one follows the tag 0x87 and its length (RFC 5280, 4.2.1.6).
     let candidates = (0..der.len()).filter_map(|start| match &der[start..] {
         [0x87, 4, rest @ ..] => rest.first_chunk::<4>().copied().map(IpAddr::from),
@@ -94,10 +95,10 @@ impl CertificateAuthority {
     /// # Errors
     /// The system provides no randomness.
     pub fn create(cluster: &Name) -> Result<Self, TlsError> {
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = KeyPair::generate().map_err(TlsError::new)?;
         let mut params = authority_params(cluster);
         set_validity(&mut params, AUTHORITY_DAYS);
-        let cert = params.self_signed(&key).map_err(failed)?.pem();
+        let cert = params.self_signed(&key).map_err(TlsError::new)?.pem();
         Ok(Self {
             cluster: cluster.clone(),
             cert,
@@ -110,7 +111,7 @@ impl CertificateAuthority {
     /// # Errors
     /// It belongs to another cluster, or the key does not match the certificate.
     pub fn load(cluster: &Name, cert: &str, key: &str) -> Result<Self, TlsError> {
-        let key = KeyPair::from_pem(key).map_err(failed)?;
+        let key = KeyPair::from_pem(key).map_err(TlsError::new)?;
         let authority = Self {
             cluster: cluster.clone(),
             cert: cert.to_owned(),
@@ -151,16 +152,9 @@ impl CertificateAuthority {
             cluster: cluster.clone(),
             node,
         };
-        let uri = SanType::URI(name.to_string().try_into().map_err(failed)?);
-        self.sign(
-            &format!("node {node}"),
-            vec![uri],
-            &[
-                ExtendedKeyUsagePurpose::ServerAuth,
-                ExtendedKeyUsagePurpose::ClientAuth,
-            ],
-            days,
-        )
+        let uri = SanType::URI(name.to_string().try_into().map_err(TlsError::new)?);
+        let common_name = format!("node {node}");
+        self.sign(&common_name, vec![uri], &[ServerAuth, ClientAuth], days)
     }
 
     /// Issues the certificate of an API listener with these host names and IP addresses.
@@ -177,7 +171,7 @@ impl CertificateAuthority {
                 )?)),
             })
             .collect::<Result<_, TlsError>>()?;
-        self.sign("api", names, &[ExtendedKeyUsagePurpose::ServerAuth], days)
+        self.sign("api", names, &[ServerAuth], days)
     }
 
     /// Issues the certificate of a client, whose principal is `cert:quorate://CLUSTER/client/NAME`.
@@ -186,13 +180,8 @@ impl CertificateAuthority {
     /// The name is invalid.
     pub fn client(&self, name: &str, days: u32) -> Result<Issued, TlsError> {
         let uri = format!("quorate://{}/client/{name}", self.cluster);
-        let uri = SanType::URI(uri.try_into().map_err(failed)?);
-        self.sign(
-            name,
-            vec![uri],
-            &[ExtendedKeyUsagePurpose::ClientAuth],
-            days,
-        )
+        let uri = SanType::URI(uri.try_into().map_err(TlsError::new)?);
+        self.sign(name, vec![uri], &[ClientAuth], days)
     }
 
     fn sign(
@@ -209,8 +198,10 @@ impl CertificateAuthority {
         params.extended_key_usages = uses.to_vec();
         params.use_authority_key_identifier_extension = true;
         set_validity(&mut params, days);
-        let key = KeyPair::generate().map_err(failed)?;
-        let cert = params.signed_by(&key, &self.issuer).map_err(failed)?;
+        let key = KeyPair::generate().map_err(TlsError::new)?;
+        let cert = params
+            .signed_by(&key, &self.issuer)
+            .map_err(TlsError::new)?;
         Ok(Issued {
             cert: cert.pem(),
             key: key.serialize_pem(),
@@ -219,10 +210,10 @@ impl CertificateAuthority {
 
     /// Verifies that this authority issued a client certificate.
     fn verify(&self, issued: &Issued) -> Result<(), TlsError> {
-        let root = CertificateDer::from_pem_slice(self.cert.as_bytes()).map_err(failed)?;
-        let anchor = webpki::anchor_from_trusted_cert(&root).map_err(failed)?;
-        let leaf = CertificateDer::from_pem_slice(issued.cert.as_bytes()).map_err(failed)?;
-        let leaf = webpki::EndEntityCert::try_from(&leaf).map_err(failed)?;
+        let root = CertificateDer::from_pem_slice(self.cert.as_bytes()).map_err(TlsError::new)?;
+        let anchor = webpki::anchor_from_trusted_cert(&root).map_err(TlsError::new)?;
+        let leaf = CertificateDer::from_pem_slice(issued.cert.as_bytes()).map_err(TlsError::new)?;
+        let leaf = webpki::EndEntityCert::try_from(&leaf).map_err(TlsError::new)?;
         leaf.verify_for_usage(
             super::provider().signature_verification_algorithms.all,
             &[anchor],
@@ -233,12 +224,8 @@ impl CertificateAuthority {
             None,
         )
         .map(|_| ())
-        .map_err(failed)
+        .map_err(TlsError::new)
     }
-}
-
-fn failed(error: impl std::fmt::Display) -> TlsError {
-    TlsError::new(error.to_string())
 }
 
 /// Returns the parameters of a cluster's authority. They depend only on the name of the cluster, so that an authority can be

@@ -43,13 +43,18 @@ impl CertFiles {
         self
     }
 
+    /// Returns the files that are set, in the order certificate, key, authorities.
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &PathBuf> {
+        let own = self.own.iter().flat_map(|(cert, key)| [cert, key]);
+        own.chain(&self.ca)
+    }
+
     /// Loads a value from these files now and after each change.
     pub(super) fn reloaded<T>(
         &self,
         load: impl Fn(&Self) -> Result<T, TlsError> + Send + Sync + 'static,
     ) -> Result<Reloaded<T>, TlsError> {
-        let own = self.own.iter().flat_map(|(cert, key)| [cert, key]);
-        let paths: Vec<PathBuf> = own.chain(&self.ca).cloned().collect();
+        let paths: Vec<PathBuf> = self.paths().cloned().collect();
         let files = self.clone();
         Reloaded::open(paths.clone(), move || {
             let loaded = load(&files).map_err(|error| {
@@ -140,7 +145,7 @@ impl CertFiles {
         &self,
         versions: &[&'static SupportedProtocolVersion],
         protocols: &[&[u8]],
-    ) -> Result<Arc<rustls::ServerConfig>, TlsError> {
+    ) -> Result<rustls::ServerConfig, TlsError> {
         use rustls::server::{NoServerSessionStorage, ServerConfig, WebPkiClientVerifier};
 
         let builder =
@@ -150,7 +155,7 @@ impl CertFiles {
             Some(_) => builder.with_client_cert_verifier(
                 WebPkiClientVerifier::builder_with_provider(self.roots()?, provider())
                     .build()
-                    .map_err(|error| TlsError::new(error.to_string()))?,
+                    .map_err(TlsError::new)?,
             ),
         };
         let mut config = builder.with_single_cert(self.chain()?, self.key()?)?;
@@ -158,7 +163,7 @@ impl CertFiles {
         // A resumed session skips the certificate checks and would ignore a rotation.
         config.send_tls13_tickets = 0;
         config.session_storage = Arc::new(NoServerSessionStorage {});
-        Ok(Arc::new(config))
+        Ok(config)
     }
 
     /// Returns the configuration of connections to servers. Without a `verifier`, the certificate of a server must be
@@ -167,7 +172,7 @@ impl CertFiles {
         &self,
         versions: &[&'static SupportedProtocolVersion],
         verifier: Option<Arc<dyn ServerCertVerifier>>,
-    ) -> Result<Arc<ClientConfig>, TlsError> {
+    ) -> Result<ClientConfig, TlsError> {
         let builder =
             ClientConfig::builder_with_provider(provider()).with_protocol_versions(versions)?;
         let builder = match verifier {
@@ -181,7 +186,7 @@ impl CertFiles {
             Some(_) => builder.with_client_auth_cert(self.chain()?, self.key()?)?,
         };
         config.alpn_protocols = vec![b"h2".to_vec()];
-        Ok(Arc::new(config))
+        Ok(config)
     }
 
     /// Returns the authorities and the configuration of HTTP/1.1 connections to another product. Without `ca`, these are the
@@ -196,11 +201,8 @@ impl CertFiles {
             Arc::clone(&roots),
             provider(),
         );
-        let verifier = verifier
-            .build()
-            .map_err(|error| TlsError::new(error.to_string()))?;
-        let mut config =
-            Arc::unwrap_or_clone(self.client(rustls::DEFAULT_VERSIONS, Some(verifier))?);
+        let verifier = verifier.build().map_err(TlsError::new)?;
+        let mut config = self.client(rustls::DEFAULT_VERSIONS, Some(verifier))?;
         config.alpn_protocols.clear();
         Ok((roots, config))
     }

@@ -7,7 +7,6 @@ use crate::files::Reloaded;
 use crate::types::Principal;
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
-use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -17,7 +16,7 @@ pub(crate) const NAME_CHARS_MAX: usize = 200;
 
 /// Accepts TLS connections.
 #[derive(Debug)]
-pub(crate) struct ListenerTls(Reloaded<Arc<ServerConfig>>);
+pub(crate) struct ListenerTls(Reloaded<ServerConfig>);
 
 /// A connection after its handshake.
 pub(crate) struct Accepted<S> {
@@ -45,8 +44,7 @@ impl ListenerTls {
         &self,
         stream: S,
     ) -> Result<Accepted<S>, TlsError> {
-        let config = Arc::clone(&*self.0.get());
-        let stream = TlsAcceptor::from(config)
+        let stream = TlsAcceptor::from(self.0.get())
             .accept(stream)
             .await
             .map_err(|error| TlsError::new(root_cause(&error)))?;

@@ -30,8 +30,8 @@ use std::sync::Arc;
 pub struct TlsError(pub(crate) String);
 
 impl TlsError {
-    fn new(reason: impl Into<String>) -> Self {
-        Self(reason.into())
+    fn new(reason: impl std::fmt::Display) -> Self {
+        Self(reason.to_string())
     }
 }
 

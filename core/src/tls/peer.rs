@@ -9,7 +9,7 @@ use crate::files::Reloaded;
 use crate::standalone::{PEER_TLS_CA, PEER_TLS_CERT, PEERS};
 use crate::types::NodeId;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, verify_tls13_signature};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{
@@ -74,8 +74,7 @@ impl PeerTls {
         node: Option<NodeId>,
     ) -> Result<(TlsStream<TcpStream>, NodeId), TlsError> {
         let loaded = self.0.get();
-        let server_name =
-            ServerName::try_from(SERVER_NAME).map_err(|error| TlsError::new(error.to_string()))?;
+        let server_name = ServerName::try_from(SERVER_NAME).map_err(TlsError::new)?;
         let handshake = TlsConnector::from(Arc::clone(&loaded.client)).connect(server_name, stream);
         let stream = within_limit(handshake).await?;
         let name = peer_name(stream.get_ref().1.peer_certificates())?;
@@ -141,7 +140,7 @@ fn load(files: &CertFiles, node: NodeId) -> Result<Loaded, TlsError> {
     }
     let verifier = AuthorityVerifier {
         roots: files.roots()?,
-        provider: provider(),
+        algorithms: provider().signature_verification_algorithms,
     };
     if let Some((own, intermediates)) = chain.split_first()
         && let Err(error) = verifier.verify(own, intermediates, UnixTime::now())
@@ -154,8 +153,8 @@ fn load(files: &CertFiles, node: NodeId) -> Result<Loaded, TlsError> {
     }
     Ok(Loaded {
         name,
-        server: files.server(&[&version::TLS13], &[])?,
-        client: files.client(&[&version::TLS13], Some(Arc::new(verifier)))?,
+        server: files.server(&[&version::TLS13], &[])?.into(),
+        client: Arc::new(files.client(&[&version::TLS13], Some(Arc::new(verifier)))?),
     })
 }
 
@@ -164,7 +163,7 @@ fn load(files: &CertFiles, node: NodeId) -> Result<Loaded, TlsError> {
 #[derive(Debug)]
 struct AuthorityVerifier {
     roots: Arc<RootCertStore>,
-    provider: Arc<CryptoProvider>,
+    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl AuthorityVerifier {
@@ -179,7 +178,7 @@ impl AuthorityVerifier {
             &self.roots,
             intermediates,
             now,
-            self.provider.signature_verification_algorithms.all,
+            self.algorithms.all,
         )
     }
 }
@@ -212,18 +211,11 @@ impl ServerCertVerifier for AuthorityVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, RustlsError> {
-        verify_tls13_signature(
-            message,
-            cert,
-            dss,
-            &self.provider.signature_verification_algorithms,
-        )
+        verify_tls13_signature(message, cert, dss, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider
-            .signature_verification_algorithms
-            .supported_schemes()
+        self.algorithms.supported_schemes()
     }
 }
 
@@ -264,10 +256,10 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let verifier = AuthorityVerifier {
             roots: peer.roots().unwrap(),
-            provider: provider(),
+            algorithms: provider().signature_verification_algorithms,
         };
         let client = peer.client(&[version], Some(Arc::new(verifier)));
-        let client = TlsConnector::from(client.unwrap());
+        let client = TlsConnector::from(Arc::new(client.unwrap()));
         let name = ServerName::try_from(SERVER_NAME).unwrap();
         let (accepted, _peer) = tokio::join!(
             async { own.accept(listener.accept().await.unwrap().0).await },
@@ -291,7 +283,7 @@ mod tests {
             },
             async {
                 let stream = listener.accept().await.unwrap().0;
-                TlsAcceptor::from(server).accept(stream).await
+                TlsAcceptor::from(Arc::new(server)).accept(stream).await
             }
         );
         connected.is_ok()

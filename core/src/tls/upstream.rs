@@ -15,7 +15,7 @@ use tokio_rustls::client::TlsStream;
 
 /// Secures connections to servers whose certificates are valid for their host names.
 #[derive(Clone, Debug)]
-pub struct Connector(Arc<Reloaded<Arc<ClientConfig>>>);
+pub struct Connector(Arc<Reloaded<ClientConfig>>);
 
 impl Connector {
     /// Reads the files. Later changes take effect with the next connection.

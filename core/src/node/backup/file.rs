@@ -62,13 +62,8 @@ pub async fn save(
     let dir = target.parent().filter(|_| !is_directory).unwrap_or(&target);
     let temporary = dir.join(format!("{INCOMPLETE}{:016x}", rand::random::<u64>()));
     let mut options = OpenOptions::new();
-    let mut file = options
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&temporary)
-        .await
-        .map_err(failed)?;
+    options.write(true).create_new(true).mode(0o600);
+    let mut file = options.open(&temporary).await.map_err(failed)?;
     // Removes the temporary file after an error. After a successful rename, the removal fails harmlessly.
     let _remove = scopeguard::guard(temporary.clone(), |path| drop(std::fs::remove_file(path)));
     let mut unsynced = 0;
@@ -82,11 +77,8 @@ pub async fn save(
     }
     sync(&mut file).await.map_err(failed)?;
 
-    let written = File::open(&temporary)
-        .await
-        .map_err(failed)?
-        .into_std()
-        .await;
+    let written = File::open(&temporary).await.map_err(failed)?;
+    let written = written.into_std().await;
     let checked = tokio::task::spawn_blocking(move || {
         let mut reader = BackupReader::new(written)?;
         while reader.next_slice()?.is_some() {}
@@ -104,12 +96,8 @@ pub async fn save(
         false => target.clone(),
     };
     fs::rename(&temporary, &path).await.map_err(failed)?;
-    File::open(dir)
-        .await
-        .map_err(failed)?
-        .sync_all()
-        .await
-        .map_err(failed)?;
+    let dir = File::open(dir).await.map_err(failed)?;
+    dir.sync_all().await.map_err(failed)?;
     Ok((path, header))
 }
 

@@ -7,7 +7,6 @@
 use super::hello::hello;
 use super::{Answers, Peers, members_of};
 use crate::machine::StateMachine;
-use crate::node::driver::DriverInput;
 use crate::node::handle::Shared;
 use crate::replica::Input;
 use crate::standalone::JOIN;
@@ -40,9 +39,7 @@ pub(super) async fn run<M: StateMachine>(shared: Arc<Shared<M>>) {
             .filter_map(members_of)
             .max_by_key(|members| members.index)
         {
-            let _ = shared
-                .mailbox
-                .offer(DriverInput::Input(Input::Members(members)));
+            shared.offer(Input::Members(members));
         }
     }
 }
@@ -52,13 +49,8 @@ impl Peers {
     /// if one of these APIs cannot be used.
     pub(in crate::node) async fn search(&self, limit: Duration) -> (Answers, Option<String>) {
         let (mut dialers, mut problem) = (BTreeMap::new(), None);
-        for response in join_all(
-            self.servers
-                .iter()
-                .map(|server| server.describe_once(limit)),
-        )
-        .await
-        {
+        let servers = self.servers.iter();
+        for response in join_all(servers.map(|server| server.describe_once(limit))).await {
             match response {
                 Ok(cluster) => dialers.extend(cluster.members.iter().filter_map(|member| {
                     let node = NodeId(member.node_id);
@@ -72,11 +64,9 @@ impl Peers {
                 }
             }
         }
-        dialers.extend(
-            self.configured
-                .iter()
-                .map(|dialer| (dialer.peer, dialer.clone())),
-        );
+        for dialer in &self.configured {
+            dialers.insert(dialer.peer, dialer.clone());
+        }
         (hello(dialers.into_values().collect(), limit).await, problem)
     }
 }

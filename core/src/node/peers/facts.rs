@@ -30,16 +30,13 @@ pub(in crate::node) fn own_clocks() -> Clocks {
 async fn connect(dialer: &Dialer, purpose: Purpose) -> Result<(Link, Clocks), String> {
     let asked_us = own_clocks().asked_us;
     let (link, response) = dialer.connect(purpose).await?;
-    let (wall_ms, monotonic_us) = (response.wall_ms, response.monotonic_us);
-    Ok((
-        link,
-        Clocks {
-            wall_ms,
-            monotonic_us,
-            asked_us,
-            ..own_clocks()
-        },
-    ))
+    let clocks = Clocks {
+        wall_ms: response.wall_ms,
+        monotonic_us: response.monotonic_us,
+        asked_us,
+        ..own_clocks()
+    };
+    Ok((link, clocks))
 }
 
 async fn request(dialer: &Dialer) -> Result<Facts, String> {

@@ -5,7 +5,6 @@ use super::hello::Dialer;
 use super::link::Link;
 use crate::clock;
 use crate::machine::StateMachine;
-use crate::node::driver::DriverInput;
 use crate::node::handle::Shared;
 use crate::replica::{Input, PeerReport};
 use crate::types::NodeId;
@@ -42,9 +41,7 @@ pub(super) async fn send<M: StateMachine>(
             Err(reason) => reason,
         };
         // If the mailbox is full, this input is dropped. The next failure sends it again.
-        let _ = shared
-            .mailbox
-            .offer(DriverInput::Input(Input::Unreachable(peer)));
+        shared.offer(Input::Unreachable(peer));
         // A repeated reason is logged only once, because the retries for a peer that is down would flood the log.
         if reason != logged {
             tracing::warn!(%peer, reason, "the peer is unreachable; retrying");
@@ -88,7 +85,6 @@ pub(super) async fn receive<M: StateMachine>(
     mut link: Link,
 ) {
     let from = NodeId(sender.node_id);
-    let deliver = |input| drop(shared.mailbox.offer(DriverInput::Input(input)));
     let receive = |frame: RaftFrame| {
         if frame.wall_ms > 0 {
             let report = PeerReport {
@@ -98,10 +94,10 @@ pub(super) async fn receive<M: StateMachine>(
                 memory_bytes: frame.memory_bytes,
                 write_time: Duration::from_micros(frame.write_us),
             };
-            deliver(Input::Peer { node: from, report });
+            shared.offer(Input::Peer { node: from, report });
         }
         if let Some(message) = frame.message {
-            deliver(Input::Message { from, message });
+            shared.offer(Input::Message { from, message });
         }
     };
     // This side sends only keepalives.

@@ -200,19 +200,14 @@ pub(super) fn follow_members<M: StateMachine, D: Disk>(shared: &Arc<Shared<M>>, 
 fn update_peers<M: StateMachine, D: Disk>(shared: &Arc<Shared<M>>, disk: &D) {
     let (peers, own) = (&shared.peers, shared.node());
     let members = peers.members().all;
-    let others = members
-        .iter()
-        .filter(|member| member.raft_id != own)
-        .filter_map(|member| {
-            let known = peers
-                .peer(member.raft_id)
-                .filter(|peer| peer.address == peers.address(member));
-            Some((
-                member.raft_id,
-                known.or_else(|| connect(shared, member, disk.clone()))?,
-            ))
-        });
-    let others = others.collect();
+    let mut others = BTreeMap::new();
+    for member in members.iter().filter(|member| member.raft_id != own) {
+        let known = peers.peer(member.raft_id);
+        let known = known.filter(|peer| peer.address == peers.address(member));
+        if let Some(peer) = known.or_else(|| connect(shared, member, disk.clone())) {
+            others.insert(member.raft_id, peer);
+        }
+    }
     let before = std::mem::replace(&mut *ignore_poison(peers.others.write()), others);
     for (to, old) in before {
         // Dropping a peer cancels its transfer of a snapshot, and raft sends that member no entries until it has a result. Raft
