@@ -73,7 +73,7 @@ impl Budget {
             return fetched;
         }
         let fetched = AbortOnDropHandle::new(background::spawn(fetch)).await;
-        fetched.map_err(|error| Error::new(Code::Internal, error.to_string()))?
+        fetched.map_err(|error| Error::internal(error.to_string()))?
     }
 }
 

@@ -193,8 +193,7 @@ impl Error {
                     Kind::Retryable => Code::NoQuorum,
                     Kind::Unknown => Code::OutcomeUnknown,
                 };
-                let name: String = code.chars().take(64).collect();
-                (general, format!("{name}: {detail}"))
+                (general, format!("{code:.64}: {detail}"))
             }
         };
         Self {
@@ -275,6 +274,21 @@ impl Error {
     /// Creates an error with [`Code::NotFound`].
     pub fn not_found(detail: impl Into<String>) -> Self {
         Self::new(Code::NotFound, detail)
+    }
+
+    /// Creates an error with [`Code::Internal`].
+    pub fn internal(detail: impl Into<String>) -> Self {
+        Self::new(Code::Internal, detail)
+    }
+
+    /// Creates an error with [`Code::NoQuorum`].
+    pub fn no_quorum(detail: impl Into<String>) -> Self {
+        Self::new(Code::NoQuorum, detail)
+    }
+
+    /// Creates an error with [`Code::Forbidden`].
+    pub fn forbidden(detail: impl Into<String>) -> Self {
+        Self::new(Code::Forbidden, detail)
     }
 
     /// Creates an error with [`Code::Stopped`].

@@ -105,7 +105,7 @@ impl SequenceNumbers {
             .in_use
             .acquire()
             .await
-            .map_err(|_| Error::new(Code::Internal, "the client was closed"))?;
+            .map_err(|_| Error::internal("the client was closed"))?;
         let (stream, seq) = loop {
             if let Some(number) = lock(&self.state).take_number() {
                 break number;

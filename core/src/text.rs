@@ -25,6 +25,11 @@ pub fn printable(text: &str) -> String {
     lines.join("\n")
 }
 
+/// Returns the items of a list with commas, without the spaces around them and without empty ones.
+pub fn list_items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|it| !it.is_empty())
+}
+
 /// Returns a `Content-Type` without its parameters, in lower case.
 pub fn media_type(content_type: &str) -> String {
     let text = content_type.split(';').next();

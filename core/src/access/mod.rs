@@ -8,7 +8,7 @@ mod owners;
 
 pub use owners::{Owners, StreamOwners};
 
-use crate::error::{Code, Error};
+use crate::error::Error;
 use crate::service::RequestContext;
 use crate::types::Name;
 use std::fmt;
@@ -174,7 +174,7 @@ impl RequestContext {
             "{} has no role that may change anything; use other credentials, or add a role in QUORATE_ROLES_FILE of the server",
             self.principal.0
         );
-        Err(self.deny(operation, Scope::Any, Error::new(Code::Forbidden, detail)))
+        Err(self.deny(operation, Scope::Any, Error::forbidden(detail)))
     }
 
     /// Returns the error for a caller that lacks a role, and writes it to the audit log. The error contains `object`, which
@@ -197,7 +197,7 @@ impl RequestContext {
             self.principal.0,
             role.as_str()
         );
-        self.deny_role(operation, role, object, Error::new(Code::Forbidden, detail))
+        self.deny_role(operation, role, object, Error::forbidden(detail))
     }
 
     /// Executes an operation if the caller has its role, and writes it to the audit log.

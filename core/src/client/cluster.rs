@@ -137,10 +137,10 @@ impl ClusterService for Cluster {
             chunk
                 .map(|chunk| chunk.data)
                 .map_err(|status| match failure(&status) {
-                    error if error.outcome == Kind::Unknown => Error::new(
-                        Code::NoQuorum,
-                        format!("the backup was interrupted: {}", status.message()),
-                    ),
+                    error if error.outcome == Kind::Unknown => Error::no_quorum(format!(
+                        "the backup was interrupted: {}",
+                        status.message()
+                    )),
                     error => error,
                 })
         });

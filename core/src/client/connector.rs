@@ -1,6 +1,6 @@
 //! Connects a client to one server. If the address or the certificates are wrong, the error explains what to correct.
 
-use crate::error::{Code, Error};
+use crate::error::Error;
 use crate::greeting::{Greeted, Mismatch, is_mismatch};
 use crate::tcp::TcpConnector;
 use crate::tls::upstream::Connector;
@@ -59,6 +59,6 @@ impl ServerConnector {
             io::ErrorKind::ConnectionRefused => format!("{address} refuses connections; {remedy}"),
             _ => format!("no connection to {address}: {error}; {remedy}"),
         };
-        Err(Error::new(Code::NoQuorum, problem))
+        Err(Error::no_quorum(problem))
     }
 }

@@ -15,6 +15,7 @@ pub use cluster::Cluster;
 pub use servers::{Servers, failure, message_of};
 pub use stream::Duplex;
 
+use crate::text::list_items;
 use crate::tls::CertFiles;
 use std::fmt;
 use tonic::{Request, Status};
@@ -35,12 +36,8 @@ pub struct Config {
 impl Config {
     /// Returns the configuration for addresses that are separated by commas.
     pub fn servers(list: &str) -> Self {
-        let servers = list.split(',').map(str::trim);
         Self {
-            servers: servers
-                .filter(|server| !server.is_empty())
-                .map(str::to_owned)
-                .collect(),
+            servers: list_items(list).map(str::to_owned).collect(),
             ..Self::default()
         }
     }

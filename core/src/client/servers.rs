@@ -101,9 +101,7 @@ impl<A: StubFactory + 'static> Servers<A> {
     pub(super) fn explain(&self, index: usize, mut error: Error) -> Error {
         let server = self.servers.get(index);
         match server.and_then(|server| server.mismatch.get()) {
-            Some(problem) if error.outcome == Kind::Retryable => {
-                Error::new(Code::NoQuorum, problem)
-            }
+            Some(problem) if error.outcome == Kind::Retryable => Error::no_quorum(problem),
             _ if matches!(error.code, Code::NoQuorum | Code::Unauthenticated)
                 || error.outcome == Kind::Unknown =>
             {
@@ -232,10 +230,7 @@ impl<A: StubFactory + 'static> Servers<A> {
         for (name, text) in headers {
             let text = text.parse();
             let text = text.map_err(|_| {
-                Error::new(
-                    Code::Internal,
-                    "cannot encode the key of the request; report this bug",
-                )
+                Error::internal("cannot encode the key of the request; report this bug")
             })?;
             request.metadata_mut().insert(name, text);
         }
@@ -312,13 +307,12 @@ pub fn failure(status: &Status) -> Error {
             return error.clone();
         }
         if is_mismatch(error) {
-            return Error::new(Code::NoQuorum, error.to_string());
+            return Error::no_quorum(error.to_string());
         }
         if was_not_accepted(error) {
-            return Error::new(
-                Code::NoQuorum,
-                format!("the server closed the connection before it accepted the request: {error}"),
-            );
+            return Error::no_quorum(format!(
+                "the server closed the connection before it accepted the request: {error}"
+            ));
         }
         source = error.source();
     }

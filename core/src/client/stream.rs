@@ -43,7 +43,7 @@ impl<A: StubFactory + 'static> Servers<A> {
             Ok(opened) => opened.map_err(|status| self.explain(server, failure(&status))),
             Err(_) => {
                 let detail = format!("{} did not open a stream in time", self.name(server));
-                Err(Error::new(Code::NoQuorum, detail))
+                Err(Error::no_quorum(detail))
             }
         };
         Ok(Duplex {

@@ -236,7 +236,7 @@ impl<M: StateMachine> Node<M> {
         } else {
             &status.reason
         };
-        Error::new(Code::NoQuorum, reason).retry_after_ms(500)
+        Error::no_quorum(reason).retry_after_ms(500)
     }
 
     /// Sends a request to the leader until there is a final response.
@@ -335,13 +335,10 @@ impl<M: StateMachine> Node<M> {
         let request = DriverInput::Request { id, to, input };
         send(&self.shared.mailbox, request).map_err(|refused| match refused {
             Refused::Full => overload("this node is overloaded; slow down"),
-            Refused::Closed => Error::new(
-                Code::NoQuorum,
-                format!(
-                    "node {} is shutting down; use another one",
-                    self.shared.node()
-                ),
-            ),
+            Refused::Closed => Error::no_quorum(format!(
+                "node {} is shutting down; use another one",
+                self.shared.node()
+            )),
         })?;
         // If this future is dropped or times out, the replica is notified, so that a long poll does not lease a job for a caller
         // that is gone.
@@ -361,10 +358,7 @@ impl<M: StateMachine> Node<M> {
 }
 
 pub(super) fn unexpected_response() -> Error {
-    Error::new(
-        Code::Internal,
-        "unexpected response type; please report this bug",
-    )
+    Error::internal("unexpected response type; please report this bug")
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use super::extract::{Json, OptionalJson, Raw};
 use super::problem;
 use crate::clock;
 use crate::connections::{Connection, budget_of};
-use crate::error::{Code, Error};
+use crate::error::Error;
 use crate::grpc_timeout;
 use crate::key::{self, IDEMPOTENCY_KEY, idempotency_key};
 use crate::service::RequestContext;
@@ -223,7 +223,7 @@ pub fn openapi_json<S: Clone + Send + Sync + 'static>(
     }
     let text = document.to_json().map_err(|error| {
         let detail = format!("the OpenAPI document cannot be encoded: {error}");
-        Error::new(Code::Internal, detail)
+        Error::internal(detail)
     })?;
     Ok(get(async move || {
         ([(CONTENT_TYPE, "application/json")], text.clone()).into_response()
@@ -258,7 +258,7 @@ where
     };
     let broken = |error: tonic_reflection::server::Error| {
         let detail = format!("the committed descriptors cannot be decoded: {error}");
-        Error::new(Code::Internal, detail)
+        Error::internal(detail)
     };
     Ok(Routes::new(service)
         .add_service(reflection().build_v1().map_err(broken)?)

@@ -121,8 +121,7 @@ impl Guard {
     ) -> Result<Identity, Error> {
         self.check_host(uri, headers)?;
         if self.rejects_web_pages && is_from_foreign_page(headers) {
-            return Err(Error::new(
-                Code::Forbidden,
+            return Err(Error::forbidden(
                 "the request has an Origin or Sec-Fetch-Site header of a web page, but web pages may not use this \
                  listener; send the request from a program, or enter the address in the browser",
             ));
@@ -228,23 +227,17 @@ impl Hosts {
     fn check(&self, uri: &Uri, headers: &HeaderMap) -> Result<(), Error> {
         let in_uri = uri.authority().map(http::uri::Authority::as_str);
         if in_uri.is_none() && !headers.contains_key(HOST) {
-            return Err(Error::new(
-                Code::Forbidden,
-                "the request has no Host header; send one",
-            ));
+            return Err(Error::forbidden("the request has no Host header; send one"));
         }
         let in_headers = headers.get_all(HOST).iter();
         let in_headers = in_headers.map(|value| value.to_str().unwrap_or_default());
         for authority in in_uri.into_iter().chain(in_headers) {
             if !host_of(authority).is_some_and(|host| self.allows(host)) {
                 let shown: String = authority.chars().take(100).collect();
-                return Err(Error::new(
-                    Code::Forbidden,
-                    format!(
-                        "the host {shown:?} is not a name of this listener; use the address that it listens on, or add \
-                         the host to QUORATE_ALLOWED_HOSTS"
-                    ),
-                ));
+                return Err(Error::forbidden(format!(
+                    "the host {shown:?} is not a name of this listener; use the address that it listens on, or add \
+                     the host to QUORATE_ALLOWED_HOSTS"
+                )));
             }
         }
         Ok(())

@@ -196,10 +196,7 @@ async fn wait(
             return Ok(axum::Json(Ready { ready: true }));
         }
         Some(Ok(_)) => {
-            let error = Error::new(
-                Code::NoQuorum,
-                "this container is shutting down; use another one",
-            );
+            let error = Error::no_quorum("this container is shutting down; use another one");
             return Err(error.retry_after_ms(1000));
         }
         Some(Err(_)) | None => {}

@@ -166,13 +166,12 @@ impl Ingress {
 
     fn not_ready(&self) -> Error {
         let state = self.state.borrow();
-        Error::new(Code::NoQuorum, format!("not ready: {}", state.reason()))
-            .retry_after_ms(RETRY_AFTER_MS)
+        Error::no_quorum(format!("not ready: {}", state.reason())).retry_after_ms(RETRY_AFTER_MS)
     }
 }
 
 /// Returns the response after a panic, whose location the panic hook has logged.
 fn bug(is_grpc: bool) -> Response {
     let detail = "this is a bug in Quorate; the log of this container has the location; the outcome of the request is unknown";
-    problem::reject(is_grpc, Error::new(Code::Internal, detail))
+    problem::reject(is_grpc, Error::internal(detail))
 }

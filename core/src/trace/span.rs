@@ -3,6 +3,7 @@
 //! This module uses only the API of OpenTelemetry. The SDK, which samples and exports, belongs to the program.
 
 use super::{TRACEPARENT_HEADER, parse};
+use crate::text::list_items;
 use futures::future::Either;
 use http::{HeaderMap, HeaderName};
 use opentelemetry::global::{self, BoxedTracer};
@@ -68,8 +69,7 @@ impl Span {
         }
         let states = headers.get_all(TRACESTATE_HEADER).iter();
         let states = states.filter_map(|value| value.to_str().ok());
-        let members = states.flat_map(|state| state.split(',')).map(str::trim);
-        let state = Vec::from_iter(members.filter(|member| !member.is_empty())).join(",");
+        let state = Vec::from_iter(states.flat_map(list_items)).join(",");
         Self::with_state(super::header(headers), &state)
     }
 

@@ -6,7 +6,7 @@ use crate::root::{Fanout, Origin, TargetsView};
 use axum::extract::State;
 use http::StatusCode;
 use quorate_core::access::{Role, Scope};
-use quorate_core::error::{Code, Error};
+use quorate_core::error::Error;
 use quorate_core::runtime::api::QueryCaller;
 use quorate_core::runtime::extract::{Json, Path};
 use quorate_core::service::RequestContext;
@@ -158,8 +158,7 @@ impl Api {
         if self.definable {
             return Ok(());
         }
-        Err(Error::new(
-            Code::Forbidden,
+        Err(Error::forbidden(
             "definitions cannot be changed over a non-loopback listener: use the file of \
              QUORATE_FANOUTS_FILE, or set QUORATE_FANOUTS_API=1",
         ))

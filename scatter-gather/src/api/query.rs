@@ -132,10 +132,7 @@ fn wants_envelope(headers: &HeaderMap) -> bool {
 fn respond(answer: &Answer, envelope: bool, explain: bool) -> Result<Response, Error> {
     let mut response = if envelope {
         let body = serde_json::to_vec(&answer.envelope(explain)).map_err(|error| {
-            Error::new(
-                Code::Internal,
-                format!("the report cannot be written as JSON: {error}"),
-            )
+            Error::internal(format!("the report cannot be written as JSON: {error}"))
         })?;
         application::respond(Some(ENVELOPE), body.into())
     } else {

@@ -85,8 +85,7 @@ pub async fn save(
         Ok::<_, String>(reader.header)
     });
     let header = checked.await.map_err(|error| failed(error.into()))?;
-    let header = header
-        .map_err(|problem| Error::new(Code::Internal, format!("the new backup {problem}")))?;
+    let header = header.map_err(|problem| Error::internal(format!("the new backup {problem}")))?;
     let path = match is_directory {
         true => dir.join(format!(
             "{}{}{SUFFIX}",

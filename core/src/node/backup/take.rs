@@ -68,17 +68,13 @@ impl Backups {
 }
 
 fn interrupted() -> Error {
-    Error::new(
-        Code::NoQuorum,
+    Error::no_quorum(
         "the backup was interrupted, because the node stops or the client did not read it; take it again",
     )
 }
 
 fn unreadable(error: &LogError) -> Error {
-    Error::new(
-        Code::Internal,
-        format!("take the backup on another node: {error}"),
-    )
+    Error::internal(format!("take the backup on another node: {error}"))
 }
 
 impl<M: StateMachine> Node<M> {

@@ -73,7 +73,7 @@ pub(super) fn new(peer: NodeId) -> (ForwardClient, ForwardTask) {
 
 /// Returns the error for a request that was not executed.
 fn not_executed(detail: String) -> Error {
-    Error::new(Code::NoQuorum, detail).retry_after_ms(500)
+    Error::no_quorum(detail).retry_after_ms(500)
 }
 
 impl Peers {
@@ -96,7 +96,7 @@ impl Peers {
         let undecodable = |reason: &str| {
             let detail =
                 format!("cannot decode the response of the leader, node {leader}: {reason}");
-            Error::new(Code::Internal, detail)
+            Error::internal(detail)
         };
         match answer.outcome {
             Some(Outcome::Response(bytes)) => {

@@ -101,10 +101,10 @@ async fn respond<M: StateMachine>(node: &Node<M>, forwarded: ForwardRequest) -> 
     let wait = Duration::from_millis(forwarded.wait_ms).min(timeout);
     let deadline = Instant::now() + timeout;
     let result = match codec::decode(&forwarded.request) {
-        _ if forwarded.group != GroupId(0).0 => Err(Error::new(
-            Code::NoQuorum,
-            format!("this version does not know group {}", forwarded.group),
-        )),
+        _ if forwarded.group != GroupId(0).0 => Err(Error::no_quorum(format!(
+            "this version does not know group {}",
+            forwarded.group
+        ))),
         Ok(request) => node.request_local(request, wait, deadline).await,
         Err(error) => Err(undecodable(node, &error)),
     };

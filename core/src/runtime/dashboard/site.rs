@@ -193,8 +193,7 @@ impl Site {
         if !headers.get_all(ORIGIN).iter().all(is_own)
             || !(is_link || sites.all(|site| site == "none" || site == "same-origin"))
         {
-            return Err(Error::new(
-                Code::Forbidden,
+            return Err(Error::forbidden(
                 "the request comes from a web page of another origin; open the dashboard directly, or let the proxy forward the Host header",
             ));
         }
@@ -275,7 +274,7 @@ impl Site {
         // Comparing hashes takes a time that reveals nothing about the token.
         if token_hash(fields.csrf.as_bytes()) != token_hash(visit.csrf.as_bytes()) {
             let detail = "the form is stale or comes from another site, and nothing was changed; reload the page and repeat the action";
-            let error = Error::new(Code::Forbidden, detail);
+            let error = Error::forbidden(detail);
             let error = visit.caller.deny("submit_form", parts.uri.path(), error);
             return Ok(visit.error_page(StatusCode::FORBIDDEN, &error.detail));
         }

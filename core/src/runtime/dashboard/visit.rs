@@ -4,7 +4,7 @@ use super::format::{Html, Instant as _, sentence};
 use super::site::{Site, host};
 use crate::access::Role;
 use crate::clock;
-use crate::error::{Code, Error};
+use crate::error::Error;
 use crate::lock;
 use crate::runtime::api::caller;
 use crate::runtime::extract::Raw;
@@ -74,7 +74,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Visit {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Error> {
-        let outside = || Error::new(Code::Internal, "a page is served outside the dashboard");
+        let outside = || Error::internal("a page is served outside the dashboard");
         parts.extensions.get().cloned().ok_or_else(outside)
     }
 }

@@ -1,7 +1,7 @@
 //! The hint that a certificate of this process is about to expire.
 
 use super::{Hint, History, Sampler};
-use crate::error::{Code, Error};
+use crate::error::Error;
 use crate::runtime::Settings;
 use crate::tls::{CertFiles, Validity};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub(in crate::runtime) fn certificates(settings: &Settings) -> Sampler {
             found.dedup_by(|a, b| a.0 == b.0);
             found
         });
-        async move { (read.await).map_err(|error| Error::new(Code::Internal, error.to_string())) }
+        async move { (read.await).map_err(|error| Error::internal(error.to_string())) }
     };
     Sampler::new(&[KIND], sample, |found, history| examine(found, history))
 }

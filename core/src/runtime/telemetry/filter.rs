@@ -8,6 +8,7 @@ use crate::error::Error;
 use crate::lock;
 use crate::runtime::api::QueryCaller;
 use crate::runtime::extract::Json;
+use crate::text::list_items;
 use axum::Router;
 use axum::routing::get;
 use serde::{Deserialize, Serialize};
@@ -61,7 +62,7 @@ fn parse(text: &str, has_access_log: bool) -> Result<Targets, String> {
         let is_valid = |c: char| c.is_ascii_alphanumeric() || "_-:.".contains(c);
         !target.is_empty() && target.chars().all(is_valid)
     };
-    for directive in text.split(',').map(str::trim).filter(|it| !it.is_empty()) {
+    for directive in list_items(text) {
         // A target without a level has all levels.
         let (target, level) = directive.split_once('=').unwrap_or((directive, "trace"));
         targets = match (

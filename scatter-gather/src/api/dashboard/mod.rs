@@ -138,7 +138,7 @@ struct Find {
 }
 
 async fn find(Query(Find { q }): Query<Find>) -> Result<Redirect, Error> {
-    let name = Name::new(q.trim()).map_err(|error| Error::invalid(error.to_string()))?;
+    let name = Name::new(q.trim())?;
     Ok(Redirect::to(&format!("/ui/fanouts/{name}")))
 }
 

@@ -1,6 +1,7 @@
 //! Addresses and host names.
 
 use super::Value;
+use crate::text::list_items;
 use std::net::{SocketAddr, ToSocketAddrs};
 
 /// `host:port`, where the host is a name or an IP address. IPv6 addresses are written in brackets.
@@ -72,7 +73,7 @@ pub struct AllowedHosts(pub Vec<String>);
 impl Value for AllowedHosts {
     fn parse(text: &str) -> Result<Self, String> {
         let mut hosts = Vec::new();
-        for item in text.split(',').map(str::trim).filter(|i| !i.is_empty()) {
+        for item in list_items(text) {
             if item.contains(['/', '*', '@', ' ']) || Address::parse(item).is_ok() {
                 return Err(format!(
                     "{item:?} is not a host name; write names without port, scheme or wildcard, \

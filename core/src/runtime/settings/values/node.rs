@@ -1,6 +1,7 @@
 //! The number of a replica and the addresses of its peers.
 
 use super::{Address, Value};
+use crate::text::list_items;
 use crate::types::NodeId;
 use std::collections::BTreeMap;
 
@@ -45,7 +46,7 @@ impl PeerAddresses {
 impl Value for PeerAddresses {
     fn parse(text: &str) -> Result<Self, String> {
         let mut peers = BTreeMap::new();
-        for item in text.split(',').map(str::trim).filter(|i| !i.is_empty()) {
+        for item in list_items(text) {
             let (id, address) = item
                 .split_once('=')
                 .ok_or_else(|| format!("{item:?} is not ID=host:port"))?;

@@ -1,6 +1,7 @@
 //! URLs. They must not contain credentials, and credentials are never displayed.
 
 use super::{Address, Value};
+use crate::text::list_items;
 use std::path::PathBuf;
 
 /// Server addresses of the form `http://host:port` or `https://host:port`, separated by commas. `http://` can be omitted.
@@ -17,7 +18,7 @@ impl Value for Endpoints {
             ));
         }
         let mut all = Vec::new();
-        for item in text.split(',').map(str::trim).filter(|i| !i.is_empty()) {
+        for item in list_items(text) {
             all.push(endpoint(item, "http")?);
         }
         if all.is_empty() {
@@ -39,10 +40,7 @@ pub struct JoinAddresses(String);
 impl JoinAddresses {
     /// Returns the addresses, with `scheme` for those that have none.
     pub fn urls(&self, scheme: &str) -> Vec<String> {
-        let items = self.0.split(',').map(str::trim);
-        items
-            .filter_map(|item| endpoint(item, scheme).ok())
-            .collect()
+        Vec::from_iter(list_items(&self.0).filter_map(|item| endpoint(item, scheme).ok()))
     }
 }
 
