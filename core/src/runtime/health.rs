@@ -97,10 +97,11 @@ async fn page(State(common): State<Common>) -> Response {
     let page = dashboard::Html::of(&StatusPage {
         pattern: common.pattern,
         rows: &rows,
-        has_dashboard: !matches!(
-            (common.pattern, common.role),
-            (_, "work") | (Pattern::ScatterGather, "sidecar")
-        ),
+        has_dashboard: match common.role {
+            "serve" | "dev" => true,
+            "sidecar" => common.pattern != Pattern::ScatterGather,
+            _ => false,
+        },
     });
     let headers = [
         (
@@ -158,6 +159,21 @@ mod tests {
         let body = page(State(common)).await.into_body();
         let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
         String::from_utf8(body.into()).unwrap()
+    }
+
+    #[tokio::test]
+    async fn only_a_process_with_a_dashboard_refers_to_it() {
+        for (pattern, role, has_dashboard) in [
+            (Pattern::WorkQueue, "serve", true),
+            (Pattern::WorkQueue, "sidecar", true),
+            (Pattern::WorkQueue, "source", false),
+            (Pattern::ScatterGather, "dev", true),
+            (Pattern::ScatterGather, "sidecar", false),
+            (Pattern::Adapter, "adapt", false),
+        ] {
+            let page = page_of(pattern, role, "").await;
+            assert_eq!(page.contains("/ui"), has_dashboard, "{pattern} {role}");
+        }
     }
 
     #[tokio::test]
