@@ -105,8 +105,9 @@ impl FanoutSpec {
         let shards = u32::try_from(self.shards.len()).unwrap_or(u32::MAX);
         within("policy.quorum", options.quorum.unwrap_or(1), 1..=shards)?;
         within("policy.first", options.first.unwrap_or(1), 1..=shards)?;
-        let coverage = options.coverage.unwrap_or(1.0);
-        within("policy.coverage", coverage, f64::MIN_POSITIVE..=1.0)?;
+        if !options.coverage.is_none_or(|it| it > 0.0 && it <= 1.0) {
+            return reject("policy.coverage", "use a number above 0, up to 1");
+        }
         for id in &options.required {
             if !self.shards.iter().any(|shard| shard.id == *id) {
                 return reject(

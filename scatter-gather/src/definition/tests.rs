@@ -47,6 +47,15 @@ fn the_reserve_is_at_most_half_of_the_timeout() {
     assert!(problem.contains("use 0 to 250"), "{problem}");
 }
 
+/// The limits of the coverage are stated in words, because the smallest positive float has over 300 digits.
+#[test]
+fn a_bad_coverage_has_a_short_message() {
+    for coverage in [0.0, 1.5] {
+        let problem = refusal(|d| d["policy"] = json!({"coverage": coverage}));
+        assert_eq!(problem, "policy.coverage: use a number above 0, up to 1");
+    }
+}
+
 /// Every bad definition is rejected, with the field and what to do.
 #[test]
 fn bad_definitions() {
