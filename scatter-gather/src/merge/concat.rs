@@ -102,7 +102,7 @@ impl Fold for Concat {
                 text: answer.body.clone(),
             }
         };
-        let bytes = self.bytes + ENTRY_BYTES + part.text.len();
+        let bytes = self.bytes + ENTRY_BYTES + part.text.len() + self.options.separator.len();
         Ok(Staged::new(bytes, move || {
             self.bytes = bytes;
             self.parts.insert(answer.index, part);

@@ -424,3 +424,12 @@ fn mergers_are_written_as_they_were_read() {
         );
     }
 }
+
+/// The result of `concat` repeats the separator for each shard, so a long one must not bypass the memory limit.
+#[test]
+fn separators_count_toward_the_memory_limit() {
+    let spec = MergeSpec::from_json(json!({"concat": {"separator": "-".repeat(1_000)}}));
+    let mut state = spec.unwrap().merger().unwrap().init(10_000);
+    let pushed = (0..20).try_for_each(|index| state.push(ShardAnswer::new(index, "a")));
+    assert_eq!(pushed.unwrap_err().reason, Reason::MergeBytes);
+}
