@@ -22,6 +22,7 @@ mod client;
 mod container;
 mod contract;
 mod events;
+mod forwarding;
 mod handlers;
 mod library;
 mod malformed;

@@ -51,7 +51,8 @@ pub(crate) struct Heartbeats {
     number: u64,
     /// The last heartbeats that were sent, each with its number, its time, and whether it was complete.
     history: VecDeque<(u64, MonoInstant, bool)>,
-    /// The numbers of the last complete heartbeats that were not acknowledged. They may still reach a leader.
+    /// The numbers of the last complete heartbeats that were not acknowledged. They may still reach a leader, even after
+    /// acknowledged ones have pushed them out of `history`.
     unacknowledged: BTreeSet<u64>,
     in_flight: BTreeMap<u64, SentHeartbeat>,
     next: MonoInstant,
