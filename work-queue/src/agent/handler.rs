@@ -2,12 +2,13 @@
 
 use super::attempt::Attempt;
 use super::display::ProgressDisplay;
+use super::files::name_blob_setting;
 use super::http::Endpoint;
 use super::setup::Setup;
 use super::{Config, JobExecutor, StartError};
 use crate::blobs::{BlobError, Blobs};
-use crate::machine::{Failure, Lease, Settlement};
-use crate::queue::{Queue, is_value};
+use crate::machine::{Lease, Settlement};
+use crate::queue::{Queue, is_value, is_value_or_command_result};
 use crate::worker::{Context, Handler};
 use async_trait::async_trait;
 use std::sync::Arc;
@@ -59,15 +60,15 @@ impl JobHandler {
 #[async_trait]
 impl Handler for JobHandler {
     async fn handle(&self, mut lease: Lease, context: Context) -> Settlement {
-        // Loads a payload that the library has moved to the blob store. `is_value` does not select the large `result.json` of an
-        // earlier stage's command, which therefore stays an input file.
-        let loaded = self.queue.load_payload(&mut lease, is_value).await;
+        // A command finds the large `result.json` of an earlier command among its input files. An endpoint receives no files.
+        let is_payload = match self.runner {
+            Runner::Command(_) => is_value,
+            Runner::Http(_) => is_value_or_command_result,
+        };
+        let loaded = self.queue.load_payload(&mut lease, is_payload).await;
         let entry = self.display.begin(context.slot(), &lease);
         let result = match (loaded, &self.runner) {
-            (Err(failure), _) => Err(Failure {
-                error: format!("{} (QUORATE_BLOBS)", failure.error).into(),
-                ..failure
-            }),
+            (Err(failure), _) => Err(name_blob_setting(failure)),
             (Ok(()), Runner::Command(setup)) => {
                 let attempt = Attempt {
                     setup,

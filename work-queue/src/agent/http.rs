@@ -11,12 +11,12 @@
 //! The endpoint must be on this host, because the agent is a sidecar and not a gateway.
 
 use super::emit::Outbox;
-use super::files::ManifestBlob;
+use super::files::{ManifestBlob, minified, name_blob_setting};
 use super::{StartError, stage};
 use crate::machine::{
     Completion, Failure, Handover, Lease, Settlement, StageInfo, StageKind, limits,
 };
-use crate::queue::Queue;
+use crate::queue::{Queue, load_failure};
 use crate::worker::Context;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
@@ -161,9 +161,17 @@ fn incomplete(error: &dyn std::fmt::Display) -> Failure {
     ))
 }
 
+/// Returns the manifest of a join or reduce job. It also contains the large payloads, because an endpoint receives no files.
 async fn manifest(queue: &Queue, lease: &Lease) -> Result<Bytes, Failure> {
     let (mut items, mut manifest) = (Box::pin(stage::items(queue, lease)), Vec::new());
-    while let Some((index, item)) = items.try_next().await? {
+    while let Some((index, mut item)) = items.try_next().await? {
+        if item.payload.is_empty() {
+            let loaded = queue.load_item(&mut item).await;
+            loaded.map_err(load_failure).map_err(name_blob_setting)?;
+            if serde_json::from_slice::<serde::de::IgnoredAny>(&item.payload).is_ok() {
+                (item.payload, item.payload_is_json) = (minified(&item.payload), true);
+            }
+        }
         let inputs = Vec::from_iter(item.inputs.iter().map(|blob| ManifestBlob {
             blob: blob.clone(),
             path: None,

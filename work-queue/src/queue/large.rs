@@ -41,8 +41,7 @@ impl Queue {
         Ok(())
     }
 
-    /// Reverses [`Queue::store_payload`]. A failure does not count as an attempt, because the blob store of this worker may be
-    /// the wrong one. Only an invalid reference makes the job dead. `is_payload` selects the inputs that can contain the payload.
+    /// Reverses [`Queue::store_payload`]. `is_payload` selects the inputs that can contain the payload.
     pub(crate) async fn load_payload(
         &self,
         lease: &mut Lease,
@@ -57,10 +56,7 @@ impl Queue {
                 lease.stage.is_some() && lease.inputs[index].uri.ends_with("/result.json");
             let what = if was_result { "result" } else { "payload" };
             let loaded = self.load(what, &mut lease.payload, &mut lease.inputs);
-            loaded.await.map_err(|error| Failure {
-                retry: error.code != Code::InvalidArgument,
-                ..Failure::new(error.detail).uncounted()
-            })?;
+            loaded.await.map_err(load_failure)?;
             lease.payload_is_json = !lease.payload.is_empty();
         }
         Ok(())
@@ -133,6 +129,15 @@ impl Queue {
         let loaded = Box::pin(store.blobs.get(&file, VALUE_BYTES_MAX as u64)).await;
         *value = loaded.map_err(|error| store_error(&error))?;
         Ok(())
+    }
+}
+
+/// Returns the failure of a job whose payload cannot be loaded. It does not count as an attempt, because the blob store of this
+/// worker may be the wrong one. Only an invalid reference makes the job dead.
+pub(crate) fn load_failure(error: Error) -> Failure {
+    Failure {
+        retry: error.code != Code::InvalidArgument,
+        ..Failure::new(error.detail).uncounted()
     }
 }
 

@@ -138,3 +138,47 @@ async fn a_plain_response_does_not_complete_a_job_that_has_emitted_items() {
     assert_eq!(stopped(&run).await, RunState::Held);
     bench.finish(agent).await;
 }
+
+/// Passes the large result of a command to an endpoint in a stage of this kind, and returns the body of its request.
+async fn request_after_large_result(kind: &str) -> String {
+    let (bodies, mut received) = tokio::sync::mpsc::unbounded_channel();
+    let record = move |body: String| async move { bodies.send(body).unwrap() };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(record)).into_future());
+
+    let queue = Queue::in_memory().await.unwrap();
+    let stages =
+        format!("stages: [{{name: a, queue: q}}, {{name: b, kind: {kind}, from: [a], queue: r}}]");
+    let spec = PipelineSpec::from_yaml(&stages).unwrap();
+    queue.put_pipeline("p", spec).await.unwrap();
+    let new = NewRun::new(vec![Item::default()]);
+    let run = queue.start_run("p", new).await.unwrap();
+    let script = r#"printf '[\n"%070000d"]' 0 > "$WORK_OUTPUT_DIR/result.json""#;
+    let bench = Bench::new(30_000, script);
+    let mut endpoint = bench.config.clone();
+    (endpoint.queue, endpoint.task) = ("r".into(), JobExecutor::Http(url));
+    let agents = [bench.config.clone(), endpoint].map(|config| {
+        let (queue, stop) = (queue.clone(), bench.stop.clone());
+        tokio::spawn(async move { agent::run(&queue, config, stop).await })
+    });
+    assert_eq!(stopped(&run).await, RunState::Completed);
+    for agent in agents {
+        bench.finish(agent).await;
+    }
+    received.recv().await.unwrap()
+}
+
+#[tokio::test]
+async fn an_endpoint_receives_the_large_result_of_a_command() {
+    assert_eq!(request_after_large_result("map").await.len(), 70_005);
+}
+
+#[tokio::test]
+async fn the_manifest_for_an_endpoint_contains_the_large_result_of_a_command() {
+    let manifest = request_after_large_result("join").await;
+    assert_eq!(manifest.lines().count(), 1);
+    let line: serde_json::Value = serde_json::from_str(&manifest).unwrap();
+    assert_eq!(line["payload"][0].as_str().map(str::len), Some(70_000));
+    assert_eq!(line["inputs"], serde_json::json!([]));
+}

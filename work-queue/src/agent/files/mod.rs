@@ -35,6 +35,14 @@ impl From<BlobError> for Failure {
     }
 }
 
+/// Adds the name of the agent's setting to a failure of the library to load a payload.
+pub(super) fn name_blob_setting(failure: Failure) -> Failure {
+    Failure {
+        error: format!("{} (QUORATE_BLOBS)", failure.error).into(),
+        ..failure
+    }
+}
+
 /// Returns the failure of an attempt whose local file cannot be read or written.
 pub(crate) fn io_failure(name: &str) -> impl FnOnce(io::Error) -> Failure {
     move |error| {
