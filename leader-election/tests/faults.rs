@@ -4,6 +4,8 @@ use crate::container::Container;
 use crate::container::link::Link;
 use futures::{FutureExt as _, StreamExt as _};
 use metrics_exporter_prometheus::PrometheusBuilder;
+use quorate_leader_election::machine::{Command, limits};
+use quorate_leader_election::service::RequestContext;
 use quorate_leader_election::testing::Cluster;
 use quorate_leader_election::{Code, Election, Error, Guard, Kind, LostReason, Settings};
 use std::future::pending;
@@ -83,6 +85,36 @@ async fn a_campaign_outlasts_a_leadership_that_was_never_valid() {
     cluster.disconnect("b");
     first.resign().await.unwrap();
     cluster.revoke("e").await.unwrap();
+    cluster.reconnect("b");
+    assert!(waiting.await.unwrap().unwrap().is_leader());
+}
+
+/// Proves the same if the history has already dropped both the beginning and the end of that leadership.
+#[tokio::test(start_paused = true)]
+async fn a_campaign_outlasts_a_leadership_that_it_has_never_observed() {
+    let cluster = Cluster::start().await;
+    let a = cluster.process("a");
+    let first = lead(&a).await;
+    let waiting = campaign(&cluster.process("b").ttl(600 * SECOND));
+    sleep(SECOND).await;
+    cluster.disconnect("b");
+    first.resign().await.unwrap();
+    let release = Command::ForceRelease {
+        election: "e".parse().unwrap(),
+        token: None,
+        reason: "a test".into(),
+        i_accept_two_leaders: true,
+    };
+    let caller = RequestContext::default();
+    a.service().execute(&caller, release).await.unwrap();
+    let change = async |number| {
+        let mut settings = Settings::default();
+        settings.stable_ms = number;
+        a.configure("other", Some(settings)).await.unwrap();
+    };
+    let numbers = futures::stream::iter(0..limits::HISTORY_MAX as u64);
+    numbers.for_each_concurrent(64, change).await;
+    assert!(!waiting.is_finished());
     cluster.reconnect("b");
     assert!(waiting.await.unwrap().unwrap().is_leader());
 }

@@ -3,7 +3,7 @@
 use super::Election;
 use super::candidacy::Candidacy;
 use super::guard::Guard;
-use super::session::Key;
+use super::session::{Key, LatestLeadership};
 use super::spans;
 use crate::service::with_timeout;
 use crate::{check, machine};
@@ -144,8 +144,6 @@ impl Campaign {
             Some(candidacy) => candidacy,
             None => candidacy.insert(Candidacy::of(&session, key).await),
         };
-        let earlier = session.lease(key).filter(|lease| lease.has_ended());
-        let earlier = earlier.map(|lease| lease.token);
         let campaigned = match candidacy
             .campaign(&caller, self.priority, &self.metadata)
             .await
@@ -159,18 +157,22 @@ impl Campaign {
         let mut latest = session.follow(key, &campaigned, Some(campaigned.revision));
         // The channel closes when the candidacy ends.
         while let Ok(()) = latest.changed().await {
-            let lease = latest.borrow_and_update().clone();
-            if let Some(lease) = lease.filter(|lease| Some(lease.token) != earlier) {
-                if !lease.becomes_valid().await {
-                    // If an operator ends the leadership, the candidate is passed over until it campaigns after that end.
-                    lease.ended().await;
-                    break;
-                }
+            let LatestLeadership {
+                lease,
+                end_revision,
+            } = latest.borrow_and_update().clone();
+            if let Some(lease) = lease
+                && lease.becomes_valid().await
+            {
                 // Observers in this process now consider the election's state stale when the lease expires, so they must
                 // recompute their deadlines.
                 handle.sessions.probe.recheck();
                 let (handle, candidacy) = (handle.clone(), Arc::clone(candidacy));
                 return Ok(Some(Guard::new(handle, candidacy, lease, self.margin)));
+            }
+            // If an operator ends a leadership, the candidate is passed over until it campaigns after that end.
+            if end_revision > campaigned.revision {
+                break;
             }
         }
         Ok(None)

@@ -178,18 +178,6 @@ impl LeadershipLease {
         self.status.borrow().is_final()
     }
 
-    /// Returns whether the leadership has ended. One that is being revoked has not ended yet.
-    pub(super) fn has_ended(&self) -> bool {
-        *self.status.borrow() == LeadershipStatus::Over
-    }
-
-    /// Waits until [`LeadershipLease::has_ended`] is true.
-    pub(super) async fn ended(&self) {
-        let mut status = self.status();
-        // This cannot fail, because the sender is a field of `self`.
-        let _ = status.wait_for(|it| *it == LeadershipStatus::Over).await;
-    }
-
     /// Updates the status from the phase that the cluster reports for the leadership. `time` is the log time of that report.
     pub(super) fn apply_phase(&self, leader: &Leadership, time: LogTime) {
         match &leader.phase {

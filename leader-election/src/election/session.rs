@@ -74,10 +74,24 @@ pub(crate) struct Session {
 /// A candidacy whose election this process observes, to keep its lease up to date.
 struct FollowedCandidacy {
     number: u64,
-    /// The lease of the latest leadership. It stays here after it has ended, so that no late response makes it valid again.
-    lease: watch::Sender<Option<Arc<LeadershipLease>>>,
+    latest: watch::Sender<LatestLeadership>,
     /// The task that observes the election. `None` if the application of a sidecar has left the election.
     task: Option<AbortOnDropHandle<()>>,
+}
+
+impl FollowedCandidacy {
+    fn lease(&self) -> Option<Arc<LeadershipLease>> {
+        self.latest.borrow().lease.clone()
+    }
+}
+
+/// What this process knows about the leaderships of a candidacy.
+#[derive(Clone, Default)]
+pub(crate) struct LatestLeadership {
+    /// The lease of the latest leadership. It stays here after it has ended, so that no late response makes it valid again.
+    pub(super) lease: Option<Arc<LeadershipLease>>,
+    /// The revision of the latest event that has shown the end of a leadership, or 0.
+    pub(super) end_revision: u64,
 }
 
 impl Session {
@@ -124,7 +138,7 @@ impl Session {
     }
 
     fn end_lease(&self, candidacy: &FollowedCandidacy) {
-        if let Some(lease) = &*candidacy.lease.borrow() {
+        if let Some(lease) = candidacy.lease() {
             lease.end(LeadershipStatus::Over);
             self.rely_on(lease.relied_on_until());
         }
@@ -168,25 +182,25 @@ impl Session {
         }
         let left = FollowedCandidacy {
             number,
-            lease: watch::Sender::new(None),
+            latest: watch::Sender::default(),
             task: None,
         };
         let lease = followed.insert(key, left);
-        if let Some(lease) = lease.and_then(|known| known.lease.borrow().clone()) {
+        if let Some(lease) = lease.and_then(|known| known.lease()) {
             lease.stopped();
         }
     }
 
     pub(super) fn lease(&self, key: &Key) -> Option<Arc<LeadershipLease>> {
         let followed = lock(&self.followed);
-        followed.get(key)?.lease.borrow().clone()
+        followed.get(key)?.lease()
     }
 
     /// Returns the time at which this session's lease in an election expires or has expired. `None` if it has no lease there.
     pub(super) fn valid_until(&self, election: &Name) -> Option<MonoInstant> {
         let followed = lock(&self.followed);
         let candidacies = followed.iter().filter(|((of, _), _)| of == election);
-        let leases = candidacies.filter_map(|(_, candidacy)| candidacy.lease.borrow().clone());
+        let leases = candidacies.filter_map(|(_, candidacy)| candidacy.lease());
         // A lease that was not yet renewed, or was given up, has no validity.
         let ends = leases.map(|lease| lease.until());
         ends.filter(|until| *until != MonoInstant(0)).max()
@@ -195,10 +209,7 @@ impl Session {
     /// Returns the latest lease of each candidacy.
     pub(crate) fn leases(&self) -> Vec<Arc<LeadershipLease>> {
         let followed = lock(&self.followed);
-        let leases = followed.values();
-        leases
-            .filter_map(|candidacy| candidacy.lease.borrow().clone())
-            .collect()
+        Vec::from_iter(followed.values().filter_map(FollowedCandidacy::lease))
     }
 
     /// Records that the application of a sidecar may rely on the session, and so on all of its leaderships, until this time.
@@ -219,7 +230,7 @@ impl Session {
         lease.relied_on_until().max(*lock(&self.relied_on_until))
     }
 
-    /// Keeps the lease of a candidacy up to date, and returns a channel with its latest lease. The channel closes when the
+    /// Keeps the lease of a candidacy up to date, and returns a channel with its latest leadership. The channel closes when the
     /// candidacy ends. The election is observed from the revision after `after`, or from its current state if `after` is
     /// `None`.
     pub(crate) fn follow(
@@ -227,11 +238,11 @@ impl Session {
         key: &Key,
         campaigned: &Campaigned,
         after: Option<u64>,
-    ) -> watch::Receiver<Option<Arc<LeadershipLease>>> {
+    ) -> watch::Receiver<LatestLeadership> {
         let mut followed = lock(&self.followed);
         // `end` cancels `ended` before it locks `followed`, so it cannot miss a candidacy that is added below.
         if self.has_ended() {
-            return watch::channel(None).1;
+            return watch::Sender::default().subscribe();
         }
         let (number, revision) = (campaigned.candidacy, campaigned.revision);
         let known = followed.get(key);
@@ -239,7 +250,7 @@ impl Session {
             let task = Arc::clone(self).observe(key.clone(), number, after);
             let candidacy = FollowedCandidacy {
                 number,
-                lease: watch::Sender::new(None),
+                latest: watch::Sender::default(),
                 task: Some(AbortOnDropHandle::new(background::spawn(task))),
             };
             if let Some(earlier) = followed.insert(key.clone(), candidacy) {
@@ -251,7 +262,7 @@ impl Session {
         if let Some(token) = campaigned.token.filter(|_| candidacy.number == number) {
             self.update_lease(key, candidacy, token, revision);
         }
-        let mut latest = candidacy.lease.subscribe();
+        let mut latest = candidacy.latest.subscribe();
         latest.mark_changed();
         latest
     }
@@ -264,8 +275,7 @@ impl Session {
         token: FencingToken,
         revision: u64,
     ) -> Arc<LeadershipLease> {
-        let latest = candidacy.lease.borrow().clone();
-        if let Some(latest) = latest.filter(|latest| token <= latest.token) {
+        if let Some(latest) = candidacy.lease().filter(|latest| token <= latest.token) {
             return latest;
         }
         let lease = Arc::new(LeadershipLease::new(
@@ -280,7 +290,9 @@ impl Session {
         }
         Arc::clone(&lease).measure();
         self.end_lease(candidacy);
-        candidacy.lease.send_replace(Some(Arc::clone(&lease)));
+        candidacy
+            .latest
+            .send_modify(|it| it.lease = Some(Arc::clone(&lease)));
         // The new lease is not valid until the next renewal, so that renewal is sent at once.
         self.nudge();
         lease
@@ -315,20 +327,20 @@ impl Session {
     /// Updates the lease of a candidacy. Returns whether the candidacy continues.
     fn apply_event(&self, key: &Key, number: u64, observed: &Observed) -> bool {
         let id = &key.1;
-        let (is_candidate, revision, time) = match observed {
+        let (is_candidate, shows_end, revision, time) = match observed {
             // A stale state needs no action, because the lease expires by itself.
             Observed::Unknown => return true,
             Observed::State(view) => {
-                let mut candidates = view.candidates.iter();
-                let is_candidate = candidates.any(|known| known.number == number);
-                (is_candidate, view.revision, view.as_of)
+                let own = view.candidates.iter().find(|known| known.number == number);
+                // After a gap in the history, this flag may be the only sign of a whole leadership.
+                let is_passed_over = own.is_some_and(|own| own.passed_over);
+                (own.is_some(), is_passed_over, view.revision, view.as_of)
             }
             Observed::Change(change) => {
-                let has_left = match change.what {
-                    ChangeKind::Left => change.candidate.as_ref() == Some(id),
-                    what => what == ChangeKind::Removed,
-                };
-                (!has_left, change.revision, change.time)
+                let is_own = |what| change.what == what && change.candidate.as_ref() == Some(id);
+                let has_left = is_own(ChangeKind::Left) || change.what == ChangeKind::Removed;
+                let shows_end = is_own(ChangeKind::Ended);
+                (!has_left, shows_end, change.revision, change.time)
             }
         };
         let mut followed = lock(&self.followed);
@@ -344,12 +356,17 @@ impl Session {
                 }
             }
             None => {
-                let lease = candidacy.lease.borrow().clone();
+                let lease = candidacy.lease();
                 // An event that is older than the lease's last confirmation does not end the lease.
                 if let Some(lease) = lease.filter(|lease| lease.confirmed() <= revision) {
                     lease.end(LeadershipStatus::Over);
                 }
             }
+        }
+        if shows_end {
+            candidacy
+                .latest
+                .send_modify(|it| it.end_revision = revision);
         }
         if !is_candidate && let Some(candidacy) = followed.remove(key) {
             self.end_lease(&candidacy);
