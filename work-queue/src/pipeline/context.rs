@@ -3,10 +3,11 @@
 use super::dispatch::check_repeated;
 use crate::machine::{Blob, Handover, Item, Lease, Settlement};
 use crate::queue::{Queue, is_value_or_command_result};
-use crate::worker::{Context, Dead, Handler, Job, JobError, Typed};
+use crate::worker::{Context, Dead, Handler, IntoJobError, Job, JobError, typed};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
+use futures::future::BoxFuture;
 use quorate_core::error::{Code, Error};
 use quorate_core::lock;
 use serde::Serialize;
@@ -192,75 +193,59 @@ impl<T: Serialize> Emitter<T> {
             .map_err(job_error)?;
         let first = self.context.effects().produced;
         let next = first.saturating_add(items.len().try_into().unwrap_or(u32::MAX));
-        self.context
-            .context
-            .emit(first, items)
-            .await
-            .map_err(job_error)?;
+        self.context.emit(first, items).await.map_err(job_error)?;
         self.context.effects().produced = next;
         Ok(())
     }
 }
 
-/// Creates the handler of a stage for a worker that uses this handle.
-pub(super) type MakeHandler = Arc<dyn Fn(Queue) -> Arc<dyn Handler> + Send + Sync>;
+/// The closure of a stage without its types. It runs one job.
+pub(super) type StageFn =
+    Arc<dyn Fn(Queue, Lease, Context) -> BoxFuture<'static, Settlement> + Send + Sync>;
 
-pub(super) fn handler<T, R, F, W>(work: F) -> MakeHandler
-where
-    T: DeserializeOwned + Send + 'static,
-    R: Serialize + 'static,
-    F: Fn(T, StageContext) -> W + Send + Sync + 'static,
-    W: Future<Output = Result<R, JobError>> + Send,
-{
-    let work = Arc::new(work);
-    Arc::new(move |queue| {
-        let (work, types) = (Arc::clone(&work), PhantomData::<fn(T) -> R>);
-        Arc::new(Closure { queue, work, types })
-    })
-}
-
-struct Closure<F, T, R> {
-    queue: Queue,
-    work: Arc<F>,
-    types: PhantomData<fn(T) -> R>,
-}
+/// The handler of a stage in a worker that uses this handle.
+pub(super) struct StageHandler(pub(super) StageFn, pub(super) Queue);
 
 #[async_trait]
-impl<T, R, F, W> Handler for Closure<F, T, R>
+impl Handler for StageHandler {
+    async fn handle(&self, lease: Lease, context: Context) -> Settlement {
+        let Self(run, queue) = self;
+        run(queue.clone(), lease, context).await
+    }
+}
+
+pub(super) fn stage_fn<T, R, E, F, W>(work: F) -> StageFn
 where
     T: DeserializeOwned + Send + 'static,
     R: Serialize + 'static,
+    E: IntoJobError,
     F: Fn(T, StageContext) -> W + Send + Sync + 'static,
-    W: Future<Output = Result<R, JobError>> + Send,
+    W: Future<Output = Result<R, E>> + Send,
 {
-    async fn handle(&self, mut lease: Lease, context: Context) -> Settlement {
+    let work = Arc::new(work);
+    Arc::new(move |queue, mut lease, context| {
         // If the previous stage runs an external command that writes no result, the payload is empty, which is not valid JSON.
         if lease.payload.is_empty() && !lease.inputs.iter().any(is_value_or_command_result) {
             lease.payload = Bytes::from_static(b"null");
         }
-        let effects = Arc::<Mutex<Effects>>::default();
-        let (queue, work, shared) = (
-            self.queue.clone(),
-            Arc::clone(&self.work),
-            Arc::clone(&effects),
-        );
-        let typed =
-            Typed::<_, T, R>::new(self.queue.clone(), move |job: Job<T>, context: Context| {
-                let (payload, job) = job.into_parts();
+        let (work, effects) = (Arc::clone(&work), Arc::<Mutex<Effects>>::default());
+        Box::pin(async move {
+            let call = |lease, payload| {
                 let context = StageContext {
                     queue: queue.clone(),
-                    context,
-                    job: Arc::new(job),
-                    effects: Arc::clone(&shared),
+                    context: context.clone(),
+                    job: Arc::new(Job::new(lease, ())),
+                    effects: Arc::clone(&effects),
                 };
                 work(payload, context)
-            });
-        let mut settlement = typed.handle(lease, context).await;
-        if let Settlement::Complete(completion) = &mut settlement {
-            let effects = std::mem::take(&mut *lock(&effects));
-            completion.outputs.splice(..0, effects.files);
-            completion.handover = effects.handover.boxed();
-        }
-        settlement
-    }
+            };
+            let mut settlement = typed::run(&queue, lease, &context, call).await;
+            if let Settlement::Complete(completion) = &mut settlement {
+                let effects = std::mem::take(&mut *lock(&effects));
+                completion.outputs.splice(..0, effects.files);
+                completion.handover = effects.handover.boxed();
+            }
+            settlement
+        })
+    })
 }

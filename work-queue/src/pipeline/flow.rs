@@ -1,10 +1,10 @@
 //! The builder of typed pipelines.
 
 use super::Pipeline;
-use super::context::{Emitter, MakeHandler, StageContext, StageItem, handler};
+use super::context::{Emitter, StageContext, StageFn, StageItem, stage_fn};
 use super::dispatch::handover_to;
 use crate::machine::{PipelineSpec, Stage, StageKind};
-use crate::worker::IntoJobError;
+use crate::worker::{IntoJobError, JobError};
 use quorate_core::error::Error;
 use quorate_core::lock;
 use quorate_core::types::Name;
@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 struct Graph {
     name: String,
     stages: Vec<Stage>,
-    handlers: BTreeMap<Name, MakeHandler>,
+    handlers: BTreeMap<Name, StageFn>,
     /// The first mistake, which [`Flow::build`] reports.
     error: Option<Error>,
 }
@@ -101,7 +101,7 @@ impl<I, T> Flow<I, T> {
         }
     }
 
-    fn add<R>(&self, name: &str, kind: StageKind, handler: Option<MakeHandler>) -> Flow<I, R> {
+    fn add<R>(&self, name: &str, kind: StageKind, handler: Option<StageFn>) -> Flow<I, R> {
         let Ok(name) = Name::new(name).map_err(|error| self.fail(error.into())) else {
             return self.at(None, None);
         };
@@ -213,11 +213,7 @@ impl<I, T: DeserializeOwned + Send + 'static> Flow<I, T> {
         F: Fn(T, StageContext) -> W + Send + Sync + 'static,
         W: Future<Output = Result<R, E>> + Send,
     {
-        let work = move |item, context| {
-            let result = work(item, context);
-            async move { result.await.map_err(E::into_job_error) }
-        };
-        self.add(name, StageKind::Map, Some(handler(work)))
+        self.add(name, StageKind::Map, Some(stage_fn(work)))
     }
 
     /// Adds a stage that emits any number of items for each item. The next stage starts on them at once. Each attempt must emit
@@ -236,7 +232,7 @@ impl<I, T: DeserializeOwned + Send + 'static> Flow<I, T> {
                 context.finish_emitting()
             }
         };
-        self.add(name, StageKind::Map, Some(handler(work)))
+        self.add(name, StageKind::Map, Some(stage_fn(work)))
     }
 
     /// Adds a filter, which keeps the items for which the closure returns true.
@@ -251,10 +247,10 @@ impl<I, T: DeserializeOwned + Send + 'static> Flow<I, T> {
             async move {
                 let keeps = keeps.await.map_err(E::into_job_error)?;
                 context.effects().handover.drop = !keeps;
-                Ok(keeps)
+                Ok::<_, JobError>(keeps)
             }
         };
-        self.add(name, StageKind::Filter, Some(handler(work)))
+        self.add(name, StageKind::Filter, Some(stage_fn(work)))
     }
 
     /// Adds a splitter. The closure returns the routes of an item, for example as an array or an `Option`. An item without a route
@@ -271,10 +267,10 @@ impl<I, T: DeserializeOwned + Send + 'static> Flow<I, T> {
             async move {
                 let handover = handover_to(routes.await.map_err(E::into_job_error)?);
                 context.effects().handover = handover;
-                Ok(())
+                Ok::<_, JobError>(())
             }
         };
-        self.add(name, StageKind::Splitter, Some(handler(work)))
+        self.add(name, StageKind::Splitter, Some(stage_fn(work)))
     }
 
     /// Adds a join, which receives all items of a run in order, after the earlier stages have ended.
@@ -302,7 +298,7 @@ impl<I, T: DeserializeOwned + Send + 'static> Flow<I, T> {
     }
 }
 
-fn combiner<T, R, E, F, W>(work: F) -> MakeHandler
+fn combiner<T, R, E, F, W>(work: F) -> StageFn
 where
     T: DeserializeOwned + Send + 'static,
     R: Serialize + 'static,
@@ -311,7 +307,7 @@ where
     W: Future<Output = Result<R, E>> + Send,
 {
     let work = Arc::new(work);
-    handler(move |(): (), context: StageContext| {
+    stage_fn(move |(): (), context: StageContext| {
         let work = Arc::clone(&work);
         async move {
             let items = context.items().await?;

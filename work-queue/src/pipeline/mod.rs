@@ -12,7 +12,7 @@ pub use flow::Flow;
 use crate::machine::{NewRun, PipelineSpec, Resources, RunState, Stage};
 use crate::queue::{JobFailed, Queue, Run};
 use crate::worker::{Worker, WorkerHandle, WorkerReport};
-use context::MakeHandler;
+use context::StageFn;
 use futures::TryStreamExt as _;
 use quorate_core::error::Error;
 use quorate_core::types::Name;
@@ -53,7 +53,7 @@ pub struct Pipeline<I = (), O = ()> {
     spec: PipelineSpec,
     /// The stage whose items are the results.
     last: Name,
-    handlers: BTreeMap<Name, MakeHandler>,
+    handlers: BTreeMap<Name, StageFn>,
     types: PhantomData<fn(I) -> O>,
 }
 
@@ -104,7 +104,8 @@ impl<I, O> Pipeline<I, O> {
         let (mut workers, mut stages) = (BTreeMap::new(), Vec::new());
         for stage in &self.spec.stages {
             if let (Some(name), Some(handler)) = (&stage.queue, self.handlers.get(&stage.name)) {
-                dispatcher.add(stage, handler(queue.clone()));
+                let handler = context::StageHandler(Arc::clone(handler), queue.clone());
+                dispatcher.add(stage, Arc::new(handler));
                 let new = || configure(stage, Worker::new(queue, name.as_str()));
                 if workers.entry(name).or_insert_with(new).is_some() {
                     stages.push(stage);

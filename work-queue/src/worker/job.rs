@@ -34,25 +34,7 @@ pub struct Job<T> {
 }
 
 impl<T> Job<T> {
-    /// Separates the payload from the rest of the job.
-    pub(crate) fn into_parts(self) -> (T, Job<()>) {
-        let job = Job {
-            id: self.id,
-            queue: self.queue,
-            attempt: self.attempt,
-            payload: (),
-            inputs: self.inputs,
-            labels: self.labels,
-            checkpoint: self.checkpoint,
-            batch: self.batch,
-            joins: self.joins,
-            traceparent: self.traceparent,
-            stage: self.stage,
-        };
-        (self.payload, job)
-    }
-
-    pub(super) fn new(lease: Lease, payload: T) -> Self {
+    pub(crate) fn new(lease: Lease, payload: T) -> Self {
         Self {
             id: lease.job,
             queue: lease.queue,

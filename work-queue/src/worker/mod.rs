@@ -8,6 +8,7 @@ mod held_lease;
 mod job;
 pub(crate) mod link;
 pub(crate) mod running;
+pub(crate) mod typed;
 pub(crate) mod work_stream;
 
 pub use context::{Context, StopReason};
@@ -23,7 +24,7 @@ use crate::wire::Wire as _;
 use async_trait::async_trait;
 use engine::Engine;
 use quorate_core::background::BLOCKED_MAX;
-use quorate_core::error::{Code, Error, Kind};
+use quorate_core::error::Error;
 use quorate_core::types::Name;
 use quorate_proto::queue as pb;
 use serde::Serialize;
@@ -34,7 +35,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinHandle};
-use tracing::Instrument as _;
 
 /// Maximum number of concurrent jobs of a worker.
 const SLOTS_MAX: usize = 1_000;
@@ -258,8 +258,12 @@ impl Worker {
         F: Fn(Job<T>, Context) -> W + Send + Sync + 'static,
         W: Future<Output = Result<R, E>> + Send,
     {
-        let queue = self.queue.clone();
-        self.start(Arc::new(Typed::<F, T, R>::new(queue, work)))
+        let (queue, payload) = (self.queue.clone(), PhantomData);
+        self.start(Arc::new(typed::Typed {
+            queue,
+            work,
+            payload,
+        }))
     }
 
     /// Like [`Worker::run`], but with a handler that returns complete settlements.
@@ -323,76 +327,4 @@ pub(crate) fn default_name() -> String {
     let uname = rustix::system::uname();
     let host = uname.nodename().to_string_lossy();
     format!("{host}-{}", std::process::id())
-}
-
-/// The handler that calls a closure with the decoded payload.
-pub(crate) struct Typed<F, T, R> {
-    queue: Queue,
-    work: F,
-    types: PhantomData<fn(T) -> R>,
-}
-
-impl<F, T, R> Typed<F, T, R> {
-    pub(crate) fn new(queue: Queue, work: F) -> Self {
-        let types = PhantomData;
-        Self { queue, work, types }
-    }
-}
-
-/// The delay of a job whose result could not be stored.
-const STORE_RETRY: Duration = Duration::from_secs(30);
-
-#[async_trait]
-impl<T, R, E, F, W> Handler for Typed<F, T, R>
-where
-    T: DeserializeOwned + Send + 'static,
-    R: Serialize + 'static,
-    E: IntoJobError,
-    F: Fn(Job<T>, Context) -> W + Send + Sync + 'static,
-    W: Future<Output = Result<R, E>> + Send,
-{
-    async fn handle(&self, mut lease: Lease, context: Context) -> Settlement {
-        // The span has the level `warn`, so that a log that contains only warnings still names the job.
-        let span = tracing::warn_span!(
-            "job",
-            queue = %lease.queue,
-            job = %lease.job,
-            attempt = lease.attempt,
-            run = lease.stage.as_ref().map(|stage| tracing::field::display(stage.run)),
-            stage = lease.stage.as_ref().map(|stage| stage.name.as_str()),
-            traceparent = lease.traceparent.as_deref(),
-        );
-        let loaded = self
-            .queue
-            .load_payload(&mut lease, crate::queue::is_value_or_command_result);
-        if let Err(failure) = loaded.await {
-            tracing::warn!(parent: &span, error = &*failure.error, "cannot load the payload");
-            context.pause_before_return().await;
-            return Settlement::Fail(failure);
-        }
-        let attempt = async {
-            let payload = serde_json::from_slice::<T>(&lease.payload).map_err(|error| {
-                Dead(format!(
-                    "the payload does not decode as this worker expects it: {error}; enqueue it again in the right \
-                     format, or run a worker that understands it"
-                ))
-            })?;
-            let work = (self.work)(Job::new(lease, payload), context.clone());
-            let result = serde_json::to_vec(&work.await.map_err(E::into_job_error)?)
-                .map_err(|error| Dead(format!("the result does not encode to JSON: {error}")))?;
-            let stored = self.queue.store_result(result.into()).await;
-            stored.map_err(|error| match error.code {
-                Code::TooLarge => Dead(error.detail).into(),
-                // The job is not at fault if the blob store fails.
-                _ if error.outcome == Kind::Retryable => Retry::after(STORE_RETRY, error).into(),
-                _ => JobError::from(error),
-            })
-        };
-        match attempt.instrument(span.clone()).await {
-            Ok(completion) => Settlement::Complete(completion),
-            // A handler that ends because it was asked to stop has not failed.
-            Err(_) if context.is_cancelled() => Settlement::Release,
-            Err(error) => Settlement::Fail(span.in_scope(|| error.logged())),
-        }
-    }
 }

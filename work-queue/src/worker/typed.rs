@@ -1,0 +1,89 @@
+//! Runs a job with a closure, whose payload and result are JSON.
+
+use super::{Context, Dead, Handler, IntoJobError, Job, JobError, Retry};
+use crate::machine::{Lease, Settlement};
+use crate::queue::{Queue, is_value_or_command_result};
+use async_trait::async_trait;
+use quorate_core::error::{Code, Kind};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::marker::PhantomData;
+use std::time::Duration;
+use tracing::Instrument as _;
+
+/// The handler that calls a closure with the decoded payload.
+pub(super) struct Typed<F, T> {
+    pub(super) queue: Queue,
+    pub(super) work: F,
+    pub(super) payload: PhantomData<fn(T)>,
+}
+
+/// The delay of a job whose result could not be stored.
+const STORE_RETRY: Duration = Duration::from_secs(30);
+
+#[async_trait]
+impl<T, R, E, F, W> Handler for Typed<F, T>
+where
+    T: DeserializeOwned + Send + 'static,
+    R: Serialize + 'static,
+    E: IntoJobError,
+    F: Fn(Job<T>, Context) -> W + Send + Sync + 'static,
+    W: Future<Output = Result<R, E>> + Send,
+{
+    async fn handle(&self, lease: Lease, context: Context) -> Settlement {
+        let work = |lease, payload| (self.work)(Job::new(lease, payload), context.clone());
+        run(&self.queue, lease, &context, work).await
+    }
+}
+
+/// Calls `work` with the decoded payload of a job, and returns the outcome. Large values pass through the blob store.
+pub(crate) async fn run<T: DeserializeOwned, R: Serialize, E: IntoJobError, W>(
+    queue: &Queue,
+    mut lease: Lease,
+    context: &Context,
+    work: impl FnOnce(Lease, T) -> W,
+) -> Settlement
+where
+    W: Future<Output = Result<R, E>>,
+{
+    // The span has the level `warn`, so that a log that contains only warnings still names the job.
+    let span = tracing::warn_span!(
+        "job",
+        queue = %lease.queue,
+        job = %lease.job,
+        attempt = lease.attempt,
+        run = lease.stage.as_ref().map(|stage| tracing::field::display(stage.run)),
+        stage = lease.stage.as_ref().map(|stage| stage.name.as_str()),
+        traceparent = lease.traceparent.as_deref(),
+    );
+    let loaded = queue.load_payload(&mut lease, is_value_or_command_result);
+    if let Err(failure) = loaded.await {
+        tracing::warn!(parent: &span, error = &*failure.error, "cannot load the payload");
+        context.pause_before_return().await;
+        return Settlement::Fail(failure);
+    }
+    let attempt = async {
+        let payload = serde_json::from_slice::<T>(&lease.payload).map_err(|error| {
+                Dead(format!(
+                    "the payload does not decode as this worker expects it: {error}; enqueue it again in the right \
+                     format, or run a worker that understands it"
+                ))
+            })?;
+        let work = work(lease, payload);
+        let result = serde_json::to_vec(&work.await.map_err(E::into_job_error)?)
+            .map_err(|error| Dead(format!("the result does not encode to JSON: {error}")))?;
+        let stored = queue.store_result(result.into()).await;
+        stored.map_err(|error| match error.code {
+            Code::TooLarge => Dead(error.detail).into(),
+            // The job is not at fault if the blob store fails.
+            _ if error.outcome == Kind::Retryable => Retry::after(STORE_RETRY, error).into(),
+            _ => JobError::from(error),
+        })
+    };
+    match attempt.instrument(span.clone()).await {
+        Ok(completion) => Settlement::Complete(completion),
+        // A handler that ends because it was asked to stop has not failed.
+        Err(_) if context.is_cancelled() => Settlement::Release,
+        Err(error) => Settlement::Fail(span.in_scope(|| error.logged())),
+    }
+}
