@@ -19,17 +19,30 @@ pub struct BatchBuilder {
     on_dead: OnDead,
 }
 
-impl BatchBuilder {
-    pub(super) fn new(queue: Queue, name: &str) -> Self {
-        Self {
-            queue,
-            queue_name: name.to_owned(),
+impl Queue {
+    /// Returns a builder for a batch: `queue.batch("q").key("film").join("join", &x).create()`.
+    pub fn batch(&self, queue: &str) -> BatchBuilder {
+        BatchBuilder {
+            queue: self.clone(),
+            queue_name: queue.to_owned(),
             key: None,
             join: None,
             on_dead: OnDead::default(),
         }
     }
 
+    /// Returns a handle to an existing batch.
+    pub fn open_batch(&self, id: BatchId) -> Batch {
+        Batch {
+            queue: self.clone(),
+            id,
+            existing: true,
+            queue_name: None,
+        }
+    }
+}
+
+impl BatchBuilder {
     /// Sets the key. Creating another batch with the same key returns the first one.
     pub fn key(mut self, key: &str) -> Self {
         self.key = Some(key.to_owned());
@@ -75,9 +88,10 @@ impl BatchBuilder {
         };
         let (id, existing) = self.queue.execute(command).await?.batch()?;
         Ok(Batch {
+            queue: self.queue,
+            id,
             existing,
             queue_name: Some(self.queue_name),
-            ..Batch::new(self.queue, id)
         })
     }
 }
@@ -100,15 +114,6 @@ pub struct Batch {
 }
 
 impl Batch {
-    pub(super) fn new(queue: Queue, id: BatchId) -> Self {
-        Self {
-            queue,
-            id,
-            existing: true,
-            queue_name: None,
-        }
-    }
-
     /// Returns the batch ID.
     pub fn id(&self) -> BatchId {
         self.id

@@ -63,10 +63,8 @@ pub(crate) async fn collect(
         key: None,
         ..caller.clone()
     };
-    let view = service
-        .query(caller, Query::BlobStore { names: Vec::new() })
-        .await?
-        .blob_store()?;
+    let query = Query::BlobStore { names: Vec::new() };
+    let view = service.query(caller, query).await?.blob_store()?;
     let mut collector = Collector {
         service,
         caller,
@@ -84,11 +82,7 @@ pub(crate) async fn collect(
         Listing::Everything,
     );
     let mut page = Vec::new();
-    while let Some(entry) = entries
-        .try_next()
-        .await
-        .map_err(|error| store_error(&error))?
-    {
+    while let Some(entry) = entries.try_next().await.map_err(store_error)? {
         page.push(entry);
         if page.len() == limits::BLOB_NAMES_MAX {
             collector.clean(std::mem::take(&mut page)).await?;
@@ -222,10 +216,7 @@ async fn delete(
     until: MonoInstant,
 ) -> (BlobEntry, Result<(), Error>) {
     let deleted = if clock::boottime() < until {
-        blobs
-            .delete(&entry)
-            .await
-            .map_err(|error| store_error(&error))
+        blobs.delete(&entry).await.map_err(store_error)
     } else {
         Err(Error::new(
             quorate_core::error::Code::DeadlineExceeded,

@@ -66,7 +66,7 @@ impl Queue {
         let blobs = self.required_blobs()?;
         let name = file.file_name().unwrap_or_default().to_string_lossy();
         let stored = self.store_shared(blobs, "submitted", &name, || Source::open(file));
-        stored.await.map_err(|error| store_error(&error))
+        stored.await.map_err(store_error)
     }
 
     /// Like [`Queue::upload`], but for a directory to which others can write. `file` is a path relative to `dir`. The call fails if
@@ -75,7 +75,7 @@ impl Queue {
         let blobs = self.required_blobs()?;
         let name = file.rsplit('/').next().unwrap_or_default();
         let stored = self.store_shared(blobs, "submitted", name, || Source::open_below(dir, file));
-        stored.await.map_err(|error| store_error(&error))
+        stored.await.map_err(store_error)
     }
 
     /// Stores content as `KIND/SHA256/RANDOM/NAME` in the folder of the cluster. The hash lets a later call find the file. The

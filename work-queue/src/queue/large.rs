@@ -101,7 +101,7 @@ impl Queue {
         };
         let name = format!("{what}.json");
         let stored = self.store_shared(&blobs, "values", &name, || Ok(Source::bytes(json.clone())));
-        stored.await.map_err(|error| store_error(&error))
+        stored.await.map_err(store_error)
     }
 
     /// Replaces an empty value with the content of its file, if it has one, and removes the file from the list.
@@ -127,7 +127,7 @@ impl Queue {
         };
         let file = files.remove(index);
         let loaded = Box::pin(store.blobs.get(&file, VALUE_BYTES_MAX as u64)).await;
-        *value = loaded.map_err(|error| store_error(&error))?;
+        *value = loaded.map_err(store_error)?;
         Ok(())
     }
 }
@@ -142,10 +142,10 @@ pub(crate) fn load_failure(error: Error) -> Failure {
 }
 
 /// Converts an error of the blob store. Such a failure never changes the queue, so a retry is safe.
-pub(super) fn store_error(error: &BlobError) -> Error {
+pub(super) fn store_error(error: BlobError) -> Error {
     let detail = error.to_string();
     match error {
-        BlobError::Request(error) => error.clone(),
+        BlobError::Request(error) => error,
         BlobError::Missing { .. } => Error::not_found(detail),
         BlobError::Unavailable { .. } => Error::new(Code::DeadlineExceeded, detail),
         _ if !error.is_transient() => Error::invalid(detail),

@@ -27,9 +27,7 @@ pub use producer::{Producer, Receipt};
 pub use results::JobFailed;
 
 use crate::blobs::Blobs;
-use crate::machine::{
-    Answer, BatchId, Command, JobId, JobView, NewJob, Query, QueueView, Reply, Settings,
-};
+use crate::machine::{Answer, Command, JobId, JobView, NewJob, Query, QueueView, Reply, Settings};
 use crate::messaging::{self, Side};
 use crate::service::{QueueService, RequestContext, with_timeout};
 use crate::worker::link::QueueLink;
@@ -200,16 +198,6 @@ impl Queue {
         metrics::counter!("quorate_queue_client_jobs_total", "queue" => queue.to_owned())
             .increment(new as u64);
         Ok(jobs)
-    }
-
-    /// Returns a builder for a batch: `queue.batch("q").key("film").join("join", &x).create()`.
-    pub fn batch(&self, queue: &str) -> BatchBuilder {
-        BatchBuilder::new(self.clone(), queue)
-    }
-
-    /// Returns a handle to an existing batch.
-    pub fn open_batch(&self, id: BatchId) -> Batch {
-        Batch::new(self.clone(), id)
     }
 
     /// Returns a producer for high throughput. It keeps several requests in flight, each with many jobs.

@@ -1,6 +1,6 @@
 //! Pipelines and their runs.
 
-use super::{Queue, events, jobs};
+use super::{Queue, events, jobs, results};
 use crate::follow::POLL_MS;
 use crate::machine::{
     Answer, Command, Item, ItemPosition, ItemView, JobId, NewRun, PipelineSpec, PipelineView,
@@ -15,10 +15,13 @@ use serde::de::DeserializeOwned;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Splits items into requests. Returns each with the index of its first item. There is at least one request.
-pub(crate) fn item_requests(mut first: u32, items: Vec<Item>) -> Vec<(u32, Vec<Item>)> {
+/// The items of several requests, each with the index of its first item.
+type ItemRequests = VecDeque<(u32, Vec<Item>)>;
+
+/// Splits items into requests. There is at least one request.
+pub(crate) fn item_requests(mut first: u32, items: Vec<Item>) -> ItemRequests {
     if items.is_empty() {
-        return vec![(first, items)];
+        return [(first, items)].into();
     }
     let requests = jobs::split(items, Item::bytes).map(|items| {
         let next = first.saturating_add(items.len().try_into().unwrap_or(u32::MAX));
@@ -30,7 +33,7 @@ pub(crate) fn item_requests(mut first: u32, items: Vec<Item>) -> Vec<(u32, Vec<I
 /// Puts the halves of a request in front of the other `requests`, if it has failed because it exceeds the whole capacity of a
 /// queue. Otherwise returns its error.
 pub(crate) fn halve_request(
-    requests: &mut VecDeque<(u32, Vec<Item>)>,
+    requests: &mut ItemRequests,
     (first, mut items): (u32, Vec<Item>),
     error: Error,
 ) -> Result<(), Error> {
@@ -94,12 +97,7 @@ impl Queue {
     /// Decodes the payload of an item from JSON. An empty payload counts as `null`.
     pub async fn decode_item<T: DeserializeOwned>(&self, mut item: Item) -> Result<T, Error> {
         self.load_item(&mut item).await?;
-        let json: &[u8] = if item.payload.is_empty() {
-            b"null"
-        } else {
-            &item.payload
-        };
-        serde_json::from_slice(json).map_err(|error| {
+        results::from_json(&item.payload).map_err(|error| {
             Error::invalid(format!(
                 "the item cannot be decoded: {error}; use the type that its stage produces"
             ))
@@ -135,7 +133,7 @@ impl Queue {
         };
         let (id, existing) = match start(&requests[0].1, !close || requests.len() > 1).await {
             Ok((id, false)) => {
-                requests.remove(0);
+                requests.pop_front();
                 (id, false)
             }
             // The items exceed the whole capacity of a queue.
@@ -253,41 +251,40 @@ impl Run {
     /// Sends input. With a `backoff`, it waits while a queue is full.
     async fn send(
         &self,
-        requests: Vec<(u32, Vec<Item>)>,
+        mut requests: ItemRequests,
         close: bool,
         mut backoff: Option<Backoff>,
     ) -> Result<(), Error> {
-        let (mut requests, mut fed) = (VecDeque::from(requests), 0);
+        let mut fed = 0;
         while let Some((first, items)) = requests.pop_front() {
             // Skips a request whose items the run already has. The last request is always sent, because it may close the input.
-            if requests.is_empty() || u64::from(first) + items.len() as u64 > fed {
-                let command = Command::FeedRun {
-                    pipeline: self.pipeline.clone(),
-                    run: self.id,
-                    first,
-                    items: items.clone(),
-                    close: close && requests.is_empty(),
-                };
-                match (self.queue.execute(command).await, &mut backoff) {
-                    (Ok(reply), backoff) => {
-                        fed = reply.count()?;
-                        backoff.iter_mut().for_each(Backoff::reset);
-                    }
-                    (Err(error), Some(backoff))
-                        if error.code == Code::OverQuota && error.retryable() =>
-                    {
-                        // Dead jobs count towards the limits of their queue, so a held run might wait for room forever.
-                        if self.view_through_outages().await?.state == RunState::Held {
-                            return Err(error);
-                        }
-                        requests.push_front((first, items));
-                        tokio::time::sleep(
-                            backoff.failed(&error, "the input of a run waits for room"),
-                        )
-                        .await;
-                    }
-                    (Err(error), _) => halve_request(&mut requests, (first, items), error)?,
+            if !requests.is_empty() && u64::from(first) + items.len() as u64 <= fed {
+                continue;
+            }
+            let command = Command::FeedRun {
+                pipeline: self.pipeline.clone(),
+                run: self.id,
+                first,
+                items: items.clone(),
+                close: close && requests.is_empty(),
+            };
+            match (self.queue.execute(command).await, &mut backoff) {
+                (Ok(reply), backoff) => {
+                    fed = reply.count()?;
+                    backoff.iter_mut().for_each(Backoff::reset);
                 }
+                (Err(error), Some(backoff))
+                    if error.code == Code::OverQuota && error.retryable() =>
+                {
+                    // Dead jobs count towards the limits of their queue, so a held run might wait for room forever.
+                    if self.view_through_outages().await?.state == RunState::Held {
+                        return Err(error);
+                    }
+                    requests.push_front((first, items));
+                    tokio::time::sleep(backoff.failed(&error, "the input of a run waits for room"))
+                        .await;
+                }
+                (Err(error), _) => halve_request(&mut requests, (first, items), error)?,
             }
         }
         Ok(())

@@ -50,6 +50,11 @@ pub enum JobFailed {
     Queue(#[from] Error),
 }
 
+/// Decodes a result or an item. An empty one counts as `null`.
+pub(super) fn from_json<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
+    serde_json::from_slice(if json.is_empty() { b"null" } else { json })
+}
+
 impl Queue {
     /// Waits until a job is final, and decodes its result from JSON. An empty result counts as `null`.
     ///
@@ -84,8 +89,7 @@ impl Queue {
     ) -> Result<R, JobFailed> {
         let mut result = result.unwrap_or_default();
         self.load("result", &mut result, &mut outputs).await?;
-        let json: &[u8] = if result.is_empty() { b"null" } else { &result };
-        serde_json::from_slice(json).map_err(|error| JobFailed::Decode {
+        from_json(&result).map_err(|error| JobFailed::Decode {
             job,
             reason: error.to_string(),
         })

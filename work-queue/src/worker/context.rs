@@ -10,7 +10,6 @@ use quorate_core::error::{Error, Kind};
 use quorate_core::lock;
 use quorate_core::retry::Backoff;
 use quorate_core::types::{FencingToken, MonoInstant};
-use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -249,7 +248,7 @@ impl Context {
             ),
         };
         let (lease, session) = (self.shared.lease, Some(self.shared.session));
-        let mut requests = VecDeque::from(crate::queue::item_requests(first, items));
+        let mut requests = crate::queue::item_requests(first, items);
         while let Some((first, items)) = requests.pop_front() {
             let command = Command::Emit {
                 lease,

@@ -90,6 +90,7 @@ impl Lease {
 }
 
 /// The result of an operation.
+#[derive(Default)]
 struct Finished {
     response: pb::WorkResponse,
     /// Credits that the operation did not use.
@@ -121,11 +122,9 @@ impl Finished {
 struct WorkSession<C> {
     service: Arc<dyn QueueService>,
     caller: RequestContext,
-    queue: Name,
-    worker: Arc<str>,
-    provides: Resources,
     session: SessionId,
-    lease_ms: Option<u64>,
+    /// The next request for work, except for its `max`. It has the number of the last heartbeat that was received.
+    next_request: LeaseRequest,
     /// How long a request for work waits.
     wait: Duration,
     requests: Fuse<Requests<C>>,
@@ -134,8 +133,6 @@ struct WorkSession<C> {
     credits: u32,
     /// Whether a request for work waits.
     is_waiting: bool,
-    /// Number of the last heartbeat that was received.
-    heartbeat: u64,
     /// The error that ends the stream after the last response, if any.
     end: Option<Error>,
 }
@@ -175,17 +172,21 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
         let mut work = Self {
             service,
             caller,
-            queue,
-            worker,
-            provides,
             session,
-            lease_ms: hello.lease_ms,
+            next_request: LeaseRequest {
+                queue,
+                worker,
+                session: Some(session),
+                max: 0,
+                lease_ms: hello.lease_ms,
+                heartbeat: hello.heartbeat,
+                provides,
+            },
             wait: Duration::from_millis(heartbeat_ms / 2).clamp(WORK_WAIT_MIN, WORK_WAIT_MAX),
             requests,
             in_flight: FuturesUnordered::new(),
             credits: 0,
             is_waiting: false,
-            heartbeat: hello.heartbeat,
             end: None,
         };
         work.accept(first, guard)?;
@@ -255,7 +256,7 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
 
     fn renew(&mut self, heartbeat: pb::HeartbeatRequest, guard: C) -> Result<(), Error> {
         let number = heartbeat.number;
-        self.heartbeat = self.heartbeat.max(number);
+        self.next_request.heartbeat = self.next_request.heartbeat.max(number);
         let renewal = Renewal {
             session: self.session,
             ..read("heartbeat", heartbeat)?
@@ -267,7 +268,7 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
                 Ok(renewed) => (Some(renewed.into_pb()), None),
                 Err(error) => (None, Some(error.into_pb())),
             };
-            let mut finished = Finished::leased(0, 0, Vec::new());
+            let mut finished = Finished::default();
             finished.response.renewed = Some(pb::WorkRenewed {
                 number,
                 result,
@@ -350,13 +351,8 @@ impl<C: Clone + Default + Send + 'static> WorkSession<C> {
         let max = self.credits.min(limit);
         self.credits -= max;
         Some(LeaseRequest {
-            queue: self.queue.clone(),
-            worker: Arc::clone(&self.worker),
-            session: Some(self.session),
             max,
-            lease_ms: self.lease_ms,
-            heartbeat: self.heartbeat,
-            provides: self.provides.clone(),
+            ..self.next_request.clone()
         })
     }
 }
