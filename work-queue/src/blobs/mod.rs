@@ -26,7 +26,6 @@ use directory::Directory;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 use percent_encoding::percent_decode_str;
-use source::Hash;
 use std::ffi::OsString;
 use std::fmt;
 use std::os::unix::ffi::OsStringExt as _;
@@ -332,17 +331,15 @@ impl Blobs {
 
     /// Writes a blob to an open file. Verifies it like [`Blobs::fetch`].
     pub(crate) async fn copy(&self, blob: &Blob, to: std::fs::File) -> Result<Blob, BlobError> {
-        let mut content = self.read(&blob.uri).await?.stream;
+        let content = self.read(&blob.uri).await?;
+        let mut source = Source::new(content.stream, None).expecting(blob.clone());
         let failed = |error| BlobError::failed(format!("copying {}", blob.uri), error);
         let mut to = tokio::fs::File::from_std(to);
-        let mut hash = Hash::default();
-        while let Some(chunk) = content.next().await {
-            let chunk = chunk?;
-            hash.update(&chunk);
+        while let Some(chunk) = source.next().await? {
             to.write_all(&chunk).await.map_err(failed)?;
         }
         to.flush().await.map_err(failed)?;
-        hash.checked(blob)
+        Ok(source.blob(&blob.uri))
     }
 
     /// Returns the content of a small blob, at most `bytes_max` bytes. Verifies its size and hash.
@@ -360,9 +357,8 @@ impl Blobs {
         }
         let bytes: Vec<Bytes> = content.stream.try_collect().await?;
         let bytes = Bytes::from(bytes.concat());
-        let mut hash = Hash::default();
-        hash.update(&bytes);
-        hash.checked(blob)?;
+        let source = Source::bytes(bytes.clone()).expecting(blob.clone());
+        source.finish(&blob.uri).await?;
         Ok(bytes)
     }
 

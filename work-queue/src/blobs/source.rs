@@ -1,4 +1,4 @@
-//! The content that is written to the store, and the size and hash by which content is verified.
+//! The content that is copied to or from the store, and the size and hash by which content is verified.
 
 use super::{BlobError, Chunks, chunks_of};
 use crate::dir::Dir;
@@ -8,9 +8,8 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_core::text::hex;
 use sha2::{Digest as _, Sha256};
 use std::path::Path;
-use std::sync::Arc;
 
-/// The content of a write, which is hashed while it is read.
+/// The content of a file, which is hashed while it is read.
 pub(crate) struct Source {
     chunks: stream::Fuse<Chunks>,
     /// The probable size, if it is known.
@@ -25,7 +24,8 @@ pub(crate) struct Source {
         allow(dead_code, reason = "only a bucket stores it")
     )]
     pub(super) media_type: Option<String>,
-    hash: Hash,
+    hash: Sha256,
+    read_bytes: u64,
     expected: Option<Blob>,
 }
 
@@ -35,7 +35,8 @@ impl Source {
             chunks: chunks.fuse(),
             size,
             media_type: None,
-            hash: Hash::default(),
+            hash: Sha256::new(),
+            read_bytes: 0,
             expected: None,
         }
     }
@@ -47,10 +48,8 @@ impl Source {
 
     pub(crate) fn open(path: &Path) -> Result<Self, BlobError> {
         let what = path.display().to_string();
-        match std::fs::File::open(path) {
-            Ok(file) => Ok(Self::file(file, what)),
-            Err(error) => Err(BlobError::failed(what, error)),
-        }
+        let file = std::fs::File::open(path).map_err(|error| BlobError::failed(&what, error))?;
+        Ok(Self::file(file, what))
     }
 
     /// Opens a regular file by its path below `dir`, without following a symbolic link in that path.
@@ -67,7 +66,7 @@ impl Source {
         Self::new(chunks_of(file, what), size)
     }
 
-    /// Makes the source fail at its end unless it has this size and hash, so that nothing else is stored.
+    /// Makes the source fail at its end unless it has this size and hash, so that nothing else is stored or fetched.
     pub(crate) fn expecting(mut self, blob: Blob) -> Self {
         self.expected = Some(blob);
         self
@@ -75,10 +74,11 @@ impl Source {
 
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, BlobError> {
         let chunk = self.chunks.try_next().await?;
-        match (&chunk, &self.expected) {
-            (Some(chunk), _) => self.hash.update(chunk),
-            (None, Some(expected)) => drop(self.hash.clone().checked(expected)?),
-            (None, None) => {}
+        if let Some(chunk) = &chunk {
+            self.hash.update(chunk);
+            self.read_bytes += chunk.len() as u64;
+        } else if let Some(expected) = &self.expected {
+            self.check(expected)?;
         }
         Ok(chunk)
     }
@@ -100,34 +100,20 @@ impl Source {
     /// Reads the rest, and returns the reference to the whole content.
     pub(crate) async fn finish(mut self, uri: &str) -> Result<Blob, BlobError> {
         while self.next().await?.is_some() {}
-        Ok(self.hash.blob(uri))
-    }
-}
-
-/// Computes the size and SHA-256 of a stream.
-#[derive(Clone, Default)]
-pub(super) struct Hash {
-    sha: Sha256,
-    size: u64,
-}
-
-impl Hash {
-    pub(super) fn update(&mut self, bytes: &[u8]) {
-        self.sha.update(bytes);
-        self.size += bytes.len() as u64;
+        Ok(self.blob(uri))
     }
 
-    /// Returns the reference to this content.
-    fn blob(self, uri: &str) -> Blob {
+    /// Returns the reference to the content that was read.
+    pub(super) fn blob(&self, uri: &str) -> Blob {
         Blob {
-            uri: Arc::from(uri),
-            sha256: Arc::from(hex(&self.sha.finalize())),
-            size: self.size,
+            uri: uri.into(),
+            sha256: hex(&self.hash.clone().finalize()).into(),
+            size: self.read_bytes,
         }
     }
 
-    /// Returns the reference to this content if it matches `expected`. References from users may omit size and hash.
-    pub(super) fn checked(self, expected: &Blob) -> Result<Blob, BlobError> {
+    /// Fails unless the content that was read matches `expected`. References from users may omit size and hash.
+    fn check(&self, expected: &Blob) -> Result<(), BlobError> {
         let found = self.blob(&expected.uri);
         let damaged = |found: String, expected_text: String| BlobError::Damaged {
             uri: expected.uri.to_string(),
@@ -142,6 +128,6 @@ impl Hash {
             let hash = format!("SHA-256 {}", found.sha256);
             return Err(damaged(hash, expected.sha256.to_string()));
         }
-        Ok(found)
+        Ok(())
     }
 }
