@@ -1,6 +1,7 @@
 //! One attempt to run a job with a command, from its input files to its outcome.
 
 use super::checkpoint::{self, Checkpoints};
+use super::config::ShutdownTimes;
 use super::display::Entry;
 use super::emit::Emitter;
 use super::files::{self, io_failure};
@@ -8,11 +9,11 @@ use super::process::Process;
 use super::progress::parse::Parser;
 use super::progress::tail::Tail;
 use super::setup::Setup;
-use super::stage;
 use super::workdir::{AttemptDir, OUTPUT};
+use super::{manifest, stage};
 use crate::blobs::{BlobError, Blobs};
 use crate::dir::blocking;
-use crate::machine::{Blob, Failure, Handover, Lease, Settlement, StageKind};
+use crate::machine::{Blob, Failure, Lease, Settlement, StageKind};
 use crate::queue::{Queue, is_value_or_command_result};
 use crate::worker::{Context, StopReason};
 use futures::FutureExt as _;
@@ -119,10 +120,7 @@ impl Attempt<'_> {
             };
             let handover = match stage.map(|stage| stage.kind) {
                 Some(StageKind::Splitter) => stage::read_routes(dir).await?,
-                _ => Handover {
-                    drop: is_dropped || has_emitted,
-                    routes: Vec::new(),
-                },
+                _ => stage::drop_if(is_dropped || has_emitted),
             };
             let blobs = self.setup.blobs.as_ref().map(Blobs::with_long_retries);
             let stored = files::store_folder(blobs.as_ref(), &dir.dir, OUTPUT, &prefix);
@@ -199,14 +197,14 @@ impl Attempt<'_> {
             .map_err(cannot_start("cannot fetch the inputs"))?;
         let children_from = blobs.filter(|_| self.setup.config.fetch_children);
         if let Some(batch) = self.lease.joins {
-            files::write_manifest(&*self.queue.service(), batch, dir, children_from)
+            manifest::fetch_children(&*self.queue.service(), batch, dir, children_from)
                 .await
                 .map_err(cannot_start("cannot fetch the results of the batch"))?;
         }
         if let Some(stage) = &self.lease.stage
             && stage.kind.combines()
         {
-            stage::fetch_items(self.queue, self.lease, dir, children_from)
+            manifest::fetch_items(self.queue, self.lease, dir, children_from)
                 .await
                 .map_err(cannot_start("cannot fetch the items"))?;
         }
@@ -240,7 +238,7 @@ impl Attempt<'_> {
                 }
                 () = self.context.cancelled() => {
                     let grace = match self.context.stop_reason() {
-                        Some(StopReason::Shutdown) => self.setup.shutdown.grace,
+                        Some(StopReason::Shutdown) => ShutdownTimes::new(&self.setup.config).grace,
                         _ => self.setup.config.grace,
                     };
                     return process.stop(grace, deadline).await.map(|_| None);
@@ -313,19 +311,15 @@ impl Attempt<'_> {
 
 /// Returns the outcome of a command that did not exit with 0.
 fn failed(exit: Exit, log_tail: &str) -> Failure {
-    let (error, exit_code, signal) = match exit {
-        Exit::Code(code) => {
-            let error = match code {
-                EXIT_RETRY => "the command requested a later attempt (exit code 75)".to_owned(),
-                EXIT_DEAD => "the command reported that no attempt can succeed".to_owned(),
-                _ => format!("the command exited with code {code}"),
-            };
-            (error, Some(code), None)
-        }
-        Exit::Signal(signal) => {
-            let error = format!("the command was killed by signal {signal}");
-            (error, None, Some(signal))
-        }
+    let error = match exit {
+        Exit::Code(EXIT_RETRY) => "the command requested a later attempt (exit code 75)".to_owned(),
+        Exit::Code(EXIT_DEAD) => "the command reported that no attempt can succeed".to_owned(),
+        Exit::Code(code) => format!("the command exited with code {code}"),
+        Exit::Signal(signal) => format!("the command was killed by signal {signal}"),
+    };
+    let (exit_code, signal) = match exit {
+        Exit::Code(code) => (Some(code), None),
+        Exit::Signal(signal) => (None, Some(signal)),
     };
     Failure {
         retry: exit != Exit::Code(EXIT_DEAD),

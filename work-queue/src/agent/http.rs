@@ -11,15 +11,14 @@
 //! The endpoint must be on this host, because the agent is a sidecar and not a gateway.
 
 use super::emit::Outbox;
-use super::files::{ManifestBlob, minified, name_blob_setting};
-use super::{StartError, stage};
+use super::files::is_json;
+use super::{StartError, manifest, stage};
 use crate::machine::{
     Completion, Failure, Handover, Lease, Settlement, StageInfo, StageKind, limits,
 };
-use crate::queue::{Queue, load_failure};
+use crate::queue::Queue;
 use crate::worker::Context;
 use bytes::Bytes;
-use futures::TryStreamExt as _;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderMap, RETRY_AFTER};
@@ -34,8 +33,6 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// Maximum size of the stored body of an error response.
 const ERROR_BODY_MAX: usize = limits::LOG_TAIL_BYTES_MAX;
 
-/// Maximum size of the manifest of a join or reduce job, which is in memory during the request.
-const MANIFEST_BYTES_MAX: usize = 64 << 20;
 /// The content type of a manifest, and of a response whose lines are items.
 const LINES: &str = "application/x-ndjson";
 
@@ -94,7 +91,7 @@ impl Endpoint {
         context: &Context,
     ) -> Result<Completion, Failure> {
         let (content_type, payload) = match &lease.stage {
-            Some(stage) if stage.kind.combines() => (LINES, manifest(queue, lease).await?),
+            Some(stage) if stage.kind.combines() => (LINES, manifest::body(queue, lease).await?),
             _ if lease.payload_is_json => ("application/json", lease.payload.clone()),
             _ => ("application/octet-stream", lease.payload.clone()),
         };
@@ -149,8 +146,10 @@ impl Endpoint {
         })?;
         let handover = lease.stage.as_ref().map(|stage| decision(stage, &body));
         Ok(Completion {
+            result_is_json: has_type(&head.headers, "application/json") && is_json(&body),
+            result: body,
             handover: handover.transpose()?.and_then(Handover::boxed),
-            ..complete(&head.headers, body)
+            ..Completion::default()
         })
     }
 }
@@ -161,52 +160,18 @@ fn incomplete(error: &dyn std::fmt::Display) -> Failure {
     ))
 }
 
-/// Returns the manifest of a join or reduce job. It also contains the large payloads, because an endpoint receives no files.
-async fn manifest(queue: &Queue, lease: &Lease) -> Result<Bytes, Failure> {
-    let (mut items, mut manifest) = (Box::pin(stage::items(queue, lease)), Vec::new());
-    while let Some((index, mut item)) = items.try_next().await? {
-        if item.payload.is_empty() {
-            let loaded = queue.load_item(&mut item).await;
-            loaded.map_err(load_failure).map_err(name_blob_setting)?;
-            if serde_json::from_slice::<serde::de::IgnoredAny>(&item.payload).is_ok() {
-                (item.payload, item.payload_is_json) = (minified(&item.payload), true);
-            }
-        }
-        let inputs = Vec::from_iter(item.inputs.iter().map(|blob| ManifestBlob {
-            blob: blob.clone(),
-            path: None,
-        }));
-        if stage::write_line(&mut manifest, index, item, inputs).is_err()
-            || manifest.len() > MANIFEST_BYTES_MAX
-        {
-            return Err(Failure::dead(format!(
-                "the manifest has more than {MANIFEST_BYTES_MAX} bytes; use a command, or a reduce stage"
-            )));
-        }
-    }
-    Ok(manifest.into())
-}
-
 /// Emits each line of a response as soon as it arrives.
 async fn emit(mut body: Incoming, mut outbox: Outbox<'_>) -> Result<Completion, Failure> {
     let mut text = Vec::new();
     while let Some(frame) = body.frame().await {
-        text.extend(
-            frame
-                .map_err(|error| incomplete(&error))?
-                .into_data()
-                .unwrap_or_default(),
-        );
+        let frame = frame.map_err(|error| incomplete(&error))?;
+        text.extend(frame.into_data().unwrap_or_default());
         outbox.lines(&mut text, false).await?;
     }
     outbox.lines(&mut text, true).await?;
     outbox.finish()?;
     Ok(Completion {
-        handover: Handover {
-            drop: true,
-            routes: Vec::new(),
-        }
-        .boxed(),
+        handover: stage::drop_if(true).boxed(),
         ..Completion::default()
     })
 }
@@ -216,10 +181,7 @@ fn decision(stage: &StageInfo, body: &[u8]) -> Result<Handover, Failure> {
     match stage.kind {
         StageKind::Splitter => Ok(stage::routes(body)),
         StageKind::Filter => match serde_json::from_slice::<bool>(body) {
-            Ok(keeps) => Ok(Handover {
-                drop: !keeps,
-                routes: Vec::new(),
-            }),
+            Ok(keeps) => Ok(stage::drop_if(!keeps)),
             Err(_) => Err(Failure::new(
                 "the response for a filter is neither true nor false; return one of them",
             )),
@@ -233,15 +195,6 @@ fn has_type(headers: &HeaderMap, content_type: &str) -> bool {
         .get(CONTENT_TYPE)
         .and_then(|value| value.to_str().ok())
         .is_some_and(|value| value.starts_with(content_type))
-}
-
-fn complete(headers: &HeaderMap, body: Bytes) -> Completion {
-    let json = has_type(headers, "application/json");
-    Completion {
-        result_is_json: json && serde_json::from_slice::<serde::de::IgnoredAny>(&body).is_ok(),
-        result: body,
-        ..Completion::default()
-    }
 }
 
 /// Reads the beginning of the body of an error response.

@@ -42,6 +42,7 @@ mod error;
 mod files;
 mod handler;
 mod http;
+mod manifest;
 mod output;
 mod pipeline;
 mod process;

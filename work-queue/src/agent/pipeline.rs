@@ -182,30 +182,17 @@ struct VersionCheck {
 
 impl VersionCheck {
     async fn check(&self, lease: &Lease) -> Result<(), Error> {
-        let is_new = |run| run != self.run.load(Ordering::Relaxed);
-        if let Some(info) = lease.stage.as_ref().filter(|info| is_new(info.run.0)) {
-            let stored = self
-                .handler
-                .queue
-                .pipeline(info.pipeline.as_str(), Some(info.version));
-            for stage in stored
-                .await?
-                .spec
-                .stages
-                .iter()
-                .filter(|stage| stage.name == info.name)
-            {
-                let remedy = "start a worker with the file of that version, or end the run with `quorate pipeline cancel` and start a new one";
-                compare(
-                    &info.pipeline,
-                    stage,
-                    Some(&self.stage),
-                    info.version,
-                    remedy,
-                )?;
-            }
-            self.run.store(info.run.0, Ordering::Relaxed);
+        let checked = self.run.load(Ordering::Relaxed);
+        let Some(info) = lease.stage.as_ref().filter(|info| info.run.0 != checked) else {
+            return Ok(());
+        };
+        let (queue, name) = (&self.handler.queue, &info.pipeline);
+        let stored = queue.pipeline(name.as_str(), Some(info.version)).await?;
+        if let Some(stage) = stored.spec.stages.iter().find(|it| it.name == info.name) {
+            let remedy = "start a worker with the file of that version, or end the run with `quorate pipeline cancel` and start a new one";
+            compare(name, stage, Some(&self.stage), info.version, remedy)?;
         }
+        self.run.store(info.run.0, Ordering::Relaxed);
         Ok(())
     }
 }

@@ -1,6 +1,5 @@
 //! Prepares everything that the attempts of a command share, so that a wrong configuration fails before any job is leased.
 
-use super::config::ShutdownTimes;
 use super::renames::Renames;
 use super::workdir::AgentDir;
 use super::{Config, StartError, User};
@@ -20,7 +19,6 @@ pub(super) struct Setup {
     pub(super) helper: Helper,
     pub(super) dir: AgentDir,
     pub(super) blobs: Option<Blobs>,
-    pub(super) shutdown: ShutdownTimes,
     pub(super) renames: Renames,
 }
 
@@ -42,7 +40,6 @@ impl Setup {
             helper,
             dir: AgentDir::create(&config.work_dir, config.user.as_ref())?,
             blobs: config.blobs.as_deref().map(Blobs::open).transpose()?,
-            shutdown: ShutdownTimes::new(config),
             renames: Renames::default(),
             config: config.clone(),
         })

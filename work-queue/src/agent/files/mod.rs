@@ -1,15 +1,13 @@
-//! The files of an attempt: inputs, outputs, and the manifest of a join job.
+//! The input and output files of an attempt.
 
 mod inputs;
 mod local;
-mod manifest;
 mod outputs;
 
 pub use inputs::output_names;
 pub(super) use inputs::{fetch, fetch_inputs};
 pub(super) use local::{LocalFile, list, open, read};
-pub(super) use manifest::{ManifestBlob, manifest_blobs, write_manifest};
-pub(super) use outputs::{minified, prefix, result_of, store_folder};
+pub(super) use outputs::{is_json, minified, prefix, result_of, store_folder};
 
 use crate::blobs::{BlobError, disk_hint};
 use crate::machine::Failure;

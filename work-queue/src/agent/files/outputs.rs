@@ -75,7 +75,7 @@ pub(crate) fn result_of(stdout: &[u8]) -> Result<(Bytes, bool), Failure> {
             limits::RESULT_BYTES_MAX
         )));
     }
-    if serde_json::from_slice::<serde::de::IgnoredAny>(stdout).is_ok() {
+    if is_json(stdout) {
         return Ok((minified(stdout), true));
     }
     let text = std::str::from_utf8(stdout).map(str::trim_end);
@@ -85,6 +85,10 @@ pub(crate) fn result_of(stdout: &[u8]) -> Result<(Bytes, bool), Failure> {
         Ok(json) if json.len() <= limits::RESULT_BYTES_MAX => (Bytes::from(json), true),
         _ => (Bytes::copy_from_slice(stdout), false),
     })
+}
+
+pub(crate) fn is_json(text: &[u8]) -> bool {
+    serde_json::from_slice::<serde::de::IgnoredAny>(text).is_ok()
 }
 
 /// Removes the white space between the tokens of a JSON text. The text then fits on one line of a manifest, and REST
