@@ -7,7 +7,7 @@
 use crate::machine::limits;
 use crate::service::{ElectionService, Observed, RequestContext};
 use crate::wire::{Wire as _, read};
-use futures::stream::{BoxStream, SelectAll};
+use futures::stream::{AbortHandle, BoxStream, SelectAll};
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use pb::watch_request::What as Action;
 use pb::watch_response::What as Event;
@@ -17,27 +17,21 @@ use quorate_proto::election as pb;
 use std::collections::HashMap;
 use std::future::ready;
 use std::sync::Arc;
-use tokio::sync::oneshot;
 use tonic::Status;
 
 /// The approximate memory of a watch in bytes, including the channel of its election.
 const WATCH_BYTES: usize = 2 << 10;
 
-/// The events of one watch. The last item is `None`, which frees the number of the watch.
-type Watch = BoxStream<'static, (WatchId, Option<Event>)>;
-
-/// The caller's number for a watch, and a unique serial number. The second is needed because the caller may reuse its numbers.
-type WatchId = (u64, u64);
+/// The events of one watch, each with its number. The last item is `None`, which frees the number of the watch.
+type Watch = BoxStream<'static, (u64, Option<Event>)>;
 
 struct Watches<R> {
     service: Arc<dyn ElectionService>,
     caller: RequestContext,
     requests: R,
     watches: SelectAll<Watch>,
-    /// The open watches, by the caller's number. Each has its serial number, a sender that ends the watch when it is dropped,
-    /// and its reserved memory.
-    open: HashMap<u64, (u64, oneshot::Sender<()>, Charge)>,
-    last_serial: u64,
+    /// The open watches, by the caller's number. Each has a handle that ends it, and its reserved memory.
+    open: HashMap<u64, (AbortHandle, Charge)>,
 }
 
 /// Returns the stream of responses to `requests`. It ends when `requests` ends.
@@ -55,7 +49,6 @@ where
         requests,
         watches: SelectAll::new(),
         open: HashMap::new(),
-        last_serial: 0,
     };
     futures::stream::unfold(watches, |mut watches| async move {
         let (watch, event) = watches.next().await?;
@@ -78,16 +71,10 @@ where
                         return Some((watch, Event::Failed(error.into_pb())));
                     }
                 }
-                Some(((watch, serial), event)) = self.watches.next(), if !self.watches.is_empty() => {
-                    // A watch that the caller has ended may still yield events. They must not be taken for those of a later
-                    // watch with the same number.
-                    let is_open = self.open.get(&watch).is_some_and(|(open, ..)| *open == serial);
-                    match event.filter(|_| is_open) {
-                        Some(event) => return Some((watch, event)),
-                        None if is_open => drop(self.open.remove(&watch)),
-                        None => {}
-                    }
-                }
+                Some((watch, event)) = self.watches.next(), if !self.watches.is_empty() => match event {
+                    Some(event) => return Some((watch, event)),
+                    None => drop(self.open.remove(&watch)),
+                },
             }
         }
     }
@@ -96,7 +83,10 @@ where
         match request.what {
             Some(Action::Begin(begin)) => self.begin(request.watch, begin),
             Some(Action::End(_)) => {
-                self.open.remove(&request.watch);
+                // An aborted stream yields no further item, so the caller can reuse the number at once.
+                if let Some((handle, _)) = self.open.remove(&request.watch) {
+                    handle.abort();
+                }
                 Ok(())
             }
             None => Err(Error::invalid("what: missing; send `begin` or `end`")),
@@ -118,9 +108,6 @@ where
             return Err(Error::new(Code::OverQuota, detail));
         }
         let memory = self.caller.budget.reserve(WATCH_BYTES)?;
-        self.last_serial += 1;
-        let serial = (watch, self.last_serial);
-        let (stop, stopped) = oneshot::channel::<()>();
         let (service, caller) = (Arc::clone(&self.service), self.caller.clone());
         let (after, state) = (begin.after, begin.state);
         let observe = async move { service.observe(&caller, election, after, state).await };
@@ -135,12 +122,12 @@ where
             .try_flatten()
             .map(move |event| {
                 let event = event.unwrap_or_else(|error: Error| Event::Failed(error.into_pb()));
-                (serial, Some(event))
+                (watch, Some(event))
             })
-            .take_until(stopped)
-            .chain(futures::stream::once(ready((serial, None))));
+            .chain(futures::stream::once(ready((watch, None))));
+        let (events, handle) = futures::stream::abortable(events);
         self.watches.push(events.boxed());
-        self.open.insert(watch, (self.last_serial, stop, memory));
+        self.open.insert(watch, (handle, memory));
         Ok(())
     }
 }

@@ -14,7 +14,7 @@ mod tests;
 
 use crate::machine::Query;
 use crate::service::{ElectionService, Observation, Observed, RequestContext, with_timeout};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use futures::{FutureExt as _, StreamExt as _, TryFutureExt as _};
 use quorate_core::background;
 use quorate_core::clock;
@@ -197,9 +197,12 @@ impl ResumingObservation {
             } else if self.open.is_none() {
                 self.open = Some(self.reopen(Duration::ZERO));
             }
+            let event = OptionFuture::from(self.open.as_mut().map(|open| open.next()));
+            // The probe task keeps the sender alive, so `changed` fails only when the runtime shuts down.
+            let contact = self.staleness.as_mut().map(|it| it.last_contact.changed());
             let event = tokio::select! {
-                event = next_event(&mut self.open) => event,
-                () = changed(&mut self.staleness) => continue,
+                Some(event) = event => event,
+                Some(Ok(())) = OptionFuture::from(contact) => continue,
                 () = sleep(if is_stale { PROBE_EVERY } else { valid_for }) => continue,
             };
             let retry_after_ms = match event {
@@ -233,21 +236,4 @@ impl ResumingObservation {
         let begun = sleep(pause).then(|()| begun);
         begun.try_flatten_stream().boxed()
     }
-}
-
-async fn next_event(open: &mut Option<Observation>) -> Option<Result<Observed, Error>> {
-    match open {
-        Some(open) => open.next().await,
-        None => std::future::pending().await,
-    }
-}
-
-async fn changed(staleness: &mut Option<Staleness>) {
-    // The probe task keeps the sender alive, so `changed` fails only when the runtime shuts down.
-    if let Some(staleness) = staleness
-        && staleness.last_contact.changed().await.is_ok()
-    {
-        return;
-    }
-    std::future::pending::<()>().await;
 }
