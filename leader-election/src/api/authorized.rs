@@ -125,14 +125,8 @@ impl Authorized {
         operation: &str,
         session: SessionId,
     ) -> Result<(), Error> {
-        match self
-            .foreign(caller, operation, &[session])
-            .await?
-            .is_empty()
-        {
-            true => Ok(()),
-            false => Err(not_own(session)),
-        }
+        let foreign = self.foreign(caller, operation, &[session]).await?;
+        foreign.first().map_or(Ok(()), |it| Err(not_own(*it)))
     }
 
     /// Whether a candidate revokes its own leadership, as a sidecar does when its application fails the health check.

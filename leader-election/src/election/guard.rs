@@ -257,11 +257,7 @@ impl Guard {
             LostReason::Expired => {
                 // Dropping the candidacy lets the cluster elect a successor at once. This must wait for the rest of the margin,
                 // because what the dropped work has started may still be ending.
-                let left = self
-                    .lease
-                    .until()
-                    .saturating_duration_since(clock::boottime());
-                let left = left.min(self.margin);
+                let left = self.lease.valid_for().min(self.margin);
                 background::spawn(async move {
                     tokio::time::sleep(left).await;
                     drop(candidacy);

@@ -103,6 +103,11 @@ impl LeadershipLease {
         MonoInstant(self.until.load(Ordering::Acquire))
     }
 
+    /// Returns the time until the deadline, or zero after it.
+    pub(super) fn valid_for(&self) -> Duration {
+        self.until().saturating_duration_since(clock::boottime())
+    }
+
     /// Returns the time until which the lease is valid, and records that the application of a sidecar may rely on it.
     pub(crate) fn promise_validity(&self) -> MonoInstant {
         let mut validity = lock(&self.validity);
@@ -254,8 +259,7 @@ impl LeadershipLease {
     pub(super) async fn becomes_invalid(&self) {
         let mut status = self.status();
         while self.is_valid() {
-            let left = self.until().saturating_duration_since(clock::boottime());
-            let _ = tokio::time::timeout(left, status.changed()).await;
+            let _ = tokio::time::timeout(self.valid_for(), status.changed()).await;
         }
     }
 

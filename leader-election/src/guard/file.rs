@@ -92,7 +92,7 @@ impl SharedFile {
     /// # Errors
     /// The file system failed, or the token file is damaged.
     pub fn highest(&self) -> Result<FencingToken, FileError> {
-        let path = self.beside(".token");
+        let path = with_suffix(&self.path, ".token");
         let Some(text) = read_if_present(&path)? else {
             return Ok(FencingToken(0));
         };
@@ -116,7 +116,10 @@ impl SharedFile {
     fn raise(&self, token: FencingToken) -> Result<(), FileError> {
         let highest = self.highest()?;
         if admit(highest, token)? > highest {
-            self.replace(&self.beside(".token"), format!("{token}\n").as_bytes())?;
+            self.replace(
+                &with_suffix(&self.path, ".token"),
+                format!("{token}\n").as_bytes(),
+            )?;
         }
         Ok(())
     }
@@ -124,7 +127,7 @@ impl SharedFile {
     /// Locks the files for one operation. The kernel releases the lock when the descriptor is closed, and when the process
     /// dies.
     fn lock(&self) -> Result<File, FileError> {
-        let path = self.beside(".lock");
+        let path = with_suffix(&self.path, ".lock");
         let file = OpenOptions::new()
             .create(true)
             .truncate(false)
@@ -142,11 +145,9 @@ impl SharedFile {
 
     /// Replaces or creates a file with synced content.
     fn replace(&self, path: &Path, content: &[u8]) -> Result<(), FileError> {
-        let mut fresh = path.as_os_str().to_owned();
         // A fixed temporary name is enough, because only the holder of the lock writes. A file that a crash has left behind is
         // overwritten.
-        fresh.push(".new");
-        let fresh = PathBuf::from(fresh);
+        let fresh = with_suffix(path, ".new");
         let mut file = File::create(&fresh).map_err(failed("create", &fresh))?;
         file.write_all(content)
             .and_then(|()| file.sync_all())
@@ -160,12 +161,12 @@ impl SharedFile {
             .and_then(|directory| directory.sync_all())
             .map_err(failed("sync", directory))
     }
+}
 
-    fn beside(&self, suffix: &str) -> PathBuf {
-        let mut name: OsString = self.path.clone().into();
-        name.push(suffix);
-        name.into()
-    }
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = OsString::from(path);
+    name.push(suffix);
+    name.into()
 }
 
 fn read_if_present(path: &Path) -> Result<Option<Vec<u8>>, FileError> {

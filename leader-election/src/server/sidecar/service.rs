@@ -137,20 +137,18 @@ impl SidecarService {
             | Command::Leave { session, .. } => self.sessions.get(*session),
             _ => None,
         };
-        match (session, command) {
-            (Some(session), Command::CloseSession { .. }) => session.stopped(),
-            (Some(session), Command::Resign { token, .. } | Command::Drained { token, .. }) => {
+        let Some(session) = session else { return };
+        match command {
+            Command::CloseSession { .. } => session.stopped(),
+            Command::Resign { token, .. } | Command::Drained { token, .. } => {
                 session.release(*token);
             }
-            (
-                Some(session),
-                Command::Leave {
-                    election,
-                    candidate,
-                    candidacy,
-                    ..
-                },
-            ) => session.leave((election.clone(), candidate.clone()), *candidacy),
+            Command::Leave {
+                election,
+                candidate,
+                candidacy,
+                ..
+            } => session.leave((election.clone(), candidate.clone()), *candidacy),
             _ => {}
         }
     }
@@ -165,12 +163,7 @@ impl ElectionService for SidecarService {
         let executed = service.execute(caller, command.clone()).await?;
         let (id, terms, opened) = match &executed.reply {
             Reply::Session(OpenedSession { session, terms }) => (*session, *terms, true),
-            Reply::Campaigned(Campaigned {
-                session,
-                terms,
-                opened,
-                ..
-            }) => (*session, *terms, *opened),
+            Reply::Campaigned(reply) => (reply.session, reply.terms, reply.opened),
             _ => return Ok(executed),
         };
         let session = self.sessions.adopt(id, terms, None);
