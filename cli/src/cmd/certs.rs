@@ -232,11 +232,10 @@ impl Certs {
 
     fn write(&self, name: &str, issued: &Issued, files: &mut Vec<CertFile>) -> Outcome {
         let [cert, key] = self.paths(name);
-        // `recover` depends on this order. A certificate without its key is removed, so that it can never be published.
+        // The certificate is complete before the key is replaced, so that `recover` can finish the pair.
         prepare(&key, &issued.key, SECRET_MODE)?;
-        prepare(&cert, &issued.cert, 0o644)
-            .and_then(|()| publish(&key))
-            .inspect_err(|_| drop(std::fs::remove_file(partial(&cert))))?;
+        prepare(&cert, &issued.cert, 0o644)?;
+        publish(&key)?;
         publish(&cert)?;
         files.extend([cert, key].map(|file| CertFile {
             file,
@@ -245,15 +244,18 @@ impl Certs {
         Ok(())
     }
 
-    /// Completes each `write` that was interrupted after it replaced the key, and discards the certificates of the others.
+    /// Completes each `write` that was interrupted after it replaced the key, and removes all other leftover certificates.
     fn recover(&self) -> Outcome {
         let suffix = format!(".crt{PARTIAL}");
         for [cert, key] in self.existing("", &suffix, |name| Some(self.paths(name)))? {
-            if exists(&partial(&key))? {
-                let path = partial(&cert);
-                std::fs::remove_file(&path).map_err(|error| cannot("remove", &path, &error))?;
-            } else {
+            let leftover = partial(&cert);
+            let read =
+                |path: &Path| std::fs::read(path).map_err(|error| cannot("read", path, &error));
+            if exists(&key)? && certs::is_pair(&read(&leftover)?, &read(&key)?) {
                 publish(&cert)?;
+            } else {
+                std::fs::remove_file(&leftover)
+                    .map_err(|error| cannot("remove", &leftover, &error))?;
             }
         }
         Ok(())
@@ -391,7 +393,8 @@ mod tests {
         assert!(refusal.message.contains("orders"), "{refusal}");
     }
 
-    /// Proves that a run completes a pair whose key an interrupted run has written without its certificate.
+    /// Proves that a run completes a pair whose key an interrupted run has written without its certificate, and
+    /// installs no other leftover certificate.
     #[test]
     fn a_run_that_was_interrupted_between_key_and_certificate_is_completed() {
         let dir = tempfile::tempdir().unwrap();
@@ -420,9 +423,16 @@ mod tests {
         run(true);
         let renewed = read("node-1.crt");
         std::fs::rename(path("node-1.crt"), path("node-1.crt.partial")).unwrap();
-        std::fs::write(path("node-1.crt"), old).unwrap();
+        std::fs::write(path("node-1.crt"), &old).unwrap();
         run(false);
         assert_eq!(read("node-1.crt"), renewed);
+
+        for leftover in [&old, "incomplete"] {
+            std::fs::write(path("node-1.crt.partial"), leftover).unwrap();
+            run(false);
+            assert_eq!(read("node-1.crt"), renewed);
+            assert!(!path("node-1.crt.partial").exists());
+        }
 
         // This interruption comes before the key is replaced.
         for name in ["node-1.key.partial", "node-1.crt.partial"] {

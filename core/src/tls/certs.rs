@@ -11,7 +11,8 @@ use rcgen::{
     Issuer, KeyPair, KeyUsagePurpose, SanType,
 };
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::sign::CertifiedKey;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use time::{Duration, OffsetDateTime};
@@ -72,6 +73,17 @@ pub fn hosts(cert: &str) -> Result<BTreeSet<String>, TlsError> {
         .map(|address| address.to_string());
     let names = cert.valid_dns_names().map(str::to_ascii_lowercase);
     Ok(names.chain(addresses).collect())
+}
+
+/// Whether these PEM texts are a certificate and its private key.
+pub fn is_pair(cert: &[u8], key: &[u8]) -> bool {
+    let (Ok(cert), Ok(key)) = (
+        CertificateDer::from_pem_slice(cert),
+        PrivateKeyDer::from_pem_slice(key),
+    ) else {
+        return false;
+    };
+    CertifiedKey::from_der(vec![cert], key, &super::provider()).is_ok()
 }
 
 /// Signs the certificates of one cluster.
