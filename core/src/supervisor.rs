@@ -15,8 +15,8 @@
 //! command, provided that it has called [`adopt_orphans`].
 //!
 //! The socket is the supervisor's standard input and transmits lines of text: later deadlines or `term` in one
-//! direction, and `pid N`, `error N`, `exit N` or `signal N` in the other. The command uses the standard output and
-//! error of the supervisor.
+//! direction, and `pid N`, `error N`, `exit N`, `signal N` or `killed N` in the other. `killed` replaces `signal` if the
+//! supervisor itself has killed the command. The command uses the standard output and error of the supervisor.
 
 mod control_group;
 
@@ -201,6 +201,7 @@ pub struct Supervised {
     /// The process group of the command. The supervisor, `pid`, is not in it.
     group: Option<Pid>,
     exit: Option<Exit>,
+    was_killed: bool,
     /// The last deadline that was sent to the supervisor. Initially, this is the start time.
     deadline: MonoInstant,
 }
@@ -237,6 +238,7 @@ impl Supervised {
             control: Some(control),
             group: None,
             exit: None,
+            was_killed: false,
             deadline: clock::boottime(),
         };
         match started.next_report().await? {
@@ -261,7 +263,10 @@ impl Supervised {
             tokio::select! {
                 report = self.next_report() => match report {
                     Ok(("exit", code)) => self.exit = Some(Exit::Code(code)),
-                    Ok((_, signal)) => self.exit = Some(Exit::Signal(signal)),
+                    Ok((word, signal)) => {
+                        self.exit = Some(Exit::Signal(signal));
+                        self.was_killed = word == "killed";
+                    }
                     Err(error) => {
                         // If the supervisor has sent an invalid line, it is still running and must be killed.
                         let _ = self.supervisor.start_kill();
@@ -277,9 +282,10 @@ impl Supervised {
         Ok(exit)
     }
 
-    /// Returns the last deadline that was transmitted to the supervisor.
-    pub fn deadline(&self) -> MonoInstant {
-        self.deadline
+    /// Whether the command has ended because its deadline passed, or because of [`Supervised::kill`]. Call it after
+    /// [`Supervised::wait`].
+    pub fn was_killed(&self) -> bool {
+        self.was_killed
     }
 
     /// Transmits a later deadline. Kills a supervisor that does not enforce the present one.
@@ -355,7 +361,7 @@ impl Supervised {
             line.ok_or_else(|| io::Error::other("the supervisor of the command was killed"))?;
         let line = line.map_err(io::Error::other)?;
         let report = line.split_once(' ').and_then(|(word, number)| {
-            let known = ["pid", "error", "exit", "signal"];
+            let known = ["pid", "error", "exit", "signal", "killed"];
             let word = known.into_iter().find(|known| *known == word)?;
             Some((word, number.parse().ok()?))
         });
@@ -456,7 +462,7 @@ enum Event {
     /// The socket is closed or contains an invalid line.
     Closed,
     /// The command has exited. It is still a zombie.
-    Exited(String),
+    Exited(Exit),
 }
 
 fn supervise(mut deadline: MonoInstant, command: &mut std::process::Command) -> io::Result<()> {
@@ -496,8 +502,8 @@ fn supervise(mut deadline: MonoInstant, command: &mut std::process::Command) -> 
         let _ = reader.send(Event::Closed);
     })?;
     std::thread::Builder::new().spawn(move || {
-        if let Ok(report) = await_exit(group) {
-            let _ = events.send(Event::Exited(report));
+        if let Ok(exit) = await_exit(group) {
+            let _ = events.send(Event::Exited(exit));
         }
     })?;
 
@@ -510,12 +516,14 @@ fn supervise(mut deadline: MonoInstant, command: &mut std::process::Command) -> 
         // Fails if all processes of the group have ended.
         let _ = kill_process_group(group, Signal::KILL);
     };
-    let report = loop {
+    let mut has_killed = false;
+    let exit = loop {
         let mut left = deadline
             .saturating_duration_since(clock::boottime())
             .min(CHECK_INTERVAL);
         if left.is_zero() {
             kill();
+            has_killed = true;
             left = CHECK_INTERVAL;
         }
         match received.recv_timeout(left) {
@@ -525,7 +533,7 @@ fn supervise(mut deadline: MonoInstant, command: &mut std::process::Command) -> 
                 let _ = kill_process_group(group, Signal::CONT);
             }
             Ok(Event::Closed) => deadline = MonoInstant(0),
-            Ok(Event::Exited(report)) => break report,
+            Ok(Event::Exited(exit)) => break exit,
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return Err(Errno::CHILD.into()),
         }
@@ -535,12 +543,17 @@ fn supervise(mut deadline: MonoInstant, command: &mut std::process::Command) -> 
     kill();
     child.wait()?;
     end_children(children);
-    let _ = writeln!(socket, "{report}");
+    let (word, number) = match exit {
+        Exit::Code(code) => ("exit", code),
+        Exit::Signal(signal) if has_killed && signal == Signal::KILL.as_raw() => ("killed", signal),
+        Exit::Signal(signal) => ("signal", signal),
+    };
+    let _ = writeln!(socket, "{word} {number}");
     Ok(())
 }
 
-/// Waits until the command exits, and returns the report. Reaps the orphans that end earlier.
-fn await_exit(command: Pid) -> io::Result<String> {
+/// Waits until the command exits. Reaps the orphans that end earlier.
+fn await_exit(command: Pid) -> io::Result<Exit> {
     let exited = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
     loop {
         match waitid(WaitId::All, exited) {
@@ -549,8 +562,8 @@ fn await_exit(command: Pid) -> io::Result<String> {
         }
         if let Some(status) = waitid(WaitId::Pid(command), exited | WaitIdOptions::NOHANG)? {
             return Ok(match status.exit_status() {
-                Some(code) => format!("exit {code}"),
-                None => format!("signal {}", status.terminating_signal().unwrap_or(0)),
+                Some(code) => Exit::Code(code),
+                None => Exit::Signal(status.terminating_signal().unwrap_or(0)),
             });
         }
         let mut reaped = false;

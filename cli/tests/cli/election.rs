@@ -3,11 +3,14 @@
 
 use crate::support::{Dev, TIMEOUT, expect_exit, quorate, text, wait_for};
 use quorate_bench::clean_command;
+use quorate_core::clock;
 use quorate_core::runtime::healthcheck;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use serde_json::Value;
 use std::io::{BufRead as _, BufReader};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
@@ -254,8 +257,8 @@ fn is_gone_in_time(dev: &Dev, round: u32) -> bool {
 }
 
 /// Returns the exit code of `exec --once -- true`, whose program is replaced by a script while it waits for another leader. The
-/// script starts the supervisor, and finds the real program in `$Q`.
-fn exit_code_after_replacement(script: &str) -> Option<i32> {
+/// script takes the place of the supervisor, and finds the real program in `$Q`.
+fn exit_code_after_replacement(ttl: &str, script: &str) -> Option<i32> {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let (program, replacement) = (dir.path().join("quorate"), dir.path().join("new"));
     std::fs::hard_link(quorate(), &program).unwrap();
@@ -267,23 +270,35 @@ fn exit_code_after_replacement(script: &str) -> Option<i32> {
     let leading = Exec::start(&dev, &["e"], &lead);
     written(&started);
     let mut exec = clean_command(&program);
-    exec.args(["election", "exec", "e", "--once", "--", "true"])
+    exec.args(["election", "exec", "e", "--once", "--ttl", ttl])
+        .args(["--kill-grace", "100ms", "--", "true"])
         .env("QUORATE_SERVERS", &dev.election)
         .env("Q", quorate());
-    let mut waiting = Exec(exec.spawn().unwrap());
+    let mut waiting = Exec(exec.stderr(Stdio::piped()).spawn().unwrap());
     wait_for("two candidates", || {
         let shown = json(&dev, &["get", "e"]);
         (shown["candidates"].as_array().unwrap().len() == 2).then_some(())
     });
     std::fs::rename(&replacement, &program).unwrap();
     kill_process(leading.pid(), Signal::TERM).unwrap();
-    waiting.0.wait().unwrap().code()
+    let errors = std::io::read_to_string(waiting.0.stderr.take().unwrap()).unwrap();
+    let code = waiting.0.wait().unwrap().code();
+    // A failure of the supervisor has the same exit code as a lost leadership.
+    assert_eq!(
+        code == Some(75),
+        errors.contains("leadership was lost"),
+        "{errors}"
+    );
+    code
 }
 
 /// Proves that a candidate starts its command after its own program has been replaced, as in an upgrade.
 #[test]
 fn a_command_starts_after_an_upgrade_of_the_program() {
-    assert_eq!(exit_code_after_replacement(r#"exec "$Q" "$@""#), Some(0));
+    assert_eq!(
+        exit_code_after_replacement("10s", r#"exec "$Q" "$@""#),
+        Some(0)
+    );
 }
 
 /// Proves that a lease that ends before the command starts counts as a lost leadership, and not as a command that cannot run.
@@ -291,7 +306,7 @@ fn a_command_starts_after_an_upgrade_of_the_program() {
 fn a_lease_that_ends_before_the_start_is_a_lost_leadership() {
     // The supervisor receives a deadline that has passed.
     let script = r#"shift 2; exec "$Q" __exec 0 "$@""#;
-    assert_eq!(exit_code_after_replacement(script), Some(75));
+    assert_eq!(exit_code_after_replacement("10s", script), Some(75));
 }
 
 /// Proves that a signal that ends the command within the lease determines the exit code.
@@ -302,37 +317,52 @@ fn a_command_that_is_killed_within_its_lease_has_exited_by_itself() {
     assert_eq!(exec.0.wait().unwrap().code(), Some(137));
 }
 
-/// Proves that a command that its supervisor has killed at the end of the lease does not count as having exited by itself.
+/// Proves that a signal determines the exit code even if the renewals of the lease have not reached the supervisor.
+#[test]
+fn a_signal_after_a_renewal_that_the_supervisor_has_missed_is_passed_on() {
+    let script = "echo pid $$ >&0; read deadline
+        python3 -c 'import socket; socket.socket(fileno=0).shutdown(socket.SHUT_RD)'
+        sleep 4; echo signal 9 >&0";
+    assert_eq!(exit_code_after_replacement("4s", script), Some(137));
+}
+
+/// Proves that a command that its supervisor has killed does not count as having exited by itself.
+#[test]
+fn a_kill_by_the_supervisor_is_a_lost_leadership() {
+    let script = "echo pid $$ >&0; echo killed 9 >&0";
+    assert_eq!(exit_code_after_replacement("10s", script), Some(75));
+}
+
+/// Proves that a supervisor distinguishes its own SIGKILL from any other.
+#[test]
+fn a_supervisor_reports_whether_it_has_killed_its_command() {
+    for (script, report) in [("sleep 1000", "killed 9"), ("kill -9 $$", "signal 9")] {
+        let (socket, stdin) = UnixStream::pair().unwrap();
+        let deadline = (clock::boottime() + Duration::from_secs(3)).0.to_string();
+        let status = clean_command(&quorate())
+            .args(["__exec", &deadline, "shared", "--", "sh", "-c", script])
+            .stdin(OwnedFd::from(stdin))
+            .status();
+        assert!(status.unwrap().success());
+        let reports = std::io::read_to_string(socket).unwrap();
+        assert_eq!(reports.lines().last(), Some(report));
+    }
+}
+
+/// A process that resumes notices either the end of its command or that of its lease first. The two tests above cover the first
+/// case without depending on chance.
 #[test]
 fn a_process_that_was_paused_beyond_its_lease_has_lost_its_leadership() {
     let dev = start();
-    // A process that resumes notices either the end of its command or that of its lease first, so several are needed.
-    let pause = |number: u32| {
-        let election = format!("e{number}");
-        let started = dev.path(&election);
-        let script = format!("echo $$ > {}; sleep 1000", started.display());
-        let args = [
-            election.as_str(),
-            "--once",
-            "--ttl",
-            "3s",
-            "--kill-grace",
-            "100ms",
-        ];
-        let exec = Exec::start(&dev, &args, &script);
-        let pid = written(&started);
-        // The process must have begun to wait for its command.
-        std::thread::sleep(Duration::from_millis(50));
-        kill_process(exec.pid(), Signal::STOP).unwrap();
-        (exec, pid)
-    };
-    let paused: Vec<_> = (0..16).map(pause).collect();
-    for (mut exec, pid) in paused {
-        wait_for("the command has been killed", || is_gone(pid));
-        std::thread::sleep(Duration::from_millis(20));
-        kill_process(exec.pid(), Signal::CONT).unwrap();
-        assert_eq!(exec.0.wait().unwrap().code(), Some(75));
-    }
+    let started = dev.path("started");
+    let script = format!("echo $$ > {}; sleep 1000", started.display());
+    let args = ["e", "--once", "--ttl", "3s", "--kill-grace", "100ms"];
+    let mut exec = Exec::start(&dev, &args, &script);
+    let pid = written(&started);
+    kill_process(exec.pid(), Signal::STOP).unwrap();
+    wait_for("the command has been killed", || is_gone(pid));
+    kill_process(exec.pid(), Signal::CONT).unwrap();
+    assert_eq!(exec.0.wait().unwrap().code(), Some(75));
 }
 
 #[test]

@@ -7,7 +7,6 @@ use crate::errors::{Exit, Failure, Outcome};
 use crate::parse;
 use crate::runtime::cannot_start;
 use clap::Args;
-use quorate_core::clock;
 use quorate_core::output::{self, Destination};
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::runtime::{Pattern, Settings, Shutdown, telemetry};
@@ -171,8 +170,7 @@ impl Exec {
             let slack = u64::try_from(SLACK.as_nanos()).unwrap_or(u64::MAX);
             MonoInstant(guard.valid_until().0.saturating_sub(slack))
         };
-        let first_deadline = deadline();
-        let mut command = match self.start(guard, first_deadline).await {
+        let mut command = match self.start(guard, deadline()).await {
             Ok(command) => command,
             // The supervisor starts no command after the deadline.
             Err(error) if error.kind() == io::ErrorKind::TimedOut => return Ok(ExecOutcome::Lost),
@@ -190,13 +188,10 @@ impl Exec {
             if left.is_zero() {
                 break ExecOutcome::Lost;
             }
-            // This is earlier than `deadline()` if the supervisor has not learned of the last renewal yet. Until its first
-            // extension, `command.deadline()` is the start time.
-            let kill_at = command.deadline().max(first_deadline);
             tokio::select! {
                 exit = command.wait(deadline) => return match exit {
                     // The supervisor has killed the command while this process was paused or its host was suspended.
-                    Ok(supervisor::Exit::Signal(_)) if clock::boottime() >= kill_at => Ok(ExecOutcome::Lost),
+                    Ok(_) if command.was_killed() => Ok(ExecOutcome::Lost),
                     exit => exited(exit),
                 },
                 // The next iteration checks whether the lease has been renewed in the meantime.
