@@ -199,20 +199,19 @@ impl Watcher {
         let failed = |error: &dyn std::fmt::Display| Failure::config(error.to_string());
         let (url, root) = (self.watched.url(&entry.name), self.watched.root());
         let path = root.map_or_else(|| url.clone().into(), |root| root.join(&entry.name));
-        let blob = |uri: &str| Blob {
-            uri: uri.into(),
-            sha256: "".into(),
-            size: entry.size,
-        };
         let blob = match (self.store.name_of(&url), root) {
-            (Some(name), _) => blob(&name),
+            (Some(name), _) => Blob {
+                uri: name.into(),
+                sha256: "".into(),
+                size: entry.size,
+            },
             // The writer of the directory may have replaced the file with a link since the scan.
             (None, Some(root)) => self.queue.upload_below(root, &entry.name).await?,
             (None, None) => {
                 let dir = tempfile::tempdir().map_err(|error| failed(&error))?;
                 let copy = dir.path().join(path.file_name().unwrap_or_default());
-                let fetched = self.watched.fetch(&blob(&entry.name), &copy).await;
-                fetched.map_err(|error| failed(&error))?;
+                let file = std::fs::File::create(&copy).map_err(|error| failed(&error))?;
+                self.watched.copy_entry(entry, file).await?;
                 self.queue.upload(&copy).await?
             }
         };
@@ -251,6 +250,9 @@ async fn if_open(run: Run, file: &str) -> Result<Option<Run>, Error> {
 }
 
 /// Cancels a run unless it has received its file, from another watcher or from a request whose response was lost.
+///
+/// The file can still arrive between the two requests, because the cluster has no conditional cancellation. Closing the run at
+/// index 0 would be atomic, but the run would then complete without its file, and keep its key.
 async fn cancel_if_empty(run: &Run) -> Result<(), Error> {
     match run.view().await {
         Ok(view) if view.open && view.items == 0 => run.cancel().await,

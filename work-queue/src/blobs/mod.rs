@@ -115,6 +115,11 @@ trait Store: fmt::Debug + fmt::Display + Send + Sync {
 
     async fn read(&self, name: &str) -> Result<Content, BlobError>;
 
+    /// Reads a file. A bucket fails unless the file has this [`BlobEntry::version`].
+    async fn read_version(&self, name: &str, _version: &str) -> Result<Content, BlobError> {
+        self.read(name).await
+    }
+
     /// Stores a file. Returns false if another write, or an earlier try of this one, may have stored the name instead. The caller
     /// must then compare the stored content.
     async fn write(&self, name: &str, source: &mut Source) -> Result<bool, BlobError>;
@@ -331,8 +336,34 @@ impl Blobs {
 
     /// Writes a blob to an open file. Verifies it like [`Blobs::fetch`].
     pub(crate) async fn copy(&self, blob: &Blob, to: std::fs::File) -> Result<Blob, BlobError> {
-        let content = self.read(&blob.uri).await?;
-        let mut source = Source::new(content.stream, None).expecting(blob.clone());
+        Self::copy_chunks(self.read(&blob.uri).await?.stream, blob, to).await
+    }
+
+    /// Writes a file of a listing to an open file, and returns its size and hash.
+    ///
+    /// # Errors
+    /// Fails like [`Blobs::fetch`]. In a bucket, it also fails if the object no longer has the version that was listed.
+    pub async fn copy_entry(
+        &self,
+        entry: &BlobEntry,
+        to: std::fs::File,
+    ) -> Result<Blob, BlobError> {
+        let name = self.resolve(&entry.name)?;
+        let content = self.store.read_version(&name, &entry.version).await?;
+        let blob = Blob {
+            uri: name.into(),
+            sha256: "".into(),
+            size: entry.size,
+        };
+        Self::copy_chunks(content.stream, &blob, to).await
+    }
+
+    async fn copy_chunks(
+        content: Chunks,
+        blob: &Blob,
+        to: std::fs::File,
+    ) -> Result<Blob, BlobError> {
+        let mut source = Source::new(content, None).expecting(blob.clone());
         let failed = |error| BlobError::failed(format!("copying {}", blob.uri), error);
         let mut to = tokio::fs::File::from_std(to);
         while let Some(chunk) = source.next().await? {

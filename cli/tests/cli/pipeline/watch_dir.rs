@@ -1,10 +1,11 @@
 //! Tests `quorate watch-dir` with a directory and a bucket.
 
 use super::{Bench, stage};
-use crate::blobs::bucket::Bucket;
+use crate::blobs::bucket::{Bucket, Fault};
 use crate::support::{Dev, run, text, until};
 use quorate_bench::Server;
 use serde_json::json;
+use std::sync::Arc;
 use std::time::Duration;
 
 #[test]
@@ -123,6 +124,33 @@ fn objects_start_runs_whether_or_not_they_are_in_the_blob_store() {
         until(read, || bench.read("read") == read);
     }
     assert_eq!(bench.runs(), 3, "the files of Quorate start no run");
+}
+
+/// Proves that the run for one version of an object does not receive the next version, which would then be processed twice.
+#[test]
+fn an_object_that_is_replaced_before_its_download_is_added_to_one_run() {
+    let Some(bucket) = Bucket::new("overwritten").map(Arc::new) else {
+        return;
+    };
+    let put = |body| format!("s3.put_object(Bucket=BUCKET, Key='in/a', Body=b'{body}')['ETag']");
+    bucket.python(&put(1));
+    let mut writer = Some(Arc::clone(&bucket));
+    bucket.inject(move |head| {
+        if let Some(bucket) = writer.take_if(|_| head.starts_with("GET /overwritten/in/a")) {
+            bucket.python(&put(2));
+        }
+        Fault::None
+    });
+    let bench = Bench::new(Dev::start(), &[stage("read", "map", &[], "true")]);
+    bench.ends(0, &["pipeline", "apply", &bench.file]);
+    let mut watch = bench.command(&["watch-dir", "s3://overwritten/in", "--pipeline=p"]);
+    watch
+        .args(["--interval=200ms", "--settle=0s"])
+        .envs(bucket.env());
+    let _watcher = Server::start("watcher", watch, bench.dev.path("watcher.log")).unwrap();
+    let run = |index: usize| bench.dev.json(&["pipeline", "runs", "p"])["items"][index].clone();
+    until("the new version has a run", || run(1)["state"] == "running");
+    assert_eq!(run(0)["state"], "cancelled");
 }
 
 /// Proves that the longest window that the help names is accepted.

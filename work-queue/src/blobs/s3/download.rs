@@ -17,9 +17,16 @@ struct Download {
     response: Option<Response>,
 }
 
-pub(super) async fn start(bucket: &Bucket, name: &str) -> Result<Content, BlobError> {
+pub(super) async fn start(
+    bucket: &Bucket,
+    name: &str,
+    etag: Option<&str>,
+) -> Result<Content, BlobError> {
     let failed = |fault| bucket.error(name, fault);
-    let request = bucket.request(Method::GET, name);
+    let mut request = bucket.request(Method::GET, name);
+    if let Some(etag) = etag {
+        request = request.header("if-match", etag);
+    }
     let mut retries = Retries::default();
     let response = loop {
         match bucket.send_once(&request).await {

@@ -132,7 +132,12 @@ impl Store for Bucket {
     }
 
     async fn read(&self, name: &str) -> Result<Content, BlobError> {
-        download::start(self, name).await
+        download::start(self, name, None).await
+    }
+
+    async fn read_version(&self, name: &str, version: &str) -> Result<Content, BlobError> {
+        // Some servers list no ETags.
+        download::start(self, name, Some(version).filter(|etag| !etag.is_empty())).await
     }
 
     async fn write(&self, name: &str, source: &mut Source) -> Result<bool, BlobError> {
