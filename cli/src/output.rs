@@ -10,6 +10,7 @@ use quorate_core::output::Destination;
 use quorate_core::text::printable;
 use serde::Serialize;
 use std::io::{self, IsTerminal, Write};
+use std::os::fd::AsFd;
 
 /// Output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -24,9 +25,11 @@ pub(crate) enum Format {
 }
 
 /// Data for scripts.
-pub(crate) trait Document {
-    /// Returns the document. Its fields are those of the REST API.
-    fn document(&self) -> impl Serialize;
+pub(crate) trait Document: Serialize {
+    /// Returns what is printed as JSON or YAML. A type that the REST API also shows returns the fields of that API.
+    fn document(&self) -> impl Serialize {
+        self
+    }
 }
 
 /// Data that commands print.
@@ -49,15 +52,12 @@ impl Output {
     /// Creates the output of this process. Color depends on the terminal and `NO_COLOR` (<https://no-color.org>).
     pub(crate) fn new(format: Format) -> Self {
         let no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-        let size = rustix::termios::tcgetwinsize(io::stdout()).ok();
+
         Self {
             format,
             notes: io::stderr().is_terminal(),
             color: io::stdout().is_terminal() && !no_color,
-            // Some terminals do not know their size.
-            width: size
-                .map(|size| size.ws_col.into())
-                .filter(|width| *width > 0),
+            width: terminal_width(io::stdout()),
         }
     }
 
@@ -114,6 +114,12 @@ impl Output {
             Destination::Stderr.line(printable(&text.to_string()));
         }
     }
+}
+
+/// Returns the width in characters, if the stream is a terminal that knows its size.
+pub(crate) fn terminal_width(stream: impl AsFd) -> Option<usize> {
+    let width = rustix::termios::tcgetwinsize(stream).ok()?.ws_col;
+    (width > 0).then_some(width.into())
 }
 
 /// Prints bytes to stdout. If stdout is a terminal, control characters are removed. Otherwise, the bytes are unchanged.

@@ -3,7 +3,7 @@
 
 use quorate_core::text::on_one_line;
 use std::fmt::{Display, Write as _};
-use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
+use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr};
 
 /// Space between two columns.
 const GAP: &str = "  ";
@@ -14,7 +14,6 @@ const COLUMN_MIN: usize = 10;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Table {
     heads: Vec<&'static str>,
-    right: Vec<bool>,
     rows: Vec<Vec<String>>,
     /// Texts and tables below this one.
     parts: Vec<Part>,
@@ -28,12 +27,45 @@ enum Part {
     Table(Table),
 }
 
+/// Builds a table with one row for each item, column by column.
+pub(crate) struct Columns<'a, T> {
+    items: &'a [T],
+    table: Table,
+}
+
+impl<'a, T> Columns<'a, T> {
+    /// Adds a column. `>` before its heading aligns it to the right.
+    pub(crate) fn column<C: Display>(
+        mut self,
+        head: &'static str,
+        cell: impl Fn(&'a T) -> C,
+    ) -> Self {
+        self.table.heads.push(head);
+        for (row, item) in self.table.rows.iter_mut().zip(self.items) {
+            row.push(on_one_line(&cell(item).to_string()));
+        }
+        self
+    }
+
+    pub(crate) fn build(self) -> Table {
+        self.table
+    }
+}
+
 impl Table {
+    /// Begins a table with one row for each item.
+    pub(crate) fn of<T>(items: &[T]) -> Columns<'_, T> {
+        let table = Self {
+            rows: vec![Vec::new(); items.len()],
+            ..Self::default()
+        };
+        Columns { items, table }
+    }
+
     /// Creates a table with these headings. `>` before a heading aligns its column to the right.
     pub(crate) fn new(heads: &[&'static str]) -> Self {
         Self {
-            heads: heads.iter().map(|h| h.trim_start_matches('>')).collect(),
-            right: heads.iter().map(|h| h.starts_with('>')).collect(),
+            heads: heads.to_vec(),
             ..Self::default()
         }
     }
@@ -52,28 +84,33 @@ impl Table {
     }
 
     /// Adds a name and a value.
-    pub(crate) fn field(&mut self, name: &str, value: &dyn Display) -> &mut Self {
-        self.row([&name, value])
-    }
-
-    /// Adds a name and a value, unless the value is `None`.
-    pub(crate) fn field_if(&mut self, name: &str, value: Option<impl Display>) -> &mut Self {
-        if let Some(value) = value {
-            self.field(name, &value);
-        }
+    pub(crate) fn field(mut self, name: &str, value: impl Display) -> Self {
+        self.row([&name, &value]);
         self
     }
 
+    /// Adds a name and a value, unless the value is `None`.
+    pub(crate) fn field_if(self, name: &str, value: Option<impl Display>) -> Self {
+        self.field_each(name, value)
+    }
+
+    /// Adds the name once for each value.
+    pub(crate) fn field_each(self, name: &str, values: impl IntoIterator<Item: Display>) -> Self {
+        values
+            .into_iter()
+            .fold(self, |table, value| table.field(name, value))
+    }
+
     /// Adds text below the table.
-    pub(crate) fn below(&mut self, text: &str) -> &mut Self {
+    pub(crate) fn below(mut self, text: &str) -> Self {
         let lines = text.lines().map(|line| on_one_line(line) + "\n");
         self.parts.push(Part::Text(lines.collect()));
         self
     }
 
     /// Adds another table below this one, after an empty line.
-    pub(crate) fn then(&mut self, table: &Self) -> &mut Self {
-        self.parts.push(Part::Table(table.clone()));
+    pub(crate) fn then(mut self, table: Self) -> Self {
+        self.parts.push(Part::Table(table));
         self
     }
 
@@ -82,7 +119,7 @@ impl Table {
         let widths = self.widths(width);
         let mut text = String::new();
         if !self.heads.is_empty() {
-            let heads: Vec<String> = self.heads.iter().map(|h| (*h).to_owned()).collect();
+            let heads: Vec<String> = self.titles().map(str::to_owned).collect();
             let line = self.line(&heads, &widths);
             if color {
                 let _ = writeln!(text, "\x1b[1m{line}\x1b[0m");
@@ -108,7 +145,7 @@ impl Table {
     /// columns are never shortened, and neither is the first one, because users copy IDs from it. If this is not sufficient,
     /// the last columns are left out.
     fn widths(&self, max: Option<usize>) -> Vec<usize> {
-        let mut widths: Vec<usize> = self.heads.iter().map(|head| head.width()).collect();
+        let mut widths: Vec<usize> = self.titles().map(UnicodeWidthStr::width).collect();
         for row in &self.rows {
             widths.resize(widths.len().max(row.len()), 0);
             for (width, cell) in widths.iter_mut().zip(row) {
@@ -139,7 +176,13 @@ impl Table {
     }
 
     fn is_right(&self, column: usize) -> bool {
-        self.right.get(column).copied().unwrap_or(false)
+        self.heads
+            .get(column)
+            .is_some_and(|head| head.starts_with('>'))
+    }
+
+    fn titles(&self) -> impl Iterator<Item = &str> {
+        self.heads.iter().map(|head| head.trim_start_matches('>'))
     }
 
     fn line(&self, cells: &[String], widths: &[usize]) -> String {
@@ -197,9 +240,8 @@ mod tests {
 
     #[test]
     fn text_of_users_cannot_control_the_terminal() {
-        let mut table = Table::fields();
-        table
-            .field("error", &"\x1b[31mred\x07\tend")
+        let table = Table::fields()
+            .field("error", "\x1b[31mred\x07\tend")
             .below("a\x1b]0;title\x07\nb");
         assert_eq!(
             table.to_text(false, None),

@@ -84,18 +84,14 @@ struct CertFile {
     written: bool,
 }
 
-impl Document for CertFile {
-    fn document(&self) -> impl Serialize {
-        self
-    }
-}
+impl Document for CertFile {}
 
 impl Item for CertFile {
-    const HEADS: &'static [&'static str] = &["FILE", "STATE"];
-
-    fn row(&self, table: &mut Table) {
-        let state = if self.written { "written" } else { "kept" };
-        table.row([&self.file.display(), &state]);
+    fn list(files: &[Self]) -> Table {
+        Table::of(files)
+            .column("FILE", |it| it.file.display())
+            .column("STATE", |it| if it.written { "written" } else { "kept" })
+            .build()
     }
 }
 

@@ -5,6 +5,7 @@ use crate::output::{Document, Output, Render, write_out};
 use crate::rest;
 use crate::runtime::block_on;
 use crate::table::Table;
+use crate::view::or_dash;
 use clap::{Args, Subcommand};
 use quorate_core::access::{Role, Scope};
 use quorate_core::runtime::roles::{self, token_file_hashes};
@@ -217,11 +218,7 @@ impl From<&roles::Client> for Client {
     }
 }
 
-impl Document for Clients {
-    fn document(&self) -> impl Serialize {
-        self
-    }
-}
+impl Document for Clients {}
 
 impl Render for Clients {
     fn table(&self) -> Table {
@@ -264,28 +261,17 @@ impl CurrentSettings {
     }
 }
 
-impl Document for CurrentSettings {
-    fn document(&self) -> impl Serialize {
-        self
-    }
-}
+impl Document for CurrentSettings {}
 
 impl Render for CurrentSettings {
     fn table(&self) -> Table {
-        let origin = self.settings.iter().any(|row| row.origin.is_some());
-        let mut table = Table::new(if origin {
-            &["SETTING", "VALUE", "ORIGIN"]
-        } else {
-            &["SETTING", "VALUE"]
-        });
-        for row in &self.settings {
-            let value = row.value.as_deref().unwrap_or("-");
-            match &row.origin {
-                Some(origin) => table.row([&row.name, &value, origin]),
-                None => table.row([&row.name, &value]),
-            };
+        let mut table = Table::of(&self.settings)
+            .column("SETTING", |row| row.name)
+            .column("VALUE", |row| or_dash(row.value.as_ref()));
+        if self.settings.iter().any(|row| row.origin.is_some()) {
+            table = table.column("ORIGIN", |row| or_dash(row.origin.as_ref()));
         }
-        table
+        table.build()
     }
 }
 
@@ -320,24 +306,15 @@ impl SettingDocs {
     }
 }
 
-impl Document for SettingDocs {
-    fn document(&self) -> impl Serialize {
-        self
-    }
-}
+impl Document for SettingDocs {}
 
 impl Render for SettingDocs {
     fn table(&self) -> Table {
-        let mut table = Table::new(&["VARIABLE", "FLAG", "DEFAULT", "MEANING"]);
-        for row in &self.settings {
-            let default = row.default.as_deref().unwrap_or("-");
-            table.row([
-                &row.env,
-                &format!("{} {}", row.flag, row.value),
-                &default,
-                &row.doc,
-            ]);
-        }
-        table
+        Table::of(&self.settings)
+            .column("VARIABLE", |row| row.env)
+            .column("FLAG", |row| format!("{} {}", row.flag, row.value))
+            .column("DEFAULT", |row| or_dash(row.default.as_ref()))
+            .column("MEANING", |row| row.doc)
+            .build()
     }
 }

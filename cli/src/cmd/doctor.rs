@@ -15,7 +15,6 @@ use quorate_core::runtime::settings::{Origin, ServeFlags};
 use quorate_core::runtime::{Pattern, Settings};
 use quorate_core::service::ClusterService as _;
 use quorate_work_queue::Blobs;
-use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -247,17 +246,13 @@ fn unusable(server: &str, error: &Error, report: &mut Report) {
     report.add("servers", server, &error.detail, remedy);
 }
 
-impl Document for Report {
-    fn document(&self) -> impl Serialize {
-        self
-    }
-}
+impl Document for Report {}
 
 impl Render for Report {
     fn table(&self) -> Table {
         let mut table = Table::fields();
         for it in &self.findings {
-            table.below(&format!(
+            table = table.below(&format!(
                 "[{}] {}: {}\n  fix: {}\n\n",
                 it.check, it.subject, it.problem, it.remedy
             ));
@@ -267,10 +262,7 @@ impl Render for Report {
             1 => "1 problem".to_owned(),
             count => format!("{count} problems"),
         };
-        table.below(&format!(
-            "{count} found. Examined: {}.",
-            self.examined.join(", ")
-        ));
-        table
+        let examined = self.examined.join(", ");
+        table.below(&format!("{count} found. Examined: {examined}."))
     }
 }

@@ -156,18 +156,13 @@ struct WrittenFile {
     job_id: JobId,
 }
 
-impl Document for WrittenFiles {
-    fn document(&self) -> impl Serialize {
-        self
-    }
-}
+impl Document for WrittenFiles {}
 
 impl Render for WrittenFiles {
     fn table(&self) -> Table {
-        let mut table = Table::new(&["JOB", "FILE"]);
-        for file in &self.files {
-            table.row([&file.job_id, &file.path.display()]);
-        }
-        table
+        Table::of(&self.files)
+            .column("JOB", |file| file.job_id)
+            .column("FILE", |file| file.path.display())
+            .build()
     }
 }

@@ -6,7 +6,7 @@ use crate::errors::Outcome;
 use crate::output::Output;
 use crate::parse;
 use crate::progress::{print_events, watch_queue};
-use crate::view::{Cancelled, List, Redriven};
+use crate::view::{AffectedJobs, List};
 use clap::{Args, Subcommand};
 use quorate_core::error::{Code, Error};
 use quorate_core::runtime::settings::ClientFlags;
@@ -276,7 +276,7 @@ impl Queue {
 
 impl CancelOptions {
     /// Counts the jobs first. Jobs that are enqueued after that are not cancelled.
-    async fn apply(self, client: &Client, output: Output) -> Outcome<Cancelled> {
+    async fn apply(self, client: &Client, output: Output) -> Outcome<AffectedJobs> {
         let (Confirmed { queue, yes }, dry_run) = (self.confirmed, self.dry_run);
         let mut selection = JobSelection::default();
         selection.state = self.state;
@@ -294,12 +294,22 @@ impl CancelOptions {
             selection.dry_run = false;
             count = client.cancel_jobs(&queue, selection).await?.count;
         }
-        Ok(Cancelled { count, dry_run })
+        let action = match dry_run {
+            true => "would be cancelled".to_owned(),
+            false => "cancelled".to_owned(),
+        };
+        Ok(AffectedJobs { count, action })
     }
 }
 
 impl RedriveOptions {
-    async fn apply(self, client: &Client) -> Outcome<Redriven> {
+    async fn apply(self, client: &Client) -> Outcome<AffectedJobs> {
+        let action = match (&self.to, self.dry_run) {
+            (Some(to), true) => format!("would move to {to}"),
+            (Some(to), false) => format!("moved to {to}"),
+            (None, true) => "would run again".to_owned(),
+            (None, false) => "will run again".to_owned(),
+        };
         let mut redrive = Redrive::default();
         redrive.state = Some(self.state);
         redrive.label = self.label;
@@ -309,8 +319,8 @@ impl RedriveOptions {
         redrive.rate = self.rate;
         redrive.to = self.to;
         redrive.dry_run = self.dry_run;
-        let count = client.redrive(&self.queue, redrive.clone()).await?;
-        Ok(Redriven { count, redrive })
+        let count = client.redrive(&self.queue, redrive).await?;
+        Ok(AffectedJobs { count, action })
     }
 }
 

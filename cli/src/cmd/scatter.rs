@@ -136,13 +136,11 @@ fn header<'a>(reply: &'a Reply, name: &str) -> &'a str {
 }
 
 /// The report of one request.
+#[derive(Serialize)]
+#[serde(transparent)]
 struct Explanation(Value);
 
-impl Document for Explanation {
-    fn document(&self) -> impl Serialize {
-        &self.0
-    }
-}
+impl Document for Explanation {}
 
 impl Render for Explanation {
     fn table(&self) -> Table {

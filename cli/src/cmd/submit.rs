@@ -368,22 +368,18 @@ struct Row {
     from: String,
 }
 
-impl Document for Submitted {
-    fn document(&self) -> impl Serialize {
-        self
-    }
-}
+impl Document for Submitted {}
 
 impl Render for Submitted {
     fn table(&self) -> Table {
-        let mut table = Table::new(&["JOB", "NEW", "FROM"]);
-        for row in &self.jobs {
-            let new = if row.duplicate { "no" } else { "yes" };
-            table.row([&row.id, &new, &row.from]);
+        let table = Table::of(&self.jobs)
+            .column("JOB", |row| &row.id)
+            .column("NEW", |row| if row.duplicate { "no" } else { "yes" })
+            .column("FROM", |row| &row.from)
+            .build();
+        match &self.batch {
+            Some(batch) => table.below(&format!("batch {batch}")),
+            None => table,
         }
-        if let Some(batch) = &self.batch {
-            table.below(&format!("batch {batch}"));
-        }
-        table
     }
 }

@@ -1,7 +1,7 @@
 //! Shows all stages of a run on one screen.
 
 use crate::errors::{Exit, Failure, Outcome};
-use crate::output::Output;
+use crate::output::{Output, terminal_width};
 use crate::progress::{DEAD_MAX, Snapshot, watch};
 use crate::view::{details, run_line, stage_table};
 use quorate_core::text::on_one_line;
@@ -48,11 +48,7 @@ pub(crate) async fn watch_run(
             notice.replace((dead, text));
         }
         let waiting = waiting(queue, &view).await;
-        let size = rustix::termios::tcgetwinsize(std::io::stderr()).ok();
-        let width = size
-            .map(|size| size.ws_col.into())
-            .filter(|width| *width > 0);
-        let stages = stage_table(&view).to_text(false, width);
+        let stages = stage_table(&view).to_text(false, terminal_width(std::io::stderr()));
         Ok(Snapshot {
             units: (0, 0),
             message: String::new(),

@@ -34,24 +34,18 @@ impl BackupDocument {
     }
 }
 
-impl Document for BackupDocument {
-    fn document(&self) -> impl Serialize {
-        self
-    }
-}
+impl Document for BackupDocument {}
 
 impl Render for BackupDocument {
     fn table(&self) -> Table {
-        let mut table = Table::fields();
-        table
+        Table::fields()
             .field("file", &self.file)
             .field("pattern", &self.pattern)
             .field("cluster", &self.cluster_id)
-            .field("index", &self.index)
+            .field("index", self.index)
             .field("time", &self.time)
-            .field("level", &self.level)
-            .field("version", &self.version);
-        table
+            .field("level", self.level)
+            .field("version", &self.version)
     }
 }
 
@@ -77,23 +71,17 @@ impl SurvivorDocument {
     }
 }
 
-impl Document for SurvivorDocument {
-    fn document(&self) -> impl Serialize {
-        self
-    }
-}
+impl Document for SurvivorDocument {}
 
 impl Render for SurvivorDocument {
     fn table(&self) -> Table {
-        let mut table = Table::new(&["CLUSTER", ">NODE", ">TERM", ">INDEX", "TIME"]);
-        table.row([
-            &self.cluster_id,
-            &self.node_id,
-            &self.term,
-            &self.index,
-            &self.time,
-        ]);
-        table
+        Table::of(std::slice::from_ref(self))
+            .column("CLUSTER", |node| &node.cluster_id)
+            .column(">NODE", |node| node.node_id)
+            .column(">TERM", |node| node.term)
+            .column(">INDEX", |node| node.index)
+            .column("TIME", |node| &node.time)
+            .build()
     }
 }
 
@@ -119,19 +107,13 @@ impl NewClusterDocument {
     }
 }
 
-impl Document for NewClusterDocument {
-    fn document(&self) -> impl Serialize {
-        self
-    }
-}
+impl Document for NewClusterDocument {}
 
 impl Render for NewClusterDocument {
     fn table(&self) -> Table {
-        let mut table = Table::fields();
-        table
-            .field("new cluster", &self.cluster_id)
-            .field("node", &self.node_id)
-            .field("longest lease", &duration(self.longest_lease_ms))
+        Table::fields()            .field("new cluster", &self.cluster_id)
+            .field("node", self.node_id)
+            .field("longest lease", duration(self.longest_lease_ms))
             .field_if("old files", self.old_files.as_ref())
             .below(&format!(
                 "\n1. Stop all nodes of the old cluster, and wait for the longest lease that your clients use.\n\
@@ -139,7 +121,6 @@ impl Render for NewClusterDocument {
                  it on all of them.\n\
                  3. Check that `quorate cluster status -o json` shows the new cluster.",
                 self.node_id
-            ));
-        table
+            ))
     }
 }

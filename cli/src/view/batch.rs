@@ -1,12 +1,10 @@
 //! The tables and documents of batches and of their jobs, which are called *children*.
 
-use super::text::{age, duration, excerpt, file_name, instant, word};
-use super::{Item, rest};
-use crate::output::{Document, Render};
+use super::Item;
+use super::text::{age, duration, excerpt, file_names, instant, or_dash, word};
+use crate::output::Render;
 use crate::table::Table;
-use quorate_work_queue::api::rest as api;
 use quorate_work_queue::machine::{BatchState, BatchView, ChildView};
-use serde::Serialize;
 
 /// Returns the number of jobs in a batch.
 pub(crate) fn total(batch: &BatchView) -> u64 {
@@ -32,12 +30,6 @@ pub(crate) fn bar_line(batch: &BatchView) -> String {
     parts.join(", ")
 }
 
-impl Document for BatchView {
-    fn document(&self) -> impl Serialize {
-        rest::<api::Batch, _>(self)
-    }
-}
-
 impl Render for BatchView {
     fn table(&self) -> Table {
         let counts = self.counts;
@@ -47,68 +39,54 @@ impl Render for BatchView {
             self.skipped,
             word(self.on_dead)
         );
-        let mut table = Table::fields();
-        table
-            .field("batch", &self.id)
+        Table::fields()
+            .field("batch", self.id)
             .field_if("key", self.key.as_ref())
             .field("queue", &self.queue)
-            .field("state", &word(self.state))
+            .field("state", word(self.state))
             .field(
                 "completed",
-                &format!("{} of {}", counts.completed, total(self)),
+                format!("{} of {}", counts.completed, total(self)),
             )
-            .field("ready", &counts.ready)
-            .field("delayed", &counts.delayed)
-            .field("blocked", &counts.blocked)
-            .field("leased", &counts.leased)
-            .field("dead", &dead)
-            .field("cancelled", &counts.cancelled)
+            .field("ready", counts.ready)
+            .field("delayed", counts.delayed)
+            .field("blocked", counts.blocked)
+            .field("leased", counts.leased)
+            .field("dead", dead)
+            .field("cancelled", counts.cancelled)
             .field_if("join job", self.join)
-            .field("created", &instant(self.created))
+            .field("created", instant(self.created))
             .field_if("finished", self.finished.map(instant))
-            .field_if("time left", self.eta_ms.map(duration));
-        table
+            .field_if("time left", self.eta_ms.map(duration))
     }
 }
 
 impl Item for BatchView {
-    const HEADS: &'static [&'static str] = &[
-        "BATCH", "QUEUE", "STATE", ">DONE", ">OF", ">DEAD", ">AGE", "KEY",
-    ];
-
-    fn row(&self, table: &mut Table) {
-        table.row([
-            &self.id,
-            &self.queue,
-            &word(self.state),
-            &self.counts.completed,
-            &total(self),
-            &self.counts.dead,
-            &age(self.created),
-            &self.key.as_deref().unwrap_or("-"),
-        ]);
-    }
-}
-
-impl Document for ChildView {
-    fn document(&self) -> impl Serialize {
-        rest::<api::BatchResult, _>(self)
+    fn list(batches: &[Self]) -> Table {
+        Table::of(batches)
+            .column("BATCH", |batch| batch.id)
+            .column("QUEUE", |batch| &batch.queue)
+            .column("STATE", |batch| word(batch.state))
+            .column(">DONE", |batch| batch.counts.completed)
+            .column(">OF", total)
+            .column(">DEAD", |batch| batch.counts.dead)
+            .column(">AGE", |batch| age(batch.created))
+            .column("KEY", |batch| or_dash(batch.key.as_ref()))
+            .build()
     }
 }
 
 impl Item for ChildView {
-    const HEADS: &'static [&'static str] =
-        &["JOB", ">INDEX", "STATE", ">TRIES", "RESULT", "OUTPUTS"];
-
-    fn row(&self, table: &mut Table) {
-        let outputs: Vec<&str> = self.outputs.iter().map(file_name).collect();
-        table.row([
-            &self.job,
-            &self.index,
-            &word(self.state),
-            &self.attempts,
-            &self.result.as_deref().map(excerpt).unwrap_or_default(),
-            &outputs.join(" "),
-        ]);
+    fn list(children: &[Self]) -> Table {
+        Table::of(children)
+            .column("JOB", |child| child.job)
+            .column(">INDEX", |child| child.index)
+            .column("STATE", |child| word(child.state))
+            .column(">TRIES", |child| child.attempts)
+            .column("RESULT", |child| {
+                excerpt(child.result.as_deref().unwrap_or_default())
+            })
+            .column("OUTPUTS", |child| file_names(&child.outputs))
+            .build()
     }
 }

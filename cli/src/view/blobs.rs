@@ -1,11 +1,9 @@
 //! The tables and documents of the blob store.
 
-use super::rest;
-use super::text::{duration, instant, size};
+use super::text::{duration, instant, or_off, size};
 use crate::output::{Document, Render};
 use crate::table::Table;
 use quorate_core::text::count;
-use quorate_work_queue::api::rest as api;
 use quorate_work_queue::{BlobStoreView, BlobUsage};
 use serde::Serialize;
 
@@ -17,63 +15,46 @@ pub(crate) const QUOTA_REMEDY: &str =
     "wait for the cleanup, or raise the quota with `quorate blobs configure`";
 
 /// The result of `quorate blobs gc`.
+#[derive(Serialize)]
+#[serde(transparent)]
 pub(crate) struct Cleanup {
     pub(crate) usage: BlobUsage,
+    #[serde(skip)]
     pub(crate) dry_run: bool,
 }
 
-fn add_usage(table: &mut Table, usage: &BlobUsage, dry_run: bool) {
+fn with_usage(table: Table, usage: &BlobUsage, dry_run: bool) -> Table {
     let deleted = if dry_run { "would delete" } else { "deleted" };
     let files = |files, bytes| format!("{}, {}", count(files, "file"), size(bytes));
     table
-        .field("stored", &files(usage.files, usage.bytes))
-        .field("unused", &files(usage.unused_files, usage.unused_bytes))
-        .field(deleted, &files(usage.deleted_files, usage.deleted_bytes));
+        .field("stored", files(usage.files, usage.bytes))
+        .field("unused", files(usage.unused_files, usage.unused_bytes))
+        .field(deleted, files(usage.deleted_files, usage.deleted_bytes))
 }
 
-impl Document for Cleanup {
-    fn document(&self) -> impl Serialize {
-        self.usage
-    }
-}
+impl Document for Cleanup {}
 
 impl Render for Cleanup {
     fn table(&self) -> Table {
-        let mut table = Table::fields();
-        add_usage(&mut table, &self.usage, self.dry_run);
-        table
-    }
-}
-
-impl Document for BlobStoreView {
-    fn document(&self) -> impl Serialize {
-        rest::<api::BlobStatus, _>(self)
+        with_usage(Table::fields(), &self.usage, self.dry_run)
     }
 }
 
 impl Render for BlobStoreView {
     fn table(&self) -> Table {
         let settings = &self.settings;
-        let or_off = |value, show: fn(u64) -> String| {
-            if value == 0 {
-                "off".to_owned()
-            } else {
-                show(value)
-            }
-        };
         let full = if self.is_full() { ", reached" } else { "" };
         let never =
             || "never; set QUORATE_BLOBS on the servers, or run `quorate blobs gc`".to_owned();
-        let mut table = Table::fields();
-        table
-            .field("folder", &format!("quorate/{}/", self.cluster_id))
-            .field("keep", &duration(settings.keep_ms))
-            .field("interval", &or_off(settings.interval_ms, duration))
-            .field("quota", &(or_off(settings.quota_bytes, size) + full))
-            .field("last cleanup", &self.measured.map_or_else(never, instant));
-        if self.measured.is_some() {
-            add_usage(&mut table, &self.usage, false);
+        let table = Table::fields()
+            .field("folder", format!("quorate/{}/", self.cluster_id))
+            .field("keep", duration(settings.keep_ms))
+            .field("interval", or_off(settings.interval_ms, duration))
+            .field("quota", or_off(settings.quota_bytes, size) + full)
+            .field("last cleanup", self.measured.map_or_else(never, instant));
+        match self.measured {
+            Some(_) => with_usage(table, &self.usage, false),
+            None => table,
         }
-        table
     }
 }

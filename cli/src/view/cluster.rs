@@ -1,5 +1,6 @@
 //! The nodes of a cluster.
 
+use super::text::or_dash;
 use crate::output::{Document, Render};
 use crate::table::Table;
 use quorate_core::text::on_one_line;
@@ -15,7 +16,7 @@ pub(crate) struct ClusterDocument {
 }
 
 /// One node.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct NodeRow {
     /// The address of its API. `None` for a member that is known only from the response of another server.
     pub(crate) server: Option<String>,
@@ -39,50 +40,33 @@ impl NodeRow {
     pub(crate) fn unknown(server: Option<String>, reason: String) -> Self {
         Self {
             server,
-            node_id: None,
-            peer: None,
             role: "unknown",
-            ready: false,
-            version: None,
-            term: 0,
-            commit: 0,
-            applied: 0,
             reason,
+            ..Self::default()
         }
     }
 }
 
-impl Document for ClusterDocument {
-    fn document(&self) -> impl Serialize {
-        self
-    }
-}
+impl Document for ClusterDocument {}
 
 impl Render for ClusterDocument {
     fn table(&self) -> Table {
-        let mut table = Table::new(&[
-            "SERVER", ">NODE", "ROLE", "READY", "VERSION", ">COMMIT", ">APPLIED",
-        ]);
-        for node in &self.nodes {
-            let id = node.node_id.map(|id| id.to_string());
-            table.row([
-                &node.server.as_deref().unwrap_or("-"),
-                &id.as_deref().unwrap_or("-"),
-                &node.role,
-                &if node.ready { "yes" } else { "no" },
-                &node.version.as_deref().unwrap_or("-"),
-                &node.commit,
-                &node.applied,
-            ]);
-            // The reason is printed below the table, because a column for it would not fit into a terminal.
-            if !node.reason.is_empty() {
-                let name = match &node.server {
-                    Some(server) => server.clone(),
-                    None => format!("node {}", id.unwrap_or_default()),
-                };
-                let reason = on_one_line(&node.reason);
-                table.below(&format!("\n{name}: {reason}"));
-            }
+        let mut table = Table::of(&self.nodes)
+            .column("SERVER", |node| or_dash(node.server.as_ref()))
+            .column(">NODE", |node| or_dash(node.node_id))
+            .column("ROLE", |node| node.role)
+            .column("READY", |node| if node.ready { "yes" } else { "no" })
+            .column("VERSION", |node| or_dash(node.version.as_ref()))
+            .column(">COMMIT", |node| node.commit)
+            .column(">APPLIED", |node| node.applied)
+            .build();
+        // The reasons are printed below the table, because a column for them would not fit into a terminal.
+        for node in self.nodes.iter().filter(|node| !node.reason.is_empty()) {
+            let name = match &node.server {
+                Some(server) => server.clone(),
+                None => format!("node {}", or_dash(node.node_id)),
+            };
+            table = table.below(&format!("\n{name}: {}", on_one_line(&node.reason)));
         }
         table
     }
@@ -123,24 +107,21 @@ impl From<&GetResponse> for MembersDocument {
     }
 }
 
-impl Document for MembersDocument {
-    fn document(&self) -> impl Serialize {
-        self
-    }
-}
+impl Document for MembersDocument {}
 
 impl Render for MembersDocument {
     fn table(&self) -> Table {
-        let mut table = Table::new(&[">NODE", "ROLE", "PEER"]);
-        for member in &self.members {
-            let leads = (self.leader == Some(member.node_id)).then_some("leader");
-            table.row([
-                &member.node_id,
-                &member.change.or(leads).unwrap_or(member.role),
-                &member.peer,
-            ]);
-        }
-        table
+        let leads = |node_id| (self.leader == Some(node_id)).then_some("leader");
+        Table::of(&self.members)
+            .column(">NODE", |member| member.node_id)
+            .column("ROLE", |member| {
+                member
+                    .change
+                    .or(leads(member.node_id))
+                    .unwrap_or(member.role)
+            })
+            .column("PEER", |member| &member.peer)
+            .build()
     }
 }
 
@@ -150,11 +131,7 @@ pub(crate) struct LevelDocument {
     pub(crate) level: u16,
 }
 
-impl Document for LevelDocument {
-    fn document(&self) -> impl Serialize {
-        self
-    }
-}
+impl Document for LevelDocument {}
 
 impl Render for LevelDocument {
     fn table(&self) -> Table {

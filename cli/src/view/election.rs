@@ -1,88 +1,62 @@
 //! The tables of elections. Their JSON and YAML documents are those of the REST API.
 
+use super::text::or_dash;
 use crate::output::{Document, Render};
 use crate::table::Table;
 use quorate_leader_election::api::json::{Change, Election, Elections, Lead};
-use serde::Serialize;
 
 /// Returns what a table shows as the state: the phase of the leadership, if there is one.
 fn state(lead: &Lead) -> &'static str {
     lead.phase.unwrap_or(lead.state)
 }
 
-impl Document for Election {
-    fn document(&self) -> impl Serialize {
-        self
-    }
-}
+impl Document for Election {}
 
 impl Render for Election {
     fn table(&self) -> Table {
-        let mut table = Table::fields();
-        table
+        let leader = self.lead.leader.as_ref();
+        let metadata = leader.map(|leader| &leader.metadata);
+        let table = Table::fields()
             .field("election", &self.election)
-            .field("state", &state(&self.lead));
-        if let Some(leader) = &self.lead.leader {
-            table.field("leader", &leader.id);
-            if !leader.metadata.is_empty() {
-                table.field("metadata", &leader.metadata);
-            }
-        }
-        table
+            .field("state", state(&self.lead))
+            .field_if("leader", leader.map(|leader| &leader.id))
+            .field_if("metadata", metadata.filter(|text| !text.is_empty()))
             .field_if("token", self.lead.fencing_token)
             .field_if("locked until", self.locked_until.as_ref());
         let (Some(revision), Some(as_of)) = (&self.revision, &self.as_of) else {
-            table.field(
-                "reason",
-                &"no response from the cluster; the last known state may be stale",
-            );
-            return table;
+            let reason = "no response from the cluster; the last known state may be stale";
+            return table.field("reason", reason);
         };
-        table.field("revision", revision).field("as of", as_of);
-        let mut candidates = Table::new(&["CANDIDATE", ">PRIORITY", "SINCE", "METADATA"]);
-        for candidate in &self.candidates {
-            candidates.row([
-                &candidate.id,
-                &candidate.priority,
-                &candidate.since,
-                &candidate.metadata,
-            ]);
-        }
-        table.then(&candidates);
+        let candidates = Table::of(&self.candidates)
+            .column("CANDIDATE", |candidate| &candidate.id)
+            .column(">PRIORITY", |candidate| candidate.priority)
+            .column("SINCE", |candidate| &candidate.since)
+            .column("METADATA", |candidate| &candidate.metadata)
+            .build();
         table
+            .field("revision", revision)
+            .field("as of", as_of)
+            .then(candidates)
     }
 }
 
-impl Document for Elections {
-    fn document(&self) -> impl Serialize {
-        self
-    }
-}
+impl Document for Elections {}
 
 impl Render for Elections {
     fn table(&self) -> Table {
-        let mut table = Table::new(&["ELECTION", "LEADER", ">TOKEN", ">CANDIDATES", "STATE"]);
-        for election in &self.items {
-            let lead = &election.lead;
-            let leader = lead.leader.as_ref().map_or("-", |leader| &leader.id);
-            let token = lead.fencing_token.map(|token| token.to_string());
-            table.row([
-                &election.election,
-                &leader,
-                &token.unwrap_or_default(),
-                &election.candidates,
-                &state(lead),
-            ]);
-        }
-        table
+        let leader = |lead: &Lead| or_dash(lead.leader.as_ref().map(|leader| &leader.id));
+        let token = |lead: &Lead| lead.fencing_token.map(|token| token.to_string());
+        Table::of(&self.items)
+            .column("ELECTION", |row| &row.election)
+            .column("LEADER", |row| leader(&row.lead))
+            .column(">TOKEN", |row| token(&row.lead).unwrap_or_default())
+            .column(">CANDIDATES", |row| row.candidates)
+            .column("STATE", |row| state(&row.lead))
+            .build()
     }
 }
 
-impl Document for Change {
-    fn document(&self) -> impl Serialize {
-        self
-    }
-}
+impl Document for Change {}
 
 impl Render for Change {
     fn table(&self) -> Table {

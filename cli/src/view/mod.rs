@@ -9,6 +9,7 @@ mod job;
 mod pipeline;
 mod queue;
 mod reason;
+mod rest;
 mod schedule;
 mod text;
 mod worker;
@@ -19,30 +20,23 @@ pub(crate) use blobs::{Cleanup, QUOTA_PROBLEM, QUOTA_REMEDY};
 pub(crate) use cluster::{ClusterDocument, LevelDocument, MembersDocument, NodeRow};
 pub(crate) use job::title;
 pub(crate) use pipeline::{nodes, run_line, stage_table};
-pub(crate) use queue::{Cancelled, Redriven};
+pub(crate) use queue::AffectedJobs;
 pub(crate) use reason::{Reason, details};
+pub(crate) use text::or_dash;
 
 use crate::output::{Document, Render};
 use crate::table::Table;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// Returns the document of the REST API for this view.
-fn rest<T: Serialize, V: Clone + Into<T>>(view: &V) -> serde_json::Value {
-    // This cannot fail, because the documents contain only text keys and finite numbers.
-    serde_json::to_value(view.clone().into()).unwrap_or_default()
-}
-
 /// An item of a list.
-pub(crate) trait Item: Document {
-    /// The headings of the list, as [`Table::new`] takes them.
-    const HEADS: &'static [&'static str];
-
-    /// Adds the item to a table with these headings.
-    fn row(&self, table: &mut Table);
+pub(crate) trait Item: Document + Sized {
+    /// Returns a table with one row for each item.
+    fn list(items: &[Self]) -> Table;
 }
 
 /// A list of items.
+#[derive(Serialize)]
 pub(crate) struct List<T>(pub(crate) Vec<T>);
 
 impl<T: Item> Document for List<T> {
@@ -54,10 +48,6 @@ impl<T: Item> Document for List<T> {
 
 impl<T: Item> Render for List<T> {
     fn table(&self) -> Table {
-        let mut table = Table::new(T::HEADS);
-        for item in &self.0 {
-            item.row(&mut table);
-        }
-        table
+        T::list(&self.0)
     }
 }

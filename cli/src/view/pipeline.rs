@@ -1,16 +1,14 @@
 //! The tables and documents of pipelines, their runs, and their results.
 
-use super::text::{age, duration, excerpt, file_name, instant};
-use super::{Item, rest};
+use super::Item;
+use super::text::{age, duration, excerpt, file_names, instant, joined, or_dash};
 use crate::output::{Document, Render};
 use crate::pipeline::graph::{self, Node};
 use crate::table::Table;
 use quorate_core::text::count;
-use quorate_work_queue::api::rest as api;
 use quorate_work_queue::{
     ItemView, PipelineSpec, PipelineView, RunView, Stage, StageKind, StageState, StageView,
 };
-use serde::Serialize;
 
 /// Width of a progress bar in characters.
 const BAR: u64 = 12;
@@ -25,10 +23,7 @@ pub(crate) fn nodes(spec: &PipelineSpec) -> Vec<Node> {
             .filter(|(_, it)| stage.from.contains(&it.name));
         let from = sources.map(|(place, source)| {
             let routes = source.routes.iter().filter(|(_, to)| **to == stage.name);
-            (
-                place,
-                Vec::from_iter(routes.map(|(route, _)| route.as_str())).join(","),
-            )
+            (place, joined(routes.map(|(route, _)| route), ","))
         });
         Node {
             name: stage.name.to_string(),
@@ -58,11 +53,7 @@ fn detail(stage: &Stage) -> String {
     parts.join(" ")
 }
 
-impl Document for PipelineSpec {
-    fn document(&self) -> impl Serialize {
-        self
-    }
-}
+impl Document for PipelineSpec {}
 
 impl Render for PipelineSpec {
     fn table(&self) -> Table {
@@ -70,35 +61,25 @@ impl Render for PipelineSpec {
     }
 }
 
-impl Document for PipelineView {
-    fn document(&self) -> impl Serialize {
-        rest::<api::Pipeline, _>(self)
-    }
-}
-
 impl Render for PipelineView {
     fn table(&self) -> Table {
-        let mut table = Table::fields();
-        table
+        Table::fields()
             .field("pipeline", &self.name)
-            .field("version", &self.version)
-            .field("created", &instant(self.created))
-            .then(&self.spec.table());
-        table
+            .field("version", self.version)
+            .field("created", instant(self.created))
+            .then(self.spec.table())
     }
 }
 
 impl Item for PipelineView {
-    const HEADS: &'static [&'static str] = &["PIPELINE", ">VERSION", ">AGE", "STAGES"];
-
-    fn row(&self, table: &mut Table) {
-        let stages = Vec::from_iter(self.spec.stages.iter().map(|stage| stage.name.as_str()));
-        table.row([
-            &self.name,
-            &self.version,
-            &age(self.created),
-            &stages.join(" "),
-        ]);
+    fn list(pipelines: &[Self]) -> Table {
+        let stages = |it: &Self| joined(it.spec.stages.iter().map(|stage| &stage.name), " ");
+        Table::of(pipelines)
+            .column("PIPELINE", |pipeline| &pipeline.name)
+            .column(">VERSION", |pipeline| pipeline.version)
+            .column(">AGE", |pipeline| age(pipeline.created))
+            .column("STAGES", stages)
+            .build()
     }
 }
 
@@ -133,97 +114,71 @@ fn progress(stage: &StageView) -> (String, String) {
 
 /// Returns a row for each stage of a run.
 pub(crate) fn stage_table(run: &RunView) -> Table {
-    let mut table = Table::new(&[
-        "STAGE", "STATE", ">", ">JOBS", ">BUSY", ">DEAD", ">OUT", ">RATE", ">LEFT",
-    ]);
-    for stage in &run.stages {
-        let (bar, jobs) = progress(stage);
-        let rate = match stage.per_second {
-            10.0.. => format!("{:.0}/s", stage.per_second),
-            0.1.. => format!("{:.1}/s", stage.per_second),
-            rate if rate > 0.0 => format!("{:.1}/h", rate * 3_600.0),
-            _ => "-".to_owned(),
-        };
-        table.row([
-            &stage.name,
-            &stage.state,
-            &bar,
-            &jobs,
-            &stage.counts.leased,
-            &stage.counts.dead,
-            &stage.items_out,
-            &rate,
-            &stage.eta_ms.map_or_else(|| "-".to_owned(), duration),
-        ]);
-    }
-    table
-}
-
-impl Document for RunView {
-    fn document(&self) -> impl Serialize {
-        rest::<api::Run, _>(self)
-    }
+    let rate = |stage: &StageView| match stage.per_second {
+        10.0.. => format!("{:.0}/s", stage.per_second),
+        0.1.. => format!("{:.1}/s", stage.per_second),
+        rate if rate > 0.0 => format!("{:.1}/h", rate * 3_600.0),
+        _ => "-".to_owned(),
+    };
+    Table::of(&run.stages)
+        .column("STAGE", |stage| &stage.name)
+        .column("STATE", |stage| stage.state)
+        .column(">", |stage| progress(stage).0)
+        .column(">JOBS", |stage| progress(stage).1)
+        .column(">BUSY", |stage| stage.counts.leased)
+        .column(">DEAD", |stage| stage.counts.dead)
+        .column(">OUT", |stage| stage.items_out)
+        .column(">RATE", rate)
+        .column(">LEFT", |stage| or_dash(stage.eta_ms.map(duration)))
+        .build()
 }
 
 impl Render for RunView {
     fn table(&self) -> Table {
         let dead = self.stages.iter().flat_map(|stage| &stage.dead_jobs);
-        let dead = Vec::from_iter(dead.map(ToString::to_string)).join(" ");
+        let dead = joined(dead, " ");
         let took = self
             .finished
             .map(|end| duration(end.saturating_ms_since(self.created)));
-        let mut table = Table::fields();
-        table
-            .field("run", &self.id)
+        Table::fields()
+            .field("run", self.id)
             .field_if("key", self.key.as_ref())
             .field(
                 "pipeline",
-                &format!("{}, version {}", self.pipeline, self.version),
+                format!("{}, version {}", self.pipeline, self.version),
             )
-            .field("state", &self.state)
-            .field("items", &self.items)
-            .field("created", &instant(self.created))
+            .field("state", self.state)
+            .field("items", self.items)
+            .field("created", instant(self.created))
             .field_if("took", took)
             .field_if("time left", self.eta_ms.map(duration))
             .field_if("dead jobs", Some(dead).filter(|dead| !dead.is_empty()))
-            .then(&stage_table(self));
-        table
+            .then(stage_table(self))
     }
 }
 
 impl Item for RunView {
-    const HEADS: &'static [&'static str] =
-        &["RUN", "STATE", ">VERSION", ">ITEMS", ">DEAD", ">AGE", "KEY"];
-
-    fn row(&self, table: &mut Table) {
-        table.row([
-            &self.id,
-            &self.state,
-            &self.version,
-            &self.items,
-            &self
-                .stages
-                .iter()
-                .map(|stage| stage.counts.dead)
-                .sum::<u64>(),
-            &age(self.created),
-            &self.key.as_deref().unwrap_or("-"),
-        ]);
-    }
-}
-
-impl Document for ItemView {
-    fn document(&self) -> impl Serialize {
-        rest::<api::RunItem, _>(self)
+    fn list(runs: &[Self]) -> Table {
+        let dead = |run: &Self| run.stages.iter().map(|it| it.counts.dead).sum::<u64>();
+        Table::of(runs)
+            .column("RUN", |run| run.id)
+            .column("STATE", |run| run.state)
+            .column(">VERSION", |run| run.version)
+            .column(">ITEMS", |run| run.items)
+            .column(">DEAD", dead)
+            .column(">AGE", |run| age(run.created))
+            .column("KEY", |run| or_dash(run.key.as_ref()))
+            .build()
     }
 }
 
 impl Item for ItemView {
-    const HEADS: &'static [&'static str] = &["STAGE", "PATH", "PAYLOAD", "FILES"];
-
-    fn row(&self, table: &mut Table) {
-        let path = Vec::from_iter(self.path.iter().map(u32::to_string)).join(".");
-        let files = Vec::from_iter(self.item.inputs.iter().map(file_name)).join(" ");
-        table.row([&self.stage, &path, &excerpt(&self.item.payload), &files]);
+    fn list(items: &[Self]) -> Table {
+        Table::of(items)
+            .column("STAGE", |view| &view.stage)
+            .column("PATH", |view| joined(view.path.iter(), "."))
+            .column("PAYLOAD", |view| excerpt(&view.item.payload))
+            .column("FILES", |view| file_names(&view.item.inputs))
+            .build()
     }
 }

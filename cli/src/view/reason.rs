@@ -1,6 +1,6 @@
 //! The reasons why work waits.
 
-use super::text::{age, instant, word};
+use super::text::{age, instant, joined, or_dash, word};
 use super::{Item, QUOTA_PROBLEM, QUOTA_REMEDY, bar_line};
 use crate::output::Document;
 use crate::table::Table;
@@ -9,7 +9,7 @@ use quorate_work_queue::api::rest as api;
 use quorate_work_queue::{
     BatchState, BatchView, BlobStoreView, JobView, QueueView, Rule, ScheduleView, Waiting,
 };
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use std::fmt::Display;
 
 /// A rule that holds back a queue, a job, a batch or a schedule. If no rule applies, `waiting` is an `Err` with a description
@@ -22,8 +22,7 @@ pub(crate) struct Reason {
 
 /// Returns the explanations of all rules in one text.
 pub(crate) fn details(waiting: &[Waiting]) -> String {
-    let details: Vec<_> = waiting.iter().map(|waiting| &*waiting.detail).collect();
-    details.join("; ")
+    joined(waiting.iter().map(|waiting| &waiting.detail), "; ")
 }
 
 impl Reason {
@@ -128,37 +127,41 @@ impl Reason {
     /// Returns the name and the rule, without the text, which changes as time passes. `quorate why --watch` prints again when
     /// they change.
     pub(crate) fn identity(&self) -> (String, Option<Rule>) {
-        (
-            self.name.clone(),
-            self.waiting.as_ref().ok().map(|waiting| waiting.rule),
-        )
+        (self.name.clone(), self.rule())
+    }
+
+    fn rule(&self) -> Option<Rule> {
+        self.waiting.as_ref().ok().map(|waiting| waiting.rule)
     }
 }
 
-impl Document for Reason {
-    fn document(&self) -> impl Serialize {
+impl Document for Reason {}
+
+impl Serialize for Reason {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut document = match &self.waiting {
-            Ok(waiting) => super::rest::<api::Waiting, _>(waiting),
+            Ok(waiting) => super::rest::to_value(api::Waiting::from(waiting.clone())),
             Err(state) => serde_json::json!({ "rule": null, "detail": state, "since": null }),
         };
         document[self.kind] = self.name.clone().into();
-        document
+        document.serialize(serializer)
     }
 }
 
 impl Item for Reason {
-    const HEADS: &'static [&'static str] = &["SUBJECT", "RULE", ">FOR", "REASON"];
-
-    fn row(&self, table: &mut Table) {
-        let subject = format!("{} {}", self.kind, self.name);
-        match &self.waiting {
-            Ok(waiting) => table.row([
-                &subject,
-                &waiting.rule,
-                &age(waiting.since),
-                &waiting.detail,
-            ]),
-            Err(state) => table.row([&subject, &"-", &"-", state]),
-        };
+    fn list(reasons: &[Self]) -> Table {
+        Table::of(reasons)
+            .column("SUBJECT", |reason| {
+                format!("{} {}", reason.kind, reason.name)
+            })
+            .column("RULE", |reason| or_dash(reason.rule()))
+            .column(">FOR", |reason| {
+                or_dash(reason.waiting.as_ref().ok().map(|it| age(it.since)))
+            })
+            .column("REASON", |reason| match &reason.waiting {
+                Ok(waiting) => &*waiting.detail,
+                Err(state) => state.as_str(),
+            })
+            .build()
     }
 }

@@ -3,11 +3,29 @@
 use quorate_core::clock;
 use quorate_core::types::LogTime;
 use quorate_work_queue::machine::Blob;
-use std::fmt::Debug;
+use std::fmt::{Debug, Display};
 
 /// Returns the name of an enum variant in lower case, as in the REST API.
 pub(super) fn word(variant: impl Debug) -> String {
     format!("{variant:?}").to_lowercase()
+}
+
+/// Returns the text of a value, or a dash if there is none.
+pub(crate) fn or_dash(value: Option<impl Display>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+/// Returns the text of a setting that 0 turns off.
+pub(super) fn or_off(value: u64, show: fn(u64) -> String) -> String {
+    match value {
+        0 => "off".to_owned(),
+        value => show(value),
+    }
+}
+
+/// Returns the texts of the values with a separator between them.
+pub(super) fn joined(values: impl IntoIterator<Item: Display>, separator: &str) -> String {
+    Vec::from_iter(values.into_iter().map(|value| value.to_string())).join(separator)
 }
 
 /// Returns a time in RFC 3339, in UTC with milliseconds.
@@ -63,6 +81,11 @@ pub(super) fn blob(blob: &Blob) -> String {
 /// Returns the name of a file without its folders.
 pub(super) fn file_name(blob: &Blob) -> &str {
     blob.uri.rsplit('/').next().unwrap_or_default()
+}
+
+/// Returns the names of files without their folders, separated by spaces.
+pub(super) fn file_names(blobs: &[Blob]) -> String {
+    joined(blobs.iter().map(file_name), " ")
 }
 
 #[cfg(test)]
