@@ -1,6 +1,6 @@
 //! Confirmation of operations that cannot be undone.
 
-use crate::errors::{Exit, Failure, Outcome};
+use crate::errors::{Failure, Outcome};
 use crate::output::Output;
 use std::io::{self, IsTerminal, Write};
 
@@ -18,6 +18,6 @@ pub(crate) fn confirm(output: Output, yes: bool, question: &str) -> Outcome {
         write!(io::stderr(), "{question} [y/N] ").and_then(|()| io::stdin().read_line(&mut line));
     match read {
         Ok(_) if matches!(line.trim(), "y" | "Y" | "yes") => Ok(()),
-        _ => Err(Failure::new(Exit::Refused, "nothing was changed")),
+        _ => Err(Failure::refused("nothing was changed")),
     }
 }

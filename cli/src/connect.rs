@@ -1,19 +1,28 @@
 //! Connects commands to the cluster that the settings name.
 
 use crate::errors::{Failure, Outcome};
-use quorate_core::runtime::settings::ClientFlags;
+use quorate_core::Error;
+use quorate_core::client::{self, Cluster};
+use quorate_core::runtime::settings::{ClientFlags, Flags};
 use quorate_core::runtime::{Pattern, Settings};
 use quorate_leader_election::Election;
+use quorate_proto::cluster::GetResponse;
 use quorate_work_queue::{Blobs, Queue};
+use std::time::Duration;
+
+/// Loads the settings, with the defaults of the work queue.
+pub(crate) fn settings<const ROLES: u8>(flags: &Flags<ROLES>) -> Outcome<Settings> {
+    Ok(Settings::load(Pattern::WorkQueue, &flags.values)?)
+}
 
 /// Returns a client of the work queue. It connects with the first request.
 pub(crate) fn queue(flags: &ClientFlags) -> Outcome<Queue> {
-    queue_of(&Settings::load(Pattern::WorkQueue, &flags.values)?)
+    queue_of(&settings(flags)?)
 }
 
 /// Returns a client of the work queue, for settings that are already loaded.
 pub(crate) fn queue_of(settings: &Settings) -> Outcome<Queue> {
-    Queue::connect_with(&settings.cluster()?).map_err(|error| config_failure(&error))
+    Queue::connect_with(&settings.cluster()?).map_err(Failure::config)
 }
 
 /// Opens the blob store for writing, if the settings name one.
@@ -31,15 +40,25 @@ pub(crate) fn existing_blobs(settings: &Settings) -> Outcome<Option<Blobs>> {
 /// Returns a client of leader election. It connects with the first request.
 pub(crate) fn election(flags: &ClientFlags) -> Outcome<Election> {
     let settings = Settings::load(Pattern::LeaderElection, &flags.values)?;
-    Election::connect_with(&settings.cluster()?).map_err(|error| config_failure(&error))
+    Election::connect_with(&settings.cluster()?).map_err(Failure::config)
 }
 
 /// Returns a client that administers the cluster that the settings name. It works for every pattern.
-pub(crate) fn cluster(settings: &Settings) -> Outcome<quorate_core::client::Cluster> {
-    let cluster = quorate_core::client::Cluster::new(&settings.cluster()?);
-    cluster.map_err(|error| config_failure(&error))
+pub(crate) fn cluster(flags: &ClientFlags) -> Outcome<Cluster> {
+    Cluster::new(&settings(flags)?.cluster()?).map_err(Failure::config)
 }
 
-fn config_failure(error: &quorate_core::Error) -> Failure {
-    Failure::config(error.to_string())
+/// Requests the state of the cluster from each server. Returns the responses in order, each with a client of only that server.
+pub(crate) async fn describe_each(
+    config: &client::Config,
+    timeout: Duration,
+) -> Vec<Result<(Cluster, GetResponse), Error>> {
+    let requests = config.servers.iter().map(async |server| {
+        let mut config = config.clone();
+        config.servers = vec![server.clone()];
+        let client = Cluster::new(&config)?;
+        let response = client.describe_once(timeout).await?;
+        Ok((client, response))
+    });
+    futures::future::join_all(requests).await
 }

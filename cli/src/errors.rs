@@ -7,6 +7,7 @@ use quorate_core::runtime;
 pub(crate) use quorate_core::runtime::Exit;
 use quorate_work_queue::BlobError;
 use std::fmt;
+use std::path::Path;
 
 /// The failure of a command.
 #[derive(Debug)]
@@ -22,26 +23,41 @@ pub(crate) type Outcome<T = ()> = Result<T, Failure>;
 
 impl Failure {
     /// Creates a failure.
-    pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Self {
+    pub(crate) fn new(exit: Exit, message: impl fmt::Display) -> Self {
         Self {
             exit,
-            message: message.into(),
+            message: message.to_string(),
         }
     }
 
     /// Creates a failure for a wrong command line.
-    pub(crate) fn usage(message: impl Into<String>) -> Self {
+    pub(crate) fn usage(message: impl fmt::Display) -> Self {
         Self::new(Exit::Usage, message)
     }
 
     /// Creates a failure for a wrong setting or file.
-    pub(crate) fn config(message: impl Into<String>) -> Self {
+    pub(crate) fn config(message: impl fmt::Display) -> Self {
         Self::new(Exit::Config, message)
+    }
+
+    /// Creates a failure for a file or a directory that cannot be used.
+    pub(crate) fn file(path: &Path, error: impl fmt::Display) -> Self {
+        Self::config(format!("{}: {error}", path.display()))
+    }
+
+    /// Creates a failure for a negative result.
+    pub(crate) fn refused(message: impl fmt::Display) -> Self {
+        Self::new(Exit::Refused, message)
+    }
+
+    /// Creates a failure after which a retry may succeed.
+    pub(crate) fn temporary(message: impl fmt::Display) -> Self {
+        Self::new(Exit::Temporary, message)
     }
 
     /// Creates a failure without a message.
     pub(crate) fn silent(exit: Exit) -> Self {
-        Self::new(exit, String::new())
+        Self::new(exit, "")
     }
 }
 
@@ -87,8 +103,8 @@ impl From<runtime::Failure> for Failure {
 impl From<BlobError> for Failure {
     fn from(error: BlobError) -> Self {
         match error {
-            BlobError::Unavailable { .. } => Self::new(Exit::Temporary, error.to_string()),
-            _ => Self::config(error.to_string()),
+            BlobError::Unavailable { .. } => Self::temporary(error),
+            _ => Self::config(error),
         }
     }
 }

@@ -9,6 +9,7 @@ mod cmd;
 mod confirm;
 mod connect;
 mod doctor;
+mod download;
 mod errors;
 mod output;
 mod parse;

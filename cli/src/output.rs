@@ -3,7 +3,7 @@
 //! Scripts read `-o json` or `-o yaml`, whose fields are those of the REST API. Tables are human-readable and may
 //! change.
 
-use crate::errors::{Exit, Failure, Outcome};
+use crate::errors::{Failure, Outcome};
 use crate::table::Table;
 use clap::ValueEnum;
 use quorate_core::output::Destination;
@@ -148,8 +148,7 @@ fn yaml(data: &impl Serialize) -> Outcome<String> {
 }
 
 fn encoded<T, E: std::fmt::Display>(result: Result<T, E>) -> Outcome<T> {
-    result
-        .map_err(|error| Failure::new(Exit::Temporary, format!("cannot write the output: {error}")))
+    result.map_err(|error| Failure::temporary(format!("cannot write the output: {error}")))
 }
 
 #[cfg(test)]

@@ -1,17 +1,11 @@
 //! Parsers for the values of options.
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use quorate_core::types::Name;
 use quorate_work_queue::machine::State;
 use serde::de::DeserializeOwned;
 use serde::de::value::{Error, StringDeserializer};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Parses the name of a queue or an election.
-pub(crate) fn name(text: &str) -> Result<Name, String> {
-    Name::new(text).map_err(|error| error.to_string())
-}
 
 /// Maximum duration, so that the sum with the current time cannot overflow.
 const TIME_MAX: Duration = quorate_core::retry::TIMEOUT_MAX;

@@ -13,17 +13,14 @@ use tokio::signal::unix::{SignalKind, signal};
 /// Commands that start programs.
 const SPAWNING_COMMANDS: &[&str] = &["work", "run"];
 
-/// A signal as tokio and as rustix name it.
-type Forwarded = (fn() -> SignalKind, Signal);
-
 /// Signals to forward.
-const FORWARDED: &[Forwarded] = &[
-    (SignalKind::terminate, Signal::TERM),
-    (SignalKind::interrupt, Signal::INT),
-    (SignalKind::hangup, Signal::HUP),
-    (SignalKind::quit, Signal::QUIT),
-    (SignalKind::user_defined1, Signal::USR1),
-    (SignalKind::user_defined2, Signal::USR2),
+const FORWARDED: [Signal; 6] = [
+    Signal::TERM,
+    Signal::INT,
+    Signal::HUP,
+    Signal::QUIT,
+    Signal::USR1,
+    Signal::USR2,
 ];
 
 /// If this is process 1 and its command starts programs, runs the command in a child and returns the child's exit code.
@@ -34,9 +31,7 @@ pub(crate) fn intercept() -> Option<ExitCode> {
     if std::process::id() != 1 || !spawns {
         return None;
     }
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
+    let runtime = crate::runtime::on_this_thread();
     Some(match runtime.and_then(|runtime| runtime.block_on(run())) {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
@@ -53,11 +48,11 @@ async fn run() -> std::io::Result<u8> {
     // The signal handlers are installed before the child starts, so that no signal is missed.
     let mut exited = signal(SignalKind::child())?;
     let (received, mut to_forward) = tokio::sync::mpsc::unbounded_channel();
-    for (kind, number) in FORWARDED {
-        let mut arrived = signal(kind())?;
+    for number in FORWARDED {
+        let mut arrived = signal(SignalKind::from_raw(number.as_raw()))?;
         let received = received.clone();
         tokio::spawn(async move {
-            while arrived.recv().await.is_some() && received.send(*number).is_ok() {}
+            while arrived.recv().await.is_some() && received.send(number).is_ok() {}
         });
     }
     let child = Command::new("/proc/self/exe")

@@ -12,7 +12,6 @@ use quorate_work_queue::machine::{
     BatchState, BatchView, Counts, JobId, JobView, QueueEvent, QueueView, Rule, State,
 };
 use quorate_work_queue::{Batch, Queue};
-use std::cell::RefCell;
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
@@ -32,16 +31,19 @@ pub(crate) const DEAD_MAX: usize = 3;
 /// Maximum number of jobs of a batch that are searched for dead ones.
 pub(crate) const CHILDREN_MAX: usize = 10_000;
 
+/// What a terminal shows of the progress.
+pub(crate) enum Progress {
+    /// The number of units that are done, that of all units, and the text next to the bar.
+    Bar(u64, u64, String),
+    /// Several lines.
+    Screen(String),
+}
+
 /// The state of a job, a batch, a run or a queue, and how it is shown.
 pub(crate) struct Snapshot<T> {
     pub(crate) view: T,
-    /// Number of units that are done, and of all units.
-    pub(crate) units: (u64, u64),
-    /// Text next to the bar.
-    pub(crate) message: String,
-    /// Lines that replace the bar and its message, unless they are empty.
-    pub(crate) screen: String,
-    /// The reason why nothing runs, if there is one. It replaces the message.
+    pub(crate) progress: Progress,
+    /// The reason why nothing runs, if there is one. It replaces the text next to a bar.
     pub(crate) waiting: String,
     /// Text that stays above the bar.
     pub(crate) notice: String,
@@ -57,7 +59,7 @@ pub(crate) struct Snapshot<T> {
 pub(crate) async fn watch<T: Render, C: PartialEq>(
     output: Output,
     subject: String,
-    get: impl AsyncFn(Option<&T>) -> Result<Snapshot<T>, Error>,
+    mut get: impl AsyncFnMut(Option<&T>) -> Result<Snapshot<T>, Error>,
     change: impl Fn(&T) -> C,
 ) -> Outcome {
     let target = if output.interactive() {
@@ -83,10 +85,7 @@ pub(crate) async fn watch<T: Render, C: PartialEq>(
                     printed = changed;
                 }
                 let is_waiting = !snapshot.waiting.is_empty();
-                let message = on_one_line(match is_waiting {
-                    true => &snapshot.waiting,
-                    false => &snapshot.message,
-                });
+                let waiting = on_one_line(&snapshot.waiting);
                 if !is_waiting {
                     (waiting_since, is_noted) = (last_response, false);
                 } else if !is_noted
@@ -94,15 +93,19 @@ pub(crate) async fn watch<T: Render, C: PartialEq>(
                     && !output.interactive()
                 {
                     is_noted = true;
-                    Destination::Stderr.line(format_args!("{subject} waits: {message}"));
+                    Destination::Stderr.line(format_args!("{subject} waits: {waiting}"));
                 }
-                if snapshot.screen.is_empty() {
-                    bar.set_length(snapshot.units.1);
-                    bar.set_position(snapshot.units.0);
-                    bar.set_message(message);
-                } else {
-                    bar.set_style(style("{msg}"));
-                    bar.set_message(snapshot.screen);
+                match snapshot.progress {
+                    Progress::Bar(done, all, text) => {
+                        bar.set_length(all);
+                        bar.set_position(done);
+                        let text = on_one_line(&text);
+                        bar.set_message(if is_waiting { waiting } else { text });
+                    }
+                    Progress::Screen(lines) => {
+                        bar.set_style(style("{msg}"));
+                        bar.set_message(lines);
+                    }
                 }
                 if notice != snapshot.notice {
                     notice = snapshot.notice;
@@ -143,8 +146,7 @@ async fn interruptible(
 ) -> Outcome {
     tokio::select! {
         outcome = watching => outcome,
-        Ok(()) = tokio::signal::ctrl_c() => Err(Failure::new(
-            Exit::Temporary,
+        Ok(()) = tokio::signal::ctrl_c() => Err(Failure::temporary(
             format!(
                 "{id} continues; `quorate {command} watch {id}` shows it again, and `quorate {command} cancel {id}` ends it"
             ),
@@ -155,16 +157,16 @@ async fn interruptible(
 /// Watches a batch. A batch that is held by a dead job waits for an operator, so the command continues to watch it.
 pub(crate) async fn watch_batch(queue: &Queue, batch: &Batch, output: Output) -> Outcome {
     // Caches the description of the dead jobs, together with the state of the batch in which it was read.
-    let notice = RefCell::new((None, String::new()));
+    let (mut described, mut notice) = (None, String::new());
     let get = async |previous: Option<&BatchView>| {
         let view = match previous {
             Some(previous) => batch.next_change(previous, BATCH_REFRESH).await?,
             None => batch.view().await?,
         };
         let state = Some((view.state, view.counts.dead, view.skipped));
-        if notice.borrow().0 != state {
-            let text = dead_jobs(queue, batch, &view).await;
-            notice.replace((state, text));
+        if described != state {
+            notice = dead_jobs(queue, batch, &view).await;
+            described = state;
         }
         let waiting = match view.join {
             Some(join) if view.state == BatchState::Joining => {
@@ -185,11 +187,9 @@ pub(crate) async fn watch_batch(queue: &Queue, batch: &Batch, output: Output) ->
         let done = counts.completed + counts.cancelled + view.skipped.min(counts.dead);
         let is_completed = view.state == BatchState::Completed;
         Ok(Snapshot {
-            units: (done, total(&view)),
-            message: bar_line(&view),
-            screen: String::new(),
+            progress: Progress::Bar(done, total(&view), bar_line(&view)),
             waiting,
-            notice: notice.borrow().1.clone(),
+            notice: notice.clone(),
             succeeded: view.state.is_final().then_some(is_completed),
             view,
         })
@@ -233,7 +233,6 @@ pub(crate) async fn watch_job(queue: &Queue, job: JobId, output: Output) -> Outc
             .wait_for(job, previous.map_or(Duration::ZERO, |_| REFRESH))
             .await?;
         let progress = view.progress.clone().unwrap_or_default();
-        let units = (progress.done as u64, progress.total as u64);
         let message = match (&view.progress, view.state) {
             (Some(progress), _) => progress.to_string(),
             (None, State::Leased) => format!("attempt {} runs", view.attempts.len()),
@@ -241,9 +240,7 @@ pub(crate) async fn watch_job(queue: &Queue, job: JobId, output: Output) -> Outc
         };
         let is_completed = view.state == State::Completed;
         Ok(Snapshot {
-            units,
-            message,
-            screen: String::new(),
+            progress: Progress::Bar(progress.done as u64, progress.total as u64, message),
             waiting: details(&view.waiting),
             notice: String::new(),
             succeeded: view.state.is_final().then_some(is_completed),
@@ -267,19 +264,11 @@ pub(crate) async fn watch_queue(
             tokio::time::sleep(REFRESH - PAUSE).await;
         }
         let view = queue.inspect(name).await?;
-        let Counts {
-            leased,
-            completed,
-            dead,
-            cancelled,
-            ..
-        } = view.counts;
-        let done = completed + dead + cancelled;
+        let Counts { leased, dead, .. } = view.counts;
+        let done = view.counts.completed + dead + view.counts.cancelled;
         let left = view.counts.unfinished();
         Ok(Snapshot {
-            units: (done, done + left),
-            message: format!("{leased} running, {dead} dead"),
-            screen: String::new(),
+            progress: Progress::Bar(done, done + left, format!("{leased} running, {dead} dead")),
             waiting: obstacles(&view),
             notice: String::new(),
             succeeded: (left == 0 || until_drained && !view.draining).then_some(dead == 0),

@@ -59,9 +59,7 @@ impl Adapters {
             return Ok(Arc::default());
         };
         let text = quorate_core::files::read(path, FILE_BYTES_MAX).map_err(Failure::config)?;
-        let config = Config::parse(&text).map_err(|error| {
-            Failure::config(format!("{}: {}", path.display(), error.trim_end()))
-        })?;
+        let config = Config::parse(&text).map_err(|error| Failure::file(path, error.trim_end()))?;
         let metrics = config.status.values().flat_map(|(_, metrics)| metrics);
         let names = metrics.map(|metric| metric.name.clone()).collect();
         let statsd = match &config.statsd {

@@ -2,7 +2,7 @@
 
 use crate::adapter::Adapters;
 use crate::errors::{Failure, Outcome};
-use crate::runtime::cannot_start;
+use crate::runtime::{cannot_start, on_this_thread};
 use clap::Args;
 use quorate_core::output::Destination;
 use quorate_core::runtime::settings::AdaptFlags;
@@ -32,16 +32,14 @@ impl Adapt {
     pub(crate) fn run(self) -> Outcome {
         let settings = Settings::load(Pattern::Adapter, &self.flags.values)?;
         telemetry::init(&settings, Destination::Stdout, "quorate-adapter")?;
-        tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .map_err(|error| cannot_start(&error))?
+        on_this_thread()
+            .map_err(cannot_start)?
             .block_on(serve(&settings))
     }
 }
 
 async fn serve(settings: &Settings) -> Outcome {
-    let shutdown = Shutdown::on_signals().map_err(|error| cannot_start(&error))?;
+    let shutdown = Shutdown::on_signals().map_err(cannot_start)?;
     let adapters = Adapters::start(settings).await?;
     if !adapters.has_routes() {
         return Err(Failure::config(

@@ -9,7 +9,6 @@ use clap::{Args, ValueEnum};
 use quorate_core::machine::StateMachine;
 use quorate_core::node::backup::{self, RestoreError, Survivor};
 use quorate_core::runtime::settings::{BackupLocation, ClientFlags, Value};
-use quorate_core::runtime::{Pattern, Settings};
 use quorate_core::service::ClusterService as _;
 use quorate_core::types::{NodeId, Principal};
 use quorate_leader_election::machine::ElectionStateMachine;
@@ -100,13 +99,13 @@ pub(super) struct UnsafeRecover {
 
 impl From<RestoreError> for Failure {
     fn from(error: RestoreError) -> Self {
-        Self::config(error.to_string())
+        Self::config(error)
     }
 }
 
 impl Snapshot {
     pub(super) async fn run(self, output: Output) -> Outcome {
-        let cluster = connect::cluster(&Settings::load(Pattern::WorkQueue, &self.client.values)?)?;
+        let cluster = connect::cluster(&self.client)?;
         let chunks = cluster.backup(&Principal::anonymous()).await?;
         let (file, header) = backup::save(chunks, &self.to.0).await?;
         output.print(&BackupDocument::new(&file, header))

@@ -5,12 +5,12 @@ use crate::connect;
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
 use crate::progress::watch_batch;
-use crate::submit::payload_of;
+use crate::submit::job_of;
 use crate::view::List;
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_core::output::Destination;
 use quorate_core::runtime::settings::ClientFlags;
-use quorate_work_queue::machine::{BatchId, NewJob, OnDead, limits};
+use quorate_work_queue::machine::{BatchId, OnDead, limits};
 use quorate_work_queue::{Batch as Handle, Queue};
 
 /// Show batches, create, seal, cancel and watch them
@@ -115,11 +115,7 @@ impl Options {
         }
         if let Some(join) = &self.join {
             let payload = self.join_payload.as_deref().unwrap_or("{}");
-            let (payload, payload_is_json) = payload_of(payload);
-            let mut job = NewJob::default();
-            job.payload = payload;
-            job.payload_is_json = payload_is_json;
-            batch = batch.join_job(join, job);
+            batch = batch.join_job(join, job_of(payload));
         }
         Ok(batch.create().await?)
     }

@@ -8,7 +8,6 @@ use crate::view::Cleanup;
 use clap::{ArgGroup, Args, Subcommand};
 use quorate_core::error::Error;
 use quorate_core::runtime::settings::ClientFlags;
-use quorate_core::runtime::{Pattern, Settings};
 
 /// Show the usage of the blob store, set its quota, and delete unused files
 #[derive(Debug, Args)]
@@ -52,7 +51,7 @@ Only files below quorate/CLUSTER_ID/ are deleted. The keep time of a file starts
 
 impl Blobs {
     pub(crate) async fn run(self, output: Output) -> Outcome {
-        let settings = Settings::load(Pattern::WorkQueue, &self.client.values)?;
+        let settings = connect::settings(&self.client)?;
         let client = connect::queue_of(&settings)?;
         match self.command {
             Command::Usage => output.print(&client.blob_store().await?),

@@ -5,14 +5,14 @@
 //! private key of the CA. Anyone with this key can create certificates for new nodes, so keep it only on the operator's
 //! machine.
 
-use crate::errors::{Exit, Failure, Outcome};
+use crate::errors::{Failure, Outcome};
 use crate::output::{Document, Output};
-use crate::parse;
 use crate::table::Table;
 use crate::view::{Item, List};
 use clap::Args;
 use quorate_core::output::Destination;
 use quorate_core::text::hex;
+use quorate_core::tls::TlsError;
 use quorate_core::tls::certs::{self, CertificateAuthority, Issued};
 use quorate_core::types::{Name, NodeId};
 use serde::Serialize;
@@ -57,7 +57,7 @@ pub(crate) struct Certs {
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
     /// Name of the cluster; the certificates of its replicas are valid only for this cluster
-    #[arg(long, value_name = "NAME", value_parser = parse::name)]
+    #[arg(long, value_name = "NAME")]
     cluster: Name,
     /// Number of replicas, which have the numbers from 1
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=NODES_MAX))]
@@ -66,7 +66,7 @@ pub(crate) struct Certs {
     #[arg(long = "host", value_name = "HOST", value_parser = certs::host)]
     hosts: Vec<String>,
     /// Name of a client that gets a certificate; can be repeated
-    #[arg(long = "client", value_name = "NAME", value_parser = parse::name)]
+    #[arg(long = "client", value_name = "NAME")]
     clients: Vec<Name>,
     /// Days for which the certificates are valid
     #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=DAYS_MAX))]
@@ -109,24 +109,18 @@ impl Certs {
             nodes.extend(self.existing("node-", ".crt", |id| id.parse().ok().map(NodeId))?);
             clients.extend(self.existing("client-", ".crt", |name| Name::new(name).ok())?);
         }
-        std::fs::create_dir_all(&self.dir).map_err(|error| cannot("make", &self.dir, &error))?;
+        std::fs::create_dir_all(&self.dir).map_err(cannot("make", &self.dir))?;
         self.recover()?;
         let hosts = Vec::from_iter(self.api_hosts()?);
-        let mut files = Vec::new();
-        let authority = self.authority(&mut files)?;
-        let failed = |error: quorate_core::tls::TlsError| Failure::usage(error.to_string());
+        let (authority, written) = self.authority()?;
+        let mut files = Vec::from(self.pair("ca", written));
         for node in nodes {
-            self.issue(&format!("node-{node}"), &mut files, || {
-                authority.peer(node, self.days).map_err(failed)
-            })?;
+            files.extend(self.issue(&format!("node-{node}"), || authority.peer(node, self.days))?);
         }
-        self.issue("api", &mut files, || {
-            authority.server(&hosts, self.days).map_err(failed)
-        })?;
+        files.extend(self.issue("api", || authority.server(&hosts, self.days))?);
         for client in &clients {
-            self.issue(&format!("client-{client}"), &mut files, || {
-                authority.client(client.as_str(), self.days).map_err(failed)
-            })?;
+            let make = || authority.client(client.as_str(), self.days);
+            files.extend(self.issue(&format!("client-{client}"), make)?);
         }
         let file = self.dir.join("token");
         let written = !exists(&file)?;
@@ -151,7 +145,7 @@ impl Certs {
             .dir
             .read_dir()
             .and_then(Iterator::collect::<Result<Vec<_>, _>>);
-        let entries = entries.map_err(|error| cannot("list", &self.dir, &error))?;
+        let entries = entries.map_err(cannot("list", &self.dir))?;
         let names = entries.iter().filter_map(|entry| {
             let file = entry.file_name();
             parse(file.to_str()?.strip_prefix(prefix)?.strip_suffix(suffix)?)
@@ -168,9 +162,7 @@ impl Certs {
         if !exists(&path)? || self.renew && !self.hosts.is_empty() {
             return Ok(hosts);
         }
-        let cert = std::fs::read_to_string(&path).map_err(|error| cannot("read", &path, &error))?;
-        let wrong = |error| Failure::config(format!("{}: {error}", path.display()));
-        let existing = certs::hosts(&cert).map_err(wrong)?;
+        let existing = certs::hosts(&read(&path)?).map_err(|error| Failure::file(&path, error))?;
         if self.hosts.is_empty() {
             return Ok(existing);
         }
@@ -189,55 +181,42 @@ impl Certs {
         Ok(existing)
     }
 
-    /// Returns the existing authority, or creates one.
-    fn authority(&self, files: &mut Vec<CertFile>) -> Outcome<CertificateAuthority> {
+    /// Loads or creates the authority. Also returns whether it is new.
+    fn authority(&self) -> Outcome<(CertificateAuthority, bool)> {
         let [cert, key] = self.paths("ca");
         if exists(&cert)? || exists(&key)? {
-            let read = |path: &Path| {
-                std::fs::read_to_string(path).map_err(|error| cannot("read", path, &error))
-            };
             let authority = CertificateAuthority::load(&self.cluster, &read(&cert)?, &read(&key)?);
-            files.extend([cert, key].map(|file| CertFile {
-                file,
-                written: false,
-            }));
-            return authority.map_err(|error| Failure::config(error.to_string()));
+            return Ok((authority.map_err(Failure::config)?, false));
         }
-        let authority = CertificateAuthority::create(&self.cluster)
-            .map_err(|error| Failure::new(Exit::Temporary, error.to_string()))?;
-        self.write("ca", &authority.issued(), files)?;
-        Ok(authority)
+        let authority = CertificateAuthority::create(&self.cluster).map_err(Failure::temporary)?;
+        self.write("ca", &authority.issued())?;
+        Ok((authority, true))
     }
 
     fn issue(
         &self,
         name: &str,
-        files: &mut Vec<CertFile>,
-        make: impl FnOnce() -> Outcome<Issued>,
-    ) -> Outcome {
-        let [cert, key] = self.paths(name);
-        if !self.renew && exists(&cert)? {
-            files.extend([cert, key].map(|file| CertFile {
-                file,
-                written: false,
-            }));
-            return Ok(());
+        make: impl FnOnce() -> Result<Issued, TlsError>,
+    ) -> Outcome<[CertFile; 2]> {
+        let [cert, _] = self.paths(name);
+        let written = self.renew || !exists(&cert)?;
+        if written {
+            self.write(name, &make().map_err(Failure::usage)?)?;
         }
-        self.write(name, &make()?, files)
+        Ok(self.pair(name, written))
     }
 
-    fn write(&self, name: &str, issued: &Issued, files: &mut Vec<CertFile>) -> Outcome {
+    fn pair(&self, name: &str, written: bool) -> [CertFile; 2] {
+        self.paths(name).map(|file| CertFile { file, written })
+    }
+
+    fn write(&self, name: &str, issued: &Issued) -> Outcome {
         let [cert, key] = self.paths(name);
         // The certificate is complete before the key is replaced, so that `recover` can finish the pair.
         prepare(&key, &issued.key, SECRET_MODE)?;
         prepare(&cert, &issued.cert, 0o644)?;
         publish(&key)?;
-        publish(&cert)?;
-        files.extend([cert, key].map(|file| CertFile {
-            file,
-            written: true,
-        }));
-        Ok(())
+        publish(&cert)
     }
 
     /// Completes each `write` that was interrupted after it replaced the key, and removes all other leftover certificates.
@@ -245,13 +224,11 @@ impl Certs {
         let suffix = format!(".crt{PARTIAL}");
         for [cert, key] in self.existing("", &suffix, |name| Some(self.paths(name)))? {
             let leftover = partial(&cert);
-            let read =
-                |path: &Path| std::fs::read(path).map_err(|error| cannot("read", path, &error));
+            let read = |path: &Path| std::fs::read(path).map_err(cannot("read", path));
             if exists(&key)? && certs::is_pair(&read(&leftover)?, &read(&key)?) {
                 publish(&cert)?;
             } else {
-                std::fs::remove_file(&leftover)
-                    .map_err(|error| cannot("remove", &leftover, &error))?;
+                std::fs::remove_file(&leftover).map_err(cannot("remove", &leftover))?;
             }
         }
         Ok(())
@@ -262,17 +239,22 @@ impl Certs {
     }
 }
 
-fn exists(path: &Path) -> Outcome<bool> {
-    path.try_exists()
-        .map_err(|error| cannot("look for", path, &error))
+fn read(path: &Path) -> Outcome<String> {
+    std::fs::read_to_string(path).map_err(cannot("read", path))
 }
 
-fn cannot(what: &str, path: &Path, error: &std::io::Error) -> Failure {
-    let hint = match error.kind() {
-        ErrorKind::PermissionDenied => "; choose a directory of your own with --dir",
-        _ => "",
-    };
-    Failure::config(format!("cannot {what} {}: {error}{hint}", path.display()))
+fn exists(path: &Path) -> Outcome<bool> {
+    path.try_exists().map_err(cannot("look for", path))
+}
+
+fn cannot(what: &str, path: &Path) -> impl FnOnce(std::io::Error) -> Failure {
+    move |error| {
+        let hint = match error.kind() {
+            ErrorKind::PermissionDenied => "; choose a directory of your own with --dir",
+            _ => "",
+        };
+        Failure::config(format!("cannot {what} {}: {error}{hint}", path.display()))
+    }
 }
 
 fn partial(path: &Path) -> PathBuf {
@@ -283,7 +265,7 @@ fn partial(path: &Path) -> PathBuf {
 
 /// Replaces a file with the one that `prepare` has written. This is atomic, because other processes may read it at any time.
 fn publish(path: &Path) -> Outcome {
-    std::fs::rename(partial(path), path).map_err(|error| cannot("write", path, &error))
+    std::fs::rename(partial(path), path).map_err(cannot("write", path))
 }
 
 /// Writes the replacement for a file. The new file gets the owner, group and mode of the old one, as far as this is permitted.
@@ -309,7 +291,7 @@ fn prepare(path: &Path, text: &str, mode: u32) -> Outcome {
             file.write_all(text.as_bytes())?;
             file.sync_all()
         });
-    written.map_err(|error| cannot("write", path, &error))
+    written.map_err(cannot("write", path))
 }
 
 #[cfg(test)]

@@ -10,10 +10,8 @@ use crate::output::Output;
 use crate::runtime::block_on;
 use crate::view::{ClusterDocument, LevelDocument, NodeRow};
 use clap::{Args, Subcommand};
-use quorate_core::client::Cluster as Client;
 use quorate_core::error::{Code, Error};
 use quorate_core::runtime::settings::ClientFlags;
-use quorate_core::runtime::{Pattern, Settings};
 use quorate_core::service::ClusterService as _;
 use quorate_core::types::Principal;
 use quorate_proto::cluster::{GetResponse, Member};
@@ -88,18 +86,10 @@ impl Cluster {
 }
 
 async fn status(args: Status, output: Output) -> Outcome {
-    let settings = Settings::load(Pattern::WorkQueue, &args.client.values)?;
-    let config = settings.cluster()?;
-    let requests = config.servers.iter().map(async |server| {
-        let mut config = config.clone();
-        config.servers = vec![server.clone()];
-        let response = match Client::new(&config) {
-            Ok(client) => client.describe_once(args.timeout).await,
-            Err(error) => Err(error),
-        };
-        (server.clone(), response)
-    });
-    let responses = futures::future::join_all(requests).await;
+    let config = connect::settings(&args.client)?.cluster()?;
+    let responses = connect::describe_each(&config, args.timeout).await;
+    let responses = responses.into_iter().map(|it| it.map(|(_, state)| state));
+    let responses = Vec::from_iter(config.servers.iter().cloned().zip(responses));
     let mut errors = responses.iter().filter_map(|(_, it)| it.as_ref().err());
     let is_rejected = errors.any(|error| error.code == Code::Unauthenticated);
     let document = document(responses);
@@ -122,8 +112,7 @@ async fn status(args: Status, output: Output) -> Outcome {
 }
 
 async fn upgrade(args: Upgrade, output: Output) -> Outcome {
-    let settings = Settings::load(Pattern::WorkQueue, &args.client.values)?;
-    let cluster = connect::cluster(&settings)?;
+    let cluster = connect::cluster(&args.client)?;
     let level = args.level.unwrap_or(0);
     let level = cluster.upgrade(&Principal::anonymous(), level).await?;
     // The activation has succeeded, so a failure of this query only omits the warning.

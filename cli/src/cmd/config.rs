@@ -1,6 +1,7 @@
 //! `quorate config`: the current settings, the documentation of all settings, and the roles of clients.
 
-use crate::errors::{Exit, Failure, Outcome};
+use crate::connect;
+use crate::errors::{Failure, Outcome};
 use crate::output::{Document, Output, Render, write_out};
 use crate::rest;
 use crate::runtime::block_on;
@@ -80,7 +81,7 @@ impl Config {
     pub(crate) fn run(self, output: Output) -> Outcome {
         match self.command {
             Command::Show(show) => {
-                let settings = Settings::load(Pattern::WorkQueue, &show.flags.values)?;
+                let settings = connect::settings(&show.flags)?;
                 output.print(&CurrentSettings::new(&settings, show.origin))
             }
             Command::Docs(Docs {}) => output.print(&SettingDocs::new()),
@@ -102,7 +103,7 @@ fn hashes(file: &Path) -> Outcome<Vec<String>> {
 
 impl Roles {
     fn run(self, output: Output) -> Outcome {
-        let settings = Settings::load(Pattern::WorkQueue, &self.client.values)?;
+        let settings = connect::settings(&self.client)?;
         let Some(path) = self.roles_file.as_ref().or(settings.roles_file.as_ref()) else {
             return Err(Failure::config(
                 "there is no roles file, so every token may do everything; name one with --roles-file or QUORATE_ROLES_FILE",
@@ -170,10 +171,7 @@ async fn check_names(roles: &roles::Roles, file: &Path, settings: &Settings) -> 
         )
     });
     let advice = "Correct the spelling, unless the name is not in use yet. Only the names on --servers that your credentials may read were compared.";
-    Err(Failure::new(
-        Exit::Refused,
-        String::from_iter(lines) + advice,
-    ))
+    Err(Failure::refused(String::from_iter(lines) + advice))
 }
 
 #[derive(Serialize)]

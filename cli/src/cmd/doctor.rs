@@ -1,5 +1,6 @@
 //! `quorate doctor`: collects the facts about this host, the servers and their cluster. `crate::doctor` has the rules.
 
+use crate::connect;
 use crate::doctor::{Hint, Report};
 use crate::errors::{Exit, Failure, Outcome};
 use crate::output::{Document, Output, Render};
@@ -8,11 +9,11 @@ use crate::table::Table;
 use crate::view::{QUOTA_PROBLEM, QUOTA_REMEDY};
 use clap::Args;
 use futures::future::join_all;
-use quorate_core::client::{self, Cluster};
+use quorate_core::client;
 use quorate_core::error::{Code, Error};
 use quorate_core::node::HostSettings;
+use quorate_core::runtime::Settings;
 use quorate_core::runtime::settings::{Origin, ServeFlags};
-use quorate_core::runtime::{Pattern, Settings};
 use quorate_core::service::ClusterService as _;
 use quorate_work_queue::Blobs;
 use std::collections::BTreeMap;
@@ -45,7 +46,7 @@ impl Doctor {
     pub(crate) async fn run(self, output: Output) -> Outcome {
         let mut report = Report::default();
         report.examined.push(HERE.to_owned());
-        match Settings::load(Pattern::WorkQueue, &self.flags.values) {
+        match connect::settings(&self.flags) {
             Ok(settings) => examine(&settings, &mut report).await,
             Err(failure) => wrong_settings(&failure.message, &mut report),
         }
@@ -144,7 +145,7 @@ async fn hints(settings: &Settings, server: &str) -> Outcome<Vec<Hint>> {
     let page = tokio::time::timeout(TIMEOUT, rest::get(settings, server, "/v1/hints")).await;
     let page = page.map_err(|_| Error::new(Code::DeadlineExceeded, "no response"))??;
     let hints = serde_json::from_value(page["items"].clone());
-    hints.map_err(|error| Failure::new(Exit::Refused, format!("unexpected response: {error}")))
+    hints.map_err(|error| Failure::refused(format!("unexpected response: {error}")))
 }
 
 /// Checks the connection to each server, and then their cluster. `hints` contains the hints of each server, in order.
@@ -154,15 +155,9 @@ async fn examine_servers(
     hints: &[Outcome<Vec<Hint>>],
     report: &mut Report,
 ) {
-    let requests = config.servers.iter().map(async |server| {
-        let mut config = config.clone();
-        config.servers = vec![server.clone()];
-        let client = Cluster::new(&config)?;
-        let cluster = client.describe_once(TIMEOUT).await?;
-        Ok::<_, Error>((client, cluster))
-    });
     let mut clusters = BTreeMap::new();
-    let responses = join_all(requests).await.into_iter().zip(hints);
+    let responses = connect::describe_each(config, TIMEOUT).await;
+    let responses = responses.into_iter().zip(hints);
     for (server, (response, hints)) in config.servers.iter().zip(responses) {
         report.examined.push(server.clone());
         // Whether a failure to read the hints of this server is a finding.

@@ -9,7 +9,6 @@ use crate::progress::{print_events, watch_job};
 use crate::view::List;
 use clap::{Args, Subcommand};
 use quorate_core::runtime::settings::ClientFlags;
-use quorate_core::runtime::{Pattern, Settings};
 use quorate_work_queue::JobFilter;
 use quorate_work_queue::machine::{JobId, Position, State};
 use std::sync::Arc;
@@ -87,7 +86,7 @@ struct JobIds {
 
 impl Jobs {
     pub(crate) async fn run(self, output: Output) -> Outcome {
-        let settings = Settings::load(Pattern::WorkQueue, &self.client.values)?;
+        let settings = connect::settings(&self.client)?;
         let client = &connect::queue_of(&settings)?;
         let jobs = match &self.command {
             Command::Get(args)

@@ -1,14 +1,13 @@
 //! `quorate cluster add`, `remove`, `replace`, `promote` and `transfer`: change the members of a cluster or its leader.
 
 use crate::connect;
-use crate::errors::{Exit, Failure, Outcome};
+use crate::errors::{Failure, Outcome};
 use crate::output::Output;
 use crate::view::MembersDocument;
 use clap::{Args, Subcommand};
 use quorate_core::client::Cluster;
 use quorate_core::error::Error;
 use quorate_core::runtime::settings::ClientFlags;
-use quorate_core::runtime::{Pattern, Settings};
 use quorate_core::service::ClusterService as _;
 use quorate_core::types::Principal;
 use quorate_proto::cluster::{ChangeRequest, GetResponse, Member, NewMember};
@@ -105,7 +104,7 @@ impl Members {
             | Self::Promote { options, .. } => &options.client,
             Self::Transfer { client, .. } => client,
         };
-        let cluster = connect::cluster(&Settings::load(Pattern::WorkQueue, &client.values)?)?;
+        let cluster = connect::cluster(client)?;
         let before = cluster.describe().await?;
         let ids = |names: &[String]| -> Outcome<Vec<u64>> {
             names
@@ -203,7 +202,7 @@ async fn change(
     output.print(&MembersDocument::from(&state))?;
     if is_pending(&state) {
         let problem = "the change is not complete yet, and continues; `quorate cluster status` shows the members that delay it";
-        return Err(Failure::new(Exit::Temporary, problem));
+        return Err(Failure::temporary(problem));
     }
     Ok(())
 }

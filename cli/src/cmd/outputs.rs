@@ -1,7 +1,8 @@
 //! `quorate jobs outputs`: copies the files and results of jobs to a directory.
 
 use crate::connect;
-use crate::errors::{Exit, Failure, Outcome};
+use crate::download;
+use crate::errors::{Failure, Outcome};
 use crate::output::{Document, Output, Render};
 use crate::table::Table;
 use bytes::Bytes;
@@ -9,10 +10,12 @@ use clap::Args;
 use quorate_core::runtime::Settings;
 use quorate_core::text::count;
 use quorate_work_queue::Queue;
-use quorate_work_queue::agent::output_names;
 use quorate_work_queue::machine::{BatchId, Blob, JobId, State};
 use serde::Serialize;
 use std::path::PathBuf;
+
+const NO_STORE: &str =
+    "the files are in the blob store of the workers; set --blobs (QUORATE_BLOBS) to it";
 
 #[derive(Debug, Args)]
 pub(super) struct Outputs {
@@ -86,46 +89,22 @@ impl Outputs {
             .map(|job| format!("{} is {}", job.job, job.state))
             .collect();
         let store = connect::existing_blobs(settings)?;
-        let in_dir = |error| Failure::config(format!("{}: {error}", self.to.display()));
-        std::fs::create_dir_all(&self.to).map_err(in_dir)?;
+        std::fs::create_dir_all(&self.to).map_err(|error| Failure::file(&self.to, error))?;
         let mut written = Vec::new();
         for job in jobs {
-            // The result is saved as `result.json`, the file in which a worker's command writes it. It comes first in `names`,
-            // so that no output file takes this name.
-            let result = (!job.result.is_empty()).then(|| Blob {
-                uri: "result.json".into(),
-                sha256: "".into(),
-                size: 0,
-            });
-            let contents = result.iter().map(|_| None);
-            let contents = contents.chain(job.files.iter().map(Some));
-            let names: Vec<Blob> = result.iter().chain(&job.files).cloned().collect();
-            for (content, name) in contents.zip(output_names(&names, job.index)) {
-                let mut path = self.to.join(&name);
+            // The result is saved as `result.json`, the file in which a worker's command writes it.
+            let result = ("result.json", &job.result[..]);
+            for (mut name, content) in download::named(result, &job.files, job.index) {
                 // A file of the join job may have the same name as a file of the batch, because it can keep the names of its
                 // inputs.
-                if written.iter().any(|file: &WrittenFile| file.path == path) {
-                    path = self.to.join(format!("join-{name}"));
+                let is_taken = |file: &WrittenFile| file.path.ends_with(&name);
+                if job.index.is_none() && written.iter().any(is_taken) {
+                    name.insert_str(0, "join-");
                 }
-                if path.symlink_metadata().is_ok() {
-                    return Err(Failure::config(format!(
-                        "{} exists already; choose an empty directory",
-                        path.display()
-                    )));
-                }
-                match (content, &store) {
-                    (None, _) => std::fs::write(&path, &job.result).map_err(in_dir)?,
-                    (Some(file), Some(store)) => {
-                        store.fetch(file, &path).await?;
-                    }
-                    (Some(_), None) => {
-                        return Err(Failure::config(
-                            "the files are in the blob store of the workers; set --blobs (QUORATE_BLOBS) to it",
-                        ));
-                    }
-                }
+                let store = store.as_ref().ok_or_else(|| Failure::config(NO_STORE));
+                content.write(&self.to, &name, store).await?;
                 written.push(WrittenFile {
-                    path,
+                    path: self.to.join(name),
                     job_id: job.job,
                 });
             }
@@ -133,13 +112,10 @@ impl Outputs {
         output.print(&WrittenFiles { files: written })?;
         match missing.first() {
             None => Ok(()),
-            Some(first) => Err(Failure::new(
-                Exit::Refused,
-                format!(
-                    "{} not completed; {first}",
-                    count(missing.len() as u64, "job")
-                ),
-            )),
+            Some(first) => Err(Failure::refused(format!(
+                "{} not completed; {first}",
+                count(missing.len() as u64, "job")
+            ))),
         }
     }
 }

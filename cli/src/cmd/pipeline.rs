@@ -3,9 +3,8 @@
 use super::work::WorkerOptions;
 use crate::confirm::confirm;
 use crate::connect;
-use crate::errors::{Exit, Failure, Outcome};
+use crate::errors::{Failure, Outcome};
 use crate::output::{Output, write_out};
-use crate::parse;
 use crate::pipeline::definition::{self, Definition};
 use crate::pipeline::input::Start;
 use crate::pipeline::results::Results;
@@ -14,7 +13,6 @@ use crate::runtime::block_on;
 use crate::view::{List, nodes};
 use clap::{Args, Subcommand};
 use quorate_core::runtime::settings::ClientFlags;
-use quorate_core::runtime::{Pattern, Settings};
 use quorate_work_queue::agent::{self, JobExecutor};
 use quorate_work_queue::{Error, Name, Queue, Run, RunId, Stage};
 use std::path::PathBuf;
@@ -108,7 +106,7 @@ struct Work {
     /// The file of the pipeline; the worker runs only its commands
     file: PathBuf,
     /// Run only these stages, and those that share their queues
-    #[arg(long, value_name = "STAGE", num_args = 1.., value_delimiter = ',', value_parser = parse::name)]
+    #[arg(long, value_name = "STAGE", num_args = 1.., value_delimiter = ',')]
     stage: Vec<Name>,
     /// Serve only these shards, from 0
     #[arg(long, value_name = "N", num_args = 1.., value_delimiter = ',')]
@@ -175,18 +173,17 @@ impl WithClient<RunArgs> {
                 .map(|run| run.id),
         };
         let none = format!("pipeline {name} has no run; start one with `quorate pipeline run`");
-        let run = queue.open_run(name.as_str(), id.ok_or(Failure::new(Exit::Refused, none))?)?;
+        let run = queue.open_run(name.as_str(), id.ok_or(Failure::refused(none))?)?;
         Ok((queue, run))
     }
 }
 
 impl Pipeline {
     pub(crate) fn run(self, output: Output) -> Outcome {
-        let settings = |client: &ClientFlags| Settings::load(Pattern::WorkQueue, &client.values);
         match self.command {
             Command::Work(work) => work.run(output),
             Command::Run(WithClient { args, client }) => block_on(async {
-                let settings = settings(&client)?;
+                let settings = connect::settings(&client)?;
                 Box::pin(args.run(&connect::queue_of(&settings)?, &settings, output)).await
             }),
             Command::Show(WithClient { args, client }) => block_on(async {
@@ -206,11 +203,7 @@ impl Pipeline {
                 }
             }),
             Command::Apply(WithClient { args, client }) => block_on(async {
-                let (name, spec) = definition::read(&args.file)?;
-                let definition = Definition {
-                    name,
-                    spec: Some(spec),
-                };
+                let definition = Definition::from_file(&args.file)?;
                 output.print(&definition.apply(&connect::queue(&client)?).await?)
             }),
             Command::List(client) => {
@@ -237,9 +230,9 @@ impl Pipeline {
                 watch_run(&queue, &run, &run.view().await?, resume_hint, output).await
             }),
             Command::Results { run, results } => block_on(async {
-                results
-                    .run(&run.open().await?.1, &settings(&run.client)?, output)
-                    .await
+                let (_, opened) = run.open().await?;
+                let settings = connect::settings(&run.client)?;
+                results.run(&opened, &settings, output).await
             }),
             Command::Retry(run) => block_on(async {
                 let (_, run) = run.open().await?;

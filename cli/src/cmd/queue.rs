@@ -143,7 +143,7 @@ struct RedriveOptions {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
     /// Move the jobs to this queue, where they get new IDs
-    #[arg(long, value_name = "QUEUE", value_parser = parse::name)]
+    #[arg(long, value_name = "QUEUE")]
     to: Option<Name>,
     /// Only count the jobs
     #[arg(long)]
@@ -194,7 +194,7 @@ struct Set {
     #[arg(long, value_name = "TIME", value_parser = parse::millis)]
     ageing: Option<u64>,
     /// Move dead jobs to this queue
-    #[arg(long, value_name = "QUEUE", value_parser = parse::name)]
+    #[arg(long, value_name = "QUEUE")]
     dead_letter: Option<Name>,
     /// Keep dead jobs in their queue
     #[arg(long, conflicts_with = "dead_letter")]

@@ -5,7 +5,7 @@
 //! stop:   signal → application → exits → sidecar drains → exit with the application's code
 //! ```
 
-use super::container::Pattern;
+use super::container::{Pattern, outcome_of};
 use crate::adapter::{self, Adapters, Logs};
 use crate::errors::{Exit, Failure, Outcome};
 use crate::runtime::cannot_start;
@@ -97,7 +97,7 @@ impl Run {
         // Stdout belongs to the application.
         telemetry::init(&settings, Destination::Stderr, &service)?;
         let code = tokio::runtime::Runtime::new()
-            .map_err(|error| cannot_start(&error))?
+            .map_err(cannot_start)?
             .block_on(self.supervise(settings))?;
         match code {
             0 => Ok(()),
@@ -108,7 +108,7 @@ impl Run {
     async fn supervise(self, settings: Settings) -> Outcome<i32> {
         let grace = settings.shutdown_grace_ms.duration();
         let scheme = settings.listener_tls().map_or("http", |_| "https");
-        let mut signals = EndSignals::new().map_err(|error| cannot_start(&error))?;
+        let mut signals = EndSignals::new().map_err(cannot_start)?;
         let adapters = Adapters::start(&settings).await?;
         let Some(pattern) = self.pattern else {
             if adapters.has_routes() || settings.is_set("ops_listen") {
@@ -131,10 +131,7 @@ impl Run {
         };
         let Some(address) = address else {
             // A signal has arrived, or the sidecar has failed and logged the reason.
-            return match sidecar.stop().await {
-                Exit::Ok => Ok(0),
-                exit => Err(Failure::silent(exit)),
-            };
+            return outcome_of(sidecar.stop().await).map(|()| 0);
         };
         let running = Some((url(scheme, address), &mut sidecar));
         let code = self
@@ -156,7 +153,7 @@ impl Run {
         sidecar: Option<(String, &mut Sidecar)>,
     ) -> Outcome<i32> {
         let (url, mut sidecar) = sidecar.unzip();
-        let handle = |kind| signal(kind).map_err(|error| cannot_start(&error));
+        let handle = |kind| signal(kind).map_err(cannot_start);
         let mut quit = handle(SignalKind::quit())?;
         let mut user1 = handle(SignalKind::user_defined1())?;
         let mut user2 = handle(SignalKind::user_defined2())?;
@@ -179,7 +176,7 @@ impl Run {
                 exited = child.wait() => {
                     logs.finish(grace).await;
                     return exited.map(code).map_err(|error| {
-                        Failure::new(Exit::Temporary, format!("cannot wait for the application: {error}"))
+                        Failure::temporary(format!("cannot wait for the application: {error}"))
                     });
                 }
                 number = signals.next() => {

@@ -1,6 +1,6 @@
 //! `quorate scatter`: sends requests to a fan-out, and explains their results.
 
-use crate::errors::{Exit, Failure, Outcome};
+use crate::errors::{Failure, Outcome};
 use crate::output::{Document, Output, Render, write_out};
 use crate::rest;
 use crate::table::Table;
@@ -68,12 +68,12 @@ impl Scatter {
                 }
                 let shards = header(&reply, "quorate-shards");
                 let text = format!("the response is partial: {shards}");
-                Err(Failure::new(Exit::Refused, text))
+                Err(Failure::refused(text))
             }
             Command::Explain(request) => {
                 let reply = request.send(&self.client, true).await?;
                 let report = serde_json::from_slice(&reply.body).map_err(|error| {
-                    Failure::new(Exit::Temporary, format!("the report is not JSON: {error}"))
+                    Failure::temporary(format!("the report is not JSON: {error}"))
                 })?;
                 output.print(&Explanation(report))
             }

@@ -4,7 +4,7 @@ use crate::connect;
 use crate::errors::Outcome;
 use crate::output::Output;
 use crate::parse;
-use crate::submit::payload_of;
+use crate::submit::job_of;
 use crate::view::List;
 use clap::{Args, Subcommand};
 use quorate_core::error::Error;
@@ -67,7 +67,7 @@ struct Set {
     #[arg(long, value_name = "ZONE", default_value = "UTC")]
     timezone: String,
     /// Queue of the jobs
-    #[arg(long, value_parser = parse::name)]
+    #[arg(long)]
     queue: Name,
     /// Which ticks run if they are more than a minute late: none, the last one, or all
     #[arg(long, default_value = "one", value_parser = parse::choice::<Missed>(&["skip", "one", "all"]))]
@@ -112,8 +112,7 @@ impl Schedules {
                 (name, schedule)
             }
             Command::Set(set) => {
-                let mut job = NewJob::default();
-                (job.payload, job.payload_is_json) = payload_of(&set.payload);
+                let mut job = job_of(&set.payload);
                 job.priority = set.priority;
                 job.max_attempts = set.max_attempts;
                 set.sharing.apply(&mut job)?;

@@ -3,17 +3,14 @@
 use crate::connect;
 use crate::errors::{Failure, Outcome};
 use crate::parse;
+use crate::runtime::{Readiness, until_signal};
 use crate::source::{Application, BaseUrl, Poller};
 use clap::Args;
 use quorate_core::output::Destination;
 use quorate_core::runtime::settings::WorkFlags;
-use quorate_core::runtime::{
-    self, ClusterInfo, ContainerSpec, Exit, Pattern, Settings, ops, telemetry,
-};
+use quorate_core::runtime::telemetry;
 use quorate_core::types::Name;
-use quorate_work_queue::server::VERSION;
 use std::time::Duration;
-use tokio::sync::watch;
 
 /// Poll an application for its items, and enqueue each of them once
 #[derive(Debug, Args)]
@@ -33,7 +30,7 @@ remembers each name for --dedupe-window, so a source can restart, and several ca
 )]
 pub(crate) struct Source {
     /// The queue
-    #[arg(long, value_parser = parse::name)]
+    #[arg(long)]
     queue: Name,
     /// The address of the application, without /api/v1/items
     #[arg(long)]
@@ -53,14 +50,12 @@ pub(crate) struct Source {
 
 impl Source {
     pub(crate) fn run(self) -> Outcome {
-        runtime::block_on(async |shutdown| {
-            let settings = Settings::load(Pattern::WorkQueue, &self.flags.values)?;
+        // An interrupted enqueue is safe, because the next source repeats it with the same dedupe key.
+        until_signal(async |shutdown| {
+            let settings = connect::settings(&self.flags)?;
             telemetry::init(&settings, Destination::Stderr, "quorate-source")?;
-            let cluster = connect::queue_of(&settings)
-                .map_err(|Failure { message, .. }| runtime::Failure::config(message))?;
-            let (status, statuses) = watch::channel(ClusterInfo::unready("connecting"));
-            let spec = ContainerSpec::new(Pattern::WorkQueue, "source", VERSION);
-            ops::serve_worker(spec, &settings, statuses, shutdown.token());
+            let cluster = connect::queue_of(&settings).map_err(Failure::config)?;
+            let status = Readiness::new().serve("source", &settings, shutdown);
             tracing::info!(queue = %self.queue, url = %self.url, "polling for items");
             let span = tracing::warn_span!("source", queue = %self.queue);
             let poller = Poller {
@@ -71,11 +66,8 @@ impl Source {
                 dedupe_window: self.dedupe_window,
                 status,
             };
-            // An interrupted enqueue is safe, because the next source repeats it with the same dedupe key.
-            let poll = tracing::Instrument::instrument(poller.run(), span);
-            shutdown.token().run_until_cancelled(poll).await;
-            Ok(Exit::Ok)
-        })?;
-        Ok(())
+            tracing::Instrument::instrument(poller.run(), span).await;
+            Ok(())
+        })
     }
 }

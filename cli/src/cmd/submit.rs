@@ -11,14 +11,13 @@ use crate::runtime::block_on;
 use crate::submit::chunks::{ChunkLimits, Chunks};
 use crate::submit::files::upload_files;
 use crate::submit::template::Text;
-use crate::submit::{Item, Jobs, Source, Template};
+use crate::submit::{Jobs, Source, Template};
 use crate::table::Table;
 use clap::Args;
 use quorate_core::Code;
 use quorate_core::clock;
 use quorate_core::output::Destination;
 use quorate_core::runtime::settings::ClientFlags;
-use quorate_core::runtime::{Pattern, Settings};
 use quorate_core::text;
 use quorate_core::types::{LogTime, Name};
 use quorate_work_queue::Blobs;
@@ -53,7 +52,7 @@ Up to 1000 jobs and 512 KiB are enqueued together, all or none. More jobs take s
 safely run the same command again after a failure.")]
 pub(crate) struct Submit {
     /// The queue
-    #[arg(value_parser = parse::name, required_unless_present = "glob")]
+    #[arg(required_unless_present = "glob")]
     queue: Option<Name>,
     /// Payloads, one for each job: JSON, or any text
     #[arg(value_name = "PAYLOAD", group = "source")]
@@ -134,7 +133,7 @@ impl Submit {
         self.queue()?;
         let jobs = self.jobs()?;
         let items = self.source()?.items().map_err(Failure::usage)?;
-        let settings = Settings::load(Pattern::WorkQueue, &self.client.values)?;
+        let settings = connect::settings(&self.client)?;
         let blobs = match self.glob.is_empty() {
             true => None,
             false => connect::blobs(&settings)?,
@@ -236,8 +235,26 @@ impl Submit {
             jobs: Vec::new(),
         };
         while let Some(chunk) = chunks.next().await {
-            let rows = &mut submitted.jobs;
-            let sent = self.send(client, blobs, chunk, jobs, batch.as_ref(), rows, output);
+            let sent = async {
+                let mut items = chunk.map_err(Failure::usage)?;
+                upload_files(client, blobs, &mut items).await?;
+                let jobs = jobs
+                    .make(&items, batch.as_ref().map(Batch::id))
+                    .map_err(Failure::usage)?;
+                let mut items = items.iter();
+                // One chunk may need several requests, because a template can make a job much larger than its item.
+                for request in requests(jobs) {
+                    let enqueued = add(client, self.queue()?, request, output).await?;
+                    let enqueued = enqueued.into_iter().zip(items.by_ref());
+                    let rows = enqueued.map(|(job, item)| Row {
+                        id: job.id.to_string(),
+                        duplicate: job.duplicate,
+                        from: item.source(),
+                    });
+                    submitted.jobs.extend(rows);
+                }
+                Ok(())
+            };
             match sent.await {
                 // The batch was sealed before, so the advice of `interrupted` does not apply. The error itself says how to
                 // enqueue further jobs.
@@ -270,36 +287,6 @@ impl Submit {
             }
         }
         output.print(&submitted)
-    }
-
-    #[allow(clippy::too_many_arguments, reason = "the state of one submission")]
-    async fn send(
-        &self,
-        client: &Queue,
-        blobs: Option<&Blobs>,
-        chunk: Result<Vec<Item>, String>,
-        jobs: &Jobs,
-        batch: Option<&Batch>,
-        rows: &mut Vec<Row>,
-        output: Output,
-    ) -> Outcome {
-        let mut items = chunk.map_err(Failure::usage)?;
-        upload_files(client, blobs, &mut items).await?;
-        let jobs = jobs
-            .make(&items, batch.map(Batch::id))
-            .map_err(Failure::usage)?;
-        let mut items = items.iter();
-        // One chunk may need several requests, because a template can make a job much larger than its item.
-        for request in requests(jobs) {
-            let enqueued = add(client, self.queue()?, request, output).await?;
-            let enqueued = enqueued.into_iter().zip(items.by_ref());
-            rows.extend(enqueued.map(|(job, item)| Row {
-                id: job.id.to_string(),
-                duplicate: job.duplicate,
-                from: item.source(),
-            }));
-        }
-        Ok(())
     }
 
     /// Extends the message of a failure with the number of jobs that were enqueued, and with advice on how to continue.

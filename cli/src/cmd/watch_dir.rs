@@ -6,19 +6,16 @@ use crate::parse;
 use crate::pipeline::definition::Definition;
 use crate::pipeline::input::ItemOptions;
 use crate::pipeline::watcher::Watcher;
+use crate::runtime::{Readiness, until_signal};
 use crate::submit::files::require_store;
 use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use quorate_core::output::Destination;
 use quorate_core::retry::Backoff;
 use quorate_core::runtime::settings::WorkFlags;
-use quorate_core::runtime::{
-    self, ClusterInfo, ContainerSpec, Exit, Pattern, Settings, Shutdown, ops, telemetry,
-};
-use quorate_work_queue::server::VERSION;
+use quorate_core::runtime::{Shutdown, telemetry};
 use quorate_work_queue::{Blobs, Kind};
 use std::time::Duration;
-use tokio::sync::watch;
 
 /// Watch a directory or a prefix of a bucket, and start a run of a pipeline for each file that no longer changes
 #[derive(Debug, Args)]
@@ -60,22 +57,12 @@ pub(crate) struct WatchDir {
 
 impl WatchDir {
     pub(crate) fn run(self) -> Outcome {
-        runtime::block_on(async |shutdown| {
-            // It is safe to interrupt the start of a run, because the next watcher finds the run by its key and continues it.
-            let watched = shutdown
-                .token()
-                .run_until_cancelled_owned(Box::pin(self.watch(&shutdown)))
-                .await;
-            match watched {
-                Some(Err(Failure { exit, message })) => Err(runtime::Failure { exit, message }),
-                _ => Ok(Exit::Ok),
-            }
-        })?;
-        Ok(())
+        // It is safe to interrupt the start of a run, because the next watcher finds the run by its key and continues it.
+        until_signal(async |shutdown| self.watch(shutdown).await)
     }
 
     async fn watch(self, shutdown: &Shutdown) -> Outcome {
-        let settings = Settings::load(Pattern::WorkQueue, &self.flags.values)?;
+        let settings = connect::settings(&self.flags)?;
         telemetry::init(&settings, Destination::Stderr, "quorate-watch-dir")?;
         let (definition, items) = (Definition::of(&self.pipeline)?, self.items.parse()?);
         let store = require_store(connect::blobs(&settings)?)?;
@@ -90,9 +77,7 @@ impl WatchDir {
         let watched = Blobs::open_existing(&url);
         let watched = watched
             .map_err(|error| Failure::config(format!("cannot watch {}: {error}", self.dir)))?;
-        let (status, statuses) = watch::channel(ClusterInfo::unready("connecting"));
-        let spec = ContainerSpec::new(Pattern::WorkQueue, "watch-dir", VERSION);
-        ops::serve_worker(spec, &settings, statuses, shutdown.token());
+        let status = Readiness::new().serve("watch-dir", &settings, shutdown);
         let mut backoff = Backoff::default();
         while let Err(error) = definition.apply(&queue).await {
             if error.outcome == Kind::Rejected {

@@ -5,7 +5,6 @@ use crate::adapter::{Adapters, Logs};
 use crate::connect;
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
-use crate::parse;
 use crate::runtime::cannot_start;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
@@ -88,7 +87,6 @@ A result that is not JSON is in result_base64."
 )]
 pub(crate) struct Work {
     /// The queue
-    #[arg(value_parser = parse::name)]
     queue: Name,
     /// The command and its arguments
     #[arg(
@@ -190,46 +188,33 @@ impl WorkerOptions {
             CancellationToken,
         ) -> Result<WorkerReport, StartError>,
     ) -> Outcome {
-        let settings = Settings::load(Pattern::WorkQueue, &self.flags.values)?;
-        telemetry::init(&settings, Destination::Stderr, "quorate-worker")?;
-        supervisor::adopt_orphans().map_err(|error| cannot_start(&error))?;
-        let runtime = tokio::runtime::Runtime::new().map_err(|error| cannot_start(&error))?;
-        let ended =
-            runtime.block_on(self.work(agent::Config::new(name, task), &settings, output, agent));
+        let settings = &connect::settings(&self.flags)?;
+        telemetry::init(settings, Destination::Stderr, "quorate-worker")?;
+        supervisor::adopt_orphans().map_err(cannot_start)?;
+        let runtime = tokio::runtime::Runtime::new().map_err(cannot_start)?;
+        let ended = runtime.block_on(async {
+            let shutdown = Shutdown::on_signals().map_err(cannot_start)?;
+            let queue = connect::queue_of(settings)?;
+            let provides = self.provides.join(" ").parse()?;
+            let mut config = self.config(agent::Config::new(name, task), settings);
+            config.provides = provides;
+            let logs = Logs::new(config.slots);
+            let adapters = start_adapters(settings, &mut config, &logs).await?;
+            let spec = adapters.attach(ContainerSpec::new(Pattern::WorkQueue, "work", VERSION));
+            ops::serve_worker(spec, settings, config.status.subscribe(), shutdown.token());
+            let report = agent(&queue, config, shutdown.token())
+                .await
+                .map_err(Failure::config)?;
+            logs.finish(LAST_LINES_MAX).await;
+            output.status(format!(
+                "{} completed, {} failed, {} returned to the queue, {} not recorded",
+                report.completed, report.failed, report.released, report.lost
+            ));
+            Ok(())
+        });
         // The shutdown does not wait for threads, because one may be blocked on a file system that does not respond.
         runtime.shutdown_background();
         ended
-    }
-
-    async fn work(
-        self,
-        config: agent::Config,
-        settings: &Settings,
-        output: Output,
-        agent: impl AsyncFnOnce(
-            &Queue,
-            agent::Config,
-            CancellationToken,
-        ) -> Result<WorkerReport, StartError>,
-    ) -> Outcome {
-        let shutdown = Shutdown::on_signals().map_err(|error| cannot_start(&error))?;
-        let queue = connect::queue_of(settings)?;
-        let provides = self.provides.join(" ").parse()?;
-        let mut config = self.config(config, settings);
-        config.provides = provides;
-        let logs = Logs::new(config.slots);
-        let adapters = start_adapters(settings, &mut config, &logs).await?;
-        let spec = adapters.attach(ContainerSpec::new(Pattern::WorkQueue, "work", VERSION));
-        ops::serve_worker(spec, settings, config.status.subscribe(), shutdown.token());
-        let report = agent(&queue, config, shutdown.token())
-            .await
-            .map_err(|error| Failure::config(error.to_string()))?;
-        logs.finish(LAST_LINES_MAX).await;
-        output.status(format!(
-            "{} completed, {} failed, {} returned to the queue, {} not recorded",
-            report.completed, report.failed, report.released, report.lost
-        ));
-        Ok(())
     }
 
     fn config(self, mut config: agent::Config, settings: &Settings) -> agent::Config {

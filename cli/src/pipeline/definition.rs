@@ -22,14 +22,16 @@ impl Definition {
     pub(crate) fn of(argument: &str) -> Outcome<Self> {
         let extensions = [".toml", ".yaml", ".yml", ".json"];
         if argument.contains('/') || extensions.iter().any(|it| argument.ends_with(it)) {
-            let (name, spec) = read(Path::new(argument))?;
-            return Ok(Self {
-                name,
-                spec: Some(spec),
-            });
+            return Self::from_file(Path::new(argument));
         }
         let name = Name::new(argument).map_err(Error::from)?;
         Ok(Self { name, spec: None })
+    }
+
+    pub(crate) fn from_file(path: &Path) -> Outcome<Self> {
+        let (name, spec) = read(path)?;
+        let spec = Some(spec);
+        Ok(Self { name, spec })
     }
 
     /// Stores the definition from the file, and returns the current version. An unchanged definition is not stored again, so that
@@ -83,5 +85,5 @@ pub(crate) fn read(path: &Path) -> Outcome<(Name, PipelineSpec)> {
             .into()),
         }
     };
-    read().map_err(|error| Failure::config(format!("{}: {error}", path.display())))
+    read().map_err(|error| Failure::file(path, error))
 }

@@ -9,13 +9,13 @@ use crate::output::Output;
 use crate::parse;
 use crate::submit::files::{require_store, upload_files};
 use crate::submit::template::Text;
-use crate::submit::{Item as Input, Jobs, Source, Template};
+use crate::submit::{Item as Input, Jobs, Source, Template, is_json};
 use clap::Args;
 use quorate_core::output::Destination;
 use quorate_core::retry::Backoff;
 use quorate_core::runtime::Settings;
 use quorate_core::text::hex;
-use quorate_work_queue::{Code, Item, NewJob, NewRun, Queue, Run};
+use quorate_work_queue::{Code, Item, NewRun, Queue, Run};
 use sha2::{Digest as _, Sha256};
 use std::path::Path;
 use std::sync::Arc;
@@ -51,10 +51,7 @@ impl ItemOptions {
         Ok(Items {
             jobs: Jobs {
                 template: template.map_err(Failure::usage)?,
-                dedupe: None,
-                concurrency_key: None,
-                fairness_key: None,
-                common: NewJob::default(),
+                ..Jobs::default()
             },
             labels: labels
                 .collect::<Result<_, String>>()
@@ -110,9 +107,9 @@ pub(crate) struct Start {
 impl Start {
     /// Reads all inputs, in the order of the arguments.
     fn inputs(&self) -> Result<Vec<Input>, String> {
-        let source = |text: &String| match serde_json::from_str::<serde::de::IgnoredAny>(text) {
-            Ok(_) if !Path::new(text).is_file() => Source::Arguments(vec![text.clone()]),
-            _ => Source::Files(vec![text.clone()]),
+        let source = |text: &String| match is_json(text) && !Path::new(text).is_file() {
+            true => Source::Arguments(vec![text.clone()]),
+            false => Source::Files(vec![text.clone()]),
         };
         let sources = self.inputs.iter().map(source);
         let sources = sources.chain(self.lines.then_some(Source::Lines));

@@ -1,7 +1,8 @@
 //! `quorate pipeline results`: prints the items that have left a run, or copies them to a directory.
 
 use crate::connect;
-use crate::errors::{Exit, Failure, Outcome};
+use crate::download;
+use crate::errors::{Failure, Outcome};
 use crate::output::{Output, write_out};
 use crate::submit::files::require_store;
 use crate::view::List;
@@ -9,8 +10,7 @@ use clap::Args;
 use futures::TryStreamExt as _;
 use quorate_core::runtime::Settings;
 use quorate_core::text::count;
-use quorate_work_queue::agent::output_names;
-use quorate_work_queue::{Blob, ItemView, Run, RunState};
+use quorate_work_queue::{ItemView, Run, RunState};
 use std::path::{Path, PathBuf};
 
 // `group(skip)` avoids a clash with the argument group `Results` that clap derives for the subcommand.
@@ -46,43 +46,24 @@ impl Results {
         }
         if state != RunState::Completed {
             let text = format!("run {} is {state}, so results may be missing", run.id());
-            return Err(Failure::new(Exit::Refused, text));
+            return Err(Failure::refused(text));
         }
         Ok(())
     }
 }
 
 async fn copy(items: &[ItemView], dir: &Path, settings: &Settings) -> Outcome {
-    let in_dir = |error| Failure::config(format!("{}: {error}", dir.display()));
     let store = connect::existing_blobs(settings)?;
-    std::fs::create_dir_all(dir).map_err(in_dir)?;
+    std::fs::create_dir_all(dir).map_err(|error| Failure::file(dir, error))?;
     for (index, ItemView { item, .. }) in (0..).zip(items) {
         let payload_name = match item.payload_is_json {
             true => "result.json",
             false => "result",
         };
-        // The payload comes first, so that no file takes its name.
-        let payload = (!item.payload.is_empty()).then(|| Blob {
-            uri: payload_name.into(),
-            sha256: "".into(),
-            size: 0,
-        });
-        let files = Vec::from_iter(payload.iter().chain(&item.inputs).cloned());
-        for (place, name) in output_names(&files, Some(index)).into_iter().enumerate() {
-            let path = dir.join(name);
-            if path.symlink_metadata().is_ok() {
-                let text = format!(
-                    "{} exists already; choose an empty directory",
-                    path.display()
-                );
-                return Err(Failure::config(text));
-            }
-            if place == 0 && payload.is_some() {
-                std::fs::write(&path, &item.payload).map_err(in_dir)?;
-            } else {
-                let store = require_store(store.as_ref())?;
-                store.fetch(&files[place], &path).await?;
-            }
+        let payload = (payload_name, &item.payload[..]);
+        for (name, content) in download::named(payload, &item.inputs, Some(index)) {
+            let store = require_store(store.as_ref());
+            content.write(dir, &name, store).await?;
         }
     }
     Ok(())

@@ -1,15 +1,14 @@
 //! Shows all stages of a run on one screen.
 
-use crate::errors::{Exit, Failure, Outcome};
+use crate::errors::{Failure, Outcome};
 use crate::output::{Output, terminal_width};
-use crate::progress::{DEAD_MAX, Snapshot, watch};
+use crate::progress::{DEAD_MAX, Progress, Snapshot, watch};
 use crate::view::{details, run_line, stage_table};
 use quorate_core::text::on_one_line;
 use quorate_work_queue::{
     AttemptOutcome, JobFilter, JobId, Queue, Run, RunId, RunState, RunView, StageInfo, StageView,
     State,
 };
-use std::cell::RefCell;
 use std::time::Duration;
 
 /// The time between two screens.
@@ -28,7 +27,7 @@ pub(crate) async fn watch_run(
 ) -> Outcome {
     let (pipeline, id) = (&first.pipeline, first.id);
     // Caches the description of the dead jobs.
-    let notice = RefCell::new((Vec::<JobId>::new(), String::new()));
+    let (mut described, mut notice) = (Vec::<JobId>::new(), String::new());
     let get = async |previous: Option<&RunView>| {
         if previous.is_some() {
             // The next request reports any error.
@@ -40,21 +39,20 @@ pub(crate) async fn watch_run(
             .iter()
             .flat_map(|stage| stage.dead_jobs.iter().copied());
         let dead = Vec::from_iter(dead.take(DEAD_MAX));
-        if notice.borrow().0 != dead {
+        if described != dead {
             // Only new dead jobs are described, because the earlier text stays on the screen.
             let mut new = dead.clone();
-            new.retain(|id| !notice.borrow().0.contains(id));
-            let text = describe(queue, &view, &new).await;
-            notice.replace((dead, text));
+            new.retain(|id| !described.contains(id));
+            notice = describe(queue, &view, &new).await;
+            described = dead;
         }
         let waiting = waiting(queue, &view).await;
         let stages = stage_table(&view).to_text(false, terminal_width(std::io::stderr()));
+        let screen = format!("{}\n\n{stages}\n{}", run_line(&view), waiting.join("\n"));
         Ok(Snapshot {
-            units: (0, 0),
-            message: String::new(),
-            screen: format!("{}\n\n{stages}\n{}", run_line(&view), waiting.join("\n")),
+            progress: Progress::Screen(screen),
             waiting: waiting.join("; "),
-            notice: notice.borrow().1.clone(),
+            notice: notice.clone(),
             succeeded: view
                 .state
                 .is_final()
@@ -65,8 +63,7 @@ pub(crate) async fn watch_run(
     let change = |view: &RunView| view.revision;
     tokio::select! {
         outcome = watch(output, format!("run {id}"), get, change) => outcome,
-        Ok(()) = tokio::signal::ctrl_c() => Err(Failure::new(
-            Exit::Temporary,
+        Ok(()) = tokio::signal::ctrl_c() => Err(Failure::temporary(
             format!("{id} is not cancelled; {resume_hint}, and `quorate pipeline cancel {pipeline} {id}` ends it"),
         )),
     }

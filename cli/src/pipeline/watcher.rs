@@ -6,15 +6,14 @@
 
 use super::input::{Items, key};
 use crate::errors::{Failure, Outcome};
+use crate::runtime::Readiness;
 use crate::submit::Item as Input;
 use crate::submit::source::File;
 use futures::TryStreamExt as _;
-use quorate_core::runtime::ClusterInfo;
 use quorate_work_queue::{Blob, BlobEntry, Blobs, Code, Error, Name, NewRun, Queue, Run, RunState};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::time::{Duration, UNIX_EPOCH};
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// Maximum number of files, whose names the watcher keeps in memory.
@@ -35,7 +34,7 @@ pub(crate) struct Watcher {
     pub(crate) settle: Duration,
     pub(crate) window: Duration,
     /// Reports whether the last scan has reached the directory and the cluster.
-    pub(crate) status: watch::Sender<ClusterInfo>,
+    pub(crate) status: Readiness,
 }
 
 /// A version of a file.
@@ -61,10 +60,7 @@ impl Watcher {
                 None => tracing::info!("the watcher works again"),
                 Some(error) => tracing::warn!(error, "cannot start runs; retrying"),
             }
-            self.status.send_modify(|status| {
-                (status.ready, status.reason) =
-                    (problem.is_none(), problem.clone().unwrap_or_default());
-            });
+            self.status.set(problem.clone());
             last = problem;
             tokio::time::sleep(self.interval).await;
         }
@@ -196,7 +192,6 @@ impl Watcher {
     }
 
     async fn feed(&self, run: &Run, entry: &BlobEntry) -> Outcome {
-        let failed = |error: &dyn std::fmt::Display| Failure::config(error.to_string());
         let (url, root) = (self.watched.url(&entry.name), self.watched.root());
         let path = root.map_or_else(|| url.clone().into(), |root| root.join(&entry.name));
         let blob = match (self.store.name_of(&url), root) {
@@ -208,9 +203,9 @@ impl Watcher {
             // The writer of the directory may have replaced the file with a link since the scan.
             (None, Some(root)) => self.queue.upload_below(root, &entry.name).await?,
             (None, None) => {
-                let dir = tempfile::tempdir().map_err(|error| failed(&error))?;
+                let dir = tempfile::tempdir().map_err(Failure::config)?;
                 let copy = dir.path().join(path.file_name().unwrap_or_default());
-                let file = std::fs::File::create(&copy).map_err(|error| failed(&error))?;
+                let file = std::fs::File::create(&copy).map_err(Failure::config)?;
                 self.watched.copy_entry(entry, file).await?;
                 self.queue.upload(&copy).await?
             }
@@ -220,19 +215,11 @@ impl Watcher {
                 .symlink_metadata()
                 .and_then(|it| Ok((it.len(), it.modified()?)));
             if now.ok() != Some((entry.size, entry.modified)) {
-                return Err(failed(&"it has changed during the upload"));
+                return Err(Failure::config("it has changed during the upload"));
             }
         }
-        let input = [Input {
-            index: 0,
-            text: path.to_string_lossy().into_owned(),
-            is_json: false,
-            file: Some(File {
-                path,
-                size: entry.size,
-                blob: Some(blob),
-            }),
-        }];
+        let (size, blob) = (entry.size, Some(blob));
+        let input = [Input::of_file(0, File { path, size, blob })];
         Ok(run.feed(0, self.items.make(&input)?, true).await?)
     }
 }
@@ -290,7 +277,7 @@ mod tests {
             interval: Duration::ZERO,
             settle: Duration::ZERO,
             window: Duration::from_secs(3_600),
-            status: watch::channel(ClusterInfo::unready("connecting")).0,
+            status: Readiness::new(),
         };
         for name in names {
             std::fs::write(dir.join(name), name).unwrap();

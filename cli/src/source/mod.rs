@@ -8,11 +8,10 @@ mod application;
 
 pub(crate) use application::{Application, BaseUrl};
 
-use quorate_core::runtime::ClusterInfo;
+use crate::runtime::Readiness;
 use quorate_work_queue::{Code, Dedupe, Name, Queue};
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 /// Maximum length of a name in the log.
@@ -26,7 +25,7 @@ pub(crate) struct Poller {
     pub(crate) interval: Duration,
     pub(crate) dedupe_window: Duration,
     /// Reports whether the queue responds. Readiness does not depend on the application.
-    pub(crate) status: watch::Sender<ClusterInfo>,
+    pub(crate) status: Readiness,
 }
 
 /// The outcome of the last attempt to enqueue an item.
@@ -88,10 +87,7 @@ impl Poller {
         let problem = self.cluster.inspect(self.queue.as_str()).await.err();
         let problem = problem.filter(|error| error.code != Code::NotFound);
         let problem = problem.map(|error| error.to_string());
-        self.status.send_modify(|status| {
-            status.ready = problem.is_none();
-            status.reason = problem.clone().unwrap_or_default();
-        });
+        self.status.set(problem.clone());
         problem.map_or(Ok(()), Err)
     }
 

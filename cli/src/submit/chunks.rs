@@ -1,7 +1,7 @@
 //! Groups the *items* of `quorate submit`, each of which is the input for one job, into *chunks*. If items arrive fast, the
 //! chunks are large. If stdin is slow, they are small, so that no item waits until a chunk is full.
 
-use super::source::Item;
+use super::source::{Item, ItemIter};
 use quorate_work_queue::machine::limits;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -37,10 +37,7 @@ pub(crate) struct Chunks {
 
 impl Chunks {
     /// Starts to read the items.
-    pub(crate) fn new(
-        items: Box<dyn Iterator<Item = Result<Item, String>> + Send>,
-        limits: ChunkLimits,
-    ) -> Self {
+    pub(crate) fn new(items: ItemIter, limits: ChunkLimits) -> Self {
         let (sender, receiver) = mpsc::channel(limits.items);
         // The thread ends after the last item, or when the receiver is dropped. If it is blocked on stdin, it ends with the
         // process.

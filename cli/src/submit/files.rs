@@ -42,8 +42,7 @@ pub(crate) fn require_store<T>(store: Option<T>) -> Outcome<T> {
 
 async fn upload(queue: &Queue, store: &Blobs, file: &mut File) -> Outcome {
     let path = file.path.canonicalize();
-    let path =
-        path.map_err(|error| Failure::config(format!("{}: {error}", file.path.display())))?;
+    let path = path.map_err(|error| Failure::file(&file.path, error))?;
     let blob = match store.root().and_then(|root| path.strip_prefix(root).ok()) {
         Some(name) => Blob {
             uri: Arc::from(name.to_string_lossy()),

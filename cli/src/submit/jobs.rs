@@ -7,7 +7,7 @@ use quorate_work_queue::machine::{BatchId, NewJob, limits};
 use std::sync::Arc;
 
 /// The options of the jobs.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Jobs {
     /// Template of the payload. Without one, the item is the payload.
     pub(crate) template: Option<Template>,

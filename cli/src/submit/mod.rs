@@ -4,6 +4,7 @@
 //! [`jobs`] makes the jobs.
 
 use bytes::Bytes;
+use quorate_work_queue::NewJob;
 
 pub(crate) mod chunks;
 pub(crate) mod files;
@@ -15,8 +16,14 @@ pub(crate) use jobs::Jobs;
 pub(crate) use source::{Item, Source};
 pub(crate) use template::Template;
 
-/// Returns a text as a payload, and whether it is JSON.
-pub(crate) fn payload_of(text: &str) -> (Bytes, bool) {
-    let json = serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok();
-    (Bytes::copy_from_slice(text.as_bytes()), json)
+pub(crate) fn is_json(text: &str) -> bool {
+    serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok()
+}
+
+/// Returns a job whose payload is JSON, or any text.
+pub(crate) fn job_of(payload: &str) -> NewJob {
+    let mut job = NewJob::default();
+    job.payload = Bytes::copy_from_slice(payload.as_bytes());
+    job.payload_is_json = is_json(payload);
+    job
 }

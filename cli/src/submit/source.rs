@@ -1,6 +1,7 @@
 //! Reads the *items* of `quorate submit`, each of which is the input for one job. They come from arguments, from files that
 //! match a pattern, or from the lines of stdin.
 
+use super::is_json;
 use quorate_work_queue::machine::Blob;
 use serde::de::IgnoredAny;
 use std::io::{self, BufRead, Read};
@@ -34,6 +35,24 @@ pub(crate) struct File {
 }
 
 impl Item {
+    fn of_text(index: u32, is_json: bool, text: String) -> Self {
+        Self {
+            index,
+            text,
+            is_json,
+            file: None,
+        }
+    }
+
+    pub(crate) fn of_file(index: u32, file: File) -> Self {
+        Self {
+            index,
+            text: file.path.to_string_lossy().into_owned(),
+            is_json: false,
+            file: Some(file),
+        }
+    }
+
     /// Returns the path of the file, or the beginning of the text.
     pub(crate) fn source(&self) -> String {
         const CHARS: usize = 40;
@@ -56,6 +75,9 @@ impl Item {
     }
 }
 
+/// The items of a source.
+pub(crate) type ItemIter = Box<dyn Iterator<Item = Result<Item, String>> + Send>;
+
 /// A source of items.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
@@ -71,42 +93,22 @@ pub(crate) enum Source {
 
 impl Source {
     /// Returns an iterator over the items, because stdin may be long and slow.
-    pub(crate) fn items(
-        self,
-    ) -> Result<Box<dyn Iterator<Item = Result<Item, String>> + Send>, String> {
-        match self {
-            Self::Arguments(arguments) => Ok(Box::new(arguments.into_iter().zip(0..).map(
-                |(text, index)| {
-                    let is_json = serde_json::from_str::<IgnoredAny>(&text).is_ok();
-                    Ok(Item {
-                        index,
-                        text,
-                        is_json,
-                        file: None,
-                    })
-                },
-            ))),
-            Self::Files(patterns) => {
-                let files = files(&patterns)?;
-                Ok(Box::new(files.into_iter().zip(0..).map(|(file, index)| {
-                    let text = file
-                        .path
-                        .to_str()
-                        .ok_or_else(|| {
-                            format!("{}: the path is not UTF-8; rename it", file.path.display())
-                        })?
-                        .to_owned();
-                    Ok(Item {
-                        index,
-                        text,
-                        is_json: false,
-                        file: Some(file),
-                    })
-                })))
-            }
-            Self::Lines => Ok(Box::new(lines(io::BufReader::new(io::stdin()), false))),
-            Self::JsonLines => Ok(Box::new(lines(io::BufReader::new(io::stdin()), true))),
-        }
+    pub(crate) fn items(self) -> Result<ItemIter, String> {
+        let argument =
+            |(index, text): (u32, String)| Ok(Item::of_text(index, is_json(&text), text));
+        let file = |(index, file): (u32, File)| match file.path.to_str() {
+            Some(_) => Ok(Item::of_file(index, file)),
+            None => Err(format!(
+                "{}: the path is not UTF-8; rename it",
+                file.path.display()
+            )),
+        };
+        Ok(match self {
+            Self::Arguments(arguments) => Box::new((0..).zip(arguments).map(argument)),
+            Self::Files(patterns) => Box::new((0..).zip(files(&patterns)?).map(file)),
+            Self::Lines => Box::new(lines(io::BufReader::new(io::stdin()), false)),
+            Self::JsonLines => Box::new(lines(io::BufReader::new(io::stdin()), true)),
+        })
     }
 }
 
@@ -210,12 +212,7 @@ fn lines(
             if json && let Err(error) = serde_json::from_str::<IgnoredAny>(&text) {
                 return Some(Err(format!("line {number} of stdin is not JSON: {error}")));
             }
-            let item = Item {
-                index,
-                text,
-                is_json: json,
-                file: None,
-            };
+            let item = Item::of_text(index, json, text);
             index += 1;
             return Some(Ok(item));
         }

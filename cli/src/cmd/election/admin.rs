@@ -1,6 +1,6 @@
 //! `quorate election revoke|transfer`: the commands with which an operator changes the leader.
 
-use crate::errors::{Exit, Failure, Outcome};
+use crate::errors::{Failure, Outcome};
 use crate::output::Output;
 use crate::parse;
 use clap::Args;
@@ -26,7 +26,6 @@ With --session, the leader itself resigns, and its leadership ends at once. In b
 another one has led or until it campaigns again.")]
 pub(super) struct Revoke {
     /// The election
-    #[arg(value_parser = parse::name)]
     election: Name,
     /// Reason, which the events of the election contain
     #[arg(
@@ -76,7 +75,6 @@ pub(super) struct Transfer {
     /// The election
     election: String,
     /// The next leader
-    #[arg(value_parser = parse::name)]
     to: Name,
     /// How long the leader may drain before its lease is revoked
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse::time)]
@@ -108,11 +106,10 @@ impl Transfer {
                     "the transfer was cancelled: {} is no longer a candidate",
                     self.to
                 );
-                return Err(Failure::new(Exit::Refused, text));
+                return Err(Failure::refused(text));
             }
             if Instant::now() >= end {
-                return Err(Failure::new(
-                    Exit::Temporary,
+                return Err(Failure::temporary(
                     "the leader has not finished yet; `quorate election watch` shows when it does",
                 ));
             }

@@ -37,13 +37,12 @@ process exits with the same code, or with 128 plus the number of the signal that
 The command has no stdin, and no shell unless it names one.")]
 pub(super) struct Exec {
     /// The election
-    #[arg(value_parser = parse::name)]
     election: Name,
     /// The command and its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
     /// Name of this process as a candidate; by default the host name, the process ID and a random number
-    #[arg(long, value_name = "ID", value_parser = parse::name)]
+    #[arg(long, value_name = "ID")]
     candidate: Option<Name>,
     /// Candidates with a higher priority are elected first
     #[arg(long, value_name = "N", default_value_t = 0)]
@@ -91,14 +90,14 @@ impl Exec {
         // Logging is set up so that the user sees each change of leadership, and why a campaign waits.
         let settings = Settings::load(Pattern::LeaderElection, &client.values)?;
         telemetry::init(&settings, Destination::Stderr, "quorate-election-exec")?;
-        supervisor::adopt_orphans().map_err(|error| cannot_start(&error))?;
+        supervisor::adopt_orphans().map_err(cannot_start)?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
             .enable_all()
             .build()
-            .map_err(|error| cannot_start(&error))?;
+            .map_err(cannot_start)?;
         let ended = runtime.block_on(async {
-            let shutdown = Shutdown::on_signals().map_err(|error| cannot_start(&error))?;
+            let shutdown = Shutdown::on_signals().map_err(cannot_start)?;
             let mut election = connect::election(client)?.ttl(self.ttl);
             if let Some(id) = &self.candidate {
                 election = election.candidate(id.as_str())?;
@@ -236,6 +235,6 @@ fn exited(exit: io::Result<supervisor::Exit>) -> Outcome<ExecOutcome> {
     match exit {
         Ok(supervisor::Exit::Code(code)) => Ok(ExecOutcome::Exited(code)),
         Ok(supervisor::Exit::Signal(signal)) => Ok(ExecOutcome::Exited(128 + signal)),
-        Err(error) => Err(Failure::new(Exit::Temporary, error.to_string())),
+        Err(error) => Err(Failure::temporary(error)),
     }
 }

@@ -1,8 +1,7 @@
 //! `quorate election get|list|watch|check`: shows elections.
 
-use crate::errors::{Exit, Failure, Outcome};
+use crate::errors::{Failure, Outcome};
 use crate::output::Output;
-use crate::parse;
 use clap::Args;
 use futures::StreamExt as _;
 use quorate_core::types::{FencingToken, Name};
@@ -58,7 +57,6 @@ impl List {
 #[command(after_help = "Example:\n  quorate election watch planner")]
 pub(super) struct Watch {
     /// The election; it need not exist yet
-    #[arg(value_parser = parse::name)]
     election: Name,
 }
 
@@ -102,6 +100,6 @@ impl Check {
             return Ok(());
         }
         let text = format!("{token} is not the token of the current leader");
-        Err(Failure::new(Exit::Refused, text))
+        Err(Failure::refused(text))
     }
 }
