@@ -3,7 +3,6 @@
 use crate::{NodeReport, Server, Usage, clean_command, free_ports, temp_dir};
 use anyhow::{Context as _, Result, bail};
 use quorate_core::runtime::healthcheck;
-use serde::Deserialize;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -47,13 +46,8 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    /// Starts `count` nodes and waits until all are ready.
-    pub(crate) async fn start(pattern: &str, count: u32, data_dir: Option<&Path>) -> Result<Self> {
-        Self::start_with(pattern, count, data_dir, &[]).await
-    }
-
-    /// Like [`Nodes::start`], with additional environment variables.
-    pub(crate) async fn start_with(
+    /// Starts `count` nodes with additional environment variables, and waits until all are ready.
+    pub(crate) async fn start(
         pattern: &str,
         count: u32,
         data_dir: Option<&Path>,
@@ -213,17 +207,9 @@ impl Nodes {
 
 /// Returns the index of the node that `node` names as the leader.
 async fn leader_by(node: &Node) -> Option<usize> {
-    #[derive(Deserialize)]
-    struct Info {
-        leader: Option<Leader>,
-    }
-    #[derive(Deserialize)]
-    struct Leader {
-        node_id: usize,
-    }
     let (_, body) = get(node.api, "/v1/info").await.ok()?;
-    let info: Info = serde_json::from_str(&body).ok()?;
-    info.leader?.node_id.checked_sub(1)
+    let info: serde_json::Value = serde_json::from_str(&body).ok()?;
+    (info["leader"]["node_id"].as_u64()? as usize).checked_sub(1)
 }
 
 /// Sends a GET request on a thread that may block, so that the load continues.

@@ -1,6 +1,6 @@
 //! The report of a run. `quorate bench work-queue -o json` and the benchmark of NATS print it.
 
-use super::latency::Summary;
+use super::latency::{Latency, Summary};
 use serde::{Deserialize, Serialize};
 use std::time::{Instant, UNIX_EPOCH};
 
@@ -34,7 +34,7 @@ pub struct Phase {
 
 impl Phase {
     /// Creates the report of a phase in which `jobs` jobs took `seconds` from `start` on.
-    pub fn new(jobs: u64, start: Instant, seconds: f64, latency: Summary) -> Self {
+    pub(crate) fn new(jobs: u64, start: Instant, seconds: f64, latency: &Latency) -> Self {
         let now = UNIX_EPOCH.elapsed().unwrap_or_default();
         Self {
             jobs,
@@ -45,7 +45,7 @@ impl Phase {
             } else {
                 0.0
             },
-            latency,
+            latency: latency.summary(),
         }
     }
 }

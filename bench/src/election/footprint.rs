@@ -20,7 +20,7 @@ pub(super) struct Footprint {
 }
 
 pub(super) async fn measure(options: &super::Election) -> Result<Footprint> {
-    let start_nodes = |count| Nodes::start("work-queue", count, options.data_dir.as_deref());
+    let start_nodes = |count| Nodes::start("work-queue", count, options.data_dir.as_deref(), &[]);
     let start = Instant::now();
     let single = start_nodes(1).await?;
     let ready_ms = ms(start.elapsed());

@@ -108,7 +108,7 @@ impl Election {
         let footprint = footprint::measure(self).await?;
         note(format!("starting {} node(s)", self.nodes));
         let mut nodes =
-            Nodes::start("leader-election", self.nodes, self.data_dir.as_deref()).await?;
+            Nodes::start("leader-election", self.nodes, self.data_dir.as_deref(), &[]).await?;
         let addresses: Vec<String> = nodes.addresses().iter().map(ToString::to_string).collect();
         let servers = nodes.servers();
         note("checks of leadership in this process and with a sidecar");
@@ -159,7 +159,7 @@ pub(crate) async fn raft_leader_kills(
     kills: u32,
     data_dir: Option<&std::path::Path>,
 ) -> Result<Summary> {
-    let mut nodes = Nodes::start("leader-election", 3, data_dir).await?;
+    let mut nodes = Nodes::start("leader-election", 3, data_dir, &[]).await?;
     let (times, _) = kills::kills(&mut nodes, kills).await?;
     Ok(times)
 }

@@ -58,12 +58,7 @@ pub(super) async fn run(
     let seconds = start.elapsed().as_secs_f64();
     stop_working.cancel();
     let latency = merged(&mut workers).await?;
-    let cycle = Phase::new(
-        load.ledger.completed_count(),
-        start,
-        seconds,
-        latency.summary(),
-    );
+    let cycle = Phase::new(load.ledger.completed_count(), start, seconds, &latency);
     let outage = Outage {
         kills: u32::try_from(gaps_ms.len())?,
         gap: gaps.summary(),

@@ -28,8 +28,8 @@ pub(crate) struct Ledger {
     unknown: AtomicU64,
     completed: AtomicU64,
     redelivered: AtomicU64,
+    /// Also counts jobs that were never enqueued, which are as wrong as jobs that are completed twice.
     doubled: AtomicU64,
-    unexpected: AtomicU64,
     /// Whether workers can identify the jobs.
     numbered: bool,
     end_to_end: Mutex<EndToEnd>,
@@ -94,7 +94,7 @@ impl Ledger {
             Some(before) if before & COMPLETED != 0 => bump(&self.doubled),
             Some(before) if before & LEASED != 0 => bump(&self.redelivered),
             Some(_) => {}
-            None => bump(&self.unexpected),
+            None => bump(&self.doubled),
         }
     }
 
@@ -110,7 +110,7 @@ impl Ledger {
         match self.mark(number, COMPLETED) {
             Some(before) if before & COMPLETED != 0 => bump(&self.doubled),
             Some(_) => bump(&self.completed),
-            None => bump(&self.unexpected),
+            None => bump(&self.doubled),
         }
     }
 
@@ -139,8 +139,7 @@ impl Ledger {
             acknowledged: load(&self.acknowledged),
             completed: load(&self.completed),
             lost: self.lost(),
-            // A job that was never enqueued is as wrong as a job that is completed twice.
-            doubled: load(&self.doubled) + load(&self.unexpected) + surplus,
+            doubled: load(&self.doubled) + surplus,
             redelivered: load(&self.redelivered),
             unknown: load(&self.unknown),
         }

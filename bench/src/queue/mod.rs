@@ -135,6 +135,9 @@ pub(crate) struct WorkQueue {
     /// Whether the jobs of the Rust client have keys and requirements.
     #[arg(skip)]
     is_keyed: bool,
+    /// The number of jobs that wait in the queue because no worker can run them.
+    #[arg(skip)]
+    unmatched: u32,
     /// Additional environment variables of the nodes.
     #[arg(skip)]
     variables: Vec<(&'static str, String)>,
@@ -243,13 +246,8 @@ impl WorkQueue {
     /// Starts a cluster and creates the queue.
     async fn start(&self) -> Result<Nodes> {
         note(format!("starting {} node(s)", self.nodes));
-        let nodes = Nodes::start_with(
-            "work-queue",
-            self.nodes,
-            self.data_dir.as_deref(),
-            &self.variables,
-        )
-        .await?;
+        let dir = self.data_dir.as_deref();
+        let nodes = Nodes::start("work-queue", self.nodes, dir, &self.variables).await?;
         configure(&connect(&nodes)?).await?;
         Ok(nodes)
     }

@@ -4,7 +4,7 @@ use super::gaps::Gaps;
 use super::ledger::Ledger;
 use super::transport::{Failed, Lane, Transport};
 use crate::{Latency, Phase, timer};
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, bail};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -72,12 +72,8 @@ impl Load {
         }
         let latency = merged(&mut tasks).await?;
         let jobs = self.ledger.acknowledged_count() - before;
-        Ok(Phase::new(
-            jobs,
-            start,
-            start.elapsed().as_secs_f64(),
-            latency.summary(),
-        ))
+        let seconds = start.elapsed().as_secs_f64();
+        Ok(Phase::new(jobs, start, seconds, &latency))
     }
 
     /// Starts a worker on every lane. The workers run until `stop` is cancelled.
@@ -95,6 +91,14 @@ impl Load {
         self.work(jobs, Ledger::settled).await
     }
 
+    /// Enqueues jobs, then completes them, and checks that none was lost or completed twice. Returns both phases.
+    pub(super) async fn fill_and_drain(&self, until: Until) -> Result<(Phase, Phase)> {
+        let enqueue = self.enqueue(until).await?;
+        let cycle = self.drain(enqueue.jobs).await?;
+        super::check_accounting(self.ledger.accounting())?;
+        Ok((enqueue, cycle))
+    }
+
     /// Leases and completes `jobs` jobs, and continues without measuring the rate until `done` is true.
     pub(super) async fn work(&self, jobs: u64, done: impl Fn(&Ledger) -> bool) -> Result<Phase> {
         let stop = CancellationToken::new();
@@ -107,7 +111,7 @@ impl Load {
         self.wait(&mut workers, done).await?;
         stop.cancel();
         let latency = merged(&mut workers).await?;
-        Ok(Phase::new(jobs, start, seconds, latency.summary()))
+        Ok(Phase::new(jobs, start, seconds, &latency))
     }
 
     /// Waits until the ledger satisfies a condition. Fails if a worker fails or the time limit is reached.
@@ -119,7 +123,7 @@ impl Load {
         let deadline = Instant::now() + PHASE_TIMEOUT;
         while !done(&self.ledger) {
             if let Some(ended) = workers.try_join_next() {
-                joined(ended)?;
+                ended??;
             }
             if Instant::now() > deadline {
                 bail!(
@@ -138,17 +142,9 @@ impl Load {
 pub(super) async fn merged(tasks: &mut Workers) -> Result<Latency> {
     let mut all = Latency::default();
     while let Some(ended) = tasks.join_next().await {
-        all.merge(&joined(ended)?);
+        all.merge(&ended??);
     }
     Ok(all)
-}
-
-fn joined(ended: Result<Result<Latency, Failed>, tokio::task::JoinError>) -> Result<Latency> {
-    ended?.map_err(|failed| match failed {
-        Failed::Unknown(text) | Failed::LeaseLost(text) | Failed::Rejected(text) => {
-            anyhow!("a request of the load failed: {text}")
-        }
-    })
 }
 
 async fn produce(load: Load, lane: Lane, pace: Arc<Pace>) -> Result<Latency, Failed> {

@@ -1,7 +1,7 @@
 //! `--pipeline`: the rate of items through five stages whose jobs do nothing, next to the rate of plain enqueues on the same cluster.
 
 use super::phases::Until;
-use super::{JOBS_MAX, WorkQueue, check_accounting, connect, settings};
+use super::{JOBS_MAX, WorkQueue, connect, settings};
 use crate::BrokenPromise;
 use crate::output::{columns, note, row};
 use anyhow::Result;
@@ -25,9 +25,7 @@ pub(super) async fn measure(options: &WorkQueue) -> Result<Rates> {
     let nodes = options.start().await?;
     note("plain jobs");
     let load = options.new_load(options.transport(&nodes).await?, JOBS_MAX);
-    let enqueue = load.enqueue(Until::Jobs(options.jobs)).await?;
-    let cycle = load.drain(enqueue.jobs).await?.per_second;
-    check_accounting(load.ledger.accounting())?;
+    let (enqueue, cycle) = load.fill_and_drain(Until::Jobs(options.jobs)).await?;
 
     note("the pipeline");
     let mut flow = Pipeline::builder::<(u64, String)>("bench");
@@ -58,7 +56,7 @@ pub(super) async fn measure(options: &WorkQueue) -> Result<Rates> {
     futures::future::try_join_all(workers.into_iter().map(PipelineWorkers::stop)).await?;
     Ok(Rates {
         enqueue: enqueue.per_second,
-        cycle,
+        cycle: cycle.per_second,
         pipeline: items as f64 / seconds,
         items,
     })

@@ -3,7 +3,7 @@
 //! The limits are checked for each job, but are too high to hold one back. Each load has a new cluster.
 
 use super::phases::Until;
-use super::{JOBS_MAX, QUEUE, WorkQueue, check_accounting, connect, settings};
+use super::{JOBS_MAX, QUEUE, WorkQueue, connect, settings};
 use crate::output::{columns, note, row};
 use anyhow::Result;
 use quorate_work_queue::{Fairness, Resources, Sharing, limits};
@@ -16,17 +16,6 @@ const OWNERS: u32 = 10;
 
 /// The number of jobs that no worker can run.
 const UNMATCHED: u32 = 100_000;
-
-/// The loads: their names, whether their jobs have keys, and their jobs that no worker can run.
-const LOADS: [(&str, bool, u32); 3] = [
-    ("plain jobs", false, 0),
-    ("limits, fairness and resources", true, 0),
-    (
-        "plain jobs behind 100,000 that cannot run",
-        false,
-        UNMATCHED,
-    ),
-];
 
 /// The medians of a load, in jobs per second.
 #[derive(Debug, Serialize)]
@@ -55,26 +44,32 @@ pub(super) fn keys() -> (Vec<Arc<Sharing>>, Resources) {
 }
 
 pub(super) async fn measure(options: &WorkQueue, rounds: u32) -> Result<Vec<Rates>> {
-    let loads = LOADS.map(|(name, is_keyed, unmatched)| {
-        let options = WorkQueue {
-            is_keyed,
-            ..options.clone()
-        };
-        (name, options, unmatched)
-    });
+    let with = |is_keyed, unmatched| WorkQueue {
+        is_keyed,
+        unmatched,
+        ..options.clone()
+    };
+    let loads = [
+        ("plain jobs", with(false, 0)),
+        ("limits, fairness and resources", with(true, 0)),
+        (
+            "plain jobs behind 100,000 that cannot run",
+            with(false, UNMATCHED),
+        ),
+    ];
     compare(&loads, rounds).await
 }
 
-/// A load: its name, its options, and its jobs that no worker can run.
-type Variant = (&'static str, WorkQueue, u32);
+/// A load: its name and its options.
+type Variant = (&'static str, WorkQueue);
 
 /// Runs the loads in turn, and returns their medians.
 pub(super) async fn compare(loads: &[Variant], rounds: u32) -> Result<Vec<Rates>> {
     let mut results = vec![Vec::new(); loads.len()];
     for round in 1..=rounds {
-        for ((name, options, unmatched), results) in loads.iter().zip(&mut results) {
+        for ((name, options), results) in loads.iter().zip(&mut results) {
             note(format!("round {round}: {name}"));
-            results.push(run(options, *unmatched).await?);
+            results.push(run(options).await?);
         }
     }
     let medians = |(&(load, ..), results): (&Variant, Vec<[f64; 3]>)| {
@@ -93,7 +88,7 @@ pub(super) async fn compare(loads: &[Variant], rounds: u32) -> Result<Vec<Rates>
     Ok(loads.iter().zip(results).map(medians).collect())
 }
 
-async fn run(options: &WorkQueue, unmatched: u32) -> Result<[f64; 3]> {
+async fn run(options: &WorkQueue) -> Result<[f64; 3]> {
     let nodes = options.start().await?;
     let queue = connect(&nodes)?;
     if options.is_keyed {
@@ -108,18 +103,13 @@ async fn run(options: &WorkQueue, unmatched: u32) -> Result<[f64; 3]> {
         .job(QUEUE, "")
         .requires(Resources::new().quantity("gpu", 1))
         .build()?;
-    for jobs in quorate_work_queue::requests((0..unmatched).map(|_| job.clone())) {
+    for jobs in quorate_work_queue::requests((0..options.unmatched).map(|_| job.clone())) {
         queue.add(QUEUE, jobs).await?;
     }
     let load = options.new_load(options.transport(&nodes).await?, JOBS_MAX);
-    let enqueue = load.enqueue(Until::Jobs(options.jobs)).await?;
-    let cycle = load.drain(enqueue.jobs).await?.per_second;
-    check_accounting(load.ledger.accounting())?;
-    Ok([
-        enqueue.per_second,
-        cycle,
-        1.0 / (1.0 / enqueue.per_second + 1.0 / cycle),
-    ])
+    let (enqueue, cycle) = load.fill_and_drain(Until::Jobs(options.jobs)).await?;
+    let (enqueue, cycle) = (enqueue.per_second, cycle.per_second);
+    Ok([enqueue, cycle, 1.0 / (1.0 / enqueue + 1.0 / cycle)])
 }
 
 pub(super) fn table(loads: &[Rates], aim: Option<&str>) -> String {

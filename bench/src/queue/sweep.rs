@@ -93,9 +93,9 @@ async fn saturated(options: &WorkQueue, nodes: &Nodes, ms: u64) -> Result<Satura
     note(format!("{}, {in_flight} in flight", size(payload_bytes)));
     let jobs_max = BYTES_MAX.min(ms * BYTES_PER_MS_MAX) / u64::from(payload_bytes.max(1));
     let load = options.new_load(options.transport(nodes).await?, jobs_max.min(JOBS_MAX));
-    let enqueue = load.enqueue(Until::Time(Duration::from_millis(ms))).await?;
-    let cycle = load.drain(enqueue.jobs).await?;
-    check_accounting(load.ledger.accounting())?;
+    let (enqueue, cycle) = load
+        .fill_and_drain(Until::Time(Duration::from_millis(ms)))
+        .await?;
     Ok(Saturated {
         payload_bytes,
         in_flight,

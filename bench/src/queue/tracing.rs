@@ -22,21 +22,15 @@ pub(super) async fn measure(options: &WorkQueue, rounds: u32) -> Result<Vec<Rate
     let load = |name, port: Option<u16>, ratio: Option<&str>| {
         let sampler = ratio.map_or("", |_| "parentbased_traceidratio");
         let endpoint = port.map(|port| format!("http://127.0.0.1:{port}"));
-        let variables = vec![
+        let mut options = options.clone();
+        options.variables = vec![
             ("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint.unwrap_or_default()),
             ("OTEL_TRACES_SAMPLER", sampler.to_owned()),
             ("OTEL_TRACES_SAMPLER_ARG", ratio.unwrap_or("").to_owned()),
             // A short run must export, too.
             ("OTEL_BSP_SCHEDULE_DELAY", "100".to_owned()),
         ];
-        (
-            name,
-            WorkQueue {
-                variables,
-                ..options.clone()
-            },
-            0,
-        )
+        (name, options)
     };
     let loads = [
         load("tracing off", None, None),

@@ -19,7 +19,8 @@ pub(crate) struct Lane {
 }
 
 /// The reason why a request failed.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("a request of the load failed: {0}")]
 pub(crate) enum Failed {
     /// All retries failed. The request may or may not have been executed.
     Unknown(String),

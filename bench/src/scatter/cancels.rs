@@ -1,10 +1,8 @@
 //! Measures millions of cancelled calls: each request needs one response of many and cancels all other calls.
 
 use super::leaves::{Behavior, Leaves};
-use super::lengths::Lengths;
 use anyhow::{Result, bail};
 use bytes::Bytes;
-use quorate_scatter_gather::Scatter;
 use quorate_scatter_gather::definition::PolicySpec;
 use quorate_scatter_gather::pool::{LeafUrl, Protocol};
 use serde::Serialize;
@@ -33,11 +31,7 @@ pub(super) struct Cancels {
 /// Cancels at least `calls` calls.
 pub(super) async fn cancels(calls: u64) -> Result<Cancels> {
     let leaves = Leaves::start(SERVERS, Behavior::OnlyTheFirst)?;
-    let mut builder = Scatter::builder()
-        .protocol(Protocol::Http2)
-        .timeout(Duration::from_secs(60))
-        .policy(PolicySpec::first(1))
-        .merger(Lengths);
+    let mut builder = super::fanout(Duration::from_secs(60)).policy(PolicySpec::first(1));
     for shard in 0..SHARDS {
         let server = &leaves.urls[shard % SERVERS];
         builder = builder.shard(shard.to_string(), [format!("{server}/{shard}/0")]);

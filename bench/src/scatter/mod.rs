@@ -13,7 +13,10 @@ use crate::simulated::{self, Row, Simulated, Table};
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use overhead::Overhead;
+use quorate_scatter_gather::Builder;
+use quorate_scatter_gather::pool::Protocol;
 use serde::Serialize;
+use std::time::Duration;
 use tail::Load;
 
 /// Measure what a scatter request costs, and what its policies achieve
@@ -134,17 +137,14 @@ impl Scatter {
     }
 
     async fn overhead(&self) -> Result<Measured> {
-        let mut measured = Measured {
-            overhead: Vec::with_capacity(self.leaves.len()),
-        };
+        let mut overhead = Vec::new();
         for &leaves in &self.leaves {
             // Each number of leaves gets a similar share of the time.
             let requests = (100_000 / leaves).clamp(100, 3_000);
             note(format!("{leaves} leaves, {requests} requests"));
-            let overhead = overhead::overhead(leaves as usize, requests).await?;
-            measured.overhead.push(overhead);
+            overhead.push(overhead::overhead(leaves as usize, requests).await?);
         }
-        Ok(measured)
+        Ok(Measured { overhead })
     }
 
     fn simulated(&self) -> Simulated {
@@ -160,6 +160,14 @@ impl Scatter {
             all_slower: simulated::all_slower(self.seed),
         }
     }
+}
+
+/// Begins a fan-out over HTTP/2 whose merger costs almost nothing.
+fn fanout(timeout: Duration) -> Builder {
+    Builder::default()
+        .protocol(Protocol::Http2)
+        .timeout(timeout)
+        .merger(lengths::Lengths)
 }
 
 fn summary(row: &Row) -> String {

@@ -6,14 +6,12 @@
 //! call needs.
 
 use super::leaves::{Behavior, Leaves, RESPONSE_BYTES};
-use super::lengths::Lengths;
 use crate::output::{columns, row};
 use anyhow::{Result, bail};
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _};
 use http::{HeaderMap, HeaderValue, Method};
-use quorate_scatter_gather::Scatter;
 use quorate_scatter_gather::definition::{HedgeSpec, LimitsSpec};
 use quorate_scatter_gather::pool::{Call, CallError, Host, LeafUrl, Protocol, Reply};
 use rustix::time::{ClockId, clock_gettime};
@@ -63,12 +61,9 @@ pub(super) async fn overhead(leaves: usize, requests: u32) -> Result<Overhead> {
     let url = |leaf: usize, server: usize| {
         format!("{}/{leaf}", servers.urls[server % servers.urls.len()])
     };
-    let mut builder = Scatter::builder()
-        .protocol(Protocol::Http2)
-        .timeout(TIMEOUT)
+    let mut builder = super::fanout(TIMEOUT)
         .hedge(HedgeSpec::delay_ms(30_000))
-        .limits(LimitsSpec::default())
-        .merger(Lengths);
+        .limits(LimitsSpec::default());
     for leaf in 0..leaves {
         // Hedges need a second replica.
         let replicas = [url(leaf, leaf), url(leaf, leaf + 1)];

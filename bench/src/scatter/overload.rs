@@ -1,7 +1,6 @@
 //! Measures leaves behind gates at twice their capacity.
 
 use super::leaves::{Behavior, Leaves};
-use super::lengths::Lengths;
 use crate::output::note;
 use crate::simulated::quantile;
 use anyhow::Result;
@@ -9,7 +8,7 @@ use bytes::Bytes;
 use quorate_scatter_gather::Scatter;
 use quorate_scatter_gather::api::gate_router;
 use quorate_scatter_gather::gate::Gate;
-use quorate_scatter_gather::pool::{LeafUrl, Protocol};
+use quorate_scatter_gather::pool::LeafUrl;
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,6 +43,7 @@ pub(super) struct UnderLoad {
     recovery_seconds: f64,
 }
 
+#[derive(Default)]
 struct Phase {
     good_ms: Vec<f64>,
     bad_ms: Vec<f64>,
@@ -59,10 +59,7 @@ pub(super) async fn overload(shards: usize, seconds: u32) -> Result<UnderLoad> {
     };
     let leaves = Leaves::start(shards, behavior)?;
     let mut gates = JoinSet::new();
-    let mut builder = Scatter::builder()
-        .protocol(Protocol::Http2)
-        .timeout(DEADLINE)
-        .merger(Lengths);
+    let mut builder = super::fanout(DEADLINE);
     for (shard, url) in leaves.urls.iter().enumerate() {
         let router = gate_router(Arc::new(Gate::new(LeafUrl::parse(url)?)), false, None)?;
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
@@ -105,11 +102,7 @@ async fn phase(scatter: &Scatter, rate: u32, seconds: u32) -> Phase {
             (good, sent - start, sent.elapsed())
         });
     }
-    let mut phase = Phase {
-        good_ms: Vec::new(),
-        bad_ms: Vec::new(),
-        last_bad: Duration::ZERO,
-    };
+    let mut phase = Phase::default();
     for (good, sent, time) in in_flight.join_all().await {
         let ms = time.as_secs_f64() * 1e3;
         if good {

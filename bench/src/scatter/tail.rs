@@ -1,7 +1,6 @@
 //! The experiments of [`crate::simulated`] over real sockets, with real leaves and timers.
 
 use super::leaves::{Behavior, Leaves};
-use super::lengths::Lengths;
 use super::summary;
 use crate::output::note;
 use crate::simulated::{Latency, Line, Policy, Row, Table, quantile};
@@ -9,7 +8,6 @@ use anyhow::Result;
 use quorate_scatter_gather::Scatter;
 use quorate_scatter_gather::definition::HedgeSpec;
 use quorate_scatter_gather::gather::Trigger;
-use quorate_scatter_gather::pool::Protocol;
 use serde::Serialize;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -71,10 +69,7 @@ fn scatter(
     hedge: Option<HedgeSpec>,
     timeout: Duration,
 ) -> Result<Scatter> {
-    let mut builder = Scatter::builder()
-        .protocol(Protocol::Http2)
-        .timeout(timeout)
-        .merger(Lengths);
+    let mut builder = super::fanout(timeout);
     if let Some(hedge) = hedge {
         builder = builder.hedge(hedge);
     }
