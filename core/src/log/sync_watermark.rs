@@ -2,10 +2,12 @@
 //!
 //! The log itself does not show whether its tail was lost or never written. After each sync, the number of the synced frame is
 //! therefore written to the file `mark`. The file has two slots in different sectors, which are used alternately, so that a
-//! torn write leaves the other slot intact. The watermark itself is synced only when the log is opened, when a segment starts
-//! and when the log is closed, because a sync after each write would halve the speed of the log. The watermark is never too
-//! high, because it is written only after its frame is synced. It can be too low after a power cut, but not after a crash of
-//! the process, because the page cache survives.
+//! torn write leaves the other slot intact.
+//!
+//! Syncing the watermark after each write would halve the speed of the log. It is synced only when the log is opened or closed,
+//! when a segment starts, and when the Raft term has grown by `SUSPECT_TERM_STEP`. The watermark is never too high, because it
+//! is written only after its frame is synced. It can be too low after a power cut, but not after a crash of the process,
+//! because the page cache survives.
 
 use super::error::LogError;
 use super::frame::{self, Place};

@@ -14,7 +14,7 @@ use super::sync_watermark::{SyncWatermark, SyncWatermarkFile};
 use super::{Disk, DiskFile, files, frame, names, record, snapshot};
 use crate::codec;
 use crate::replica::{LogWrite, Members};
-use crate::types::{ClusterId, DiskId, LogIndex};
+use crate::types::{ClusterId, DiskId, LogIndex, Term};
 use std::collections::VecDeque;
 
 /// The size after which the next frame starts. Larger frames would only delay the sync.
@@ -26,6 +26,13 @@ pub const WRITE_BYTES_MAX: usize = codec::BYTES_MAX - 16 * 1024 * 1024;
 /// The size in bytes after which a new segment starts. Only whole segments are removed, so about this many bytes of entries
 /// that are no longer needed can remain on disk.
 pub const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
+
+/// The number by which a start with a suspect tail raises the term, to get above any term that the lost frames held.
+///
+/// Only frames after the durable watermark can be lost. [`Log::sync`] keeps their terms less than this step above the term of
+/// that watermark, and recovery finds at least the term of the watermark. The step is large so that ordinary elections need
+/// no additional sync. It is far below the 2³² terms by which peers allow a replica to be ahead.
+const SUSPECT_TERM_STEP: u64 = 10_000;
 
 /// The open log of a replica.
 ///
@@ -49,6 +56,8 @@ pub struct Log<D: Disk> {
     current: SegmentInfo,
     file: D::File,
     watermark_file: SyncWatermarkFile<D::File>,
+    /// A term that the log had reached at a durable watermark. Recovery never finds a lower one.
+    watermark_term: Term,
     /// The number of the last synced frame.
     seq: u64,
     /// The frames that wait for the next sync, which adds their headers. All except the last one are full.
@@ -172,6 +181,11 @@ impl<D: Disk> Log<D> {
                 }
                 written => written?,
             }
+        }
+        let term = self.group.hard_state.term;
+        if term.0 - self.watermark_term.0 >= SUSPECT_TERM_STEP {
+            self.watermark_file.write_both_slots(self.watermark())?;
+            self.watermark_term = term;
         }
         if self.clears_suspect_tail {
             files::remove(&self.disk, names::DOUBT)?;

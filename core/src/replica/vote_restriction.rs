@@ -8,11 +8,9 @@
 //! has that entry, and therefore so does such a candidate. The replica votes only for such a candidate. This also applies to its
 //! vote for itself.
 //!
-//! The lost write may also have held a later term and a vote. The replica therefore starts in a much later term than the one
-//! that it recovers (`SUSPECT_TERM_STEP` in `log/writer/opening.rs`). It then cannot vote twice in one term. It also rejects all
-//! leaders of earlier terms, such as one that its lost vote has deposed, or one that still counts the lost entries as stored here.
-//! This works only if the lost term is less than `SUSPECT_TERM_STEP` above the recovered one. That can be false if the lost write
-//! recorded a term that another replica had itself raised by `SUSPECT_TERM_STEP`.
+//! The lost write may also have held a later term and a vote. The replica therefore starts in a term above any that it can have
+//! lost (`SUSPECT_TERM_STEP` in `log/writer.rs`). It then cannot vote twice in one term. It also rejects all leaders of earlier
+//! terms, such as one that its lost vote has deposed, or one that still counts the lost entries as stored here.
 //!
 //! The restriction ends when the replica has applied an entry of the term in which it started, or a later one. The leader of that
 //! term has committed all earlier entries, and this log matches the leader's up to there. (Alagappan et al.,

@@ -4,13 +4,13 @@
 //!
 //! - After a graceful shutdown or a crash of the process alone, all damage to the log is detected. The directory is
 //!   either rejected, or all synced data is recovered.
-//! - A power cut can also undo the last updates of the sync watermark, which is synced only when the log is opened,
-//!   when a segment starts and when the log is closed. The frames after the durable watermark are then proven only by
+//! - A power cut can also undo the last updates of the sync watermark, which is rarely synced.
+//!   The frames after the durable watermark are then proven only by
 //!   the frames that follow them. If the last one is damaged, it is removed and the log tail is suspect
 //!   ([`LogTail::Corrupt`]). A file that the file system has truncated can be accepted as a shorter one. All other
 //!   damage is detected.
 
-use crate::disk::SimDisk;
+use crate::disk::{Faults, SimDisk};
 use crate::log::common::*;
 use quorate_core::log::{
     Disk, DiskFile, Identity, Log, LogError, LogTail, Recovered, SEGMENT_BYTES,
@@ -247,24 +247,42 @@ fn a_damaged_frame_of_zeros_is_not_an_interrupted_write() {
     }
 }
 
-/// Proves that the term after a damaged frame is higher than a term in which that frame held a vote. Otherwise, the replica could
-/// help a deposed leader to commit entries.
+/// Proves that a replica never starts in or below a term whose vote it has lost. Otherwise, it could vote twice in that term.
+/// A term jumps by a whole step when the replica adopts it from another one with a suspect tail.
 #[test]
-fn a_suspect_tail_starts_above_the_term_of_a_lost_vote() {
-    let disk = formatted();
-    let (mut log, _) = open(&disk);
-    log.write_and_sync(&[write(1, 3, 1, 0)]).unwrap();
-    let segment = names(&disk, "segment-").pop().unwrap();
-    let len = disk.read(&segment).unwrap().len() as u64;
-    let mark = disk.read("mark").unwrap();
-    log.write_and_sync(&[write(4, 4, 3, 0)]).unwrap();
-    drop(log);
-    disk.open("mark").unwrap().write_at(0, &mark).unwrap();
-    disk.flip(&segment, 8 * (len + 50));
+fn a_log_that_has_lost_a_vote_starts_above_its_term_or_is_rejected() {
+    for term in [3, TERM_STEP - 1, TERM_STEP, 1 + TERM_STEP, 3 * TERM_STEP] {
+        // The disk is full for one of the operations that the write needs, or for none.
+        for no_room in (0..5).map(|after| Some((after, 1))).chain([None]) {
+            let disk = formatted();
+            let identity = Identity::load(&disk, NODE).unwrap().unwrap();
+            let (mut log, _) = Log::open(disk.clone(), &identity, SEGMENT_BYTES).unwrap();
+            log.write_and_sync(&[write(1, 3, 1, 0)]).unwrap();
+            let segment = names(&disk, "segment-").pop().unwrap();
+            let len = disk.read(&segment).unwrap().len() as u64;
+            disk.set_faults(Faults {
+                no_room,
+                ..Faults::default()
+            });
+            log.append(&write(4, 4, term, 0)).unwrap();
+            log.sync().or_else(|_| log.sync()).unwrap();
 
-    let (_, found) = open(&disk);
-    assert!(found.boot.suspect_tail && found.boot.entries.len() == 3);
-    assert!(found.boot.hard_state.term > Term(3), "{found:?}");
+            let mut starts = 0;
+            for seed in 0..20 {
+                let disk = disk.crash(seed);
+                disk.flip(&segment, 8 * (len + 50));
+                match try_open(&disk) {
+                    Ok((_, found)) => {
+                        assert!(found.boot.suspect_tail && found.boot.entries.len() == 3);
+                        assert!(found.boot.hard_state.term > Term(term), "{found:?}");
+                        starts += 1;
+                    }
+                    Err(error) => assert!(points_at(&error, &segment, len), "{error}"),
+                }
+            }
+            assert_eq!(starts > 0, term < TERM_STEP, "term {term}");
+        }
+    }
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Opens a log, and determines whether synced entries may be missing at its end. If so, the tail of the log is *suspect*, which
 //! the file `doubt` records.
 
-use super::Log;
+use super::{Log, SUSPECT_TERM_STEP};
 use crate::log::error::LogError;
 use crate::log::identity::Identity;
 use crate::log::record::GROUP;
@@ -12,11 +12,6 @@ use crate::types::{GroupId, NodeId, Term};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::io;
-
-/// The number by which each start with a suspect tail raises the term. The lost frame may have held a later term than the
-/// recovered one, by as many terms as the replica had missed before it wrote that frame. The step is far more than a replica
-/// plausibly misses, and far less than the 2³² terms by which peers allow it to be ahead.
-const SUSPECT_TERM_STEP: u64 = 10_000;
 
 /// The end of a recovered log. Synced entries can be missing only there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,6 +134,7 @@ impl<D: Disk> Log<D> {
             current,
             file,
             watermark_file,
+            watermark_term: recovered.boot.hard_state.term,
             seq: scan.seq,
             waiting: VecDeque::new(),
             may_free_files: false,
