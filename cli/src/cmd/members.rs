@@ -61,11 +61,11 @@ First start the new node with an empty data directory, and with QUORATE_JOIN set
         #[command(flatten)]
         options: Options,
     },
-    /// Make learners that have caught up voters
+    /// Promote learners that have caught up to voters
     #[command(after_help = "Example:
   quorate cluster promote 4")]
     Promote {
-        /// ID or peer address of a learner
+        /// ID or peer address of a learner, or of a voter whose waiting removal is to be cancelled
         #[arg(value_name = "MEMBER", required = true)]
         members: Vec<String>,
         #[command(flatten)]
@@ -155,7 +155,7 @@ impl Members {
             }
         };
         request.dry_run = options.dry_run;
-        change(&cluster, request, options.timeout, output).await
+        change(&cluster, &before, request, options.timeout, output).await
     }
 }
 
@@ -181,12 +181,15 @@ fn find<'a>(cluster: &'a GetResponse, name: &str) -> Result<&'a Member, Error> {
 /// Makes a change, waits until it is complete, and prints the members.
 async fn change(
     cluster: &Cluster,
+    before: &GetResponse,
     request: ChangeRequest,
     timeout: Duration,
     output: Output,
 ) -> Outcome {
     let (begin, dry_run) = (Instant::now(), request.dry_run);
-    let mut state = cluster.change(&Principal::anonymous(), request).await?;
+    let mut state = cluster
+        .change(&Principal::anonymous(), request.clone())
+        .await?;
     if dry_run {
         output.note("Nothing was changed. These would be the members:");
     } else if state.changing {
@@ -204,5 +207,57 @@ async fn change(
         let problem = "the change is not complete yet, and continues; `quorate cluster status` shows the members that delay it";
         return Err(Failure::temporary(problem));
     }
+    if !is_applied(&request, before, &state) {
+        let problem = "another request has cancelled the change; keep the nodes of all listed members running";
+        return Err(Failure::refused(problem));
+    }
     Ok(())
+}
+
+/// Whether a change that has ended had the requested effect. A cancelled change has not.
+fn is_applied(request: &ChangeRequest, before: &GetResponse, after: &GetResponse) -> bool {
+    let has = |cluster: &GetResponse, id| cluster.members.iter().any(|it| it.node_id == id);
+    let added = after.members.iter().filter(|it| !has(before, it.node_id));
+    added.count() >= request.add.len()
+        && request.add.iter().all(|new| !has(after, new.replaces))
+        && request.promote.iter().all(|id| has(after, *id))
+        && request.remove.iter().all(|id| !has(after, *id))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cluster(ids: &[u64]) -> GetResponse {
+        let member = |id: &u64| Member {
+            node_id: *id,
+            ..Member::default()
+        };
+        GetResponse {
+            members: ids.iter().map(member).collect(),
+            ..GetResponse::default()
+        }
+    }
+
+    #[test]
+    fn a_cancelled_change_is_not_reported_as_applied() {
+        let [mut add, mut replace, mut remove, mut promote] = <[ChangeRequest; 4]>::default();
+        add.add.push(NewMember::default());
+        replace.add.push(NewMember {
+            replaces: 2,
+            ..NewMember::default()
+        });
+        remove.remove = vec![2, 3];
+        promote.promote = vec![3];
+        let before = cluster(&[1, 2, 3]);
+        for (request, applied, cancelled) in [
+            (replace, cluster(&[1, 3, 102]), cluster(&[1, 2, 3, 4])),
+            (add, cluster(&[1, 2, 3, 4]), cluster(&[1, 2, 3])),
+            (remove, cluster(&[1]), cluster(&[1, 2])),
+            (promote, cluster(&[1, 2, 3]), cluster(&[1, 2])),
+        ] {
+            assert!(is_applied(&request, &before, &applied), "{request:?}");
+            assert!(!is_applied(&request, &before, &cancelled), "{request:?}");
+        }
+    }
 }

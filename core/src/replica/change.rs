@@ -22,7 +22,7 @@ pub struct Change {
     pub add: Vec<Member>,
     /// The members to remove. Removing a member that is still joining cancels the change in progress.
     pub remove: Vec<NodeId>,
-    /// The learners that become voters.
+    /// The learners that become voters. Promoting a voter whose removal waits for other voters cancels that removal.
     pub promote: Vec<NodeId>,
     /// The current addresses of members, which replace the recorded ones.
     pub addresses: Vec<(NodeId, String)>,
@@ -66,6 +66,9 @@ impl Members {
             };
         }
         for node in &change.promote {
+            if self.has_role(*node, |role| role == Role::Retiring) {
+                continue;
+            }
             let member = next.member(*node)?;
             if member.role != Role::Learner {
                 return Err(Error::invalid(format!(
@@ -85,14 +88,20 @@ impl Members {
         Ok(next)
     }
 
-    /// Returns the members to which a change applies. While another change is in progress, this fails unless `change` only removes
-    /// joining members. Such a removal cancels the other change: the other joining members remain learners, and the voters that were
-    /// to be removed remain voters.
+    /// Returns the members to which a change applies. While another change is in progress, this fails unless `change` cancels
+    /// it: by removing joining members or, if there are none, by promoting retiring ones. The other joining members then remain
+    /// learners, and the retiring members remain voters.
     fn without_change_in_progress(&self, change: &Change) -> Result<Self, Error> {
-        let is_joining = |node: &NodeId| self.has_role(*node, |role| role == Role::Joining);
+        let all_are = |nodes: &[NodeId], role| {
+            nodes
+                .iter()
+                .all(|node| self.has_role(*node, |it| it == role))
+        };
         let cancels = change.add.is_empty()
-            && change.promote.is_empty()
-            && change.remove.iter().all(is_joining);
+            && match self.first_with(Role::Joining) {
+                Some(_) => change.promote.is_empty() && all_are(&change.remove, Role::Joining),
+                None => change.remove.is_empty() && all_are(&change.promote, Role::Retiring),
+            };
         if self.is_changing() && !cancels {
             return Err(self.change_in_progress());
         }
@@ -109,13 +118,20 @@ impl Members {
 
     /// Returns the error for a request that must wait for another change.
     pub(super) fn change_in_progress(&self) -> Error {
-        let detail = match self.nodes(|role| role == Role::Joining).next() {
-            Some(node) => format!(
+        let detail = match (self.first_with(Role::Joining), self.first_with(Role::Retiring)) {
+            (Some(node), _) => format!(
                 "node {node} is still joining; wait until it has caught up, or cancel that change with `quorate cluster remove {node}`"
             ),
-            None => "the members are being changed; retry when `quorate cluster status` shows the result".to_owned(),
+            (None, Some(node)) => format!(
+                "node {node} is removed when a majority of the other voters is available; start them, or cancel the removal with `quorate cluster promote {node}`"
+            ),
+            (None, None) => "the members are being changed; retry when `quorate cluster status` shows the result".to_owned(),
         };
         Error::new(Code::ChangeInProgress, detail).retry_after_ms(500)
+    }
+
+    fn first_with(&self, role: Role) -> Option<NodeId> {
+        self.nodes(|it| it == role).next()
     }
 
     fn member(&mut self, node: NodeId) -> Result<&mut Member, Error> {
@@ -341,7 +357,7 @@ mod tests {
                         let change = Change {
                             add: add.collect(),
                             remove: chosen(remove).map(|(_, node)| node).collect(),
-                            promote: chosen(promote).map(|(_, node)| node).filter(|node| !members.has_role(*node, Role::votes)).collect(),
+                            promote: chosen(promote).map(|(_, node)| node).filter(|node| !members.has_role(*node, Role::will_vote)).collect(),
                             ..Change::default()
                         };
                         next = members.begin(&change).unwrap_or(next);

@@ -60,7 +60,8 @@ impl<M: StateMachine> Replica<M> {
         change: &Change,
         next: &Members,
     ) -> Result<(), Error> {
-        let mut promoted = change.promote.iter();
+        let is_learner = |node: &&NodeId| !self.members.has_role(**node, Role::votes);
+        let mut promoted = change.promote.iter().filter(is_learner);
         if let Some(node) = promoted.find(|node| !self.has_caught_up(**node, now)) {
             return Err(Error::invalid(format!(
                 "node {node} has not caught up with the leader; promote it when `quorate cluster status` shows it as ready"

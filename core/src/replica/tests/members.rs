@@ -144,6 +144,35 @@ fn a_joining_node_does_not_vote_and_blocks_other_changes_until_it_is_removed() {
     assert_eq!(cluster.complete(change(&[], &[3])), [1, 2, 3]);
 }
 
+/// The learner is removed first. If a remaining voter dies just then, the leader keeps the old voter to keep its majority.
+#[test]
+fn a_removal_that_waits_for_a_dead_voter_is_cancelled_by_a_promotion() {
+    let mut cluster = Cluster::new(3, 3);
+    let mut addition = change(&[3], &[]);
+    addition.add[0].role = Role::Learner;
+    cluster.complete(addition);
+    let leader = cluster.elect();
+    let (dead, retiring) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.kill(dead);
+    cluster.run(60);
+    cluster.nodes[retiring].disk_delay = 450 * MS;
+    cluster.begin(change(&[], &[retiring, 3]));
+    cluster.nodes[retiring].disk_delay = MS;
+    cluster.run(2_000);
+
+    let (_, detail) = cluster.rejection(Request::Change(change(&[4], &[dead])));
+    let promotion = Change {
+        promote: vec![id(retiring)],
+        ..Change::default()
+    };
+    assert_eq!(cluster.complete(promotion), [1, 2, 3]);
+    assert!(
+        detail.contains(&format!("cluster promote {}", id(retiring))),
+        "{detail}"
+    );
+    assert!(cluster.complete(change(&[4], &[dead])).contains(&5));
+}
+
 #[test]
 fn a_learner_is_promoted_or_asked_to_lead_only_when_it_has_caught_up() {
     let mut cluster = Cluster::new(3, 3);
