@@ -111,7 +111,8 @@ impl Document for NewClusterDocument {}
 
 impl Render for NewClusterDocument {
     fn table(&self) -> Table {
-        Table::fields()            .field("new cluster", &self.cluster_id)
+        Table::fields()
+            .field("new cluster", &self.cluster_id)
             .field("node", self.node_id)
             .field("longest lease", duration(self.longest_lease_ms))
             .field_if("old files", self.old_files.as_ref())

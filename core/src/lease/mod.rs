@@ -10,9 +10,9 @@
 //! at least d of true time, after the *receipt* of the last renewal that it acknowledged. The receipt is later than t0,
 //! and a pause of the leader's clock only extends the wait.
 //!
-//! A change of the leader does not shorten the wait either. A leader acknowledges a renewal only after a majority has confirmed
-//! that it still led after the receipt. Any later leader is therefore elected after t0, and it starts every timer again at the
-//! beginning of its term. `docs/leases.md` has the full proof.
+//! A change of the leader does not shorten the wait either. After receiving a renewal, the leader asks a majority to confirm that it
+//! is still the leader. Only then does it acknowledge the renewal. Any later leader is therefore elected after t0, and it starts
+//! every timer again at the beginning of its term. `docs/leases.md` has the full proof.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 mod client;

@@ -1,7 +1,9 @@
 //! Grants, extends and revokes leases, and stores the checkpoints of their holders.
 //!
-//! A lease is *live* until it ends, even if it has been revoked. A [`Grant`] is the record that a job stores for a live lease,
-//! whereas a [`Lease`] is what the worker receives.
+//! A lease is *live* until it ends, even if it has been revoked. Only the response to a heartbeat lists a revoked lease as
+//! `ended` at once, because its worker must stop.
+//!
+//! A [`Grant`] is the record that a job stores for a live lease, whereas a [`Lease`] is what the worker receives.
 
 use super::planted::{self, Bug};
 use super::requester::Requester;
@@ -18,10 +20,8 @@ use quorate_core::error::Error;
 use quorate_core::table::SortedSet;
 use std::sync::Arc;
 
-/// The number of required resources and labels that can be compared with those of a worker for the cost of one step.
-///
-/// Each log entry has a budget of *steps*, which limits the time to apply it. Choosing a job costs one step, plus the steps for
-/// these comparisons. Jobs with equal requirements need only one comparison.
+/// Each log entry has a budget of *steps*, which limits the time to apply it. Choosing a job costs one step, plus one for every
+/// `REQUIREMENTS_PER_STEP` resources and labels that the queue's jobs require. Identical sets of requirements count once.
 const REQUIREMENTS_PER_STEP: usize = 50;
 
 /// Loads the first 512 bytes of each payload into the processor's cache. This only affects the speed: the reply is about to be
@@ -224,8 +224,10 @@ impl QueueStateMachine {
 
     /// Restarts a lease with the longer of `lease_ms` and its current duration. The stored duration must not shrink, because the
     /// holder may rely on the old one until it gets the response, and a new leader starts its timer with the stored one.
-    /// The response states the requested `lease_ms`, even if the stored duration is longer. The lease is not extended if its
-    /// job was cancelled, or if another attempt has completed it.
+    /// The response states the requested `lease_ms`, even if the stored duration is longer.
+    ///
+    /// If the job was cancelled, or completed by another attempt, replies with `cancel_requested` and extends nothing. Fails with
+    /// `LeaseExpired` if the lease was revoked for lack of progress.
     pub(super) fn extend(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -245,7 +247,7 @@ impl QueueStateMachine {
             job.grant(lease)
                 .is_none_or(|grant| grant.revoking.is_none()),
             LeaseExpired,
-            "lease {lease} made no progress and is being revoked; settle it or stop its work"
+            "lease {lease} made no progress and is being revoked; stop its work, and complete, fail or release it"
         );
         self.change_grant(ctx, lease, |grant| {
             grant.lease_ms = grant.lease_ms.max(lease_ms);
@@ -313,6 +315,7 @@ impl QueueStateMachine {
                 (None, ExpireCause::Silent) => AttemptOutcome::Lost,
                 // The worker's heartbeats omit the lease, so the worker has never received it.
                 (None, ExpireCause::Unlisted) => AttemptOutcome::Unclaimed,
+                // The leader names this cause only for revoked leases. If the grant disagrees, keeping the lease is safe.
                 (None, ExpireCause::Revoked) => continue,
             };
             self.end_lease(ctx, *lease, LeaseEnd::Expired(outcome));
@@ -321,7 +324,7 @@ impl QueueStateMachine {
         Reply::Count(ended)
     }
 
-    /// Revokes the leases that the leader names. They can no longer be renewed, and end at their expiry.
+    /// Revokes the leases that the leader names. They can no longer be renewed, and end when they are settled or expire.
     pub(super) fn revoke_leases(
         &mut self,
         ctx: &mut Ctx<'_>,

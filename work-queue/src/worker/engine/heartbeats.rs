@@ -1,6 +1,6 @@
 //! Heartbeats, which renew the leases that are held, and the responses to them.
 //!
-//! A *complete* heartbeat lists all leases of the session. The other kind only reports progress, and lists only the leases that
+//! A *complete* heartbeat lists all leases of the session. A *partial* heartbeat lists and renews only the leases that
 //! have new progress. The queue ends a lease that two consecutive complete heartbeats omit. Complete heartbeats repeat a
 //! progress report until it is acknowledged, because the queue revokes a lease that seems to make no progress.
 
@@ -29,12 +29,12 @@ const RESPONSE_MAX: Duration = Duration::from_secs(5);
 const RESPONSE_MIN: Duration = Duration::from_millis(100);
 /// Maximum number of heartbeats without a response.
 const IN_FLIGHT_MAX: usize = 4;
-/// After this many consecutive heartbeats without a response in time, the worker switches to another server. The leases are
-/// still valid then.
+/// After this many consecutive heartbeats without a response in time, the worker switches to another server. It must be
+/// small enough, relative to `PER_LEASE`, that the switch happens before the leases expire.
 const MISSED_MAX: usize = 2;
 /// The time between the two heartbeats of `Heartbeats::sweep`.
 const SWEEP_PAUSE: Duration = Duration::from_millis(100);
-/// Maximum number of heartbeats whose send time is stored, and of those that are stored as not acknowledged.
+/// Maximum length of `Heartbeats::history` and of `Heartbeats::unacknowledged`.
 const HISTORY_MAX: usize = 32;
 
 #[derive(Debug)]
@@ -51,11 +51,13 @@ pub(crate) struct Heartbeats {
     number: u64,
     /// The last heartbeats that were sent, each with its number, its time, and whether it was complete.
     history: VecDeque<(u64, MonoInstant, bool)>,
-    /// The numbers of the last complete heartbeats that were not acknowledged. They may still reach a leader, even after
-    /// acknowledged ones have pushed them out of `history`.
+    /// The numbers of the last complete heartbeats that were not acknowledged. They may still reach a new leader, which ends a
+    /// lease that two of them omit. They are therefore kept even after they have left `history`.
     unacknowledged: BTreeSet<u64>,
     in_flight: BTreeMap<u64, SentHeartbeat>,
+    /// The time at which the next complete heartbeat is due.
     next: MonoInstant,
+    /// The earliest time for the next partial heartbeat.
     progress_at: MonoInstant,
     is_sweeping: bool,
     /// Consecutive heartbeats without a response in time.
@@ -91,7 +93,7 @@ impl Heartbeats {
             self.unacknowledged.pop_first();
         }
         if self.history.len() == HISTORY_MAX {
-            // Progress reports are removed first, because `since` counts only complete heartbeats.
+            // Partial heartbeats are removed first, because `since` counts only complete heartbeats.
             let spare = self.history.iter().position(|(.., complete)| !complete);
             self.history.remove(spare.unwrap_or(0));
         }
@@ -108,8 +110,8 @@ impl Heartbeats {
         self.next = MonoInstant::default();
     }
 
-    /// Schedules two heartbeats in quick succession, so that the jobs of leases that never arrived return to the queue without
-    /// delay.
+    /// Schedules two complete heartbeats in quick succession. Both omit any lease that the worker has never received, so the
+    /// queue ends it without waiting for its expiry.
     pub(super) fn sweep(&mut self) {
         self.hurry();
         self.is_sweeping = true;
@@ -149,7 +151,7 @@ impl Engine {
         }
     }
 
-    /// Sends a heartbeat or a report of progress if it is time.
+    /// Sends a complete or a partial heartbeat if one is due.
     pub(super) fn send_heartbeats(&mut self, now: MonoInstant) {
         let heartbeats = &mut self.heartbeats;
         let in_flight = heartbeats.in_flight.len();
