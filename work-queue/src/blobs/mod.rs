@@ -321,17 +321,11 @@ impl Blobs {
         let part = to.with_file_name(temporary_name());
         let failed = |error| BlobError::failed(to.display().to_string(), error);
         let file = std::fs::File::create(&part).map_err(failed)?;
-        let fetched = match self.copy(blob, file).await {
-            Ok(found) => {
-                let renamed = tokio::fs::rename(&part, to).await;
-                renamed.map(|()| found).map_err(failed)
-            }
-            Err(error) => Err(error),
-        };
-        if fetched.is_err() {
-            let _ = tokio::fs::remove_file(&part).await;
-        }
-        fetched
+        // The guard also runs if the future is dropped. After the rename, it finds no file.
+        scopeguard::defer! { _ = std::fs::remove_file(&part); }
+        let found = self.copy(blob, file).await?;
+        tokio::fs::rename(&part, to).await.map_err(failed)?;
+        Ok(found)
     }
 
     /// Writes a blob to an open file. Verifies it like [`Blobs::fetch`].
@@ -534,6 +528,17 @@ mod tests {
         let error = blobs.fetch(&stored, &to).await.unwrap_err();
         assert!(matches!(error, BlobError::Damaged { .. }), "{error}");
         assert!(!to.exists() && !dir.path().join("to.part").exists());
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_fetch_leaves_no_file() {
+        let (store, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        std::fs::write(store.path().join("large"), vec![7; 12_000_000]).unwrap();
+        let blobs = Blobs::open(&format!("file://{}", store.path().display())).unwrap();
+        let (blob, file) = (blob("large"), to.path().join("large"));
+        let fetched = futures::FutureExt::now_or_never(blobs.fetch(&blob, &file));
+        let left = std::fs::read_dir(to.path()).unwrap().count();
+        assert_eq!(left, usize::from(fetched.is_some()));
     }
 
     #[tokio::test]
