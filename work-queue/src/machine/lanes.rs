@@ -341,6 +341,7 @@ impl Lanes {
     /// Returns the number of ready jobs in the class and in the lane of a ready job. `ready` is the number of all ready jobs in
     /// the queue. The jobs without keys or requirements count as one class, which has no lanes.
     pub(super) fn ready_like(&self, keys: Option<&Keys>, priority: u8, ready: u64) -> (u64, u64) {
+        let keys = keys.filter(|keys| keys.sharing.is_keyed());
         let Some((keys, class)) =
             keys.and_then(|keys| Some((keys, self.classes.get(&keys.requirements)?)))
         else {

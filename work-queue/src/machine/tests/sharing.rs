@@ -397,6 +397,22 @@ fn a_suspect_worker_is_woken_even_if_the_quarantine_setting_was_removed() {
 }
 
 #[test]
+fn an_idempotent_job_without_keys_is_counted_with_the_plain_jobs() {
+    let mut rig = Rig::new();
+    let ids = rig.enqueue(vec![
+        owned("a", 1),
+        job("a"),
+        keyed(|job| job.idempotent = true),
+    ]);
+    let lanes = &rig.machine.index(rig.machine.jobs[&ids[0]].queue).lanes;
+    let like = |at: usize| {
+        let job = &rig.machine.jobs[&ids[at]];
+        lanes.ready_like(job.keys().map(|keys| &**keys), job.priority, 3)
+    };
+    assert_eq!([0, 1, 2].map(like), [(1, 1), (2, 0), (2, 0)]);
+}
+
+#[test]
 fn jobs_that_fail_everywhere_quarantine_nobody() {
     let mut rig = Rig::with(|settings| settings.quarantine = Some(Quarantine::default()));
     rig.enqueue(vec![job("poison"); 4]);
