@@ -22,7 +22,7 @@ pub(super) async fn start(
     name: &str,
     etag: Option<&str>,
 ) -> Result<Content, BlobError> {
-    let failed = |fault| bucket.error(name, fault);
+    let failed = |fault| error(bucket, name, fault);
     let mut request = bucket.request(Method::GET, name);
     if let Some(etag) = etag {
         request = request.header("if-match", etag);
@@ -49,6 +49,17 @@ pub(super) async fn start(
     Ok(Content { size, stream })
 }
 
+fn error(bucket: &Bucket, name: &str, fault: Fault) -> BlobError {
+    match fault.code.as_str() {
+        "PreconditionFailed" => BlobError::Damaged {
+            uri: name.to_owned(),
+            found: "a new version".into(),
+            expected: "the one whose download has begun".into(),
+        },
+        _ => bucket.error(name, fault),
+    }
+}
+
 impl Download {
     async fn next(mut self) -> Result<Option<(Bytes, Self)>, BlobError> {
         let mut retries = Retries::default();
@@ -57,14 +68,7 @@ impl Download {
                 Ok(chunk) => return Ok(Some((chunk, self))),
                 Err(fault) => retries.after(&self.bucket, fault).await,
             };
-            retried.map_err(|fault| match fault.code.as_str() {
-                "PreconditionFailed" => BlobError::Damaged {
-                    uri: self.name.clone(),
-                    found: "a new version".into(),
-                    expected: "the one whose download has begun".into(),
-                },
-                _ => self.bucket.error(&self.name, fault),
-            })?;
+            retried.map_err(|fault| error(&self.bucket, &self.name, fault))?;
         }
         Ok(None)
     }
