@@ -55,7 +55,10 @@ async fn a_follower_retries_only_heartbeats_without_a_number() {
     }
     let mut nodes = Vec::new();
     for (id, address, listener) in reserved {
-        drop(listener);
+        // A connection leaves the port in the state TIME_WAIT, during which Linux does not choose it for another test.
+        let client = TcpStream::connect(address).await.unwrap();
+        drop(listener.accept().await.unwrap());
+        drop((client, listener));
         let config = NodeConfig::cluster(id, peers.clone(), dir.path().join(id.to_string()));
         nodes.push(
             Queue::embedded(config.with_peer_listen(address))
