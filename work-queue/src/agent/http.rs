@@ -92,7 +92,10 @@ impl Endpoint {
     ) -> Result<Completion, Failure> {
         let (content_type, payload) = match &lease.stage {
             Some(stage) if stage.kind.combines() => (LINES, manifest::body(queue, lease).await?),
-            _ if lease.payload_is_json => ("application/json", lease.payload.clone()),
+            // The large `result.json` of a command is not validated when it is stored.
+            _ if lease.payload_is_json && is_json(&lease.payload) => {
+                ("application/json", lease.payload.clone())
+            }
             _ => ("application/octet-stream", lease.payload.clone()),
         };
         let mut request = Request::post(self.uri.clone())

@@ -4,7 +4,7 @@ use super::files::{self, io_failure};
 use super::workdir::{AttemptDir, INPUT, MANIFEST};
 use crate::blobs::Blobs;
 use crate::machine::{Answer, BatchId, Blob, Failure, Item, JobId, Lease, Query, State};
-use crate::queue::{Queue, load_failure};
+use crate::queue::{Queue, is_value_or_command_result, load_failure};
 use crate::service::{QueueService, with_timeout};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -145,9 +145,22 @@ pub(super) async fn fetch_items(
 
 /// Returns the manifest of such a job for an endpoint. It also contains the large payloads, because an endpoint receives no files.
 pub(super) async fn body(queue: &Queue, lease: &Lease) -> Result<Bytes, Failure> {
+    let too_large = || {
+        Failure::dead(format!(
+            "the manifest has more than {BODY_BYTES_MAX} bytes; use a command, or a reduce stage"
+        ))
+    };
     let (mut items, mut manifest) = (Box::pin(items(queue, lease)), Vec::new());
     while let Some((index, mut item)) = items.try_next().await? {
         if item.payload.is_empty() {
+            // A payload that cannot fit is not loaded, because it could exhaust the memory of the worker.
+            let payload = item
+                .inputs
+                .iter()
+                .rfind(|file| is_value_or_command_result(file));
+            if payload.is_some_and(|file| file.size > (BODY_BYTES_MAX - manifest.len()) as u64) {
+                return Err(too_large());
+            }
             let loaded = queue.load_item(&mut item).await.map_err(load_failure);
             loaded.map_err(files::name_blob_setting)?;
             if files::is_json(&item.payload) {
@@ -156,9 +169,7 @@ pub(super) async fn body(queue: &Queue, lease: &Lease) -> Result<Bytes, Failure>
         }
         let line = ItemLine::new(index, &item, list_files(&item.inputs));
         if write_line(&mut manifest, &line).is_err() || manifest.len() > BODY_BYTES_MAX {
-            return Err(Failure::dead(format!(
-                "the manifest has more than {BODY_BYTES_MAX} bytes; use a command, or a reduce stage"
-            )));
+            return Err(too_large());
         }
     }
     Ok(manifest.into())

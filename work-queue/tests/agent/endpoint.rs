@@ -139,10 +139,14 @@ async fn a_plain_response_does_not_complete_a_job_that_has_emitted_items() {
     bench.finish(agent).await;
 }
 
-/// Passes the large result of a command to an endpoint in a stage of this kind, and returns the body of its request.
-async fn request_after_large_result(kind: &str) -> String {
+/// Passes the large result of a command to an endpoint in a stage of this kind, and returns the content type and the body of its
+/// request. The result is JSON if `end` is a closing bracket.
+async fn request_after_large_result(kind: &str, end: &str) -> (String, String) {
     let (bodies, mut received) = tokio::sync::mpsc::unbounded_channel();
-    let record = move |body: String| async move { bodies.send(body).unwrap() };
+    let record = move |headers: axum::http::HeaderMap, body: String| async move {
+        let content_type = headers["content-type"].to_str().unwrap().to_owned();
+        bodies.send((content_type, body)).unwrap();
+    };
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/", listener.local_addr().unwrap());
     tokio::spawn(axum::serve(listener, axum::Router::new().fallback(record)).into_future());
@@ -154,8 +158,8 @@ async fn request_after_large_result(kind: &str) -> String {
     queue.put_pipeline("p", spec).await.unwrap();
     let new = NewRun::new(vec![Item::default()]);
     let run = queue.start_run("p", new).await.unwrap();
-    let script = r#"printf '[\n"%070000d"]' 0 > "$WORK_OUTPUT_DIR/result.json""#;
-    let bench = Bench::new(30_000, script);
+    let script = format!(r#"printf '[\n"%070000d"{end}' 0 > "$WORK_OUTPUT_DIR/result.json""#);
+    let bench = Bench::new(30_000, &script);
     let mut endpoint = bench.config.clone();
     (endpoint.queue, endpoint.task) = ("r".into(), JobExecutor::Http(url));
     let agents = [bench.config.clone(), endpoint].map(|config| {
@@ -171,12 +175,15 @@ async fn request_after_large_result(kind: &str) -> String {
 
 #[tokio::test]
 async fn an_endpoint_receives_the_large_result_of_a_command() {
-    assert_eq!(request_after_large_result("map").await.len(), 70_005);
+    for (end, expected) in [("]", "application/json"), ("?", "application/octet-stream")] {
+        let (content_type, body) = request_after_large_result("map", end).await;
+        assert_eq!((&*content_type, body.len()), (expected, 70_005));
+    }
 }
 
 #[tokio::test]
 async fn the_manifest_for_an_endpoint_contains_the_large_result_of_a_command() {
-    let manifest = request_after_large_result("join").await;
+    let (_, manifest) = request_after_large_result("join", "]").await;
     assert_eq!(manifest.lines().count(), 1);
     let line: serde_json::Value = serde_json::from_str(&manifest).unwrap();
     assert_eq!(line["payload"][0].as_str().map(str::len), Some(70_000));
