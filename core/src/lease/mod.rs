@@ -1,6 +1,6 @@
-//! The rules for leases, as pure data structures. [`ClientLease`] determines how long a client may act on its lease.
-//! [`LeaseTimers`] contains the leader's expiry timers, which run on a [`LoopClock`]. When a timer expires, the leader
-//! logs a command that ends the lease.
+//! The rules for leases, as pure data structures. [`ClientLease`] determines how long the *holder*, a worker or the winner of an
+//! election, may act on its lease. [`LeaseTimers`] contains the expiry timers of the Raft leader ("the leader" below), which run
+//! on a [`LoopClock`]. When a timer expires, the leader logs a command that ends the lease.
 //!
 //! Let d be the duration of a lease, and let the *rate* of every clock be within 1 ± ρ of true time. The holder then always
 //! stops acting on its lease before the leader's timer expires. Clocks need not be synchronized.

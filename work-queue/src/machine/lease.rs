@@ -1,7 +1,7 @@
 //! Grants, extends and revokes leases, and stores the checkpoints of their holders.
 //!
-//! A lease is *live* until it ends, even if it has been revoked. Only the response to a heartbeat lists a revoked lease as
-//! `ended` at once, because its worker must stop.
+//! A lease is *live* until it is settled or expires. A *revoked* lease is still live, but can no longer be renewed. Responses to
+//! heartbeats already list it under `ended`, so that its worker stops.
 //!
 //! A [`Grant`] is the record that a job stores for a live lease, whereas a [`Lease`] is what the worker receives.
 
@@ -77,8 +77,8 @@ impl QueueStateMachine {
 
         let name = Arc::clone(self.worker_of(session));
         let health = self.health(&name, queue);
-        // The worker's *usage*, which sums up its current leases, is needed only if it provides resources or its recent failures
-        // restrict it. Any other worker is treated as idle, which saves a lookup for each job.
+        // *Usage* sums up a worker's current leases. It matters only for a worker that provides resources or is restricted after
+        // recent failures. Any other worker is treated as idle, which saves a lookup for each job.
         let needs_usage = !request.provides.is_empty() || !health.is_good();
         let mut leases = Vec::new();
         let mut bytes = 0;
@@ -136,6 +136,7 @@ impl QueueStateMachine {
         let (now, job) = (ctx.time, self.job(id));
         let worker = self.worker_of(grant.session).clone();
         let (queue, priority, keys) = (job.queue, job.priority, job.keys().cloned());
+        // A job that is already leased gets a speculative copy.
         let (keys, is_copy) = (keys.as_deref(), !job.is_waiting());
         let requires = &keys.map_or(Sharing::NONE, |keys| &keys.sharing).requires;
         let waited_ms = (!is_copy).then(|| now.saturating_ms_since(job.at));
@@ -181,7 +182,7 @@ impl QueueStateMachine {
             self.take_turn(queue, priority, keys);
         }
         self.count_attempt(queue, is_copy);
-        // Each ordinary attempt earns credit (`count_attempt`), which may now suffice for a speculative copy.
+        // Each ordinary attempt adds to the queue's budget for speculative copies, which may now allow one.
         if self.queue(queue).settings.speculation.is_some() {
             self.emit_ready(ctx, queue);
         }

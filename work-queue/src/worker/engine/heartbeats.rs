@@ -1,8 +1,9 @@
 //! Heartbeats, which renew the leases that are held, and the responses to them.
 //!
-//! A *complete* heartbeat lists all leases of the session. A *partial* heartbeat lists and renews only the leases that
-//! have new progress. The queue ends a lease that two consecutive complete heartbeats omit. Complete heartbeats repeat a
-//! progress report until it is acknowledged, because the queue revokes a lease that seems to make no progress.
+//! A *complete* heartbeat lists all leases of the session that the worker has received. If two in a row omit a lease, the queue
+//! assumes that it was lost on its way to the worker, and ends it. A *partial* heartbeat lists and renews only the leases that
+//! have new progress. Complete heartbeats repeat a progress report until it is acknowledged, because the queue revokes a lease
+//! that seems to make no progress.
 
 use super::super::context::StopReason;
 use super::super::held_lease::{HeldLease, Phase};
@@ -27,7 +28,7 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(300);
 const RESPONSE_MAX: Duration = Duration::from_secs(5);
 /// The shortest wait for the response to a heartbeat.
 const RESPONSE_MIN: Duration = Duration::from_millis(100);
-/// Maximum number of heartbeats without a response.
+/// Maximum number of heartbeats that await their responses at the same time.
 const IN_FLIGHT_MAX: usize = 4;
 /// After this many consecutive heartbeats without a response in time, the worker switches to another server. It must be
 /// small enough, relative to `PER_LEASE`, that the switch happens before the leases expire.
@@ -105,7 +106,7 @@ impl Heartbeats {
         self.number
     }
 
-    /// Makes the next heartbeat due immediately.
+    /// Makes the next complete heartbeat due immediately.
     pub(super) fn hurry(&mut self) {
         self.next = MonoInstant::default();
     }
@@ -117,7 +118,7 @@ impl Heartbeats {
         self.is_sweeping = true;
     }
 
-    /// Makes the next heartbeat due no later than `at`.
+    /// Makes the next complete heartbeat due no later than `at`.
     pub(super) fn send_next_by(&mut self, at: MonoInstant) {
         self.next = self.next.min(at);
     }
@@ -128,7 +129,7 @@ impl Heartbeats {
         self.missed = 0;
     }
 
-    /// Returns the time at which the next heartbeat is due or a response becomes overdue.
+    /// Returns the time at which the next complete heartbeat is due or a response becomes overdue.
     fn next_at(&self) -> MonoInstant {
         let responses = self.in_flight.values().map(|sent| sent.answer_by);
         responses.fold(self.next, MonoInstant::min)
@@ -264,7 +265,9 @@ impl Engine {
                 continue;
             };
             held.renewed(sent.at);
-            held.progress.take_if(|(first, _)| *first <= number);
+            // If this heartbeat carried the progress report, later ones need not repeat it.
+            held.progress
+                .take_if(|(first_sent_in, _)| *first_sent_in <= number);
             if matches!(held.phase, Phase::Unconfirmed(_)) && held.is_valid(now) {
                 self.start(id, now);
             }
