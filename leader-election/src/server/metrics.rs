@@ -27,7 +27,17 @@ pub(super) async fn collect(node: Node<ElectionStateMachine>, elections_max: usi
     for row in &statistics.elections {
         scrape.raise("quorate_metrics_aggregated", &[], row.name.is_none().into());
         let election = row.name.as_ref().map_or(ALL, Name::as_str);
-        let activity = &row.activity;
+        let (labels, activity) = (&[election], &row.activity);
+        scrape.add(
+            "quorate_election_terms_total",
+            labels,
+            activity.leaderships as f64,
+        );
+        scrape.add(
+            "quorate_election_handovers_total",
+            labels,
+            activity.handovers as f64,
+        );
         for (cause, count) in Cause::ALL.iter().zip(activity.losses) {
             scrape.add(
                 "quorate_election_losses_total",
@@ -35,22 +45,18 @@ pub(super) async fn collect(node: Node<ElectionStateMachine>, elections_max: usi
                 count as f64,
             );
         }
-        let mut add = |name, value| scrape.add(name, &[election], value);
-        add("quorate_election_terms_total", activity.leaderships as f64);
-        add(
-            "quorate_election_handovers_total",
-            activity.handovers as f64,
-        );
         let Some(now) = row.occupancy else { continue };
-        add("quorate_election_holders", now.holders as f64);
-        add("quorate_election_candidates", now.candidates as f64);
-        add(
+        scrape.add("quorate_election_holders", labels, now.holders as f64);
+        scrape.add("quorate_election_candidates", labels, now.candidates as f64);
+        scrape.add(
             "quorate_election_term_age_seconds",
+            labels,
             now.term_age_ms as f64 / 1000.0,
         );
         if let Some(margin) = now.margin {
-            add(
+            scrape.add(
                 "quorate_election_renewal_margin_min_seconds",
+                labels,
                 margin.as_secs_f64(),
             );
         }
