@@ -31,7 +31,7 @@ pub(crate) const DEAD_MAX: usize = 3;
 /// Maximum number of jobs of a batch that are searched for dead ones.
 pub(crate) const CHILDREN_MAX: usize = 10_000;
 
-/// What a terminal shows of the progress.
+/// The progress that a terminal shows.
 pub(crate) enum Progress {
     /// The number of units that are done, that of all units, and the text next to the bar.
     Bar(u64, u64, String),

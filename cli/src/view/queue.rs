@@ -104,7 +104,7 @@ impl Item for QueueView {
 #[derive(Serialize)]
 pub(crate) struct AffectedJobs {
     pub(crate) count: u64,
-    /// What happens to them, such as "would be cancelled".
+    /// The effect on these jobs, such as "would be cancelled".
     #[serde(skip)]
     pub(crate) action: String,
 }

@@ -85,7 +85,7 @@ impl FollowedCandidacy {
     }
 }
 
-/// What this process knows about the leaderships of a candidacy.
+/// The latest leadership of a candidacy, as far as this process knows.
 #[derive(Clone, Default)]
 pub(crate) struct LatestLeadership {
     /// The lease of the latest leadership. It stays here after it has ended, so that no late response makes it valid again.

@@ -136,7 +136,7 @@ pub(super) fn is_fault(outcome: AttemptOutcome) -> bool {
 impl QueueStateMachine {
     /// Adds the outcome of an attempt that has just ended to the record of its worker. A completion also gives strikes to the
     /// workers in `faults`, which have failed this job before, each with the time of its last failure.
-    pub(super) fn record_outcome(
+    pub(super) fn update_worker_record(
         &mut self,
         now: LogTime,
         (queue, id): (QueueId, JobId),

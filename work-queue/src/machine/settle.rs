@@ -3,11 +3,11 @@
 //! The holder *settles* a lease by completing, failing or releasing its job. These rules apply:
 //!
 //! - A repeated settlement returns the original response. A different one is rejected with `already_settled`.
-//! - While a stalled lease is being revoked, its holder may still settle it. Whichever comes first counts, the settlement or the
-//!   expiry of the lease.
+//! - The queue revokes a lease whose holder reports no progress for `stall_ms`. The holder may still settle it until it expires.
 //! - A job that is cancelled while it runs ends as cancelled. A completion is rejected with `already_settled` and its result is
 //!   dropped. A failure or a release is accepted. All three confirm that the holder has stopped, and end the lease immediately.
-//! - A completion that the stage of its job cannot execute, such as one with an unknown route, is rejected and fails the attempt.
+//! - A completion that is invalid for the job's pipeline stage, such as one with an unknown route, is rejected and fails the
+//!   attempt.
 //! - If a speculative copy runs next to the original attempt, the first completion counts and cancels the other attempt. If one
 //!   attempt ends in any other way while the other still runs, it does not count toward the job's limits on attempts.
 
@@ -24,18 +24,20 @@ use crate::check::settlement as check_settlement;
 use quorate_core::error::Error;
 use std::sync::{Arc, LazyLock};
 
-/// The number of settlements in a command from which their jobs are read in advance.
+/// `preload` does nothing for a command with fewer settlements than this.
 const PRELOADED_MIN: usize = 8;
 
 /// How a lease ends.
 pub(super) enum LeaseEnd {
     /// Its holder settled it.
     Settled(Settlement),
-    /// It was lost, unclaimed, stalled or cancelled.
+    /// The queue ended it: heartbeats stopped (`Lost`), it never reached the worker (`Unclaimed`), progress stopped (`Stalled`),
+    /// or its job was cancelled.
     Expired(AttemptOutcome),
 }
 
 impl QueueStateMachine {
+    /// Settles leases. If `then` is given, also leases the next jobs.
     pub(super) fn settle(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -170,7 +172,7 @@ impl QueueStateMachine {
         let attempt = job.attempt(lease).expect("the attempt is stored");
         let worker = attempt.worker.clone();
         let duration_ms = now.saturating_ms_since(attempt.started);
-        self.record_outcome(now, (queue, id), (&worker, outcome), self.faults(job));
+        self.update_worker_record(now, (queue, id), (&worker, outcome), self.faults(job));
         if sharing.idempotent && done.is_some() {
             self.record_duration(queue, duration_ms);
         }
@@ -202,8 +204,9 @@ impl QueueStateMachine {
             } else if has_other_attempt || is_completed {
                 return;
             }
+            // Failures and lost leases are counted separately, each up to `max_attempts`. Releases have their own limit.
             let mut uncounted = 0;
-            let (charged, max) = match outcome {
+            let (count, max) = match outcome {
                 AttemptOutcome::Completed | AttemptOutcome::Cancelled => (&mut uncounted, u32::MAX),
                 AttemptOutcome::Failed | AttemptOutcome::Stalled => {
                     (&mut execution.failures, max_attempts)
@@ -214,18 +217,18 @@ impl QueueStateMachine {
                 }
             };
             if !(planted::is_active(Bug::AttemptUncharged) && outcome == AttemptOutcome::Failed) {
-                *charged = charged.saturating_add(1);
+                *count = count.saturating_add(1);
             }
             // A single crash is rarely the fault of the job, so the first lost lease causes no delay.
-            let nth = match outcome {
-                AttemptOutcome::Failed | AttemptOutcome::Stalled => *charged,
-                AttemptOutcome::Lost => *charged - 1,
-                AttemptOutcome::Released if failure.is_some() => *charged,
+            let backoff_step = match outcome {
+                AttemptOutcome::Failed | AttemptOutcome::Stalled => *count,
+                AttemptOutcome::Lost => *count - 1,
+                AttemptOutcome::Released if failure.is_some() => *count,
                 _ => 0,
             };
-            let is_dead = *charged >= max || failure.as_ref().is_some_and(|failure| !failure.retry);
+            let is_dead = *count >= max || failure.as_ref().is_some_and(|failure| !failure.retry);
             let delay_ms = failure.as_ref().and_then(|failure| failure.delay_ms);
-            let delay_ms = delay_ms.unwrap_or_else(|| backoff::delay_ms(backoff, id, nth));
+            let delay_ms = delay_ms.unwrap_or_else(|| backoff::delay_ms(backoff, id, backoff_step));
             job.at = now;
             job.state = match outcome {
                 AttemptOutcome::Completed => State::Completed,

@@ -1,7 +1,7 @@
 //! Heartbeats, which renew the leases that are held, and the responses to them.
 //!
 //! A *complete* heartbeat lists all leases of the session that the worker has received. If two in a row omit a lease, the queue
-//! assumes that it was lost on its way to the worker, and ends it. A *partial* heartbeat lists and renews only the leases that
+//! assumes that it has never reached the worker, and ends it. A *partial* heartbeat lists and renews only the leases that
 //! have new progress. Complete heartbeats repeat a progress report until it is acknowledged, because the queue revokes a lease
 //! that seems to make no progress.
 
@@ -73,14 +73,14 @@ impl Heartbeats {
         found.map(|(_, at, _)| *at)
     }
 
-    /// Returns the number of stored complete heartbeats that were sent after the one with this number.
+    /// Counts the complete heartbeats in `history` that were sent after heartbeat `number`.
     pub(super) fn since(&self, number: u64) -> usize {
         let is_after =
             |(sent, _, is_complete): &&(u64, MonoInstant, bool)| *is_complete && *sent > number;
         self.history.iter().filter(is_after).count()
     }
 
-    /// Like [`Self::since`], but counts only the heartbeats that were not acknowledged.
+    /// Counts the unacknowledged complete heartbeats after heartbeat `number`, including those that have left `history`.
     pub(super) fn unacknowledged_since(&self, number: u64) -> usize {
         let all = self.unacknowledged.iter();
         all.filter(|sent| **sent > number).count()
@@ -101,7 +101,7 @@ impl Heartbeats {
         self.history.push_back((number, now, is_complete));
     }
 
-    /// Returns the number of the last heartbeat of either kind.
+    /// Returns the sequence number of the last heartbeat of either kind.
     pub(super) fn number(&self) -> u64 {
         self.number
     }
