@@ -32,6 +32,12 @@ pub trait Disk: Clone + Send + Sync + 'static {
         false
     }
 
+    /// Returns the free and the total space of the volume, if it has a limit.
+    #[doc(hidden)]
+    fn space(&self) -> Option<crate::replica::Space> {
+        None
+    }
+
     /// Reads a whole file of at most 1 GiB.
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         let file = self.open(name)?;

@@ -10,6 +10,7 @@
 //! - `disk`, `real`, `memory`: the file system and its implementations
 //! - `frame`: the format of all files; `record`: the contents of the log's frames
 //! - `identity`, `sync_watermark`, `segment`, `snapshot`: the files; `files`: their creation
+//! - `values`: the files of payloads and other bulky data
 //! - `backup`: the format of backups
 //! - `prerelease`: recognizes the format before 0.1.0
 //! - `contents`: the state of a log, without I/O
@@ -35,6 +36,8 @@ mod segment;
 mod sim;
 mod snapshot;
 mod sync_watermark;
+#[doc(hidden)]
+pub mod values;
 mod writer;
 
 pub use backup::BackupHeader;

@@ -19,6 +19,8 @@ pub(super) enum Kind {
     Segment(u64),
     /// The snapshot of a group with this index and term.
     Snapshot { index: u64, term: u64 },
+    /// A file of values with this number, which was written for the snapshot with this index.
+    Values { number: u64, index: u64 },
     /// An incomplete file of any kind.
     Temporary,
     /// A file that does not belong to Quorate.
@@ -31,6 +33,10 @@ pub(super) fn segment(id: u64) -> String {
 
 pub(super) fn snapshot(group: u32, index: u64, term: u64) -> String {
     format!("snapshot-{group:010}-{index:020}-{term:020}")
+}
+
+pub(super) fn values(number: u64, index: u64) -> String {
+    format!("values-{number:020}-{index:020}")
 }
 
 /// Returns the index of a complete snapshot with this name.
@@ -64,10 +70,16 @@ pub(super) fn kind(name: &str) -> Kind {
     {
         return Kind::Segment(id);
     }
-    let parts: Option<Vec<u64>> = name
-        .strip_prefix("snapshot-")
-        .and_then(|rest| rest.split('-').map(|part| part.parse().ok()).collect());
-    if let Some([group, index, term]) = parts.as_deref()
+    let numbers = |prefix: &str| -> Option<Vec<u64>> {
+        let parts = name.strip_prefix(prefix)?.split('-');
+        parts.map(|part| part.parse().ok()).collect()
+    };
+    if let Some(&[number, index]) = numbers("values-").as_deref()
+        && values(number, index) == name
+    {
+        return Kind::Values { number, index };
+    }
+    if let Some([group, index, term]) = numbers("snapshot-").as_deref()
         && let Ok(group) = u32::try_from(*group)
         && snapshot(group, *index, *term) == name
     {

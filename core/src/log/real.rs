@@ -2,6 +2,7 @@
 
 use super::names::{self, IDENTITY, Kind};
 use super::{Disk, DiskFile, LogError};
+use crate::replica::Space;
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
@@ -98,6 +99,31 @@ impl RealDisk {
                     error,
                 )
             })
+    }
+
+    /// Gives the files of values a second name in a new directory, as if they belonged to the start of its log. They are copied
+    /// only if the file system has no hard links.
+    pub(crate) fn link_values(&self, to: &Self) -> Result<(), LogError> {
+        for name in super::files::list(self)? {
+            if let Kind::Values { number, .. } = names::kind(&name) {
+                let (old, new) = (self.path_of(&name), to.path_of(&names::values(number, 0)));
+                let copy = |_| fs::copy(&old, &new).and_then(|_| File::open(&new)?.sync_all());
+                let linked = fs::hard_link(&old, &new).or_else(copy);
+                linked.map_err(|error| LogError::io(format!("cannot copy {name}"), error))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes all files of the log.
+    pub(crate) fn clear(&self) -> io::Result<()> {
+        let mut files = self.list()?;
+        files.retain(|name| names::kind(name) != Kind::Foreign);
+        // An interrupted removal must not leave a directory from which a node starts.
+        files.sort_by_key(|name| name != IDENTITY);
+        files
+            .iter()
+            .try_for_each(|name| fs::remove_file(self.path_of(name)))
     }
 
     fn path_of(&self, name: &str) -> PathBuf {
@@ -230,6 +256,15 @@ impl Disk for RealDisk {
         rustix::fs::fstatvfs(&self.inner.handle).is_ok_and(|volume| {
             let reserve = (volume.f_blocks / 16).min(RESERVE_BYTES_MAX / volume.f_frsize.max(1));
             volume.f_bavail < reserve
+        })
+    }
+
+    fn space(&self) -> Option<Space> {
+        let volume = rustix::fs::fstatvfs(&self.inner.handle).ok()?;
+        // Some network file systems report no size.
+        (volume.f_blocks > 0).then(|| Space {
+            free_bytes: volume.f_bavail.saturating_mul(volume.f_frsize),
+            total_bytes: volume.f_blocks.saturating_mul(volume.f_frsize),
         })
     }
 }

@@ -17,7 +17,7 @@ pub const SLICE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The number of bytes between syncs of an incomplete file. A single sync of a large file would block the writes of the
 /// log.
-const SYNC_AFTER_BYTES: u64 = 4 * 1024 * 1024;
+pub(super) const SYNC_AFTER_BYTES: u64 = 4 * 1024 * 1024;
 
 fn file_name(meta: &SnapshotMeta) -> String {
     names::snapshot(GROUP.0, meta.index.0, meta.term.0)

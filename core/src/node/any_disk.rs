@@ -4,7 +4,7 @@ use crate::log::{Disk, DiskFile, MemDisk, MemFile, RealDisk, RealFile};
 use std::io;
 
 /// A data directory or one of its files, or their substitute in memory.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(super) enum Stored<Real, Memory> {
     Real(Real),
     Memory(Memory),
@@ -58,6 +58,10 @@ impl Disk for AnyDisk {
 
     fn is_nearly_full(&self) -> bool {
         delegate!(self.is_nearly_full())
+    }
+
+    fn space(&self) -> Option<crate::replica::Space> {
+        delegate!(self.space())
     }
 }
 

@@ -4,9 +4,11 @@
 use super::StartError;
 use super::driver::{Driver, DriverInput};
 use super::mailbox::Mailbox;
-use crate::log::{Disk, Log, LogError, SnapshotReader, SnapshotWriter};
+use crate::log::values::{SnapshotFiles, ValueFiles};
+use crate::log::{Disk, Log, LogError};
 use crate::machine::StateMachine;
 use crate::replica::{Input, LogWrite, RestoredState, SnapshotJob, SnapshotMeta, SnapshotRestore};
+use crate::value::Unwritten;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,10 +21,14 @@ const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 /// A write for the log thread, with its *ticket*: the number by which the thread reports to the replica that the write is done.
 pub(super) type DiskJob = (u64, LogWrite);
 
+/// A job for the snapshot thread. The end of a snapshot comes with its new values.
+pub(super) type SnapshotWork = (SnapshotJob, Unwritten);
+
 /// Writes to the log until the mailbox is closed, then closes the log. All writes that are waiting share one sync and one
 /// notification.
 pub(super) fn run_log<M: StateMachine, D: Disk>(
     mut log: Log<D>,
+    values: &ValueFiles<D>,
     jobs: &Mailbox<DiskJob>,
     driver: &Mailbox<DriverInput<M>>,
 ) {
@@ -34,7 +40,7 @@ pub(super) fn run_log<M: StateMachine, D: Disk>(
     // While the disk is nearly full, writes may stop. The thread then wakes up regularly to check the free space.
     while jobs.take(&mut waiting, is_nearly_full.then_some(SPACE_INTERVAL)) {
         if !waiting.is_empty() {
-            match write(&mut log, &mut waiting, jobs) {
+            match write(&mut log, values, &mut waiting, jobs) {
                 Ok(ticket) => driver.push(DriverInput::Input(Input::Persisted { ticket })),
                 Err(error) => return driver.push(DriverInput::Fatal(error.to_string())),
             }
@@ -61,17 +67,23 @@ pub(super) fn run_log<M: StateMachine, D: Disk>(
 /// Writes and syncs the jobs. Returns the ticket of the last one.
 fn write<D: Disk>(
     log: &mut Log<D>,
+    values: &ValueFiles<D>,
     waiting: &mut Vec<DiskJob>,
     jobs: &Mailbox<DiskJob>,
 ) -> Result<u64, LogError> {
     let mut last = 0;
     let mut entries = 0;
+    let mut snapshot = None;
     for (ticket, write) in waiting.drain(..) {
         entries += write.entries.len();
         log.append(&write)?;
+        snapshot = write.snapshot.or(snapshot);
         last = ticket;
     }
     sync(log, jobs)?;
+    if let Some(meta) = snapshot {
+        values.recorded(meta.index);
+    }
     metrics::counter!("quorate_log_writes_total").increment(1);
     metrics::counter!("quorate_log_entries_total")
         .increment(u64::try_from(entries).unwrap_or(u64::MAX));
@@ -110,78 +122,83 @@ fn sync<D: Disk>(log: &mut Log<D>, jobs: &Mailbox<DiskJob>) -> Result<(), LogErr
 
 /// Writes snapshots until the mailbox is closed.
 pub(super) fn run_snapshots<M: StateMachine, D: Disk>(
-    disk: &D,
-    jobs: &Mailbox<SnapshotJob>,
+    values: ValueFiles<D>,
+    jobs: &Mailbox<SnapshotWork>,
     driver: &Mailbox<DriverInput<M>>,
 ) {
     let mut waiting = Vec::new();
-    let mut current = None;
+    let mut current = OpenSnapshot::new(values);
     while jobs.take(&mut waiting, None) {
         for job in waiting.drain(..) {
-            if let Err(error) = write_snapshot(disk, &mut current, job, driver) {
+            if let Err(error) = write_snapshot(&mut current, job, driver) {
                 return driver.push(DriverInput::Fatal(error.to_string()));
             }
         }
     }
 }
 
-/// Returns a function that executes the queued jobs of both threads, for a node in virtual time.
+/// Returns a function that executes the queued jobs of the threads, for a node in virtual time.
 pub(super) fn without_threads<M: StateMachine, D: Disk>(
     mut log: Log<D>,
-    disk: D,
+    values: ValueFiles<D>,
     driver: &Driver<M>,
 ) -> impl FnMut() + use<M, D> {
     let (writes, snapshots) = (Arc::clone(&driver.disk), Arc::clone(&driver.snapshots));
     let driver = Arc::clone(&driver.mailbox);
-    let mut current = None;
+    let mut current = OpenSnapshot::new(values.clone());
     move || {
         let fatal = |error: LogError| DriverInput::Fatal(error.to_string());
         let (mut waiting, mut jobs) = (Vec::new(), Vec::new());
         writes.take(&mut waiting, Some(Duration::ZERO));
         if !waiting.is_empty() {
             let persisted = |ticket| DriverInput::Input(Input::Persisted { ticket });
-            driver.push(write(&mut log, &mut waiting, &writes).map_or_else(fatal, persisted));
+            driver.push(
+                write(&mut log, &values, &mut waiting, &writes).map_or_else(fatal, persisted),
+            );
         }
         snapshots.take(&mut jobs, Some(Duration::ZERO));
         for job in jobs {
-            if let Err(error) = write_snapshot(&disk, &mut current, job, &driver) {
+            if let Err(error) = write_snapshot(&mut current, job, &driver) {
                 return driver.push(fatal(error));
             }
+        }
+        if let Err(error) = values.reclaim(false) {
+            driver.push(fatal(error));
         }
     }
 }
 
-/// A snapshot that is being written.
+/// The snapshot that is being written, or the last one.
 struct OpenSnapshot<D: Disk> {
-    writer: SnapshotWriter<D>,
+    files: SnapshotFiles<D>,
     begin: Instant,
     bytes: usize,
 }
 
-/// Executes one job for the snapshot that is being written, `current`. Returns only fatal errors.
+impl<D: Disk> OpenSnapshot<D> {
+    fn new(values: ValueFiles<D>) -> Self {
+        Self {
+            files: SnapshotFiles::new(values),
+            begin: Instant::now(),
+            bytes: 0,
+        }
+    }
+}
+
+/// Executes one job for the snapshot that is being written. Returns only fatal errors.
 fn write_snapshot<M: StateMachine, D: Disk>(
-    disk: &D,
-    current: &mut Option<OpenSnapshot<D>>,
-    job: SnapshotJob,
+    open: &mut OpenSnapshot<D>,
+    (job, values): SnapshotWork,
     driver: &Mailbox<DriverInput<M>>,
 ) -> Result<(), LogError> {
     let result = match job {
         SnapshotJob::Begin(meta) => {
-            let (begin, bytes) = (Instant::now(), 0);
-            let writer = SnapshotWriter::begin(disk.clone(), meta);
-            writer.map(|writer| {
-                *current = Some(OpenSnapshot {
-                    writer,
-                    begin,
-                    bytes,
-                });
-            })
+            (open.begin, open.bytes) = (Instant::now(), 0);
+            open.files.begin(meta)
         }
         SnapshotJob::Slice(slice) => {
-            let written = current.as_mut().map_or(Ok(()), |open| {
-                open.bytes += slice.len();
-                open.writer.slice(&slice)
-            });
+            open.bytes += slice.len();
+            let written = open.files.slice(&slice);
             driver.push(DriverInput::Input(Input::SnapshotSliceWritten));
             written
         }
@@ -189,18 +206,16 @@ fn write_snapshot<M: StateMachine, D: Disk>(
             drop(state);
             Ok(())
         }
-        SnapshotJob::End => match current.take() {
-            None => Ok(()),
-            Some(open) => open.writer.finish().map(|meta| {
+        SnapshotJob::End => open.files.end(&values).map(|stored| {
+            if let Some(meta) = stored {
                 metrics::histogram!("quorate_snapshot_seconds").record(open.begin.elapsed());
                 metrics::gauge!("quorate_snapshot_size_bytes").set(open.bytes as f64);
                 tracing::info!(index = meta.index.0, "snapshot stored");
                 driver.push(DriverInput::Input(Input::SnapshotStored(meta)));
-            }),
-        },
+            }
+        }),
     };
     if let Err(error) = result {
-        *current = None;
         if error.is_fatal() {
             return Err(error);
         }
@@ -213,11 +228,11 @@ fn write_snapshot<M: StateMachine, D: Disk>(
 
 /// Restores the snapshot from which a node starts.
 pub(super) fn restore<M: StateMachine, D: Disk>(
-    disk: &D,
+    values: &ValueFiles<D>,
     meta: SnapshotMeta,
     memory_bytes: u64,
 ) -> Result<RestoredState<M>, StartError> {
-    let slices = SnapshotReader::open_lazily(disk, &meta)?;
+    let slices = values.rows(&meta)?;
     let mut restore = SnapshotRestore::new(meta);
     for slice in slices {
         restore.slice(&slice?)?;

@@ -4,18 +4,21 @@
 //! works in *turns*: each turn passes all waiting inputs to the replica, and then executes the outputs. The replica limits the
 //! work of a turn.
 
-use super::disk::DiskJob;
+use super::any_disk::AnyDisk;
+use super::disk::{DiskJob, SnapshotWork};
 use super::inspect::Inspection;
+use super::load::{Load, Readers};
 use super::mailbox::Mailbox;
 use super::peers::Peers;
-use super::requests::ReplySender;
+use super::requests::{Delivery, ReplySender};
 use super::status::{NodeState, NodeStatus};
 use crate::clock;
+use crate::log::values::ValueFiles;
 use crate::machine::StateMachine;
 use crate::replica::{
-    Input, Members, Output, Replica, RequestId, Response, SnapshotJob, Status, TICK,
+    Input, Members, Output, Replica, RequestId, Response, SnapshotJob, Space, Status, TICK,
 };
-use crate::types::{ClockReading, MonoInstant};
+use crate::types::{ClockReading, MonoInstant, NodeId};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +41,10 @@ pub(super) enum DriverInput<M: StateMachine> {
         input: Input<M>,
         permit: OwnedSemaphorePermit,
     },
+    /// The disk space of a peer, or of this node.
+    Space(Option<NodeId>, Space),
+    /// Asks for a snapshot that replaces damaged data.
+    WantSnapshot,
     /// A read of the state, for metrics.
     Inspect(Inspection<M>),
     /// A fatal error.
@@ -70,7 +77,11 @@ pub(super) struct Driver<M: StateMachine> {
     pub(super) replica: Replica<M>,
     pub(super) mailbox: Arc<Mailbox<DriverInput<M>>>,
     pub(super) disk: Arc<Mailbox<DiskJob>>,
-    pub(super) snapshots: Arc<Mailbox<SnapshotJob>>,
+    pub(super) snapshots: Arc<Mailbox<SnapshotWork>>,
+    /// Its closing ends the thread that reclaims space.
+    pub(super) reclaim: Arc<Mailbox<()>>,
+    pub(super) values: ValueFiles<AnyDisk>,
+    pub(super) readers: Arc<Readers>,
     pub(super) peers: Arc<Peers>,
     /// Publishes the events of the state machine after each turn.
     pub(super) events: broadcast::Sender<Arc<Applied<M::Event>>>,
@@ -100,6 +111,7 @@ impl<M: StateMachine> Drop for Driver<M> {
         self.mailbox.close();
         self.disk.close();
         self.snapshots.close();
+        self.reclaim.close();
     }
 }
 
@@ -156,12 +168,10 @@ impl<M: StateMachine> Driver<M> {
                 membership.write_time = self.replica.write_time();
                 false
             });
-            let (state, max) = self.replica.memory_bytes();
-            metrics::gauge!("quorate_state_bytes").set(state as f64);
-            metrics::gauge!("quorate_state_bytes_max").set(max as f64);
+            self.record_sizes();
         }
         self.replica.turn(now, &mut outputs);
-        if let count @ 1.. = count_operations(&outputs) {
+        if let count @ 1.. = count_operations(&outputs) + self.deliver_unloaded() {
             self.operations.increment(count);
         }
         for output in outputs.drain(..) {
@@ -175,6 +185,48 @@ impl<M: StateMachine> Driver<M> {
         }
         (self.inputs, self.outputs) = (inputs, outputs);
         Ok(())
+    }
+
+    fn record_sizes(&self) {
+        let (state, max) = self.replica.memory_bytes();
+        metrics::gauge!("quorate_state_bytes").set(state as f64);
+        metrics::gauge!("quorate_state_bytes_max").set(max as f64);
+        if self.replica.values().is_some() {
+            metrics::gauge!("quorate_values_bytes")
+                .set(self.replica.machine().stored_bytes() as f64);
+        }
+        if let Some(room) = self.replica.room_bytes() {
+            metrics::gauge!("quorate_values_room_bytes").set(room as f64);
+        }
+    }
+
+    /// Passes the responses that lack values to their callers, which read them. Returns the number of new operations among them.
+    fn deliver_unloaded(&mut self) -> u64 {
+        let mut operations = 0;
+        for (id, unloaded) in self.replica.take_unloaded() {
+            operations += u64::from(matches!(unloaded.response(), Response::Executed(_, false)));
+            if let Some(to) = self.pending.remove(&id) {
+                let (view, readers) = (self.values.view(), Arc::clone(&self.readers));
+                // Fails if the caller is gone.
+                let _ = to.send(Delivery::Unloaded(Box::new(Load {
+                    unloaded,
+                    view,
+                    readers,
+                })));
+            }
+        }
+        operations
+    }
+
+    fn report_space(&mut self, peer: Option<NodeId>, space: Space) {
+        let own = self.status.borrow().node;
+        self.replica.report_space(peer.unwrap_or(own), space);
+        if peer.is_none() && self.replica.values().is_some() {
+            self.peers.membership().send_if_modified(|membership| {
+                membership.space = space;
+                false
+            });
+        }
     }
 
     fn handle_input(&mut self, now: ClockReading, input: DriverInput<M>) -> Result<(), String> {
@@ -198,6 +250,14 @@ impl<M: StateMachine> Driver<M> {
             DriverInput::Snapshot { input, permit } => {
                 snapshot_permit = Some(permit);
                 input
+            }
+            DriverInput::Space(peer, space) => {
+                self.report_space(peer, space);
+                return Ok(());
+            }
+            DriverInput::WantSnapshot => {
+                self.replica.want_snapshot();
+                return Ok(());
             }
             DriverInput::Inspect(Inspection(read)) => {
                 read(&self.replica, now);
@@ -224,11 +284,16 @@ impl<M: StateMachine> Driver<M> {
                     self.mailbox.push(DriverInput::Input(failed));
                 }
             }
-            Output::Snapshot(job) => self.snapshots.push(job),
+            Output::Snapshot(SnapshotJob::End) => {
+                if let Some(values) = self.replica.unwritten_values() {
+                    self.snapshots.push((SnapshotJob::End, values));
+                }
+            }
+            Output::Snapshot(job) => self.snapshots.push((job, Default::default())),
             Output::Response { id, result } => {
                 if let Some(to) = self.pending.remove(&id) {
                     // Fails if the caller is gone.
-                    let _ = to.send(result);
+                    let _ = to.send(Delivery::Complete(result));
                 }
             }
             Output::Events(events) => {
@@ -332,7 +397,6 @@ fn count_operations<M: StateMachine>(outputs: &[Output<M>]) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::NodeId;
 
     /// A nearly full disk does not hide the reason why a node is not ready.
     #[test]

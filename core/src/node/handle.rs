@@ -5,6 +5,7 @@ use super::driver::{Applied, DriverInput};
 use super::examine::Examiner;
 use super::mailbox::{Mailbox, Refused};
 use super::peers::Peers;
+use super::requests::Delivery;
 use super::status::NodeStatus;
 use crate::clock;
 use crate::codec;
@@ -347,10 +348,18 @@ impl<M: StateMachine> Node<M> {
             self.shared.mailbox.push(gone);
         });
         match tokio::time::timeout_at(deadline, response).await {
-            Ok(response) => {
+            Ok(delivery) => {
                 ScopeGuard::into_inner(caller_gone);
-                // The driver drops the sender if the node stops with the request in flight.
-                response.unwrap_or(Err(timeout_error))
+                match delivery {
+                    Ok(Delivery::Complete(result)) => result,
+                    Ok(Delivery::Unloaded(load)) => {
+                        let loading =
+                            Box::pin(tokio::time::timeout_at(deadline, load.finish(&self.shared)));
+                        loading.await.ok().flatten().ok_or(timeout_error)
+                    }
+                    // The driver drops the sender if the node stops with the request in flight.
+                    Err(_) => Err(timeout_error),
+                }
             }
             Err(_) => Err(timeout_error),
         }
@@ -388,7 +397,7 @@ mod tests {
             .peers
             .membership()
             .send_modify(|it| it.members = members);
-        crate::node::peers::follow_members(&node.shared, crate::log::MemDisk::default());
+        crate::node::peers::follow_members(&node.shared, crate::log::values::in_memory());
         let lead = |status: &mut NodeStatus| status.replica.leader = Some(NodeId(2));
         node.shared.status.send_modify(lead);
         let query = node.query(Name::new("a").unwrap(), Duration::from_millis(50));

@@ -7,11 +7,12 @@ use super::handle::Shared;
 use super::mailbox::Mailbox;
 use super::start::{blocking, level};
 use super::status::{NodeState, NodeStatus};
-use super::{bootstrap, disk, peers};
+use super::{bootstrap, disk, peers, upkeep};
+use crate::log::values::ValueFiles;
 use crate::log::{self, Identity, Log};
 use crate::machine::StateMachine;
 use crate::output::{self, Destination};
-use crate::replica::{self, HardState, LogEntry, LogWrite, Members, Replica};
+use crate::replica::{self, HardState, LogEntry, LogWrite, Medium, Members, Replica};
 use crate::standalone::PEERS;
 use crate::types::{ClusterId, GroupId, NodeId};
 use crate::{clock, lock};
@@ -23,7 +24,7 @@ const LOG_TARGET: &str = "quorate_core::node::start";
 
 /// The open data directory of a node whose replica does not run yet.
 pub(super) struct OpenedDataDir {
-    pub(super) disk: AnyDisk,
+    pub(super) values: ValueFiles<AnyDisk>,
     pub(super) identity: Identity,
     pub(super) log: Log<AnyDisk>,
     pub(super) recovered: log::Recovered,
@@ -63,7 +64,7 @@ pub(super) async fn run<M: StateMachine>(
     }
     let node = shared.peers.membership().borrow().me.raft_id;
     let OpenedDataDir {
-        disk,
+        values,
         identity,
         log,
         recovered,
@@ -74,12 +75,12 @@ pub(super) async fn run<M: StateMachine>(
         status.state = NodeState::Running;
         "searching for a leader".clone_into(&mut status.reason);
     });
-    let replica = restore(shared, config, &identity, disk.clone(), recovered).await?;
+    let replica = restore(shared, config, &identity, values.clone(), recovered).await?;
     adopt_members(shared, config, replica.newest_members().clone())?;
     if config.peer_listen.is_some() {
-        peers::follow_members(shared, disk.clone());
+        peers::follow_members(shared, values.clone());
     }
-    spawn_driver(shared, config, replica, log, disk)
+    spawn_driver(shared, config, replica, log, values)
 }
 
 /// Waits for the initial peers or for the admission, and records the cluster in the data directory.
@@ -126,7 +127,7 @@ async fn restore<M: StateMachine>(
     shared: &Shared<M>,
     config: &Config,
     identity: &Identity,
-    snapshots: AnyDisk,
+    values: ValueFiles<AnyDisk>,
     recovered: log::Recovered,
 ) -> Result<Replica<M>, StartError> {
     let node = shared.peers.membership().borrow().me.raft_id;
@@ -143,13 +144,19 @@ async fn restore<M: StateMachine>(
         )
         .with_memory(memory_bytes)
     };
+    let medium = config
+        .data_dir
+        .as_ref()
+        .map_or(Medium::Memory, |_| Medium::Disk);
     blocking(&shared.tasks, move || {
         let restored = match recovered.snapshot {
-            Some(meta) => Some(disk::restore::<M, _>(&snapshots, meta, memory_bytes)?),
+            Some(meta) => Some(disk::restore::<M, _>(&values, meta, memory_bytes)?),
             None => None,
         };
-        Replica::new(replica_config, recovered.boot, restored, clock::now())
-            .map_err(StartError::Config)
+        let mut replica = Replica::new(replica_config, recovered.boot, restored, clock::now())
+            .map_err(StartError::Config)?;
+        replica.store_values(medium);
+        Ok(replica)
     })
     .await
 }
@@ -180,22 +187,26 @@ fn adopt_members<M: StateMachine>(
     Ok(())
 }
 
-/// Starts the task that drives the replica, and the threads that write its log and its snapshots.
+/// Starts the task that drives the replica, and the threads that work on its files.
 fn spawn_driver<M: StateMachine>(
     shared: &Arc<Shared<M>>,
     config: &Config,
     replica: Replica<M>,
     log: Log<AnyDisk>,
-    disk: AnyDisk,
+    values: ValueFiles<AnyDisk>,
 ) -> Result<(), StartError> {
     // The replica limits both queues: by the size of its log, and by the number of slices that are not written yet.
     let log_jobs = Arc::new(Mailbox::new(usize::MAX));
     let snapshot_jobs = Arc::new(Mailbox::new(usize::MAX));
+    let reclaim = Arc::new(Mailbox::new(0));
     let driver = Driver {
         replica,
         mailbox: Arc::clone(&shared.mailbox),
         disk: Arc::clone(&log_jobs),
         snapshots: Arc::clone(&snapshot_jobs),
+        reclaim: Arc::clone(&reclaim),
+        values: values.clone(),
+        readers: Arc::default(),
         peers: Arc::clone(&shared.peers),
         events: shared.events.clone(),
         applied: Applied::default(),
@@ -210,20 +221,28 @@ fn spawn_driver<M: StateMachine>(
         on_fatal: on_fatal(shared, config.data_dir.is_some()),
     };
     if clock::is_virtual() {
-        let write = disk::without_threads(log, disk, &driver);
+        let write = disk::without_threads(log, values, &driver);
         shared.tasks.spawn(driver.run(write));
         return Ok(());
     }
     shared.tasks.spawn(driver.run(|| {}));
     let mut threads = lock(&shared.threads);
-    let mailbox = Arc::clone(&shared.mailbox);
+    let handles = || (values.clone(), Arc::clone(&shared.mailbox));
+    let (files, mailbox) = handles();
     threads.push(disk::spawn("quorate-log", move || {
-        disk::run_log(log, &log_jobs, &mailbox);
+        disk::run_log(log, &files, &log_jobs, &mailbox);
     })?);
-    let mailbox = Arc::clone(&shared.mailbox);
+    let (files, mailbox) = handles();
     threads.push(disk::spawn("quorate-snapshots", move || {
-        disk::run_snapshots(&disk, &snapshot_jobs, &mailbox);
+        disk::run_snapshots(files, &snapshot_jobs, &mailbox);
     })?);
+    if M::VALUES_LEVEL.is_some() {
+        let (files, mailbox) = handles();
+        threads.push(disk::spawn("quorate-reclaim", move || {
+            upkeep::run_reclaim(&files, &reclaim, &mailbox);
+        })?);
+        shared.spawn(upkeep::repair(Arc::clone(shared), values));
+    }
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! A running node: the threads, timers, disk and peer connections around the pure [`crate::replica`].
 //!
 //! One task drives the replica and applies entries. It runs on the [`crate::background`] runtime with all network code. One
-//! thread writes and syncs the log, and one writes snapshots. They communicate through mailboxes:
+//! thread writes and syncs the log, one writes snapshots, and one reclaims the space of values. They communicate through mailboxes:
 //!
 //! ```text
 //! API → Node ──inputs──▶ driver task ──writes──▶ disk thread
@@ -28,12 +28,14 @@ mod handle;
 mod host;
 mod inspect;
 mod launch;
+mod load;
 mod mailbox;
 mod peers;
 mod requests;
 mod start;
 mod status;
 mod storage;
+mod upkeep;
 
 pub use crate::replica::Control;
 pub use config::{Config, StartError};

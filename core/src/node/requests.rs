@@ -1,12 +1,21 @@
 //! Properties of the requests in flight: whether they can be retried, and their errors after a timeout.
 
+use super::load::Load;
 use crate::error::{Code, Error};
 use crate::machine::{Origin, StateMachine};
 use crate::replica::{Request, Response};
 use tokio::sync::oneshot;
 
 /// Receives the response to a request.
-pub(super) type ReplySender<M> = oneshot::Sender<Result<Response<M>, Error>>;
+pub(super) type ReplySender<M> = oneshot::Sender<Delivery<M>>;
+
+/// The response to a request.
+#[derive(Debug)]
+pub(super) enum Delivery<M: StateMachine> {
+    Complete(Result<Response<M>, Error>),
+    /// Some of its values must be read from the disk.
+    Unloaded(Box<Load<M>>),
+}
 
 impl<M: StateMachine> Request<M> {
     /// Whether a second execution has no effect.

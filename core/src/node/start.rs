@@ -13,6 +13,7 @@ use super::status::{NodeState, NodeStatus};
 use crate::background;
 use crate::clock;
 use crate::lock;
+use crate::log::values::{Sizes, ValueFiles};
 use crate::log::{self, Identity, Log, MemDisk, RealDisk};
 use crate::machine::StateMachine;
 use crate::memory;
@@ -144,7 +145,8 @@ async fn start_on<M: StateMachine>(
     tasks: TaskTracker,
 ) -> Result<Node<M>, StartError> {
     let number = config.node;
-    let opened = blocking(&tasks, move || open(disk, number, M::NAME)).await?;
+    let memory_bytes = memory_bytes(&config)?;
+    let opened = blocking(&tasks, move || open(disk, number, M::NAME, memory_bytes)).await?;
     let is_member = opened.identity.cluster.is_some();
     if !is_member && config.join.is_none() {
         config.check_bootstrap()?;
@@ -174,7 +176,8 @@ async fn start_on<M: StateMachine>(
         machine: M::NAME,
         level: level::<M>(),
         disk_nearly_full: false,
-        memory_bytes: memory_bytes(&config)?,
+        space: replica::Space::default(),
+        memory_bytes,
     };
     // The stored members count only if the identity names a cluster. An interrupted bootstrap can leave members without one.
     if let Some(cluster) = opened.identity.cluster {
@@ -192,7 +195,7 @@ async fn start_on<M: StateMachine>(
         peers: Arc::new(peers),
         status: watch::Sender::new(NodeStatus::starting(node)),
         events: broadcast::Sender::new(EVENTS_MAX),
-        backups: Backups::new(opened.disk.clone()),
+        backups: Backups::new(opened.values.clone()),
         examiner: Examiner::new(&config),
         permits: Semaphore::new(REQUESTS_MAX),
         last_request: AtomicU64::new(0),
@@ -220,7 +223,7 @@ async fn start_on<M: StateMachine>(
         shared.spawn(schedule.run(internal.clone()));
     }
     if let Some(listener) = listener {
-        let accepting = peers::accept(internal.clone(), opened.disk.clone(), listener, tls);
+        let accepting = peers::accept(internal.clone(), opened.values.clone(), listener, tls);
         shared.spawn(accepting);
     }
     if !is_member && (config.peers.len() > 1 || config.join.is_some()) {
@@ -239,7 +242,12 @@ async fn start_on<M: StateMachine>(
     })
 }
 
-fn open(disk: AnyDisk, node: NodeId, machine: &'static str) -> Result<OpenedDataDir, StartError> {
+fn open(
+    disk: AnyDisk,
+    node: NodeId,
+    machine: &'static str,
+    memory_bytes: u64,
+) -> Result<OpenedDataDir, StartError> {
     let mut identity = match Identity::load(&disk, node)? {
         Some(identity) => identity,
         None => Identity::format(&disk, node, DiskId(rand::random()))?,
@@ -270,7 +278,11 @@ fn open(disk: AnyDisk, node: NodeId, machine: &'static str) -> Result<OpenedData
         );
     }
     Ok(OpenedDataDir {
-        disk,
+        values: ValueFiles::open(
+            disk,
+            recovered.snapshot.as_ref(),
+            Sizes::for_memory(memory_bytes),
+        )?,
         identity,
         log,
         recovered,

@@ -13,6 +13,7 @@
 
 use crate::error::Error;
 use crate::types::{FencingToken, LogTime, MonoInstant, NUMBER_BITS, Name, Principal, Slot, Term};
+use crate::value::{Field, Slice, Values};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt::Debug;
@@ -160,6 +161,11 @@ pub trait StateMachine: Sized + Send + 'static {
     /// and N-1 apply every entry in the same way.
     const LEVEL: u16;
 
+    /// The machine level from which the replica activates the [`Values`] of the state, if its shell can store them. From that
+    /// level on, it also stores idempotency keys in their compact form.
+    #[doc(hidden)]
+    const VALUES_LEVEL: Option<u16> = None;
+
     /// Returns the machine level that a command requires. While a lower level is active, the command is rejected before
     /// it is logged.
     fn command_level(_: &Self::Command) -> u16 {
@@ -302,6 +308,39 @@ pub trait StateMachine: Sized + Send + 'static {
     /// version that supports this machine level must return the same number for the same state, so the digest must not
     /// include generated texts.
     fn digest(&self, level: u16) -> u64;
+
+    /// Returns the values of a state machine that has a [`StateMachine::VALUES_LEVEL`].
+    #[doc(hidden)]
+    fn values(&self) -> Option<&Values> {
+        None
+    }
+
+    /// Like [`StateMachine::values`], for a change.
+    #[doc(hidden)]
+    fn values_mut(&mut self) -> Option<&mut Values> {
+        None
+    }
+
+    /// Returns the size of the stored values to which the rows refer, in bytes. Like [`StateMachine::memory_bytes`], it is an
+    /// estimate.
+    #[doc(hidden)]
+    fn stored_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Visits exactly the fields of a reply that [`Values::show`] has produced, always in the same order.
+    #[doc(hidden)]
+    fn reply_fields(_: &mut Self::Reply, _visit: &mut impl FnMut(Field<'_>)) {}
+
+    /// Like [`StateMachine::reply_fields`], for an answer.
+    #[doc(hidden)]
+    fn answer_fields(_: &mut Self::Answer, _visit: &mut impl FnMut(Field<'_>)) {}
+
+    /// Replaces [`StateMachine::snapshot_slice`] while the values are active. The slice stays empty if the snapshot is complete.
+    #[doc(hidden)]
+    fn snapshot_fill(&mut self, slice: &mut Slice) {
+        slice.rows = self.snapshot_slice(slice.bytes_max).unwrap_or_default();
+    }
 }
 
 /// The volatile state of a leader. Its times are readings of the leader's [`LoopClock`](crate::lease::LoopClock), which

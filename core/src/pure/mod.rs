@@ -9,3 +9,5 @@ pub mod metrics;
 pub mod table;
 pub mod text;
 pub mod types;
+#[doc(hidden)]
+pub mod value;

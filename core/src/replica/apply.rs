@@ -136,6 +136,13 @@ impl<M: StateMachine> Replica<M> {
                 self.wait_queues.found(id, position.as_ref());
                 self.respond(id, result);
             }
+            (ReplyTarget::Caller(id), Outcome::Placeholders(it)) => {
+                self.respond_with_values(id, it)
+            }
+            (ReplyTarget::Waiting { id, position, .. }, Outcome::Placeholders(response)) => {
+                self.wait_queues.found(id, position.as_ref());
+                self.respond_with_values(id, response);
+            }
             (
                 ReplyTarget::Waiting {
                     id,

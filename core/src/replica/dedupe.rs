@@ -7,12 +7,16 @@
 //!
 //! A *client stream* is a sequence of numbered operations of one client. Each operation carries `done_below`, the number below
 //! which the client no longer needs the responses. The response to an idempotency key is stored for a fixed time instead.
+//!
+//! While the values of the state are active, `keys.rs` stores new idempotency keys. The earlier ones expire here.
 
+use super::keys::{KeyRow, Keys};
 use crate::codec::{self, CodecError};
 use crate::error::{Code, Error, Kind};
 use crate::machine::OpKey;
 use crate::table::Table;
 use crate::types::{LogTime, Principal};
+use crate::value::{Slice, Value};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -52,6 +56,9 @@ const STREAM_MEMORY_BYTES: u64 = 256;
 const ANSWER_MEMORY_BYTES: u64 = 64;
 /// The same for the stored response of an idempotency key.
 const KEY_MEMORY_BYTES: u64 = 160;
+
+/// The bytes that each value of a stored response counts toward the limits.
+const VALUE_BYTES: u64 = 32;
 
 /// The assumed size of a stored error. It does not depend on the text.
 const ERROR_BYTES: u64 = 256;
@@ -93,13 +100,18 @@ pub(super) enum Answer {
     Reply(Bytes, u32),
     /// The error. Its text affects neither hashes nor limits, because it can differ between versions.
     Error(Box<Error>),
+    /// Like `Reply`, for a reply with placeholders. It lists their values, which therefore stay live.
+    Placeholders(Bytes, u32, Box<[Value]>),
 }
 
 impl Answer {
     /// Returns the size that counts toward the limits.
-    fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         let content = match self {
             Self::Reply(_, len) => (*len).into(),
+            Self::Placeholders(_, len, values) => {
+                u64::from(*len) + VALUE_BYTES * values.len() as u64
+            }
             Self::Error(_) => ERROR_BYTES,
         };
         content + ANSWER_OVERHEAD_BYTES
@@ -130,6 +142,7 @@ enum Row<'a> {
     Stream(u64, Cow<'a, Stream>),
     Answer((u64, u64), Cow<'a, Answer>),
     Key(u128, Cow<'a, StoredAnswer>),
+    CompactKey((usize, u64), Cow<'a, KeyRow>),
 }
 
 /// The decision about an operation.
@@ -149,6 +162,8 @@ pub(super) struct Dedupe {
     streams: Table<u64, Stream>,
     answers: Table<(u64, u64), Answer>,
     keys: Table<u128, StoredAnswer>,
+    /// Present while the values of the state are active.
+    pub(super) compact: Option<Keys>,
     // The following fields are derived from the tables.
     /// All streams, by the time of their last use.
     idle: BTreeSet<(LogTime, u64)>,
@@ -169,6 +184,7 @@ impl Dedupe {
         self.streams.len() as u64 * STREAM_MEMORY_BYTES
             + (streams.bytes + streams.answers * ANSWER_MEMORY_BYTES)
             + (keys.bytes + keys.answers * KEY_MEMORY_BYTES)
+            + self.compact.as_ref().map_or(0, Keys::memory_bytes)
     }
 
     /// Opens a stream with this new ID.
@@ -217,7 +233,10 @@ impl Dedupe {
             OpKey::Stream { stream, seq, .. } => {
                 self.streams.contains_key(&stream) && !self.answers.contains_key(&(stream, seq))
             }
-            OpKey::Idempotency { key, .. } => !self.keys.contains_key(&key),
+            OpKey::Idempotency { key, .. } => {
+                !self.keys.contains_key(&key)
+                    && !self.compact.as_ref().is_some_and(|it| it.contains(key))
+            }
         }
     }
 
@@ -287,18 +306,26 @@ impl Dedupe {
         key: u128,
         body: u128,
     ) -> DedupeDecision {
-        match self
-            .keys
-            .get(&key)
-            .filter(|kept| time.saturating_ms_since(kept.at) < KEY_KEPT_MS)
-        {
-            Some(kept) if kept.body == body && kept.principal == *principal => {
-                DedupeDecision::Answer(kept.answer.clone())
-            }
+        // The first bits of a hash can contain the lifetime of its key, which a retry may omit.
+        let compared = if self.compact.is_some() {
+            u64::MAX.into()
+        } else {
+            u128::MAX
+        };
+        let kept = self.keys.get(&key);
+        let kept = kept.filter(|kept| time.saturating_ms_since(kept.at) < KEY_KEPT_MS);
+        let found = kept.map(|kept| {
+            let is_same = (kept.body ^ body) & compared == 0 && kept.principal == *principal;
+            (kept.answer.clone(), is_same)
+        });
+        match found.or_else(|| self.compact.as_ref()?.get(time, key, body)) {
+            Some((answer, true)) => DedupeDecision::Answer(answer),
             Some(_) => DedupeDecision::Refuse(Error::new(
                 Code::IdempotencyMismatch,
                 "this idempotency key was used for another request; use a new key for a new request",
             )),
+            // The leader limits the compact keys by the memory of the nodes.
+            None if self.compact.is_some() => DedupeDecision::Execute,
             None => {
                 let usage = self
                     .usage_by_principal
@@ -337,6 +364,9 @@ impl Dedupe {
             }
             OpKey::Idempotency { key, body } => {
                 self.forget_key(key);
+                if let Some(compact) = &mut self.compact {
+                    return compact.store(time, principal, (key, body), answer);
+                }
                 let kept = StoredAnswer {
                     body,
                     principal: principal.clone(),
@@ -361,6 +391,9 @@ impl Dedupe {
 
     /// Removes a limited number of expired rows.
     pub(super) fn advance(&mut self, time: LogTime) {
+        if let Some(compact) = &mut self.compact {
+            compact.expire(time, EXPIRE_PER_ENTRY_MAX);
+        }
         for _ in 0..EXPIRE_PER_ENTRY_MAX {
             let stream = self
                 .idle
@@ -392,6 +425,7 @@ impl Dedupe {
     pub(super) fn has_expired(&self, time: LogTime) -> bool {
         let (idle, aging) = (self.idle.first(), self.aging.first());
         !self.expired.is_empty()
+            || self.compact.as_ref().is_some_and(|it| it.has_expired(time))
             || idle.is_some_and(|(used, _)| time.saturating_ms_since(*used) >= STREAM_IDLE_MS)
             || aging.is_some_and(|(at, _)| time.saturating_ms_since(*at) >= KEY_KEPT_MS)
     }
@@ -473,15 +507,12 @@ impl Dedupe {
         self.streams.snapshot_begin();
         self.answers.snapshot_begin();
         self.keys.snapshot_begin();
+        self.compact.iter_mut().for_each(Keys::snapshot_begin);
     }
 
-    /// Appends rows of the snapshot up to about `bytes_max`. Returns false if there are none left.
-    pub(super) fn snapshot_slice(&mut self, bytes_max: usize, out: &mut Vec<u8>) -> bool {
-        let begun = out.len();
-        let mut put = |row: Row<'_>| {
-            codec::encode_into(&row, out);
-            out.len() < bytes_max
-        };
+    /// Adds the next rows of the snapshot to a slice, which stays empty if there are none left.
+    pub(super) fn snapshot_fill(&mut self, slice: &mut Slice) {
+        let mut put = |row: Row<'_>| slice.put(&row);
         // Each table is complete before the rows of the next one follow.
         let _ = self
             .streams
@@ -491,8 +522,12 @@ impl Dedupe {
                 .snapshot_rows(|at, row| put(Row::Answer(*at, Cow::Borrowed(row))))
             && self
                 .keys
-                .snapshot_rows(|key, row| put(Row::Key(*key, Cow::Borrowed(row))));
-        out.len() > begun
+                .snapshot_rows(|key, row| put(Row::Key(*key, Cow::Borrowed(row))))
+            && self.compact.as_mut().is_none_or(|compact| {
+                compact.snapshot_fill(slice, |slice, at, row| {
+                    slice.put(&Row::CompactKey(at, Cow::Borrowed(row)))
+                })
+            });
     }
 
     pub(super) fn restore(&mut self, mut slice: &[u8]) -> Result<(), CodecError> {
@@ -513,6 +548,17 @@ impl Dedupe {
                     self.answers.insert(at, answer.into_owned());
                 }
                 Row::Key(key, kept) => self.insert_key(key, kept.into_owned()),
+                Row::CompactKey(at, row) => {
+                    if !self
+                        .compact
+                        .as_mut()
+                        .is_some_and(|it| it.restore(at, row.into_owned()))
+                    {
+                        return Err(CodecError::Malformed(
+                            "a key is in the wrong place".to_owned(),
+                        ));
+                    }
+                }
             }
         }
         Ok(())
@@ -523,7 +569,7 @@ impl Dedupe {
         [
             self.streams.len() as u64,
             self.answers.len() as u64,
-            self.keys.len() as u64,
+            (self.keys.len() + self.compact.as_ref().map_or(0, Keys::len)) as u64,
             self.streams_usage.bytes,
         ]
         .into_iter()
@@ -542,12 +588,14 @@ mod tests {
     fn restored(dedupe: &mut Dedupe) -> Dedupe {
         let mut copy = Dedupe::default();
         dedupe.snapshot_begin();
-        let mut slice = Vec::new();
-        while dedupe.snapshot_slice(1 << 10, &mut slice) {
-            copy.restore(&slice).unwrap();
-            slice.clear();
+        loop {
+            let mut slice = Slice::new(crate::value::slice::Mode::Plain, 1 << 10);
+            dedupe.snapshot_fill(&mut slice);
+            if slice.is_empty() {
+                return copy;
+            }
+            copy.restore(&slice.into_rows()).unwrap();
         }
-        copy
     }
 
     /// Replicas must agree on the removed rows, also if one of them was restored from a snapshot in between.

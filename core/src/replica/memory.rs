@@ -6,8 +6,8 @@
 
 use super::replica::Replica;
 use crate::error::{Code, Error};
-use crate::machine::{Growth, StateMachine};
-use crate::types::ClockReading;
+use crate::machine::{Growth, OpKey, StateMachine};
+use crate::types::{ClockReading, Principal};
 
 /// The limit on the state is the memory of the smallest node divided by this number.
 const STATE_SHARE: u64 = 3;
@@ -28,13 +28,17 @@ const REJECT_RESULTS: u64 = 10;
 /// The threshold for new client streams and for responses that are stored for retries.
 const REJECT_KEYS: u64 = 11;
 
+/// The part of the limit, in sixteenths, that the plain idempotency keys of one principal may use in their compact form. It is
+/// below [`RELEASE`], so that other callers can continue.
+const KEYS_OF_PRINCIPAL: u64 = 9;
+
 /// The delay before a rejected caller should retry.
 const RETRY_AFTER_MS: u64 = 1_000;
 
 impl<M: StateMachine> Replica<M> {
     /// Returns the approximate memory of the state and of the operations that wait to be logged, in bytes.
     fn state_bytes(&self) -> u64 {
-        self.state.memory_bytes() + self.pending.bytes() as u64
+        self.state.memory_bytes() + self.values_memory_bytes() + self.pending.bytes() as u64
     }
 
     /// Returns the limit on the memory of the state in bytes, which depends on the smallest node.
@@ -49,11 +53,14 @@ impl<M: StateMachine> Replica<M> {
         (self.state_bytes(), self.state_bytes_max() / 8 * REJECT_NEW)
     }
 
-    /// Fails if the nodes do not have enough memory for a command. If the command completes work and there is no memory to
+    /// Fails if the nodes do not have enough memory or disk space for a command. If the command completes work and there is no memory to
     /// start new work, removes the part of the command that would do so.
     pub(super) fn check_memory(&self, command: &mut M::Command) -> Result<(), Error> {
         let part = match M::growth(command) {
-            Growth::Adds => REJECT_NEW,
+            Growth::Adds => {
+                self.check_room()?;
+                REJECT_NEW
+            }
             Growth::Continues => REJECT_WORK,
             Growth::Completes => {
                 if self.state_bytes() >= self.state_bytes_max() / 8 * REJECT_WORK {
@@ -87,19 +94,44 @@ impl<M: StateMachine> Replica<M> {
         Err(Error::new(Code::OverQuota, detail).retry_after_ms(RETRY_AFTER_MS))
     }
 
-    /// Proposes the removal of data that is stored only for inspection, if memory is low. This begins before the leader has to
-    /// reject new data.
-    pub(super) fn release_memory(&mut self, now: ClockReading) {
-        let is_low = self.state_bytes() >= self.state_bytes_max() / 8 * RELEASE;
-        let (index, time) = (self.state.index, self.log_time(now));
-        let leader_term = self.leader_term.as_mut();
-        let Some(leader_term) =
-            leader_term.filter(|term| is_low && index >= term.last_eviction_index)
+    /// Fails if a principal has no quota left for this new key.
+    pub(super) fn check_key_quota(&self, principal: &Principal, key: &OpKey) -> Result<(), Error> {
+        let (OpKey::Idempotency { body, .. }, Some(keys)) = (key, &self.state.dedupe.compact)
         else {
+            return Ok(());
+        };
+        let max = self.state_bytes_max() / 16 * KEYS_OF_PRINCIPAL;
+        if keys
+            .quota_used(principal, *body)
+            .is_none_or(|used| used < max)
+        {
+            return Ok(());
+        }
+        let detail = format!(
+            "the idempotency keys of this caller need {} MiB of memory, because each is stored for an hour; send the header Idempotency-Key-Ttl with a shorter time, or give every node more memory",
+            max >> 20
+        );
+        Err(Error::new(Code::OverQuota, detail).retry_after_ms(RETRY_AFTER_MS))
+    }
+
+    /// Proposes the removal of data that is stored only for inspection, if memory is low or a disk is full. With memory, this
+    /// begins before the leader has to reject new data.
+    pub(super) fn release_memory(&mut self, now: ClockReading) {
+        let is_low = self.state_bytes() >= self.state_bytes_max() / 8 * RELEASE
+            || self.room_bytes() == Some(0);
+        let (index, time) = (self.state.index, self.log_time(now));
+        let may_exceed_quota =
+            self.state.dedupe.memory_bytes() >= self.state_bytes_max() / 16 * KEYS_OF_PRINCIPAL;
+        let leader_term = self.leader_term.as_mut();
+        let Some(leader_term) = leader_term.filter(|term| index >= term.last_eviction_index) else {
             return;
         };
         // Stored responses expire only when an entry is applied, and an idle cluster would propose no entry.
-        leader_term.needs_entry_to_free_responses = self.state.dedupe.has_expired(time);
+        leader_term.needs_entry_to_free_responses =
+            (is_low || may_exceed_quota) && self.state.dedupe.has_expired(time);
+        if !is_low {
+            return;
+        }
         let Some(command) = self.state.machine.release_memory(time) else {
             return;
         };

@@ -10,11 +10,12 @@
 //! - `leader.rs`: the state and the work of a leader; `followers.rs`: its view of the followers; `transfer.rs`: the
 //!   choice of its successor
 //! - `members.rs`: the members and the steps of a change; `change.rs`: its validation; `membership.rs`: its entries
-//! - `replicated_state.rs`: the state that all replicas share, a pure function of the log; `dedupe.rs`: its stored responses
+//! - `replicated_state.rs`: the state that all replicas share, a pure function of the log; `dedupe.rs`, `keys.rs`: its stored
+//!   responses
 //! - `pending.rs`, `wait_queues.rs`, `reads.rs`, `watches.rs`: waiting requests; `pending_writes.rs`: writes in progress;
 //!   `window.rs`: the log in memory
 //! - `entry.rs`: the payload of an entry; `log_time.rs`: its time; `snapshot.rs`: creates and installs snapshots
-//! - `memory.rs`: the limit on the size of the state
+//! - `memory.rs`, `space.rs`: the limits of memory and disks; `values.rs`: the data outside the rows
 //! - `vote_restriction.rs`: withholds votes after damage; `agreement.rs`: detects diverged replicas; `levels.rs`: machine levels
 //! - `restore.rs`: the first state of a cluster that is restored from another one
 //! - `wire.rs`: conversions to and from raft's types
@@ -29,6 +30,7 @@ mod election;
 mod entry;
 mod followers;
 mod input;
+mod keys;
 mod leader;
 mod levels;
 mod log_time;
@@ -48,12 +50,14 @@ mod replicated_state;
 mod request;
 mod restore;
 mod snapshot;
+mod space;
 mod status;
 mod step;
 #[cfg(test)]
 pub(crate) mod tests;
 mod transfer;
 mod turn;
+mod values;
 mod vote_restriction;
 mod wait_queues;
 mod watches;
@@ -73,7 +77,11 @@ pub use output::{HardState, LogEntry, LogWrite, Output, SnapshotJob, SnapshotMet
 pub use replica::Replica;
 pub use request::{Request, RequestId, Response};
 pub use snapshot::{RestoredState, SnapshotRestore};
+#[doc(hidden)]
+pub use space::Space;
 pub(crate) use transfer::is_much_slower;
+#[doc(hidden)]
+pub use values::{Medium, Unloaded};
 pub use wire::meta_of as snapshot_meta;
 pub(crate) use wire::{id_from_wire, id_to_wire};
 

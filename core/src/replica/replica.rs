@@ -18,6 +18,7 @@ use super::reads::Reads;
 use super::replicated_state::{Outcome, ReplicatedState};
 use super::request::{RequestId, Response};
 use super::snapshot::{RestoredState, Snapshots};
+use super::values::Storage;
 use super::vote_restriction::VoteRestriction;
 use super::wait_queues::WaitQueues;
 use super::watches::Watches;
@@ -93,6 +94,7 @@ pub struct Replica<M: StateMachine> {
     /// The followers that were already asked to take over the leadership. It is `Some` while this node must stop leading.
     pub(super) transfer: Option<Vec<NodeId>>,
     pub(super) snapshots: Snapshots<M>,
+    pub(super) storage: Storage<M>,
     /// The clock for the timers of leases and writes. It pauses while the event loop is stalled, and is unrelated to the log time.
     pub(super) loop_clock: LoopClock,
     pub(super) status: Option<Status>,
@@ -175,6 +177,7 @@ impl<M: StateMachine> Replica<M> {
         let reads = Reads::new(config.node, config.boot_nonce);
         let mut replica = Self {
             snapshots: Snapshots::default(),
+            storage: Storage::default(),
             config,
             raw,
             state,

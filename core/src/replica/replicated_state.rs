@@ -13,6 +13,7 @@ use crate::hash;
 use crate::machine::{ApplyContext, Op, OpKey, Origin, StateMachine, next_number};
 use crate::planted::{self, Bug};
 use crate::types::{FencingToken, LogIndex, LogTime, Principal, Slot, Term};
+use crate::value::{Field, Value, Values};
 use bytes::Bytes;
 use std::collections::VecDeque;
 
@@ -38,11 +39,22 @@ pub(super) fn numbers_in(ms: u64) -> u64 {
 pub(super) enum Outcome<M: StateMachine> {
     /// The response to the caller.
     Response(Result<Response<M>, Error>),
+    /// The response to the caller, with placeholders for its values.
+    Placeholders(Response<M>),
     /// The command was not executed, because it would have found nothing, like a lease request on an empty queue, and its
     /// caller can wait.
     Waits(Op<M::Command>),
     /// The operation came from the leader itself, which needs no outcome.
     Own,
+}
+
+impl<M: StateMachine> Outcome<M> {
+    fn executed(result: Result<M::Reply, Error>, is_stored: bool, has_placeholders: bool) -> Self {
+        match result.map(|reply| Response::Executed(reply, is_stored)) {
+            Ok(response) if has_placeholders => Self::Placeholders(response),
+            result => Self::Response(result),
+        }
+    }
 }
 
 /// The state that all replicas have in common.
@@ -60,6 +72,8 @@ pub(super) struct ReplicatedState<M> {
     /// This replica's hash at the index of the leader's last check.
     pub(super) checked: Option<(LogIndex, u64)>,
     recent: VecDeque<(LogIndex, u64)>,
+    /// Whether the shell can store values.
+    allows_values: bool,
     /// The principal of the leader's own operations.
     own: Principal,
     scratch: Vec<u8>,
@@ -79,6 +93,7 @@ impl<M: StateMachine> ReplicatedState<M> {
             dedupe: Dedupe::default(),
             checked: None,
             recent: VecDeque::with_capacity(RECENT_HASHES_MAX),
+            allows_values: false,
             own: Principal("_leader".into()),
             scratch: Vec::new(),
         }
@@ -92,6 +107,27 @@ impl<M: StateMachine> ReplicatedState<M> {
     /// Returns the approximate memory of the state in bytes.
     pub(super) fn memory_bytes(&self) -> u64 {
         self.dedupe.memory_bytes() + self.machine.memory_bytes()
+    }
+
+    /// Returns the values of the state machine if they are active.
+    pub(super) fn values(&self) -> Option<&Values> {
+        self.machine.values().filter(|values| values.is_active())
+    }
+
+    /// Lets the values become active with their machine level.
+    pub(super) fn allow_values(&mut self) {
+        self.allows_values = true;
+    }
+
+    fn activate_level(&mut self, level: u16) {
+        self.level = self.level.max(level);
+        if self.allows_values
+            && M::VALUES_LEVEL.is_some_and(|first| self.level >= first)
+            && let Some(values) = self.machine.values_mut()
+        {
+            values.activate();
+            self.dedupe.compact.get_or_insert_default();
+        }
     }
 
     /// Applies an entry without operations: the one with which raft opens a term, or a configuration.
@@ -136,7 +172,8 @@ impl<M: StateMachine> ReplicatedState<M> {
             self.dedupe.digest(),
             self.machine.digest(self.level),
         ];
-        self.hash = seal.into_iter().fold(self.hash, hash::fold);
+        let seal = seal.into_iter().chain(self.values().map(Values::end));
+        self.hash = seal.fold(self.hash, hash::fold);
         self.record_hash();
     }
 
@@ -187,7 +224,7 @@ impl<M: StateMachine> ReplicatedState<M> {
                 self.dedupe.open(self.time, principal, id)
             }
             Control::Activate { level } => {
-                self.level = self.level.max(level);
+                self.activate_level(level);
                 Ok(self.level.into())
             }
             Control::RaiseCounter { at_least } if at_least > COUNTER_BEGIN_MAX => {
@@ -212,18 +249,19 @@ impl<M: StateMachine> ReplicatedState<M> {
             DedupeDecision::Execute => None,
             DedupeDecision::Refuse(error) => Some(Outcome::Response(Err(error))),
             DedupeDecision::Answer(answer) => {
+                let has_placeholders = matches!(answer, Answer::Placeholders(..));
                 let result = match answer {
                     Answer::Error(error) => Err(*error),
-                    Answer::Reply(reply, _) => codec::decode(&reply).map_err(|error| {
-                        Error::new(
-                            Code::OutcomeUnknown,
-                            format!("the stored reply cannot be decoded: {error}"),
-                        )
-                    }),
+                    Answer::Reply(reply, _) | Answer::Placeholders(reply, ..) => {
+                        codec::decode(&reply).map_err(|error| {
+                            Error::new(
+                                Code::OutcomeUnknown,
+                                format!("the stored reply cannot be decoded: {error}"),
+                            )
+                        })
+                    }
                 };
-                Some(Outcome::Response(
-                    result.map(|reply| Response::Executed(reply, true)),
-                ))
+                Some(Outcome::executed(result, true, has_placeholders))
             }
         }
     }
@@ -242,7 +280,14 @@ impl<M: StateMachine> ReplicatedState<M> {
             token_last: &mut self.token_last,
             events,
         };
-        let result = self.machine.apply(&mut ctx, command);
+        let mut result = self.machine.apply(&mut ctx, command);
+        let (mut has_placeholders, mut values) = (false, Vec::new());
+        if let (Ok(reply), Some(_)) = (&mut result, self.values()) {
+            M::reply_fields(reply, &mut |field: Field<'_>| {
+                has_placeholders |= !field.is_empty();
+                values.extend(key.and_then(|_| field.reference()).map(Value::Stored));
+            });
+        }
         self.scratch.clear();
         let hinted = match &result {
             Ok(reply) => codec::encode_without_hints(reply, &mut self.scratch),
@@ -267,13 +312,16 @@ impl<M: StateMachine> ReplicatedState<M> {
                     } else {
                         Bytes::copy_from_slice(&self.scratch)
                     };
-                    Answer::Reply(bytes, len)
+                    match has_placeholders {
+                        true => Answer::Placeholders(bytes, len, values.into()),
+                        false => Answer::Reply(bytes, len),
+                    }
                 }
                 Err(error) => Answer::Error(Box::new(error.clone())),
             };
             self.dedupe.store(self.time, principal, key, answer);
         }
-        Outcome::Response(result.map(|reply| Response::Executed(reply, false)))
+        Outcome::executed(result, false, has_placeholders)
     }
 
     /// Looks up the hash that this replica had at the index of the leader's check. A difference alone does not show

@@ -9,6 +9,7 @@ use super::wire;
 use crate::codec;
 use crate::machine::{ApplyContext, StateMachine};
 use crate::types::{ClusterId, FencingToken, LogIndex, LogTime, Principal, Term};
+use crate::value::{Unwritten, Values};
 
 /// The approximate size of a slice of the first snapshot in bytes.
 const SLICE_BYTES: usize = 256 << 10;
@@ -28,6 +29,7 @@ impl<M: StateMachine> RestoredState<M> {
             Some(Self { meta, state }) => (meta, state),
             None => (SnapshotMeta::default(), ReplicatedState::new()),
         };
+        state.allow_values();
         for LogEntry {
             index,
             term,
@@ -106,12 +108,13 @@ impl<M: StateMachine> RestoredState<M> {
         longest_lease_ms
     }
 
-    /// Returns the metadata and the slices of the snapshot that [`Self::begin_cluster`] has prepared.
-    pub(crate) fn into_snapshot(self) -> (SnapshotMeta, impl Iterator<Item = Vec<u8>>) {
+    /// Returns the metadata, the slices and the new values of the snapshot that [`Self::begin_cluster`] has prepared.
+    pub(crate) fn into_snapshot(self) -> (SnapshotMeta, impl Iterator<Item = Vec<u8>>, Unwritten) {
         let Self { meta, mut state } = self;
         let head = state.snapshot_begin();
+        let unwritten = state.values().map(Values::unwritten).unwrap_or_default();
         let slices = std::iter::from_fn(move || state.snapshot_slice(SLICE_BYTES));
-        (meta, std::iter::once(head).chain(slices))
+        (meta, std::iter::once(head).chain(slices), unwritten)
     }
 }
 
@@ -220,7 +223,7 @@ mod tests {
             let mut restored = load(backup);
             let member = Member::voter(NodeId(1), DiskId(1));
             let longest_lease_ms = restored.begin_cluster(ClusterId(2), member, backup.2, self.now);
-            let (meta, slices) = restored.into_snapshot();
+            let (meta, slices, _) = restored.into_snapshot();
             self.state = load(&(meta, slices.collect(), self.now)).state;
             longest_lease_ms
         }

@@ -4,6 +4,9 @@
 //! The first slice contains the *head*, which has the scalar values of the state, such as its index and its time. The responses
 //! that are stored for retries follow, and then the slices of the state machine. The head contains the digest of the state
 //! machine, so that a restored state can be compared with the original.
+//!
+//! While the [values](crate::value) are active, the shell adds them to the snapshot, and keeps the unchanged slices of the
+//! previous one.
 
 use super::output::{LogWrite, Output, SnapshotJob, SnapshotMeta};
 use super::pending_writes::AfterPersist;
@@ -18,6 +21,8 @@ use crate::error::{Code, Error};
 use crate::machine::StateMachine;
 use crate::standalone::MEMORY_BYTES;
 use crate::types::{ClockReading, FencingToken, LogIndex, LogTime, MonoInstant, NodeId, Term};
+use crate::value::slice::{DEDUPE, HEAD, MACHINE, Mode};
+use crate::value::{Slice, Values};
 use quorate_proto::peer::RaftMessage;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -40,14 +45,11 @@ struct Head {
     token_last: FencingToken,
     hash: u64,
     machine_digest: u64,
+    /// The next address, if the values are active.
+    values_end: Option<u64>,
     #[cfg(feature = "next-level")]
     added: crate::next_level::Added,
 }
-
-/// The first byte of a slice, which determines the part of the state that it contains.
-const HEAD: u8 = 0;
-const DEDUPE: u8 = 1;
-const MACHINE: u8 = 2;
 
 /// The snapshots that are being created or received.
 pub(super) struct Snapshots<M: StateMachine> {
@@ -58,6 +60,8 @@ pub(super) struct Snapshots<M: StateMachine> {
     /// The size of the last snapshot in bytes, or zero before the first one.
     last_bytes: u64,
     taking: Option<Taking>,
+    /// Whether the shell has stored the last snapshot that began, with tracked slices.
+    has_slices: bool,
     /// The number of slices that are not reported as written, including those of abandoned snapshots.
     unwritten: usize,
     /// The time at which a failed snapshot is retried, independent of the number of applied entries.
@@ -77,6 +81,9 @@ struct Taking {
     bytes: u64,
     /// Whether all slices are created and the file is being completed.
     storing: bool,
+    mode: Mode,
+    /// The next address of the values at its start.
+    values_end: u64,
 }
 
 impl<M: StateMachine> Default for Snapshots<M> {
@@ -86,6 +93,7 @@ impl<M: StateMachine> Default for Snapshots<M> {
             applied_memory_bytes: 0,
             last_bytes: 0,
             taking: None,
+            has_slices: false,
             unwritten: 0,
             retry_at: None,
             incoming: None,
@@ -149,6 +157,7 @@ impl<M: StateMachine> Replica<M> {
                         || self.snapshots.applied_bytes >= self.snapshot_after()
                         || self.log_needs_room()
                         || self.snapshot_lacks_member()
+                        || self.values_need_snapshot(now.mono)
                 }
             };
             // A new member knows its configuration before it has applied the entry of that configuration. It takes no snapshot
@@ -161,7 +170,14 @@ impl<M: StateMachine> Replica<M> {
                 }
                 return;
             }
-            if !due || self.pending_writes.installing() {
+            // The shell tells the values of two snapshots apart by their indexes.
+            let stored = self
+                .raw
+                .store()
+                .stored()
+                .filter(|_| self.values().is_some());
+            let is_stored = stored.is_some_and(|meta| meta.index >= self.state.index);
+            if !due || is_stored || self.pending_writes.installing() {
                 return;
             }
             self.begin_snapshot(now);
@@ -173,7 +189,10 @@ impl<M: StateMachine> Replica<M> {
             return;
         };
         taking.last_slice = now.mono;
-        match self.state.snapshot_slice(self.config.snapshot_slice_bytes) {
+        match self
+            .state
+            .next_slice(taking.mode, self.config.snapshot_slice_bytes)
+        {
             Some(slice) => {
                 taking.bytes += slice.len() as u64;
                 self.snapshots.unwritten += 1;
@@ -244,11 +263,19 @@ impl<M: StateMachine> Replica<M> {
         self.snapshots.applied_bytes = 0;
         self.snapshots.applied_memory_bytes = 0;
         self.snapshots.retry_at = None;
+        self.storage.at_snapshot = (self.state.machine.stored_bytes(), now.mono);
+        let has_slices = std::mem::take(&mut self.snapshots.has_slices);
+        let mode = match std::mem::take(&mut self.storage.wants_snapshot) {
+            false if has_slices => Mode::Incremental,
+            _ => self.state.full_mode(),
+        };
         self.snapshots.taking = Some(Taking {
             meta: meta.clone(),
             last_slice: now.mono,
             bytes: head.len() as u64,
             storing: false,
+            mode,
+            values_end: self.values().map_or(0, Values::end),
         });
         self.snapshots.unwritten += 1;
         self.out.push(Output::Snapshot(SnapshotJob::Begin(meta)));
@@ -261,9 +288,13 @@ impl<M: StateMachine> Replica<M> {
             .snapshots
             .taking
             .take_if(|taking| taking.storing && taking.meta == meta);
-        if expected.is_none() {
+        let Some(taken) = expected else {
             // A snapshot from the leader was installed in the meantime.
             return;
+        };
+        self.snapshots.has_slices = taken.mode != Mode::Plain;
+        if let Some(values) = self.state.machine.values_mut() {
+            values.written(taken.values_end, self.config.log_slack_bytes);
         }
         let keep = Keep {
             slack_bytes: self.config.log_slack_bytes,
@@ -342,6 +373,9 @@ impl<M: StateMachine> Replica<M> {
             wanted: self.snapshots.wanted,
             ..Snapshots::default()
         };
+        if let Some(medium) = self.storage.medium {
+            self.store_values(medium);
+        }
         self.members.clone_from(&meta.members);
         self.learn_members(meta.members.clone());
         self.raw.mut_store().restart(meta.clone());
@@ -368,6 +402,7 @@ impl<M: StateMachine> ReplicatedState<M> {
             token_last: self.token_last,
             hash: self.hash,
             machine_digest: self.machine.digest(self.level),
+            values_end: self.values().map(Values::end),
             #[cfg(feature = "next-level")]
             added: crate::next_level::Added::at(self.level),
         };
@@ -378,14 +413,27 @@ impl<M: StateMachine> ReplicatedState<M> {
         slice
     }
 
-    /// Returns the next slice, or `None` when the snapshot is complete.
+    /// Returns the mode of a snapshot that keeps no slice.
+    fn full_mode(&self) -> Mode {
+        self.values().map_or(Mode::Plain, |_| Mode::Full)
+    }
+
+    /// Returns the next slice of a snapshot that keeps none, or `None` when it is complete.
     pub(super) fn snapshot_slice(&mut self, bytes_max: usize) -> Option<Vec<u8>> {
-        let mut slice = vec![DEDUPE];
-        if !self.dedupe.snapshot_slice(bytes_max, &mut slice) {
-            slice = vec![MACHINE];
-            slice.extend(self.machine.snapshot_slice(bytes_max)?);
+        self.next_slice(self.full_mode(), bytes_max)
+    }
+
+    fn next_slice(&mut self, mode: Mode, bytes_max: usize) -> Option<Vec<u8>> {
+        let mut slice = Slice::new(mode, bytes_max);
+        self.dedupe.snapshot_fill(&mut slice);
+        if !slice.is_empty() {
+            return Some(slice.finish(DEDUPE));
         }
-        Some(slice)
+        if mode == Mode::Plain {
+            return Some([vec![MACHINE], self.machine.snapshot_slice(bytes_max)?].concat());
+        }
+        self.machine.snapshot_fill(&mut slice);
+        (!slice.is_empty()).then(|| slice.finish(MACHINE))
     }
 }
 
@@ -430,6 +478,10 @@ impl<M: StateMachine> SnapshotRestore<M> {
                 let head: Head = codec::decode(rest)?;
                 if (head.index, head.term) != (self.meta.index, self.meta.term) {
                     return Err(self.malformed("its head belongs to another snapshot"));
+                }
+                if let (Some(end), Some(values)) = (head.values_end, state.machine.values_mut()) {
+                    *values = Values::after(end);
+                    state.dedupe.compact.get_or_insert_default();
                 }
                 self.head = Some(head);
             }

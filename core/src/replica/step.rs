@@ -13,7 +13,7 @@ use super::vote_restriction::VoteRestriction;
 use super::wait_queues::WaitingOp;
 use super::wire::{self, Refusal, View};
 use crate::error::{Code, Error};
-use crate::machine::{LeaderState, Op, Origin, StateMachine};
+use crate::machine::{Growth, LeaderState, Op, Origin, StateMachine};
 use crate::types::{ClockReading, LogIndex, MonoInstant, NodeId, Term};
 use quorate_proto::peer::RaftMessage;
 use raft::SnapshotStatus;
@@ -101,6 +101,7 @@ impl<M: StateMachine> Replica<M> {
 
     fn tick(&mut self, now: ClockReading) {
         self.ticks += 1;
+        self.update_room(now);
         self.fail_unresolved(now, 0);
         if self.is_leader() {
             // A damaged heartbeat may have set `suspected_loss`. A leader receives no later heartbeat that could clear it.
@@ -355,35 +356,36 @@ impl<M: StateMachine> Replica<M> {
                 ))
             }
             Request::Execute(op) => {
-                self.check_log_space()?;
+                self.check_log_space(M::growth(&op.command))?;
                 let key = match &op.origin {
-                    Origin::Client { key, .. } => key.as_ref(),
+                    Origin::Client { key, principal } => key.as_ref().map(|key| (key, principal)),
                     _ => None,
                 };
                 // A retry adds nothing, because it receives the stored response.
-                if key.is_some_and(|key| !self.state.dedupe.is_new(key)) {
+                if key.is_some_and(|(key, _)| !self.state.dedupe.is_new(key)) {
                     return Ok(());
                 }
-                if key.is_some() {
+                if let Some((key, principal)) = key {
                     self.check_memory_for_retries()?;
+                    self.check_key_quota(principal, key)?;
                 }
                 self.check_memory(&mut op.command)
             }
             // Of the memory limits, only the one for retries applies, because a client must open a stream before it can remove
             // data.
             Request::Control { .. } => {
-                self.check_log_space()?;
+                self.check_log_space(Growth::Removes)?;
                 self.check_memory_for_retries()
             }
             _ => Ok(()),
         }
     }
 
-    fn check_log_space(&self) -> Result<(), Error> {
+    fn check_log_space(&self, growth: Growth) -> Result<(), Error> {
         if !self.pending.has_room(&self.config) {
             return Err(busy("operations arrive faster than they can be logged"));
         }
-        if self.disk_nearly_full {
+        if self.disk_nearly_full && !self.may_free_space(growth) {
             return Err(Error::new(
                 Code::StorageFull,
                 "the disk of the leader is nearly full; free space on the volume of its data directory",

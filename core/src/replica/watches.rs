@@ -85,7 +85,10 @@ impl<M: StateMachine> Replica<M> {
                 return;
             }
         };
-        self.respond(id, result.map(Response::Answered));
+        match result.map(Response::Answered) {
+            Ok(response) if self.values().is_some() => self.respond_with_values(id, response),
+            result => self.respond(id, result),
+        }
     }
 
     /// Serves the queries whose objects the last entry has changed.

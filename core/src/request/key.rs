@@ -19,6 +19,20 @@ pub const STREAM_KEY: &str = "quorate-stream";
 /// The maximum length of an `Idempotency-Key`, which is enough for a few UUIDs.
 const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
 
+/// The times for which a cluster can store an idempotency key, in seconds. The last one is that of a plain key.
+#[doc(hidden)]
+pub const KEY_LIFETIMES_S: [u64; 3] = [60, 600, 3600];
+
+/// A key with a shorter lifetime has this number plus the index of its lifetime in the first 64 bits of its request's hash.
+const LIFETIME_MARK: u64 = u64::from_be_bytes(*b"QRKEYLT\0");
+
+/// Returns the index in [`KEY_LIFETIMES_S`] for a key whose request has this hash.
+#[cfg(feature = "replica")]
+pub(crate) fn key_lifetime(body: u128) -> usize {
+    let index = ((body >> 64) as u64).wrapping_sub(LIFETIME_MARK);
+    index.min(KEY_LIFETIMES_S.len() as u64 - 1) as usize
+}
+
 /// Returns the first 128 bits of the SHA-256 hash of the parts. Each part is preceded by its length, so that different
 /// lists of parts have different hashes.
 fn digest(parts: &[&[u8]]) -> u128 {
@@ -72,6 +86,22 @@ impl OpKey {
                 body,
             },
             numbered @ Self::Stream { .. } => numbered,
+        }
+    }
+
+    /// Declares that the caller needs an idempotency key only for this long, so that the cluster may free it earlier. Use it only
+    /// from [`StateMachine::VALUES_LEVEL`](crate::machine::StateMachine::VALUES_LEVEL) on. Before that, the cluster would take
+    /// a retry without the declaration for another request.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn needed_for(self, seconds: u64) -> Self {
+        let shorter = &KEY_LIFETIMES_S[..KEY_LIFETIMES_S.len() - 1];
+        match (&self, shorter.iter().position(|kept| seconds <= *kept)) {
+            (&Self::Idempotency { key, body }, Some(index)) => Self::Idempotency {
+                key,
+                body: u128::from(LIFETIME_MARK + index as u64) << 64 | u128::from(body as u64),
+            },
+            _ => self,
         }
     }
 }

@@ -112,6 +112,11 @@ pub struct RaftFrame {
     /// The typical duration of a write to the sender's log. Valid if wall_ms is present. 0 if it is unknown.
     #[prost(uint64, tag = "5")]
     pub write_us: u64,
+    /// The volume of the sender's data directory. Valid if wall_ms is present. 0 at a machine level without values.
+    #[prost(uint64, tag = "6")]
+    pub free_bytes: u64,
+    #[prost(uint64, tag = "7")]
+    pub total_bytes: u64,
 }
 /// One raft message of one group. The fields have the meaning of the Raft paper and thesis
 /// (Ongaro 2014) and of raft-rs.
@@ -192,6 +197,12 @@ pub struct SnapshotHeader {
     #[prost(uint32, tag = "5")]
     pub level: u32,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SnapshotWanted {
+    /// The receiver has all values below this address.
+    #[prost(uint64, tag = "1")]
+    pub values_from: u64,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotChunk {
     /// A whole slice of the snapshot.
@@ -208,6 +219,20 @@ pub struct SnapshotResult {
     /// The reason if the snapshot was not stored.
     #[prost(string, optional, tag = "1")]
     pub error: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ValuesRequest {
+    /// The addresses, encoded with the codec of quorate-core.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub ranges: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ValuesResponse {
+    /// The addresses and their bytes, or empty if the node lacks one of them.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub block: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "2")]
+    pub crc32: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ForwardRequest {
@@ -269,11 +294,14 @@ pub enum Purpose {
     /// The caller sends RaftFrames. Any of them may be lost.
     Raft = 1,
     /// The caller sends a RaftMessage with a SnapshotHeader, and SnapshotChunks. It receives a SnapshotResult.
+    /// If the machine level of the snapshot has values, the caller first waits for a SnapshotWanted.
     Snapshot = 2,
     /// A follower sends ForwardRequests to the leader. It receives ForwardAnswers in any order.
     Forward = 3,
     /// The caller receives one quorate.cluster.v1.Facts.
     Facts = 4,
+    /// The caller sends a ValuesRequest, and receives a ValuesResponse.
+    Values = 5,
 }
 impl Purpose {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -287,6 +315,7 @@ impl Purpose {
             Self::Snapshot => "PURPOSE_SNAPSHOT",
             Self::Forward => "PURPOSE_FORWARD",
             Self::Facts => "PURPOSE_FACTS",
+            Self::Values => "PURPOSE_VALUES",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -297,6 +326,7 @@ impl Purpose {
             "PURPOSE_SNAPSHOT" => Some(Self::Snapshot),
             "PURPOSE_FORWARD" => Some(Self::Forward),
             "PURPOSE_FACTS" => Some(Self::Facts),
+            "PURPOSE_VALUES" => Some(Self::Values),
             _ => None,
         }
     }

@@ -130,6 +130,8 @@ fn raft_message(kind: u32) -> RaftMessage {
 
 fn raft_frame(kind: u32) -> Vec<u8> {
     let frame = RaftFrame {
+        free_bytes: 1 << 30,
+        total_bytes: 1 << 32,
         message: Some(raft_message(kind)),
         wall_ms: 1_700_000_000_000,
         disk_nearly_full: false,

@@ -63,6 +63,7 @@ impl QueueStateMachine {
         self.history
             .begin_entry(&mut self.header.revision, *ctx.token_last);
         self.windows.expire(ctx.time, self.capacity.steps);
+        self.advance_migration();
         self.advance_schedules(ctx);
         self.advance_alarms(ctx);
         let mut left = self.capacity.steps;
@@ -110,9 +111,10 @@ impl QueueStateMachine {
         self.advance_dependents(ctx);
     }
 
-    /// Returns when the next step is due. While a sweep or an update of dependent jobs is in progress, it is due immediately.
+    /// Returns when the next step is due. While a sweep, an update of dependent jobs or the migration is in progress, it is due
+    /// immediately.
     pub(super) fn next_step(&self) -> Option<LogTime> {
-        if !self.sweeps.is_empty() || !self.resolutions.is_empty() {
+        if !self.sweeps.is_empty() || !self.resolutions.is_empty() || self.is_migrating() {
             return Some(LogTime(0));
         }
         let timer = self.timers.first().map(|(due, _)| *due);

@@ -8,6 +8,7 @@ use super::types::{BatchId, BatchState, Dedupe, JobId, NewJob, Reply, State};
 use bytes::Bytes;
 use quorate_core::error::Error;
 use quorate_core::types::{LogTime, Name};
+use quorate_core::value::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -62,16 +63,19 @@ impl QueueStateMachine {
         Ok(Reply::Enqueued(enqueued))
     }
 
-    /// Adds a job that the queue itself creates, and returns its ID.
+    /// Adds a job that the queue itself creates, and returns its ID. `payload` replaces that of `job`.
     pub(super) fn enqueue_internal(
         &mut self,
         ctx: &mut Ctx<'_>,
         queue: QueueId,
-        job: NewJob,
+        (job, payload): (NewJob, Value),
         links: JobLinks,
     ) -> JobId {
         let id = JobId(ctx.next_id(self.index(queue).slot));
-        let row = new_row(queue, (job, None), ctx, None, Some(links));
+        let row = Job {
+            payload,
+            ..new_row(queue, (job, None), ctx, None, Some(links))
+        };
         if row.state == State::Ready {
             self.emit_ready(ctx, queue);
         }
@@ -191,7 +195,7 @@ pub(super) fn new_row(
         None => Some(Arc::new(options)),
     };
     let mut row = Job {
-        payload,
+        payload: payload.into(),
         enqueued: ctx.time,
         at: ctx.time,
         options,

@@ -9,6 +9,7 @@
 //! therefore always leads back to one item of one earlier stage, which makes paths unique.
 
 use super::check;
+use super::item::ItemRow;
 use super::pipeline::{ItemKey, Purpose, StageLink};
 use super::planted::{self, Bug};
 use super::quota::{Demand, Quota};
@@ -22,6 +23,7 @@ use super::types::{
 use quorate_core::error::Error;
 use quorate_core::hash;
 use quorate_core::types::Name;
+use quorate_core::value::{Value, Values};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -29,7 +31,7 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub(super) struct ItemInTransit {
     pub(super) path: Vec<u32>,
-    pub(super) item: Item,
+    pub(super) item: ItemRow,
     /// The shard to which the item was assigned. Only a worker that serves this shard may run the next job.
     shard: Option<Arc<str>>,
 }
@@ -39,8 +41,8 @@ enum Effect {
     Entered,
     Left,
     Dropped,
-    Job(Vec<u32>, NewJob),
-    Stored(Purpose, Vec<u32>, Item),
+    Job(Vec<u32>, (NewJob, Value)),
+    Stored(Purpose, Vec<u32>, ItemRow),
 }
 
 /// The effects of a handover, each with the index of its stage.
@@ -51,7 +53,7 @@ pub(super) struct Plan<'a> {
 }
 
 impl ItemInTransit {
-    pub(super) fn new(path: Vec<u32>, item: Item) -> Self {
+    pub(super) fn new(path: Vec<u32>, item: ItemRow) -> Self {
         let shard = None;
         Self { path, item, shard }
     }
@@ -59,16 +61,16 @@ impl ItemInTransit {
 
 impl StageLink {
     /// Returns the item that the job has produced at this index.
-    fn child(&self, index: u32, item: Item) -> ItemInTransit {
+    fn child(&self, index: u32, item: ItemRow) -> ItemInTransit {
         ItemInTransit::new([&self.path[..], &[index]].concat(), item)
     }
 }
 
 impl Job {
-    fn item(&self) -> Item {
+    fn item(&self) -> ItemRow {
         let job = self.as_enqueued();
-        Item {
-            payload: job.payload,
+        ItemRow {
+            payload: self.payload.clone(),
             payload_is_json: job.payload_is_json,
             inputs: job.inputs,
             labels: job.labels,
@@ -77,25 +79,24 @@ impl Job {
 }
 
 /// Adds the labels whose keys an item does not have, and keeps its labels sorted.
-fn add_labels(item: &mut Item, labels: &[(Arc<str>, Arc<str>)]) {
+fn add_labels(item: &mut ItemRow, labels: &[(Arc<str>, Arc<str>)]) {
     item.labels.extend_from_slice(labels);
     item.labels.sort_by(|one, other| one.0.cmp(&other.0));
     item.labels.dedup_by(|one, other| one.0 == other.0);
 }
 
-/// Returns the job of a stage for an item.
+/// Returns the job of a stage for an item, and its payload.
 pub(super) fn new_job(
     stage: &Stage,
     transit: ItemInTransit,
     traceparent: Option<Arc<str>>,
-) -> NewJob {
+) -> (NewJob, Value) {
     let mut sharing = stage.job.sharing();
     if let Some(shard) = &transit.shard {
         sharing.requires = sharing.requires.labels(Stage::SHARD, [&**shard]);
     }
     let priority = stage.job.priority.and_then(|it| u8::try_from(it).ok());
-    NewJob {
-        payload: transit.item.payload,
+    let job = NewJob {
         payload_is_json: transit.item.payload_is_json,
         inputs: transit.item.inputs,
         labels: transit.item.labels,
@@ -104,7 +105,8 @@ pub(super) fn new_job(
         sharing: sharing.shared(),
         traceparent,
         ..NewJob::default()
-    }
+    };
+    (job, transit.item.payload)
 }
 
 /// Returns the stages to which a splitter sends an item for these routes, or `None` if a route is unknown.
@@ -131,10 +133,14 @@ impl<'a> Plan<'a> {
         traceparent: Option<Arc<str>>,
         first: u32,
         items: impl IntoIterator<Item = Item>,
+        values: &mut Values,
     ) -> Self {
         let mut plan = Self::new(spec, traceparent);
         for (item, index) in items.into_iter().zip(first..=u32::MAX) {
-            plan.enter(0, ItemInTransit::new(vec![index], item));
+            plan.enter(
+                0,
+                ItemInTransit::new(vec![index], ItemRow::new(item, values)),
+            );
         }
         plan
     }
@@ -238,13 +244,15 @@ impl QueueStateMachine {
         self.charge(plan);
         let mut added = BTreeMap::<&Name, Vec<Demand>>::new();
         for (stage, effect) in &plan.effects {
-            if let (Effect::Job(_, job), Some(queue)) = (effect, &plan.spec.stages[*stage].queue) {
+            if let (Effect::Job(_, (job, payload)), Some(queue)) =
+                (effect, &plan.spec.stages[*stage].queue)
+            {
                 let cached = job.sharing.as_ref().map(|it| self.keys_cache.get(it));
                 let keys = cached.and_then(|cached| cached.keys.clone());
                 added
                     .entry(queue)
                     .or_default()
-                    .push((keys, job.bytes() as u64));
+                    .push((keys, (job.bytes() + payload.len()) as u64));
             }
         }
         for (name, jobs) in &added {
@@ -286,7 +294,7 @@ impl QueueStateMachine {
         ctx: &mut Ctx<'_>,
         (run, stage): (RunId, usize),
         path: Vec<u32>,
-        job: NewJob,
+        job: (NewJob, Value),
     ) -> JobId {
         let row = &mut self.run_mut(run).stages[stage];
         row.started.get_or_insert(ctx.time);
@@ -337,11 +345,13 @@ impl QueueStateMachine {
         let (duplicates, emitted) = count_duplicates(link.emitted, first, items.len())?;
         let inherited = job.item().labels;
         let mut plan = Plan::new(&spec, self.pipelines.run(run).traceparent.clone());
-        for (mut item, index) in items
+        let (link, queue) = (link.clone(), job.queue);
+        for (item, index) in items
             .into_iter()
             .skip(duplicates)
             .zip(link.emitted..emitted)
         {
+            let mut item = ItemRow::new(item, &mut self.values);
             add_labels(&mut item, &inherited);
             ensure!(
                 item.labels.len() <= limits::LABELS_MAX.max(inherited.len()),
@@ -351,7 +361,7 @@ impl QueueStateMachine {
             );
             plan.leave(link.stage, link.child(index, item), None);
         }
-        self.check_plan(&plan, Some(job.queue))?;
+        self.check_plan(&plan, Some(queue))?;
         self.change(ctx, id, |job| {
             let link = job.links_mut().stage.as_mut();
             link.expect("the job belongs to a run").emitted = emitted;

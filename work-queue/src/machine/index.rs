@@ -78,6 +78,8 @@ pub(super) struct IndexedFields {
     bytes: u64,
     /// The approximate memory of the job in bytes.
     pub(super) memory: u64,
+    /// The part of its bytes that is not in memory.
+    pub(super) stored: u64,
     retired: bool,
     pub(super) skipped: bool,
     /// Whether the job may be removed before its retention ends if too many are stored.
@@ -97,7 +99,7 @@ pub(super) struct IndexedFields {
 impl IndexedFields {
     pub(super) fn of(id: JobId, job: &Job) -> Self {
         let retired = job.flags.has(JobFlags::RETIRED);
-        let bytes = job.bytes();
+        let (bytes, stored) = (job.bytes(), job.stored_bytes());
         let has_moved = job.moved_to().is_some();
         Self {
             id,
@@ -105,7 +107,8 @@ impl IndexedFields {
             priority: job.priority,
             at: job.at,
             bytes,
-            memory: bytes + job.overhead(),
+            memory: bytes - stored + job.overhead(),
+            stored,
             retired,
             skipped: job.flags.has(JobFlags::SKIPPED),
             evictable: retired && (job.state != State::Dead || has_moved) && job.batch().is_none(),

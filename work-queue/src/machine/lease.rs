@@ -24,17 +24,6 @@ use std::sync::Arc;
 /// `REQUIREMENTS_PER_STEP` resources and labels that the queue's jobs require. Identical sets of requirements count once.
 const REQUIREMENTS_PER_STEP: usize = 50;
 
-/// Loads the first 512 bytes of each payload into the processor's cache. This only affects the speed: the reply is about to be
-/// hashed, so that replicas can detect a divergence, and a short loop lets the processor fetch the payloads in parallel.
-fn preload_payloads(leases: &[Lease]) {
-    const CACHE_LINE_BYTES: usize = 64;
-    for lease in leases {
-        for byte in lease.payload.iter().step_by(CACHE_LINE_BYTES).take(8) {
-            std::hint::black_box(*byte);
-        }
-    }
-}
-
 impl QueueStateMachine {
     /// Validates a lease request, and returns its queue and session. Opens a session if the request names none.
     pub(super) fn admit(
@@ -127,7 +116,6 @@ impl QueueStateMachine {
             self.start_attempt(ctx, id, grant);
             leases.push(self.view(id, grant.lease, lease_ms));
         }
-        preload_payloads(&leases);
         leases
     }
 
@@ -200,11 +188,11 @@ impl QueueStateMachine {
             queue: self.queue(job.queue).name.clone(),
             attempt: job.attempts(),
             lease_ms,
-            payload: job.payload.clone(),
+            payload: self.values.show(&job.payload),
             payload_is_json: job.flags.has(JobFlags::JSON),
             inputs: new_job.map(|it| it.inputs.clone()).unwrap_or_default(),
             labels: new_job.map(|it| it.labels.clone()).unwrap_or_default(),
-            checkpoint: execution.and_then(|execution| execution.checkpoint.clone()),
+            checkpoint: execution.and_then(|it| Some(self.values.show(it.checkpoint.as_ref()?))),
             traceparent: new_job.and_then(|it| it.traceparent.clone()),
             joins: job.joins(),
             batch: job.batch(),
@@ -280,6 +268,7 @@ impl QueueStateMachine {
         let cancel_requested = self.is_cancelled(job);
         let last = job.grant(lease).map_or(0, |grant| grant.checkpoint_number);
         if number == 0 || number >= last || planted::is_active(Bug::CheckpointGoesBack) {
+            let data = self.values.store(data);
             self.change(ctx, id, |job| {
                 job.execution_mut().checkpoint = Some(data);
             });

@@ -31,14 +31,17 @@ mod evict;
 mod handover;
 mod history;
 mod index;
+mod item;
 mod keys;
 mod lanes;
 mod leader_state;
 mod lease;
 mod limit;
+mod migration;
 #[cfg(feature = "next-level")]
 mod next_level;
 mod order;
+mod outcome;
 mod pipeline;
 pub mod planted;
 mod quarantine;
@@ -63,6 +66,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 pub mod types;
+mod values;
 mod waiting;
 mod worker;
 
@@ -80,6 +84,8 @@ use quorate_core::codec::CodecError;
 use quorate_core::error::Error;
 use quorate_core::machine::{ApplyContext, Growth, StateMachine, WaitKey};
 use quorate_core::types::{LogTime, Name};
+use quorate_core::value::slice::Mode;
+use quorate_core::value::{Field, Slice, Values};
 use rows::{QUEUE_MEMORY, SESSION_MEMORY};
 
 impl StateMachine for QueueStateMachine {
@@ -93,7 +99,8 @@ impl StateMachine for QueueStateMachine {
     type LeaderState = QueueLeaderState;
 
     const NAME: &'static str = "work-queue";
-    const LEVEL: u16 = 1;
+    const LEVEL: u16 = 2;
+    const VALUES_LEVEL: Option<u16> = Some(2);
 
     #[cfg(feature = "next-level")]
     fn command_level(command: &Command) -> u16 {
@@ -112,7 +119,13 @@ impl StateMachine for QueueStateMachine {
 
     fn memory_bytes(&self) -> u64 {
         let rows = self.queues.len() * QUEUE_MEMORY + self.sessions.len() * SESSION_MEMORY;
-        self.memory + self.windows.memory + self.folders.memory() + rows as u64
+        // The estimate for a job with a stored payload does not include its place in the table.
+        let table = if self.values.is_active() {
+            self.jobs.memory_bytes()
+        } else {
+            0
+        };
+        self.memory + self.windows.memory + self.folders.memory() + rows as u64 + table
     }
 
     fn strip_new_work(command: &mut Command) {
@@ -235,7 +248,9 @@ impl StateMachine for QueueStateMachine {
     }
 
     fn snapshot_slice(&mut self, bytes_max: usize) -> Option<Vec<u8>> {
-        self.next_slice(bytes_max)
+        let mut slice = Slice::new(Mode::Plain, bytes_max);
+        self.fill_slice(&mut slice);
+        (!slice.is_empty()).then(|| slice.into_rows())
     }
 
     fn restore_slice(&mut self, slice: &[u8]) -> Result<(), CodecError> {
@@ -255,6 +270,30 @@ impl StateMachine for QueueStateMachine {
         #[cfg(feature = "next-level")]
         let digest = self.header.next_level.digest(digest);
         digest
+    }
+
+    fn values(&self) -> Option<&Values> {
+        Some(&self.values)
+    }
+
+    fn values_mut(&mut self) -> Option<&mut Values> {
+        Some(&mut self.values)
+    }
+
+    fn stored_bytes(&self) -> u64 {
+        self.stored_bytes
+    }
+
+    fn reply_fields(reply: &mut Reply, visit: &mut impl FnMut(Field<'_>)) {
+        values::reply_fields(reply, visit);
+    }
+
+    fn answer_fields(answer: &mut Answer, visit: &mut impl FnMut(Field<'_>)) {
+        values::answer_fields(answer, visit);
+    }
+
+    fn snapshot_fill(&mut self, slice: &mut Slice) {
+        self.fill_slice(slice);
     }
 }
 

@@ -6,9 +6,10 @@
 //! An item is always in exactly one place: in a job that the run still needs, or in the table of items. Each move between these
 //! places happens within one command, so a crash can neither lose nor repeat it.
 
+use super::item::ItemRow;
 use super::rows::{PAIR_MEMORY, QueueId};
 use super::store::{Ctx, QueueStateMachine};
-use super::types::{Counts, Item, JobId, PipelineSpec, Reply, RunId, limits};
+use super::types::{Counts, JobId, PipelineSpec, Reply, RunId, limits};
 use quorate_core::error::Error;
 use quorate_core::table::Table;
 use quorate_core::types::{LogTime, Name};
@@ -29,7 +30,7 @@ const STAGE_LINK_MEMORY: usize = 160;
 pub(super) struct Pipelines {
     pub(super) versions: Table<(Name, u64), Version>,
     pub(super) runs: Table<RunId, RunRow>,
-    pub(super) items: Table<ItemKey, Item>,
+    pub(super) items: Table<ItemKey, ItemRow>,
 
     /// The runs of each pipeline.
     pub(super) by_pipeline: BTreeSet<(Name, RunId)>,
@@ -198,14 +199,14 @@ impl ItemKey {
     }
 
     /// Returns a hash for the digest of the state.
-    fn digest(&self, item: &Item) -> u64 {
+    fn digest(&self, item: &ItemRow) -> u64 {
         let words = self.path.iter().map(|index| u64::from(*index));
         let words = words.chain([self.stage as u64, item.bytes() as u64]);
         words.fold(self.run.0, hash::fold)
     }
 
-    /// Returns the approximate memory of an item with this key.
-    pub(super) fn memory(&self, item: &Item) -> u64 {
+    /// Returns the approximate memory of an item with this key, if its payload is in memory.
+    pub(super) fn memory(&self, item: &ItemRow) -> u64 {
         let pairs = PAIR_MEMORY * (item.inputs.len() + item.labels.len());
         (ITEM_MEMORY + size_of_val(&*self.path) + item.bytes() + pairs) as u64
     }
@@ -244,7 +245,7 @@ impl Pipelines {
     }
 
     /// Returns the items that a stage stores for a purpose, in order, beginning at this key.
-    pub(super) fn items_from(&self, from: ItemKey) -> impl Iterator<Item = (&ItemKey, &Item)> {
+    pub(super) fn items_from(&self, from: ItemKey) -> impl Iterator<Item = (&ItemKey, &ItemRow)> {
         let list = (from.run, from.purpose, from.stage);
         let items = self.items.range(from..);
         items.take_while(move |(key, _)| (key.run, key.purpose, key.stage) == list)
@@ -327,8 +328,10 @@ impl QueueStateMachine {
     }
 
     /// Inserts an item. Returns false if there is one with its key, or if its run or stage does not exist.
-    pub(super) fn link_item(&mut self, key: ItemKey, item: Item) -> bool {
-        self.memory += key.memory(&item);
+    pub(super) fn link_item(&mut self, key: ItemKey, item: ItemRow) -> bool {
+        let stored = item.payload.stored_len() as u64;
+        self.memory += key.memory(&item) - stored;
+        self.stored_bytes += stored;
         self.folders.count(&item.inputs, true);
         self.rows_digest ^= key.digest(&item);
         let run = self.pipelines.runs.get(&key.run);
@@ -337,22 +340,25 @@ impl QueueStateMachine {
     }
 
     /// Stores a new item.
-    pub(super) fn store_item(&mut self, key: ItemKey, item: Item) {
+    pub(super) fn store_item(&mut self, key: ItemKey, mut item: ItemRow) {
+        item.payload = self.values.store(item.payload);
         assert!(self.link_item(key, item), "the paths in a stage are unique");
     }
 
     /// Removes an item.
-    pub(super) fn remove_item(&mut self, key: &ItemKey) -> Item {
+    pub(super) fn remove_item(&mut self, key: &ItemKey) -> ItemRow {
         let item = self.pipelines.items.remove(key);
         let item = item.expect("an item is looked up before it is removed");
-        self.memory -= key.memory(&item);
+        let stored = item.payload.stored_len() as u64;
+        self.memory -= key.memory(&item) - stored;
+        self.stored_bytes -= stored;
         self.folders.count(&item.inputs, false);
         self.rows_digest ^= key.digest(&item);
         item
     }
 
     /// Removes the first `max` items that a stage stores for a purpose, and returns them with their paths.
-    pub(super) fn take_items(&mut self, from: ItemKey, max: usize) -> Vec<(Vec<u32>, Item)> {
+    pub(super) fn take_items(&mut self, from: ItemKey, max: usize) -> Vec<(Vec<u32>, ItemRow)> {
         let keys = self.pipelines.items_from(from).take(max);
         let keys = Vec::from_iter(keys.map(|(key, _)| key.clone()));
         let take = |key: ItemKey| {

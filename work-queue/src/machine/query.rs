@@ -4,11 +4,12 @@ use super::leader_state::QueueLeaderState;
 use super::rows::{Batch, ExecutionState, Job, QueueId};
 use super::store::QueueStateMachine;
 use super::types::{
-    Answer, BatchId, BatchState, BatchView, ChildView, JobId, JobView, ObjectId, Query, QueueView,
-    State, limits,
+    Answer, BatchId, BatchState, BatchView, ChildView, JobId, JobView, NewJob, ObjectId, Query,
+    QueueView, State, limits,
 };
 use quorate_core::error::Error;
 use quorate_core::types::{LogTime, Name};
+use quorate_core::value::Values;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -203,7 +204,7 @@ impl QueueStateMachine {
             .range((id, from.unwrap_or(0))..=(id, u32::MAX));
         let views = children.map(|((_, index), job)| {
             let row = self.job(*job);
-            (child_view(*index, *job, row), row.bytes())
+            (child_view(*index, *job, row, &self.values), row.bytes())
         });
         let (views, next) = sized_page(views, limit);
         Ok(Answer::BatchResults(views, next.map(|view| view.index)))
@@ -257,7 +258,10 @@ impl QueueStateMachine {
             id,
             queue: self.queue(job.queue).name.clone(),
             state: job.state,
-            job: job.as_enqueued(),
+            job: NewJob {
+                payload: self.values.show(&job.payload),
+                ..job.as_enqueued()
+            },
             enqueued: job.enqueued,
             finished: finished(job, execution),
             ready_at: (job.state == State::Delayed).then_some(job.at),
@@ -267,13 +271,13 @@ impl QueueStateMachine {
             attempts: execution
                 .recent_attempts
                 .iter()
-                .map(|attempt| attempt.view(execution))
+                .map(|attempt| attempt.view(execution, &self.values))
                 .collect(),
             progress: execution
                 .grant
                 .filter(|_| job.state == State::Leased)
                 .and_then(|grant| leader.progress(grant.lease).cloned()),
-            result: outcome.map(|outcome| outcome.result.clone()),
+            result: outcome.map(|outcome| self.values.show(&outcome.result)),
             result_is_json: outcome.is_some_and(|outcome| outcome.result_is_json),
             outputs: outcome.map_or_else(Vec::new, |outcome| outcome.outputs.clone()),
             waiting: self.job_waiting(id, job, now, ahead_max),
@@ -295,14 +299,14 @@ fn finished(job: &Job, execution: &ExecutionState) -> Option<LogTime> {
     }
 }
 
-fn child_view(index: u32, id: JobId, job: &Job) -> ChildView {
+fn child_view(index: u32, id: JobId, job: &Job, values: &Values) -> ChildView {
     let outcome = job.completion();
     ChildView {
         index,
         job: id,
         state: job.state,
         attempts: job.attempts(),
-        result: outcome.map(|outcome| outcome.result.clone()),
+        result: outcome.map(|outcome| values.show(&outcome.result)),
         result_is_json: outcome.is_some_and(|outcome| outcome.result_is_json),
         outputs: outcome.map_or_else(Vec::new, |outcome| outcome.outputs.clone()),
     }

@@ -16,7 +16,7 @@ fn can_move(job: &Job) -> bool {
     job.batch().is_none() && job.joins().is_none() && job.stage().is_none()
 }
 
-/// Returns what a job keeps when it moves: everything but its delay, dedupe key, deadline and dependencies.
+/// Returns the options that a job keeps when it moves: all but its delay, dedupe key, deadline and dependencies.
 fn copy_of(job: &Job) -> NewJob {
     NewJob {
         not_before: None,
@@ -28,7 +28,8 @@ fn copy_of(job: &Job) -> NewJob {
 
 /// Returns the keys and the size that a job has after a move.
 fn demand(job: &Job) -> Demand {
-    let bytes = copy_of(job).bytes() + job.last_error().map_or(0, |error| error.len());
+    let bytes =
+        copy_of(job).bytes() + job.payload.len() + job.last_error().map_or(0, |error| error.len());
     (job.keys().cloned(), bytes as u64)
 }
 
@@ -106,7 +107,7 @@ impl QueueStateMachine {
             origin: Some(origin),
             ..JobLinks::default()
         };
-        self.enqueue_internal(ctx, queue, copy, links)
+        self.enqueue_internal(ctx, queue, (copy, job.payload.clone()), links)
     }
 
     /// Executes a redrive for a limited number of jobs after `after`. It limits the rate by giving each job a delay, so that no

@@ -1,9 +1,10 @@
 //! The retry policy: how an attempt counts toward the limits of its job, and when the job runs again.
 
 use super::backoff;
+use super::outcome::FailureRow;
 use super::planted::{self, Bug};
 use super::rows::ExecutionState;
-use super::types::{AttemptOutcome, BackoffSettings, Failure, JobId, limits};
+use super::types::{AttemptOutcome, BackoffSettings, JobId, limits};
 
 /// The settings that decide about the retries of one job.
 #[derive(Clone, Copy)]
@@ -19,7 +20,7 @@ impl RetryPolicy {
         self,
         execution: &mut ExecutionState,
         outcome: AttemptOutcome,
-        failure: Option<&Failure>,
+        failure: Option<&FailureRow>,
     ) -> Option<u64> {
         // Failures and lost leases are counted separately, each up to `max_attempts`. Releases have their own limit.
         let (count, max) = match outcome {

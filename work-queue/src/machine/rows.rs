@@ -8,16 +8,16 @@
 
 use super::death::{Death, STALLED};
 use super::keys::Keys;
+use super::outcome::{CompletionRow, FailureRow};
 use super::pipeline::StageLink;
 use super::planted::{self, Bug};
 use super::speculation::Stragglers;
 use super::types::{
-    Attempt, AttemptOutcome, BatchId, BatchState, Completion, Counts, Dedupe, DedupeUntil,
-    DependencyId, Failure, JobId, JobRules, LeaseId, NewJob, OnDead, Origin, RevokeCause,
-    SessionId, Settings, Sharing, State,
+    Attempt, AttemptOutcome, BatchId, BatchState, Counts, Dedupe, DedupeUntil, DependencyId, JobId,
+    JobRules, LeaseId, NewJob, OnDead, Origin, RevokeCause, SessionId, Settings, Sharing, State,
 };
-use bytes::Bytes;
 use quorate_core::types::{LogTime, Name};
+use quorate_core::value::{Value, Values};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -28,6 +28,9 @@ pub(super) const QUEUE_MEMORY: usize = 6 * 1024;
 pub(super) const SESSION_MEMORY: usize = 256;
 pub(super) const BATCH_MEMORY: usize = 512;
 const JOB_MEMORY: usize = 256;
+/// The same for a job with a stored payload, without its place in the table: when it is ready, and when it has a timer too.
+const READY_JOB_MEMORY: usize = 24;
+const TIMED_JOB_MEMORY: usize = 80;
 const OPTIONS_MEMORY: usize = 384;
 const LINKS_MEMORY: usize = 192;
 const SHARING_MEMORY: usize = 896;
@@ -94,7 +97,7 @@ pub(super) struct Session {
 /// A job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Job {
-    pub(super) payload: Bytes,
+    pub(super) payload: Value,
     pub(super) enqueued: LogTime,
     /// For a delayed job: when it becomes ready. Otherwise: when it entered its state. The retention of a final job counts from
     /// this time, which is therefore set again when its batch or run no longer needs it.
@@ -183,9 +186,9 @@ pub(super) struct ExecutionState {
     pub(super) failures: u32,
     pub(super) losses: u32,
     pub(super) releases: u32,
-    pub(super) checkpoint: Option<Bytes>,
+    pub(super) checkpoint: Option<Value>,
     /// Empty completions share one allocation, except for those that were restored from a snapshot.
-    pub(super) outcome: Option<Arc<Completion>>,
+    pub(super) outcome: Option<Arc<CompletionRow>>,
     /// The second live lease, while a speculative copy runs next to the original attempt.
     pub(super) copy: Option<Box<Grant>>,
     /// The number of the attempt that was a speculative copy, or 0. A job gets at most one copy.
@@ -229,7 +232,7 @@ pub(super) struct AttemptRow {
     pub(super) worker: Arc<str>,
     pub(super) started: LogTime,
     pub(super) ended: Option<(LogTime, AttemptOutcome)>,
-    pub(super) failure: Option<Box<Failure>>,
+    pub(super) failure: Option<Box<FailureRow>>,
 }
 
 /// A batch.
@@ -388,11 +391,10 @@ impl Job {
             .map_or(0, |execution| execution.attempt_count)
     }
 
-    /// Returns the job as it was enqueued.
+    /// Returns the job as it was enqueued, without its payload.
     pub(super) fn as_enqueued(&self) -> NewJob {
         let new_job = self.option(|new_job| Some(new_job.clone()));
         NewJob {
-            payload: self.payload.clone(),
             payload_is_json: self.flags.has(JobFlags::JSON),
             priority: self.priority,
             ..new_job.unwrap_or_default()
@@ -434,7 +436,7 @@ impl Job {
     }
 
     /// Returns the result and the outputs of a completed job.
-    pub(super) fn completion(&self) -> Option<&Completion> {
+    pub(super) fn completion(&self) -> Option<&CompletionRow> {
         self.execution.as_ref()?.outcome.as_deref()
     }
 
@@ -474,6 +476,16 @@ impl Job {
         self.enqueued_bytes() + (origin.map_or(0, |origin| origin.error.len()) + execution) as u64
     }
 
+    /// Returns the part of [`Job::bytes`] that is outside the row.
+    #[inline]
+    pub(super) fn stored_bytes(&self) -> u64 {
+        let values = self
+            .execution
+            .iter()
+            .flat_map(|execution| execution.values());
+        (self.payload.stored_len() + values.map(Value::stored_len).sum::<usize>()) as u64
+    }
+
     /// Returns the approximate memory of the job in addition to its [`Job::bytes`], in bytes.
     pub(super) fn overhead(&self) -> u64 {
         let options = self.option(|options| {
@@ -490,7 +502,12 @@ impl Job {
             .execution
             .as_ref()
             .map_or(0, |execution| execution.overhead());
-        (JOB_MEMORY + options.unwrap_or(0) + execution) as u64
+        let row = match self.state {
+            _ if self.payload.is_inline() => JOB_MEMORY,
+            State::Ready => READY_JOB_MEMORY,
+            _ => TIMED_JOB_MEMORY,
+        };
+        (row + options.unwrap_or(0) + execution) as u64
     }
 }
 
@@ -534,6 +551,19 @@ impl ExecutionState {
         )
     }
 
+    /// Returns the checkpoint, the result and the log tails.
+    pub(super) fn values(&self) -> impl Iterator<Item = &Value> {
+        let failures = self
+            .recent_attempts
+            .iter()
+            .filter_map(|it| it.failure.as_ref());
+        let result = self.outcome.as_ref().map(|outcome| &outcome.result);
+        self.checkpoint
+            .iter()
+            .chain(result)
+            .chain(failures.map(|it| &it.log_tail))
+    }
+
     fn overhead(&self) -> usize {
         let outcome = self.outcome.as_ref();
         let outputs = outcome.map_or(0, |done| {
@@ -549,7 +579,7 @@ impl ExecutionState {
             .recent_attempts
             .iter()
             .filter_map(|attempt| attempt.failure.as_ref());
-        self.checkpoint.as_ref().map_or(0, Bytes::len)
+        self.checkpoint.as_ref().map_or(0, Value::len)
             + self.outcome.as_ref().map_or(0, |outcome| outcome.bytes())
             + failures.map(|failure| failure.bytes()).sum::<usize>()
     }
@@ -569,7 +599,7 @@ impl AttemptRow {
     }
 
     /// Returns the attempt as queries show it.
-    pub(super) fn view(&self, execution: &ExecutionState) -> Attempt {
+    pub(super) fn view(&self, execution: &ExecutionState, values: &Values) -> Attempt {
         let failure = self.failure.as_deref();
         let is_completed = matches!(self.ended, Some((_, AttemptOutcome::Completed)));
         let outcome = execution.outcome.as_ref().filter(|_| is_completed);
@@ -584,7 +614,7 @@ impl AttemptRow {
             error: self.error(execution),
             exit_code: failure.and_then(|failure| failure.exit_code),
             signal: failure.and_then(|failure| failure.signal),
-            log_tail: failure.map_or_else(|| Arc::from(""), |failure| failure.log_tail.clone()),
+            log_tail: failure.map_or_else(|| Arc::from(""), |it| values.show_text(&it.log_tail)),
             log: log
                 .or(failure.and_then(|failure| failure.log.as_deref()))
                 .cloned(),

@@ -82,7 +82,13 @@ impl QueueStateMachine {
         }
         self.check_new_queues(spec.stages.iter().filter_map(|stage| stage.queue.as_ref()))?;
         let (_, fed) = count_duplicates(0, 0, new.items.len())?;
-        let plan = Plan::input(&spec, new.traceparent.clone(), 0, new.items);
+        let plan = Plan::input(
+            &spec,
+            new.traceparent.clone(),
+            0,
+            new.items,
+            &mut self.values,
+        );
         self.check_plan(&plan, None)?;
         let mut stages = Vec::with_capacity(spec.stages.len());
         for stage in &spec.stages {
@@ -246,7 +252,13 @@ impl QueueStateMachine {
         let spec = Arc::clone(self.pipelines.spec(id));
         let (traceparent, next) = (run.traceparent.clone(), run.fed);
         self.check_steps_left()?;
-        let plan = Plan::input(&spec, traceparent, next, items.into_iter().skip(duplicates));
+        let plan = Plan::input(
+            &spec,
+            traceparent,
+            next,
+            items.into_iter().skip(duplicates),
+            &mut self.values,
+        );
         self.check_plan(&plan, None)?;
         let run = self.run_mut(id);
         (run.fed, run.is_open) = (fed, !close);

@@ -1,13 +1,14 @@
 //! Answers the queries about pipelines, runs and items.
 
+use super::item::ItemRow;
 use super::limit::round_up;
 use super::pipeline::{ItemKey, Purpose, RunJob, RunRow, StageRow, Version};
 use super::query::{page, sized_page};
 use super::rows::Job;
 use super::store::QueueStateMachine;
 use super::types::{
-    Answer, Item, ItemPosition, ItemView, JobId, PipelineSpec, PipelineView, RunId, RunState,
-    RunView, Stage, StageInfo, StageKind, StageState, StageView,
+    Answer, ItemPosition, ItemView, JobId, PipelineSpec, PipelineView, RunId, RunState, RunView,
+    Stage, StageInfo, StageKind, StageState, StageView,
 };
 use quorate_core::error::Error;
 use quorate_core::types::{LogTime, Name};
@@ -201,7 +202,7 @@ impl QueueStateMachine {
     fn items_page<'a>(
         &self,
         run: RunId,
-        items: impl Iterator<Item = (&'a ItemKey, &'a Item)>,
+        items: impl Iterator<Item = (&'a ItemKey, &'a ItemRow)>,
         limit: u32,
     ) -> Answer {
         let (items, next) = sized_page(items.map(|row| (row, row.0.memory(row.1))), limit);
@@ -209,7 +210,7 @@ impl QueueStateMachine {
         let items = items.into_iter().map(|(key, item)| ItemView {
             stage: stages[key.stage].name.clone(),
             path: key.path.clone(),
-            item: item.clone(),
+            item: item.view(&self.values),
         });
         let next = next
             .and_then(|(key, _)| Some(ItemPosition(key.stage.try_into().ok()?, key.path.clone())));

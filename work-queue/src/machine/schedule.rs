@@ -319,7 +319,8 @@ impl QueueStateMachine {
                 schedule: Some(name.clone()),
                 ..JobLinks::default()
             };
-            self.enqueue_internal(ctx, queue, job, links)
+            let payload = job.payload.clone().into();
+            self.enqueue_internal(ctx, queue, (job, payload), links)
         });
         (row.after, row.previous) = (at, job.or(row.previous));
         if row.last.len() >= LAST_TICKS {

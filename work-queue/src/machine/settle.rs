@@ -12,17 +12,19 @@
 //!   attempt ends in any other way while the other still runs, it does not count toward the job's limits on attempts.
 
 use super::check::{self, LeaseStatus};
+use super::outcome::{CompletionRow, FailureRow};
 use super::planted::{self, Bug};
 use super::retry_policy::RetryPolicy;
 use super::rows::{AttemptRow, Job};
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{
-    AttemptOutcome, Completion, Event, Failure, JobId, LeaseId, LeaseRequest, Reply, Settle,
-    Settled, Settlement, Sharing, State,
+    AttemptOutcome, Event, Failure, JobId, LeaseId, LeaseRequest, Reply, Settle, Settled,
+    Settlement, Sharing, State,
 };
 use crate::check::settlement as check_settlement;
 use quorate_core::error::Error;
-use std::sync::{Arc, LazyLock};
+use quorate_core::value::Values;
+use std::sync::Arc;
 
 /// `preload` does nothing for a command with fewer settlements than this.
 const PRELOADED_MIN: usize = 8;
@@ -40,21 +42,28 @@ impl LeaseEnd {
     /// Returns what the job stores of it.
     fn into_parts(
         self,
+        values: &mut Values,
     ) -> (
         AttemptOutcome,
-        Option<Arc<Completion>>,
-        Option<Box<Failure>>,
+        Option<Arc<CompletionRow>>,
+        Option<Box<FailureRow>>,
     ) {
         match self {
-            Self::Settled(Settlement::Complete(done)) => {
-                (AttemptOutcome::Completed, Some(stored(done)), None)
-            }
-            Self::Settled(Settlement::Fail(failure)) if failure.is_release() => {
-                (AttemptOutcome::Released, None, Some(Box::new(failure)))
-            }
-            Self::Settled(Settlement::Fail(failure)) => {
-                (AttemptOutcome::Failed, None, Some(Box::new(failure)))
-            }
+            Self::Settled(Settlement::Complete(done)) => (
+                AttemptOutcome::Completed,
+                Some(CompletionRow::new(done, values)),
+                None,
+            ),
+            Self::Settled(Settlement::Fail(failure)) if failure.is_release() => (
+                AttemptOutcome::Released,
+                None,
+                Some(FailureRow::new(failure, values)),
+            ),
+            Self::Settled(Settlement::Fail(failure)) => (
+                AttemptOutcome::Failed,
+                None,
+                Some(FailureRow::new(failure, values)),
+            ),
             Self::Settled(Settlement::Release) => (AttemptOutcome::Released, None, None),
             Self::Expired(outcome) => (outcome, None, None),
         }
@@ -169,7 +178,7 @@ impl QueueStateMachine {
     /// Ends a live lease: records the outcome, counts the attempt, and sets the next state of the job.
     pub(super) fn end_lease(&mut self, ctx: &mut Ctx<'_>, lease: LeaseId, end: LeaseEnd) {
         let (now, id) = (ctx.time, self.leases[&lease]);
-        let (outcome, done, failure) = end.into_parts();
+        let (outcome, done, failure) = end.into_parts(&mut self.values);
         let job = self.job(id);
         let grant = *job.grant(lease).expect("the lease is live");
         let (queue, keys, is_cancelled) = (job.queue, job.keys().cloned(), self.is_cancelled(job));
@@ -229,21 +238,6 @@ impl QueueStateMachine {
     }
 }
 
-/// Returns a completion as a job stores it. Empty completions are common, and need no allocation.
-fn stored(done: Completion) -> Arc<Completion> {
-    static EMPTY: LazyLock<Arc<Completion>> = LazyLock::new(Arc::default);
-    match &done {
-        Completion {
-            result,
-            result_is_json: false,
-            outputs,
-            log: None,
-            handover: None,
-        } if result.is_empty() && outputs.is_empty() => Arc::clone(&EMPTY),
-        _ => Arc::new(done),
-    }
-}
-
 /// Whether this settlement matches the recorded outcome of the attempt, so that it succeeds as a retry.
 fn is_recorded(
     settlement: &Settlement,
@@ -252,10 +246,13 @@ fn is_recorded(
     outcome: AttemptOutcome,
 ) -> bool {
     match (settlement, outcome) {
-        (Settlement::Complete(done), AttemptOutcome::Completed) => job.completion() == Some(done),
-        (Settlement::Fail(failure), AttemptOutcome::Failed | AttemptOutcome::Released) => {
-            attempt.failure.as_deref() == Some(failure)
+        (Settlement::Complete(done), AttemptOutcome::Completed) => {
+            job.completion().is_some_and(|it| it.matches(done))
         }
+        (Settlement::Fail(failure), AttemptOutcome::Failed | AttemptOutcome::Released) => attempt
+            .failure
+            .as_ref()
+            .is_some_and(|it| it.matches(failure)),
         (Settlement::Release, AttemptOutcome::Released) => attempt.failure.is_none(),
         (Settlement::Fail(_) | Settlement::Release, AttemptOutcome::Cancelled) => true,
         _ => false,

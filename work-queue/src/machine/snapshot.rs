@@ -10,17 +10,19 @@ use super::blobs::{Folder, FolderRow};
 use super::dedupe::WindowKey;
 use super::dependency::Resolution;
 use super::history::History;
+use super::item::ItemRow;
 use super::lanes::Flow;
 use super::limit::{Bucket, BucketKey, Turn};
 use super::pipeline::{ItemKey, RunRow, Version};
 use super::rows::{Batch, Job, Queue, QueueId, Session};
 use super::schedule::ScheduleRow;
 use super::store::{Header, QueueStateMachine};
-use super::types::{BatchId, DependencyId, Item, JobId, RunId, SessionId};
+use super::types::{BatchId, DependencyId, JobId, RunId, SessionId};
 use super::worker::Worker;
 use quorate_core::codec::{self, CodecError};
 use quorate_core::hash;
 use quorate_core::types::{LogTime, Name};
+use quorate_core::value::Slice;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -42,7 +44,7 @@ enum Record<'a> {
     Worker(Arc<str>, Cow<'a, Worker>),
     Version((Name, u64), Cow<'a, Version>),
     Run(RunId, Cow<'a, RunRow>),
-    Item(ItemKey, Cow<'a, Item>),
+    Item(ItemKey, Cow<'a, ItemRow>),
     Folder(Folder, Cow<'a, FolderRow>),
 }
 
@@ -62,21 +64,17 @@ impl QueueStateMachine {
         self.pipelines.runs.snapshot_begin();
         self.pipelines.items.snapshot_begin();
         self.folders.rows.snapshot_begin();
-        self.snapshot = Some((self.header, self.state_digest()));
+        self.snapshot = Some((self.header.clone(), self.state_digest()));
     }
 
-    pub(super) fn next_slice(&mut self, bytes_max: usize) -> Option<Vec<u8>> {
-        let mut out = Vec::with_capacity(bytes_max.min(1 << 20));
+    pub(super) fn fill_slice(&mut self, slice: &mut Slice) {
         if let Some((header, digest)) = self.snapshot.take() {
-            codec::encode_into(&Record::Header(header, digest), &mut out);
+            slice.put(&Record::Header(header, digest));
         }
         // Writes rows of a table until the slice is full. Returns whether all are written.
         macro_rules! rows {
             ($($table:ident).+, $record:ident) => {
-                self.$($table).+.snapshot_rows(|id, row| {
-                    codec::encode_into(&Record::$record(Clone::clone(id), Cow::Borrowed(row)), &mut out);
-                    out.len() < bytes_max
-                })
+                self.$($table).+.snapshot_rows(|id, row| slice.put(&Record::$record(Clone::clone(id), Cow::Borrowed(row))))
             };
         }
         let _is_complete = rows!(queues, Queue)
@@ -88,13 +86,12 @@ impl QueueStateMachine {
             && rows!(pipelines.versions, Version)
             && rows!(pipelines.runs, Run)
             && rows!(pipelines.items, Item)
-            && rows!(jobs, Job)
+            && self.jobs.snapshot_fill(0, slice, |slice, id, row| slice.put(&Record::Job(id, Cow::Borrowed(row))))
             && rows!(batches, Batch)
             && rows!(windows.rows, Window)
             && rows!(resolutions, Resolution)
             && rows!(schedules, Schedule)
             && rows!(folders.rows, Folder);
-        (!out.is_empty()).then_some(out)
     }
 
     pub(super) fn restore_records(&mut self, mut slice: &[u8]) -> Result<(), CodecError> {
@@ -133,8 +130,8 @@ impl QueueStateMachine {
     pub(super) fn complete_restore(&mut self) -> Result<(), CodecError> {
         let header = self.snapshot.take();
         let (header, digest) = header.ok_or_else(|| malformed("the snapshot has no header"))?;
-        self.header = header;
         self.history = History::after(header.revision);
+        self.header = header;
         let children = self.batches.iter().map(|(_, batch)| batch.children());
         if self.state_digest() != digest || children.sum::<u64>() != self.children.len() as u64 {
             return Err(malformed("the snapshot is not complete"));

@@ -10,11 +10,12 @@
 
 use super::handover::{ItemInTransit, Plan, new_job};
 use super::index::adjust;
+use super::item::ItemRow;
 use super::pipeline::{ItemKey, Purpose, RunJob};
 use super::planted::{self, Bug};
 use super::rows::{Job, JobFlags, count_mut};
 use super::store::{Ctx, QueueStateMachine};
-use super::types::{Item, JobId, RunId, StageKind, State};
+use super::types::{JobId, RunId, StageKind, State};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -179,8 +180,8 @@ impl QueueStateMachine {
         path: Vec<u32>,
         labels: Vec<(Arc<str>, Arc<str>)>,
     ) -> JobId {
-        let item = Item {
-            payload: Bytes::from_static(b"null"),
+        let item = ItemRow {
+            payload: Bytes::from_static(b"null").into(),
             payload_is_json: true,
             inputs: Vec::new(),
             labels,

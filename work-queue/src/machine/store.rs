@@ -16,6 +16,7 @@ use super::index::{IndexedFields, QueueIndex};
 use super::keys::{Keys, KeysCache};
 use super::lanes::Flow;
 use super::limit::{Bucket, BucketKey, Turn};
+use super::migration::Migration;
 use super::pipeline::Pipelines;
 use super::planted::{self, Bug};
 use super::rows::{Batch, Job, JobFlags, Queue, QueueId, QueueSweep, Session, count_mut};
@@ -29,6 +30,7 @@ use quorate_core::error::{Code, Error};
 use quorate_core::machine::ApplyContext;
 use quorate_core::table::{DenseTable, LookupMap, SortedSet, Table};
 use quorate_core::types::{LogTime, Name, Slot};
+use quorate_core::value::Values;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -75,13 +77,14 @@ impl Default for Capacity {
 }
 
 /// State outside of the tables.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Header {
     /// The last number that was assigned to a queue.
     pub(super) queue_last: u32,
     /// The number of the last change of a job, see `history`.
     pub(super) revision: u64,
     pub(super) blobs: BlobsHeader,
+    pub(super) migration: Migration,
     #[cfg(feature = "next-level")]
     pub(super) next_level: quorate_core::next_level::Row,
 }
@@ -114,6 +117,8 @@ pub struct QueueStateMachine {
     pub(super) workers: Table<Arc<str>, Worker>,
     pub(super) pipelines: Pipelines,
     pub(super) folders: Folders,
+    /// The payloads, results, checkpoints and log tails, from machine level 2 on. The replica adds them to snapshots.
+    pub(super) values: Values,
 
     // Data derived from the above.
     pub(super) names: BTreeMap<Name, QueueId>,
@@ -150,6 +155,8 @@ pub struct QueueStateMachine {
     pub(super) rows_digest: u64,
     /// Approximate memory of the jobs, batches, schedules, pipelines, buckets and workers, and of the texts of the sessions, in bytes.
     pub(super) memory: u64,
+    /// The size of the values of all jobs and items, in bytes.
+    pub(super) stored_bytes: u64,
 
     /// The last changes of jobs. Snapshots do not contain them.
     pub(super) history: History,
@@ -284,6 +291,7 @@ impl QueueStateMachine {
     /// Adds a new job. The caller emits `Ready`, once for all jobs that it adds.
     pub(super) fn add(&mut self, ctx: &mut Ctx<'_>, id: JobId, mut job: Job) {
         job.flags.set(JobFlags::EPOCH, self.queue(job.queue).epoch);
+        job.payload = self.values.store(std::mem::take(&mut job.payload));
         let batch = job.batch();
         self.history
             .record(&mut self.header.revision, ctx.time, id, &job);
@@ -418,6 +426,18 @@ impl QueueStateMachine {
         self.evict(ctx, queue);
     }
 
+    /// Moves the values of an existing job out of its row, which changes nothing else.
+    pub(super) fn move_values(&mut self, id: JobId) {
+        let job = self
+            .jobs
+            .get_mut(&id)
+            .expect("a job is looked up before it is changed");
+        let (queue, before) = (job.queue, IndexedFields::of(id, job));
+        job.store_values(&mut self.values);
+        let after = IndexedFields::of(id, job);
+        self.reindex(queue, None, Some(&before), Some(&after));
+    }
+
     /// Removes an existing job that has no live lease.
     pub(super) fn remove(&mut self, ctx: &mut Ctx<'_>, id: JobId) {
         let job = self
@@ -519,6 +539,8 @@ impl QueueStateMachine {
         self.rows_digest ^= after.map_or(0, IndexedFields::digest);
         self.memory += after.map_or(0, |fields| fields.memory);
         self.memory -= before.map_or(0, |fields| fields.memory);
+        self.stored_bytes += after.map_or(0, |fields| fields.stored);
+        self.stored_bytes -= before.map_or(0, |fields| fields.stored);
         if before.is_some_and(IndexedFields::is_timed) || after.is_some_and(IndexedFields::is_timed)
         {
             self.update_timer(queue);

@@ -1,15 +1,19 @@
 //! Backups, and new clusters that start from a backup or from the data directory of a surviving node.
 //!
 //! [`ClusterService::backup`](crate::service::ClusterService::backup) takes a backup, and [`save`] writes it to a file.
-//! [`verify`], [`restore`] and [`Survivor`] work on files, without a cluster. They block, and hold the whole state in memory.
+//! [`verify`], [`restore`] and [`Survivor`] work on files, without a cluster. They block. Like a node, they hold the
+//! rows of the state in memory, but not its payloads.
 
 mod file;
+mod read;
 mod restore;
 mod schedule;
 mod take;
 
 pub use crate::log::BackupHeader;
 pub use file::save;
+#[doc(hidden)]
+pub use read::Backup;
 pub use restore::{NewCluster, RestoreError, Survivor, header, restore, verify};
 pub use schedule::Schedule;
 

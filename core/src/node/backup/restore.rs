@@ -5,14 +5,16 @@
 //! (`bootstrap.rs`). Therefore, no node can be elected without the restored state.
 
 use super::BackupHeader;
+use super::read::Backup;
 use crate::clock;
-use crate::log::{self, BackupReader, Identity, Log, LogError, RealDisk, SnapshotWriter};
+use crate::log::values::{Sizes, SnapshotFiles, ValueFiles};
+use crate::log::{self, Identity, Log, LogError, RealDisk};
 use crate::machine::StateMachine;
 use crate::node::disk;
 use crate::node::start::level;
-use crate::replica::{HardState, LogWrite, Member, RestoredState, SnapshotRestore};
+use crate::replica::{HardState, LogWrite, Member, RestoredState};
 use crate::types::{ClusterId, DiskId, LogIndex, LogTime, NodeId, Term};
-use std::fs::File;
+use crate::value::Block;
 use std::path::{Path, PathBuf};
 
 /// The time by which the clock of this host may be behind a backup.
@@ -24,7 +26,7 @@ const STAGED: &str = "recovering";
 /// The reason why a backup or a data directory cannot be used, and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct RestoreError(String);
+pub struct RestoreError(pub(super) String);
 
 impl From<LogError> for RestoreError {
     fn from(error: LogError) -> Self {
@@ -49,49 +51,12 @@ fn rejected(file: &Path, problem: &str) -> RestoreError {
     RestoreError(format!("{} {problem}", file.display()))
 }
 
-fn open(file: &Path) -> Result<BackupReader<File>, RestoreError> {
-    let source = File::open(file).map_err(|error| format!("cannot be read: {error}"));
-    source
-        .and_then(BackupReader::new)
-        .map_err(|problem| rejected(file, &problem))
-}
-
 /// Returns the header of a backup, without reading the rest.
 ///
 /// # Errors
 /// The file is not a backup, or has a newer format.
 pub fn header(file: &Path) -> Result<BackupHeader, RestoreError> {
-    Ok(open(file)?.header)
-}
-
-fn load<M: StateMachine>(file: &Path) -> Result<(BackupHeader, RestoredState<M>), RestoreError> {
-    let mut reader = open(file)?;
-    let header = reader.header.clone();
-    let mut read = || {
-        if header.pattern != M::NAME {
-            let (found, wanted) = (header.pattern.escape_debug(), M::NAME);
-            return Err(format!(
-                "is a backup of {found}, not of {wanted}; name that pattern, or another file"
-            ));
-        }
-        if header.level > level::<M>() {
-            return Err(format!(
-                "is at machine level {} and this version knows {}; use version {} or a newer one",
-                header.level,
-                level::<M>(),
-                header.version.escape_debug()
-            ));
-        }
-        let mut state = SnapshotRestore::of_backup(header.index, header.term);
-        while let Some(slice) = reader.next_slice()? {
-            state
-                .slice(&slice)
-                .map_err(|error| log::undecodable(&error))?;
-        }
-        state.finish().map_err(|error| log::undecodable(&error))
-    };
-    let state = read().map_err(|problem| rejected(file, &problem))?;
-    Ok((header, state))
+    Ok(Backup::open(file)?.header().clone())
 }
 
 /// Checks that this version can restore a backup: its checksums match, and loading it reproduces the state that was saved.
@@ -99,7 +64,7 @@ fn load<M: StateMachine>(file: &Path) -> Result<(BackupHeader, RestoredState<M>)
 /// # Errors
 /// The backup is truncated or damaged, belongs to another state machine, or needs a newer version.
 pub fn verify<M: StateMachine>(file: &Path) -> Result<BackupHeader, RestoreError> {
-    Ok(load::<M>(file)?.0)
+    Backup::open(file)?.verify::<M>()
 }
 
 /// Restores a backup into the empty data directory of `node`. All other nodes of the new cluster start with empty directories.
@@ -111,15 +76,43 @@ pub fn restore<M: StateMachine>(
     dir: &Path,
     node: NodeId,
 ) -> Result<NewCluster, RestoreError> {
-    if !RealDisk::is_unused(dir)? {
-        return Err(rejected(
+    check_unused(dir)?;
+    Backup::open(file)?.restore::<M>(dir, node)
+}
+
+fn check_unused(dir: &Path) -> Result<(), RestoreError> {
+    match RealDisk::is_unused(dir)? {
+        true => Ok(()),
+        false => Err(rejected(
             dir,
             "is not empty; a restore creates a new cluster, so name an empty or a new directory",
-        ));
+        )),
     }
-    let (header, state) = load::<M>(file)?;
-    check_clock(header.time.min(state.time()))?;
-    Ok(write(state, header.time, dir, node)?)
+}
+
+impl Backup {
+    /// Like [`restore`]. It reads the backup once.
+    ///
+    /// # Errors
+    /// The errors of [`restore`].
+    pub fn restore<M: StateMachine>(
+        mut self,
+        dir: &Path,
+        node: NodeId,
+    ) -> Result<NewCluster, RestoreError> {
+        check_unused(dir)?;
+        let (state, taken) = (self.rows::<M>()?, self.header().time);
+        check_clock(taken.min(state.time()))?;
+        let (existed, disk) = (dir.exists(), RealDisk::open(dir)?);
+        // Another process may have used the directory while the rows were read.
+        check_unused(dir)?;
+        let written = write(state, taken, (&disk, node), None, self.values());
+        // The values are too large to be checked before they are written. If the removal fails, no node starts from the rest.
+        if written.is_err() && disk.clear().is_ok() && !existed {
+            let _ = std::fs::remove_dir_all(dir);
+        }
+        written
+    }
 }
 
 /// Fails if the clock of this host is far behind the time of a state. The new cluster uses the clock to skip the fencing tokens
@@ -135,27 +128,36 @@ fn check_clock(time: LogTime) -> Result<(), RestoreError> {
     Ok(())
 }
 
-/// Formats an empty directory with the first state of a new cluster. `taken` is the time at which `state` was current.
+/// Formats an empty directory with the first state of a new cluster. `taken` is the time at which `state` was current. Its
+/// values are in the directory `old`, or in `blocks`.
 fn write<M: StateMachine>(
     mut state: RestoredState<M>,
     taken: LogTime,
-    dir: &Path,
-    node: NodeId,
-) -> Result<NewCluster, LogError> {
-    let disk = RealDisk::open(dir)?;
-    let identity = Identity::format_for_restore(&disk, node, DiskId(rand::random()), M::NAME)?;
+    (disk, node): (&RealDisk, NodeId),
+    old: Option<&RealDisk>,
+    blocks: impl Iterator<Item = Result<Block, RestoreError>>,
+) -> Result<NewCluster, RestoreError> {
+    let identity = Identity::format_for_restore(disk, node, DiskId(rand::random()), M::NAME)?;
     let (mut log, _) = Log::open(disk.clone(), &identity, log::SEGMENT_BYTES)?;
     let (cluster, member) = (
         ClusterId(rand::random()),
         Member::voter(node, identity.disk),
     );
     let longest_lease_ms = state.begin_cluster(cluster, member, taken, LogTime(clock::wall_ms()));
-    let (meta, slices) = state.into_snapshot();
-    let mut snapshot = SnapshotWriter::begin(disk, meta)?;
+    let (meta, slices, new_values) = state.into_snapshot();
+    if let Some(old) = old {
+        old.link_values(disk)?;
+    }
+    let mut snapshot =
+        SnapshotFiles::new(ValueFiles::open(disk.clone(), None, Sizes::for_memory(0))?);
+    snapshot.begin(meta.clone())?;
     for slice in slices {
         snapshot.slice(&slice)?;
     }
-    let meta = snapshot.finish()?;
+    for block in blocks {
+        snapshot.add_values(&block?)?;
+    }
+    snapshot.end(&new_values)?;
     log.append(&LogWrite {
         hard_state: Some(HardState {
             term: meta.term,
@@ -214,9 +216,14 @@ impl<M: StateMachine> Survivor<M> {
         let cluster = identity.cluster.ok_or_else(no_cluster)?;
         identity.claim(M::NAME)?;
         let (_, recovered) = Log::open(disk.clone(), &identity, log::SEGMENT_BYTES)?;
+        let values = ValueFiles::open(
+            disk.clone(),
+            recovered.snapshot.as_ref(),
+            Sizes::for_memory(0),
+        )?;
         let snapshot = recovered
             .snapshot
-            .map(|meta| disk::restore::<M, _>(&disk, meta, u64::MAX));
+            .map(|meta| disk::restore::<M, _>(&values, meta, u64::MAX));
         let snapshot = snapshot
             .transpose()
             .map_err(|error| RestoreError(error.to_string()))?;
@@ -248,7 +255,13 @@ impl<M: StateMachine> Survivor<M> {
         );
         // An interrupted recovery leaves the staging directory behind. If the removal fails, `write` fails too and reports it.
         let _ = std::fs::remove_dir_all(&staged);
-        let new = write(self.state, self.time, &staged, self.node)?;
+        let new = write(
+            self.state,
+            self.time,
+            (&RealDisk::open(&staged)?, self.node),
+            Some(&self.disk),
+            std::iter::empty(),
+        )?;
         self.disk.replace_files(&staged, &old)?;
         let _ = std::fs::remove_dir_all(&staged);
         Ok((new, old))

@@ -5,7 +5,8 @@ use super::BackupHeader;
 use crate::clock;
 use crate::error::{Code, Error};
 use crate::lock;
-use crate::log::{Disk, LogError, SnapshotReader};
+use crate::log::values::{Slices, ValueFiles};
+use crate::log::{Disk, LogError};
 use crate::machine::StateMachine;
 use crate::node::Node;
 use crate::node::handle::unexpected_response;
@@ -34,7 +35,6 @@ const STALL_MAX: Duration = Duration::from_secs(60);
 /// The maximum size of a chunk, which is far below the limit of a gRPC message.
 const CHUNK_BYTES: usize = 256 << 10;
 
-type Slices = Box<dyn Iterator<Item = Result<Vec<u8>, LogError>> + Send>;
 type OpenSnapshot = Arc<dyn Fn(&SnapshotMeta) -> Result<Slices, LogError> + Send + Sync>;
 
 /// The chunks of a backup. An empty chunk marks the end.
@@ -50,10 +50,8 @@ pub(in crate::node) struct Backups {
 }
 
 impl Backups {
-    pub(in crate::node) fn new<D: Disk>(disk: D) -> Self {
-        let open = move |meta: &SnapshotMeta| -> Result<Slices, LogError> {
-            Ok(Box::new(SnapshotReader::open(&disk, meta)?))
-        };
+    pub(in crate::node) fn new<D: Disk>(files: ValueFiles<D>) -> Self {
+        let open = move |meta: &SnapshotMeta| files.export(meta, 0);
         Self {
             open: Mutex::new(Some(Arc::new(open))),
             waiting: tokio::sync::Mutex::default(),

@@ -34,6 +34,8 @@ pub(in crate::node) struct ClusterMembership {
     pub(in crate::node) level: u16,
     /// Whether the disk of this node is nearly full.
     pub(in crate::node) disk_nearly_full: bool,
+    /// The volume of this node, or zeros while the values are not active.
+    pub(in crate::node) space: crate::replica::Space,
     /// The memory of this node in bytes.
     pub(in crate::node) memory_bytes: u64,
     /// The typical duration of a write to the log, or zero if it is unknown.
@@ -255,6 +257,7 @@ pub(in crate::node) mod fixtures {
             machine: "work-queue",
             level: 1,
             disk_nearly_full: false,
+            space: Default::default(),
             memory_bytes: u64::MAX,
         }
     }

@@ -5,8 +5,9 @@ use super::hello::Dialer;
 use super::link::Link;
 use crate::clock;
 use crate::machine::StateMachine;
+use crate::node::driver::DriverInput;
 use crate::node::handle::Shared;
-use crate::replica::{Input, PeerReport};
+use crate::replica::{Input, PeerReport, Space};
 use crate::types::NodeId;
 use futures::{Stream, StreamExt as _, stream};
 use quorate_proto::peer::{Identity, Purpose, RaftFrame, RaftMessage};
@@ -71,6 +72,8 @@ fn frames(
             let membership = dialer.membership.borrow();
             frame.wall_ms = clock::wall_ms();
             frame.disk_nearly_full = membership.disk_nearly_full;
+            (frame.free_bytes, frame.total_bytes) =
+                (membership.space.free_bytes, membership.space.total_bytes);
             frame.memory_bytes = membership.memory_bytes;
             frame.write_us = membership.write_us();
         }
@@ -95,6 +98,16 @@ pub(super) async fn receive<M: StateMachine>(
                 write_time: Duration::from_micros(frame.write_us),
             };
             shared.offer(Input::Peer { node: from, report });
+        }
+        if frame.total_bytes > 0 {
+            let (free_bytes, total_bytes) = (frame.free_bytes, frame.total_bytes);
+            let _ = shared.mailbox.offer(DriverInput::Space(
+                Some(from),
+                Space {
+                    free_bytes,
+                    total_bytes,
+                },
+            ));
         }
         if let Some(message) = frame.message {
             shared.offer(Input::Message { from, message });

@@ -14,6 +14,7 @@ mod membership;
 mod messages;
 mod server;
 mod snapshots;
+mod values;
 
 pub(super) use facts::{CLOCK_INTERVAL, own_clocks};
 pub(super) use hello::Answers;
@@ -28,6 +29,7 @@ use super::handle::Shared;
 use crate::client;
 use crate::ignore_poison;
 use crate::log::Disk;
+use crate::log::values::ValueFiles;
 use crate::machine::StateMachine;
 use crate::replica::{Input, Member, Members, SnapshotMeta};
 use crate::standalone::JOIN;
@@ -185,26 +187,29 @@ impl Peers {
 }
 
 /// Keeps one [`Peer`] for each other member, from now until the node stops.
-pub(super) fn follow_members<M: StateMachine, D: Disk>(shared: &Arc<Shared<M>>, disk: D) {
+pub(super) fn follow_members<M: StateMachine, D: Disk>(
+    shared: &Arc<Shared<M>>,
+    files: ValueFiles<D>,
+) {
     let mut changes = shared.peers.membership.subscribe();
-    update_peers(shared, &disk);
+    update_peers(shared, &files);
     let node = Arc::clone(shared);
     shared.spawn(async move {
         while changes.changed().await.is_ok() {
-            update_peers(&node, &disk);
+            update_peers(&node, &files);
         }
     });
     shared.spawn(discovery::run(Arc::clone(shared)));
 }
 
-fn update_peers<M: StateMachine, D: Disk>(shared: &Arc<Shared<M>>, disk: &D) {
+fn update_peers<M: StateMachine, D: Disk>(shared: &Arc<Shared<M>>, files: &ValueFiles<D>) {
     let (peers, own) = (&shared.peers, shared.node());
     let members = peers.members().all;
     let mut others = BTreeMap::new();
     for member in members.iter().filter(|member| member.raft_id != own) {
         let known = peers.peer(member.raft_id);
         let known = known.filter(|peer| peer.address == peers.address(member));
-        if let Some(peer) = known.or_else(|| connect(shared, member, disk.clone())) {
+        if let Some(peer) = known.or_else(|| connect(shared, member, files.clone())) {
             others.insert(member.raft_id, peer);
         }
     }
@@ -223,7 +228,7 @@ fn update_peers<M: StateMachine, D: Disk>(shared: &Arc<Shared<M>>, disk: &D) {
 fn connect<M: StateMachine, D: Disk>(
     shared: &Arc<Shared<M>>,
     member: &Member,
-    disk: D,
+    files: ValueFiles<D>,
 ) -> Option<Arc<Peer>> {
     let address = shared.peers.address(member);
     let dialer = shared
@@ -237,7 +242,7 @@ fn connect<M: StateMachine, D: Disk>(
     for task in [
         forward_task.run(sender()).boxed(),
         messages::send(node(), sender(), queued_messages).boxed(),
-        snapshots::send(node(), sender(), disk, queued_snapshots).boxed(),
+        snapshots::send(node(), sender(), files, queued_snapshots).boxed(),
     ] {
         shared.spawn(tasks.clone().run_until_cancelled_owned(task));
     }
@@ -254,7 +259,6 @@ fn connect<M: StateMachine, D: Disk>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::MemDisk;
     use crate::node::NodeStatus;
     use crate::node::backup::Backups;
     use crate::node::examine::Examiner;
@@ -267,13 +271,13 @@ mod tests {
     /// Proves that the driver receives a failure for a transfer that a new address cancels, and none for other members.
     #[tokio::test]
     async fn a_new_address_fails_the_transfer_of_a_snapshot() {
-        let (config, disk) = (Config::in_memory(), MemDisk::default());
+        let (config, files) = (Config::in_memory(), crate::log::values::in_memory());
         let shared = Arc::new(Shared::<Counter> {
             mailbox: Arc::new(Mailbox::new(8)),
             peers: Arc::new(Peers::new(&config, None, fixtures::formed(1)).unwrap()),
             status: watch::Sender::new(NodeStatus::starting(NodeId(1))),
             events: broadcast::Sender::new(1),
-            backups: Backups::new(disk.clone()),
+            backups: Backups::new(files.clone()),
             examiner: Examiner::new(&config),
             permits: Semaphore::new(1),
             last_request: AtomicU64::new(0),
@@ -284,14 +288,14 @@ mod tests {
             tasks: TaskTracker::new(),
         });
         // The test never yields, so the transfers cannot end by themselves.
-        update_peers(&shared, &disk);
+        update_peers(&shared, &files);
         for to in [NodeId(2), NodeId(3)] {
             let (message, meta) = (RaftMessage::default(), SnapshotMeta::default());
             assert!(shared.peers.send_snapshot(to, message, meta));
         }
         let membership = shared.peers.membership();
         membership.send_modify(|it| it.members.all[1].peer.push('0'));
-        update_peers(&shared, &disk);
+        update_peers(&shared, &files);
 
         let mut inputs = Vec::new();
         shared.mailbox.take(&mut inputs, Some(Duration::ZERO));

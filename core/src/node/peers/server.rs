@@ -5,10 +5,11 @@
 
 use super::link::Link;
 use super::membership::NO_CLUSTER;
-use super::{forward_server, messages, own_clocks, snapshots};
+use super::{forward_server, messages, own_clocks, snapshots, values};
 use crate::connections::{Connection, Connections};
 use crate::lock;
 use crate::log::Disk;
+use crate::log::values::ValueFiles;
 use crate::machine::StateMachine;
 use crate::node::Node;
 use crate::tls::peer::PeerTls;
@@ -33,7 +34,7 @@ const REMOVED_GRACE: Duration = Duration::from_secs(1);
 
 struct Server<M: StateMachine, D: Disk> {
     node: Node<M>,
-    disk: D,
+    files: ValueFiles<D>,
     tls: Option<Arc<PeerTls>>,
     /// Allows one snapshot at a time, so that memory contains only one restored state next to the current one.
     receiving: Arc<Semaphore>,
@@ -44,7 +45,7 @@ struct Server<M: StateMachine, D: Disk> {
 /// Accepts connections until the future is dropped.
 pub(in crate::node) async fn accept<M: StateMachine, D: Disk>(
     node: Node<M>,
-    disk: D,
+    files: ValueFiles<D>,
     listener: TcpListener,
     tls: Option<Arc<PeerTls>>,
 ) {
@@ -53,7 +54,7 @@ pub(in crate::node) async fn accept<M: StateMachine, D: Disk>(
     let tasks = node.shared.tasks.clone();
     let server = Arc::new(Server {
         node,
-        disk,
+        files,
         tls,
         receiving: Arc::new(Semaphore::new(1)),
         next_log: Mutex::new(Instant::now()),
@@ -101,9 +102,13 @@ impl<M: StateMachine, D: Disk> Server<M, D> {
                     .await;
             }
             Purpose::Snapshot => {
-                let (from, disk) = (NodeId(from.node_id), self.disk.clone());
-                let receiving = snapshots::receive(shared, from, disk, &self.receiving, link);
+                let (from, files) = (NodeId(from.node_id), self.files.clone());
+                let receiving = snapshots::receive(shared, from, files, &self.receiving, link);
                 stopping.run_until_cancelled(Box::pin(receiving)).await;
+            }
+            Purpose::Values => {
+                let serving = values::serve(&self.node, &self.files, link);
+                stopping.run_until_cancelled(Box::pin(serving)).await;
             }
             Purpose::Facts => {
                 if let Some(facts) = stopping

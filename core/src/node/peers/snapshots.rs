@@ -1,17 +1,20 @@
 //! Sends and receives snapshots. Each transfer has a separate connection. The sender writes the raft message, the *slices*
-//! (parts) of the snapshot, and the number of slices. The receiver responds with the result.
+//! (parts) of the snapshot, and the number of slices. The receiver responds with the result. If the state has values, the
+//! receiver first reports which of them it has, so that a member that has lagged behind receives only the newer ones.
 
 use super::hello::Dialer;
 use super::link::Link;
-use crate::log::{Disk, SnapshotReader, SnapshotWriter};
+use crate::log::Disk;
+use crate::log::values::ValueFiles;
 use crate::machine::StateMachine;
 use crate::node::driver::DriverInput;
 use crate::node::handle::Shared;
 use crate::replica::{Input, RestoredState, SnapshotMeta, SnapshotRestore, snapshot_meta};
 use crate::types::NodeId;
+use crate::value::slice::has_rows;
 use bytes::Bytes;
 use futures::{FutureExt as _, Stream, StreamExt as _, stream};
-use quorate_proto::peer::{Purpose, RaftMessage, SnapshotChunk, SnapshotResult};
+use quorate_proto::peer::{Purpose, RaftMessage, SnapshotChunk, SnapshotResult, SnapshotWanted};
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,13 +35,13 @@ pub(super) struct OutgoingSnapshot {
 pub(super) async fn send<M: StateMachine, D: Disk>(
     shared: Arc<Shared<M>>,
     dialer: Dialer,
-    disk: D,
+    files: ValueFiles<D>,
     mut queue: mpsc::Receiver<OutgoingSnapshot>,
 ) {
     let peer = dialer.peer;
     let mut next = queue.recv().await;
     while let Some(snapshot) = next {
-        let sending = send_one(&dialer, snapshot, disk.clone(), &shared.tasks);
+        let sending = send_one::<M, D>(&dialer, snapshot, files.clone(), &shared.tasks);
         tokio::select! {
             biased;
             // A newer snapshot cancels the current transfer without a report. Raft requests another snapshot only after it has
@@ -58,10 +61,14 @@ pub(super) async fn send<M: StateMachine, D: Disk>(
     }
 }
 
-async fn send_one<D: Disk>(
+fn has_values<M: StateMachine>(meta: &SnapshotMeta) -> bool {
+    M::VALUES_LEVEL.is_some_and(|first| meta.level >= first)
+}
+
+async fn send_one<M: StateMachine, D: Disk>(
     dialer: &Dialer,
     OutgoingSnapshot { message, meta }: OutgoingSnapshot,
-    disk: D,
+    files: ValueFiles<D>,
     tasks: &TaskTracker,
 ) -> Result<u64, String> {
     let (mut link, _) = dialer.connect(Purpose::Snapshot).await?;
@@ -69,6 +76,10 @@ async fn send_one<D: Disk>(
     // The disk of the peer may be slow.
     writer.stall_max = SLICE_WAIT_MAX;
     writer.send(message).await?;
+    let SnapshotWanted { values_from } = match has_values::<M>(&meta) {
+        true => reader.next().await?,
+        false => SnapshotWanted::default(),
+    };
     let (chunks, mut receiver) = mpsc::channel::<SnapshotChunk>(4);
     let reading = tasks.spawn_blocking(move || -> Result<u64, String> {
         let send = |chunk| {
@@ -76,7 +87,10 @@ async fn send_one<D: Disk>(
             sent.map_err(|_| "the transfer was interrupted".to_owned())
         };
         let mut slices = 0;
-        for slice in SnapshotReader::open(&disk, &meta).map_err(|error| error.to_string())? {
+        for slice in files
+            .export(&meta, values_from)
+            .map_err(|error| error.to_string())?
+        {
             let slice = slice.map_err(|error| error.to_string())?;
             slices += 1;
             send(SnapshotChunk {
@@ -110,14 +124,26 @@ async fn send_one<D: Disk>(
 pub(super) async fn receive<M: StateMachine, D: Disk>(
     shared: &Shared<M>,
     from: NodeId,
-    disk: D,
+    files: ValueFiles<D>,
     receiving: &Arc<Semaphore>,
     mut link: Link,
 ) {
+    let Ok(message) = link.reader.next::<RaftMessage>().await else {
+        return;
+    };
+    let meta = message.snapshot.as_ref().and_then(snapshot_meta);
+    let values_from = files.wanted_from();
+    if meta.as_ref().is_some_and(has_values::<M>)
+        && link
+            .writer
+            .send(SnapshotWanted { values_from })
+            .await
+            .is_err()
+    {
+        return;
+    }
     let reader = &mut link.reader;
     let storing = async {
-        let message: RaftMessage = reader.next().await?;
-        let meta = message.snapshot.as_ref().and_then(snapshot_meta);
         let meta = meta.ok_or("the snapshot has no valid header")?;
         let permit = Arc::clone(receiving).acquire_owned().await;
         let permit = permit.map_err(|error| error.to_string())?;
@@ -125,8 +151,16 @@ pub(super) async fn receive<M: StateMachine, D: Disk>(
         let chunks = stream::unfold(reader, |reader| async {
             Some((reader.next().await, reader))
         });
-        let restored =
-            Box::new(store(&shared.tasks, disk, meta, memory_bytes, chunks.boxed()).await?);
+        let restored = Box::new(
+            store(
+                &shared.tasks,
+                files,
+                (meta, values_from),
+                memory_bytes,
+                chunks.boxed(),
+            )
+            .await?,
+        );
         let input = Input::SnapshotReceived {
             from,
             message,
@@ -149,14 +183,16 @@ pub(super) async fn receive<M: StateMachine, D: Disk>(
 /// contains only a few of them.
 async fn store<M: StateMachine, D: Disk>(
     tasks: &TaskTracker,
-    disk: D,
-    meta: SnapshotMeta,
+    files: ValueFiles<D>,
+    (meta, values_from): (SnapshotMeta, u64),
     memory_bytes: u64,
     mut chunks: impl Stream<Item = Result<SnapshotChunk, String>> + Unpin,
 ) -> Result<RestoredState<M>, String> {
     let (slices, mut received) = mpsc::channel::<Bytes>(1);
     let storing = tasks.spawn_blocking(move || {
-        let mut file = SnapshotWriter::begin(disk, meta.clone()).map_err(not_stored)?;
+        let mut file = files
+            .import(meta.clone(), values_from)
+            .map_err(not_stored)?;
         let mut restore = SnapshotRestore::<M>::new(meta);
         // An empty slice ends the snapshot.
         loop {
@@ -166,7 +202,9 @@ async fn store<M: StateMachine, D: Disk>(
                 break;
             }
             file.slice(&slice).map_err(not_stored)?;
-            restore.slice(&slice).map_err(not_restored)?;
+            if has_rows(&slice) {
+                restore.slice(&slice).map_err(not_restored)?;
+            }
             restore.check_memory(memory_bytes).inspect_err(|reason| {
                 tracing::error!(reason, "rejected a snapshot from the leader");
             })?;
@@ -215,7 +253,6 @@ fn not_restored(error: impl Display) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::MemDisk;
     use crate::replica::tests::{Counter, snapshot_of_counters};
     use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -258,8 +295,8 @@ mod tests {
             ..SnapshotChunk::default()
         };
         let chunks = stream::iter(chunks.chain([Ok(end)]));
-        let (tasks, disk) = (TaskTracker::new(), MemDisk::default());
-        let restored = store::<Counter, _>(&tasks, disk, meta, u64::MAX, chunks);
+        let (tasks, files) = (TaskTracker::new(), crate::log::values::in_memory());
+        let restored = store::<Counter, _>(&tasks, files, (meta, 0), u64::MAX, chunks);
         restored.await.expect("the snapshot is valid");
         // One slice is being processed, one waits, and one was just received.
         let most = live.1.load(Ordering::Relaxed);

@@ -12,6 +12,8 @@
 //! - Unread bytes at the end of a frame and unknown variants are an error, which reports that a newer version wrote the
 //!   value. Nothing is skipped.
 //!
+//! A reference to a stored value is the byte 255, with which no length begins, and then 20 bytes with their length.
+//!
 //! The type of a new field must therefore decode from zeros. [`crate::types::Name`] does not, but an `Option` of it does. A
 //! variant that may gain fields must be declared with named fields, or with `{}`. Serde's attributes `untagged`, `tag`, `flatten`
 //! and `skip_serializing_if` do not work.
@@ -30,6 +32,7 @@ pub use cache::DecodeCache;
 use bincode::config::{Configuration, LittleEndian, NoLimit, Varint};
 use serde::de::DeserializeOwned;
 use serde::{Serialize, Serializer};
+use std::ops::Range;
 use write::{Buffer, Hints, Writer};
 
 /// The tag of the only format.
@@ -45,6 +48,12 @@ const SMALL_MAX: u8 = 250;
 
 /// The byte with which `bincode` begins a number of eight bytes.
 const LARGE_TAG: u8 = 253;
+
+/// The byte with which a reference to a stored value begins.
+const REFERENCE_TAG: u8 = 255;
+
+/// The name by which the writer and the reader recognize a field that can contain a reference.
+pub(crate) const REFERENCE: &str = "quorate::reference";
 
 /// The reason why bytes cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -66,24 +75,43 @@ pub enum CodecError {
 
 /// Appends `value` to `out`, with the format tag.
 pub fn encode_into<T: Serialize>(value: &T, out: &mut Vec<u8>) {
-    write(value, out, Hints::Written);
+    write(value, out, Hints::Written, None);
 }
 
 /// Appends `value` to `out` as [`encode_into`] does, but with zeros in place of every [`hint`]. Returns whether the value
 /// contains a hint. Versions that differ only in their hints write the same bytes.
 pub fn encode_without_hints<T: Serialize>(value: &T, out: &mut Vec<u8>) -> bool {
-    write(value, out, Hints::Omitted) == Hints::Found
+    write(value, out, Hints::Omitted, None) == Hints::Found
+}
+
+/// Like [`encode_into`], and appends the addresses of the stored values in `value` to `references`.
+#[inline]
+pub(crate) fn encode_with_references<T: Serialize>(
+    value: &T,
+    out: &mut Vec<u8>,
+    references: &mut Vec<Range<u64>>,
+) {
+    write(value, out, Hints::Written, Some(references));
 }
 
 #[inline]
-fn write<T: Serialize>(value: &T, out: &mut Vec<u8>, hints: Hints) -> Hints {
+fn write<T: Serialize>(
+    value: &T,
+    out: &mut Vec<u8>,
+    hints: Hints,
+    mut references: Option<&mut Vec<Range<u64>>>,
+) -> Hints {
     let mut buffer = Buffer {
         bytes: std::mem::take(out),
         hints,
+        references: references.as_deref_mut().map(std::mem::take),
     };
     buffer.bytes.push(FORMAT);
     let Ok(()) = value.serialize(Writer(&mut buffer));
     *out = buffer.bytes;
+    if let (Some(references), Some(found)) = (references, buffer.references) {
+        *references = found;
+    }
     buffer.hints
 }
 

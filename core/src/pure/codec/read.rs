@@ -300,6 +300,12 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
         if name == CACHED {
             return visitor.visit_seq(Twice(Some(Reader(self.0)), self));
         }
+        if name == super::REFERENCE
+            && let [super::REFERENCE_TAG, rest @ ..] = self.0
+        {
+            self.0 = rest;
+            return visitor.visit_borrowed_bytes(self.bytes()?);
+        }
         visitor.visit_newtype_struct(self)
     }
     #[inline]

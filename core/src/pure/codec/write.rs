@@ -1,6 +1,7 @@
 //! Encodes a value in the format that [`super`] describes.
 
 use super::{CONFIG, LARGE_TAG, SMALL_MAX};
+use crate::value::ValueRef;
 use bincode::error::EncodeError;
 use serde::ser::{self, Serialize};
 use std::fmt;
@@ -31,6 +32,8 @@ impl ser::Error for Never {
 pub(super) struct Buffer {
     pub(super) bytes: Vec<u8>,
     pub(super) hints: Hints,
+    /// The addresses of the stored values so far, if they are collected.
+    pub(super) references: Option<Vec<std::ops::Range<u64>>>,
 }
 
 /// Determines how the values that [`super::hint`] marks are encoded.
@@ -79,6 +82,18 @@ impl<'a> Writer<'a> {
     fn bytes(mut self, bytes: &[u8]) -> Written {
         self.number(bytes.len() as u64);
         self.0.bytes.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    /// Writes a reference to a stored value, which is given as bytes.
+    fn reference<T: Serialize + ?Sized>(self, bytes: &T) -> Written {
+        self.0.bytes.push(super::REFERENCE_TAG);
+        let after_length = self.0.bytes.len() + 1;
+        bytes.serialize(Writer(self.0))?;
+        if let Some(references) = &mut self.0.references {
+            let stored = ValueRef::from_bytes(&self.0.bytes[after_length..]);
+            references.push(stored.expect("a reference has a fixed length").range());
+        }
         Ok(())
     }
 
@@ -239,6 +254,9 @@ impl<'a> ser::Serializer for Writer<'a> {
             self.0.hints = Hints::Found;
             self.0.bytes.push(0);
             return Ok(());
+        }
+        if name == super::REFERENCE {
+            return self.reference(value);
         }
         value.serialize(self)
     }

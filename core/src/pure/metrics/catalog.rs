@@ -202,10 +202,17 @@ areas! {
         Gauge, "quorate_log_size_bytes" [] "Size of the log segments on disk, without snapshots." "Check that snapshots succeed, because they shorten the log.";
         Counter, "quorate_log_full_total" [] "Increases while the disk is full or nearly full." "Free space in the data directory.";
         Histogram(JOB_SECONDS), "quorate_snapshot_seconds" [] "Time from the start of a snapshot until it is stored." "Shorten the retention of jobs, or use a faster disk.";
-        Gauge, "quorate_snapshot_size_bytes" [] "Size of the state in the last snapshot that this process has taken." "Shorten the retention of jobs.";
+        Gauge, "quorate_snapshot_size_bytes" [] "Size of the rows that the last snapshot of this process has written." "Shorten the retention of jobs.";
         Counter, "quorate_snapshot_failures_total" [] "Snapshots that could not be stored." "Free space in the data directory. The log has the reason.";
         Gauge, "quorate_state_bytes" [] "Approximate memory of the replicated state." "Let the backlog shrink, shorten the retention, or give all replicas more memory.";
         Gauge, "quorate_state_bytes_max" [] "Value of `quorate_state_bytes` from which the leader rejects new data." "None.";
+        Gauge, "quorate_values_bytes" [] "Size of the payloads, results, checkpoints and log tails that are stored outside the memory." "Let the backlog shrink, or shorten the retention.";
+        Gauge, "quorate_values_room_bytes" [] "Further bytes of them that the disks accept. The value of the leader counts, because only it knows all members." "At 0, new jobs are rejected. Let the backlog shrink, or enlarge the volumes.";
+        Gauge, "quorate_values_disk_bytes" [] "Size of their files on this node, including space that is not reclaimed yet." "If it stays above twice `quorate_values_bytes`, check that snapshots succeed.";
+        Counter, "quorate_values_reads_total" [] "Responses that waited for the disk, because their data was not in memory." "None.";
+        Counter, "quorate_values_copied_bytes_total" [] "Bytes that were copied to reclaim the space around them." "None.";
+        Counter, "quorate_values_damaged_total" [] "Blocks of these files that failed their checksum or could not be read." "Check the disk. The log names the file.";
+        Counter, "quorate_values_repaired_total" [] "Damaged blocks that were replaced with the copy of another node." "None.";
         Counter, "quorate_peer_refused_total" [] "Connections to the peer port that were rejected." "The log has the reason: a certificate, another cluster, a new disk or a version.";
         Counter, "quorate_backup_failures_total" [] "Scheduled backups that have failed." "The log has the reason.";
         Gauge, "quorate_backup_last_timestamp_seconds" [] "Unix time of the newest scheduled backup that this node has seen as the leader, or 0." "If the highest value of all nodes is old, look at the failures.";

@@ -3,25 +3,33 @@
 //! Rows with neighboring keys share a page, and a bitmap shows which of them exist. A hash map finds the page of a key. A row needs
 //! little more than its own size, whereas a B-tree that grows at its end leaves its nodes half empty.
 
+use super::kept::Slices;
 use super::{LookupMap, Snapshot, SortedSet};
 use std::collections::VecDeque;
 use std::marker::PhantomData;
+use std::ops::RangeInclusive;
 
 /// The number of keys that a page covers.
 pub(super) const PAGE_LEN: u64 = u64::BITS as u64;
 
+/// The approximate memory of a page in addition to its rows, in bytes. It includes a page of a [`DenseSet`](super::DenseSet).
+const PAGE_MEMORY: usize = 192;
+
 /// An ordered map with at most one snapshot in progress. Its methods are those of [`Table`](super::Table).
 #[derive(Clone, Debug)]
 pub struct DenseTable<K, V> {
-    pages: Pages<V>,
+    pub(super) pages: Pages<V>,
     len: usize,
-    snapshot: Option<Snapshot<u64, V>>,
+    /// The number of rows for which the pages have room.
+    capacity: usize,
+    pub(super) snapshot: Option<Snapshot<u64, V>>,
+    pub(super) slices: Slices,
     key: PhantomData<K>,
 }
 
 /// The pages by their numbers. The page of a key has the number `key / PAGE_LEN`. No page is empty.
 #[derive(Clone, Debug)]
-struct Pages<V> {
+pub(super) struct Pages<V> {
     by_number: LookupMap<u64, Page<V>>,
     /// The keys of `by_number` in order, because a `LookupMap` cannot be iterated.
     numbers: SortedSet<u64>,
@@ -35,6 +43,8 @@ struct Page<T> {
     present: u64,
     /// The entries in the order of their numbers. The first one is usually removed first.
     entries: VecDeque<T>,
+    /// The number of snapshots that had begun at the last change.
+    changed: u64,
 }
 
 /// Returns the bit of a number in the bitmap of its page.
@@ -56,6 +66,26 @@ impl<V> Pages<V> {
     fn rows_from(&self, key: u64) -> impl Iterator<Item = (u64, &V)> {
         let pages = self.starting_at(key);
         pages.flat_map(move |(number, page)| page.entries_from(number, key))
+    }
+
+    /// Returns the rows after a key, or all rows.
+    pub(super) fn rows_after(&self, cursor: Option<u64>) -> impl Iterator<Item = (u64, &V)> {
+        let rows = self.rows_from(cursor.unwrap_or(0));
+        rows.skip_while(move |(key, _)| Some(*key) == cursor)
+    }
+
+    /// Returns the number of rows with these keys, unless one of their pages has changed since this snapshot began.
+    pub(super) fn count_unchanged(&self, keys: RangeInclusive<u64>, snapshot: u64) -> Option<u32> {
+        let (first, last) = keys.into_inner();
+        let pages = self.starting_at(first);
+        let pages = pages.take_while(|(number, _)| *number <= last / PAGE_LEN);
+        let counts = pages.map(|(number, page)| {
+            let start = number * PAGE_LEN;
+            let (low, high) = (bit(first.max(start)), bit(last.min(start + (PAGE_LEN - 1))));
+            let rows = page.present & !(low - 1) & (high | (high - 1));
+            (page.changed < snapshot).then(|| rows.count_ones())
+        });
+        counts.sum()
     }
 }
 
@@ -138,7 +168,9 @@ impl<K, V> Default for DenseTable<K, V> {
                 numbers: SortedSet::default(),
             },
             len: 0,
+            capacity: 0,
             snapshot: None,
+            slices: Slices::default(),
             key: PhantomData,
         }
     }
@@ -155,6 +187,12 @@ impl<K: Copy + From<u64> + Into<u64>, V: Clone> DenseTable<K, V> {
         self.len == 0
     }
 
+    /// Returns the approximate memory of the table in bytes, without the allocations of its rows.
+    #[doc(hidden)]
+    pub fn memory_bytes(&self) -> u64 {
+        (self.capacity * size_of::<V>() + self.pages.numbers.len() * PAGE_MEMORY) as u64
+    }
+
     /// Returns the row with this key.
     pub fn get(&self, key: &K) -> Option<&V> {
         self.pages.get((*key).into())
@@ -169,10 +207,9 @@ impl<K: Copy + From<u64> + Into<u64>, V: Clone> DenseTable<K, V> {
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         self.before_change(*key);
         let key: u64 = (*key).into();
-        self.pages
-            .by_number
-            .get_mut(&(key / PAGE_LEN))?
-            .get_mut(key)
+        let page = self.pages.by_number.get_mut(&(key / PAGE_LEN))?;
+        page.changed = self.slices.snapshots;
+        page.get_mut(key)
     }
 
     /// Inserts a row and returns the one that it replaces.
@@ -184,9 +221,13 @@ impl<K: Copy + From<u64> + Into<u64>, V: Clone> DenseTable<K, V> {
             Page {
                 present: 0,
                 entries: VecDeque::new(),
+                changed: 0,
             }
         });
+        page.changed = self.slices.snapshots;
+        self.capacity -= page.entries.capacity();
         let old = page.insert(key, row);
+        self.capacity += page.entries.capacity();
         self.len += usize::from(old.is_none());
         old
     }
@@ -196,7 +237,10 @@ impl<K: Copy + From<u64> + Into<u64>, V: Clone> DenseTable<K, V> {
         self.before_change(*key);
         let key: u64 = (*key).into();
         let page = self.pages.by_number.get_mut(&(key / PAGE_LEN))?;
+        let capacity = page.entries.capacity();
         let old = page.remove(key)?;
+        page.changed = self.slices.snapshots;
+        self.capacity -= capacity - page.entries.capacity();
         if page.present == 0 {
             self.pages.by_number.remove(&(key / PAGE_LEN));
             self.pages.numbers.remove(&(key / PAGE_LEN));
@@ -229,6 +273,7 @@ impl<K: Copy + From<u64> + Into<u64>, V: Clone> DenseTable<K, V> {
         let last_page = self.pages.numbers.last();
         let last_row = last_page.and_then(|number| self.pages.rows_from(number * PAGE_LEN).last());
         self.snapshot = last_row.map(|(key, _)| Snapshot::new(key));
+        self.slices.begin();
     }
 
     /// See [`Table::snapshot_rows`](super::Table::snapshot_rows).
@@ -236,10 +281,8 @@ impl<K: Copy + From<u64> + Into<u64>, V: Clone> DenseTable<K, V> {
         let Some(snapshot) = &mut self.snapshot else {
             return true;
         };
-        let cursor = snapshot.cursor;
-        let rows = self.pages.rows_from(cursor.unwrap_or(0));
-        let rows = rows.skip_while(|(key, _)| Some(*key) == cursor);
-        let is_complete = snapshot.visit(rows, |key, row| take(&K::from(*key), row));
+        let (rows, last) = (self.pages.rows_after(snapshot.cursor), snapshot.last);
+        let is_complete = snapshot.visit(rows, &last, |key, row| take(&K::from(*key), row));
         self.snapshot.take_if(|_| is_complete);
         is_complete
     }

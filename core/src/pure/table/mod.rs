@@ -10,6 +10,7 @@
 
 mod dense;
 mod dense_set;
+mod kept;
 mod lookup;
 mod sorted;
 
@@ -55,23 +56,25 @@ impl<K: Ord + Clone, V> Snapshot<K, V> {
         }
     }
 
-    /// Passes the next rows to `take` until it returns false. `rows` are the current ones after the cursor. Returns whether the
-    /// snapshot is complete.
+    /// Passes the next rows to `take` until it returns false. `rows` are the current ones after the cursor. Returns whether all
+    /// rows up to the key `last` are visited.
     fn visit<'a>(
         &mut self,
         rows: impl Iterator<Item = (K, &'a V)>,
+        last: &K,
         mut take: impl FnMut(&K, &V) -> bool,
     ) -> bool
     where
         V: 'a,
     {
-        let mut rows = rows.take_while(|(key, _)| *key <= self.last).peekable();
+        let mut rows = rows.take_while(|(key, _)| key <= last).peekable();
         loop {
             let first_aside = self.aside.first_key_value().map(|(key, _)| key);
             let is_unchanged = |(key, _): &(K, &V)| first_aside.is_none_or(|aside| key < aside);
             let (has_room, key) = if let Some((key, row)) = rows.next_if(is_unchanged) {
                 (take(&key, row), key)
-            } else if let Some((key, old)) = self.aside.pop_first() {
+            } else if let Some(aside) = self.aside.first_entry().filter(|it| it.key() <= last) {
+                let (key, old) = aside.remove_entry();
                 rows.next_if(|(current, _)| *current == key);
                 (old.is_none_or(|old| take(&key, &old)), key)
             } else {
@@ -174,7 +177,11 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
             .clone()
             .map_or(Bound::Unbounded, Bound::Excluded);
         let rows = self.rows.range((from, Bound::Unbounded));
-        let is_complete = snapshot.visit(rows.map(|(key, row)| (key.clone(), row)), take);
+        let (rows, last) = (
+            rows.map(|(key, row)| (key.clone(), row)),
+            snapshot.last.clone(),
+        );
+        let is_complete = snapshot.visit(rows, &last, take);
         self.snapshot.take_if(|_| is_complete);
         is_complete
     }

@@ -42,11 +42,15 @@ impl Item {
     /// Returns a hash of the payload and the files. A file is identified by its SHA-256 if that is known, because the same
     /// content can be stored under several names.
     pub(crate) fn content_hash(&self) -> u64 {
-        let files = self.inputs.iter().map(|file| match &*file.sha256 {
+        Self::hash_with_files(hash::fold_bytes(0, &self.payload), &self.inputs)
+    }
+
+    pub(crate) fn hash_with_files(payload_hash: u64, files: &[Blob]) -> u64 {
+        let files = files.iter().map(|file| match &*file.sha256 {
             "" => file.uri.as_bytes(),
             sha256 => sha256.as_bytes(),
         });
-        files.fold(hash::fold_bytes(0, &self.payload), hash::fold_bytes)
+        files.fold(payload_hash, hash::fold_bytes)
     }
 
     /// Returns the hash by which the inputs of two runs with the same key are compared.

@@ -1,0 +1,245 @@
+//! The files that contain the [values](crate::value) of a node, and the slices of rows that several snapshots share.
+//!
+//! A file never changes. It is written for the snapshot with the index in its name, and contains **every address in its span that
+//! is live in that snapshot**. Addresses that are live in a later snapshot were live then too, or did not exist. A file is
+//! therefore described by its span, and the memory needs no entry for each value. Spans can overlap, in which case the files
+//! have the same bytes, and the newer one is used.
+//!
+//! The *base* is the snapshot that the log has recorded durably, from which the node would start. It lists its live addresses,
+//! and only that list decides what is reclaimed. Files for a later snapshot are not touched until the base reaches it, and a
+//! start removes them.
+//!
+//! - `file`: the format; `output`: writes files; `view`: reads them
+//! - `snapshot`: stores a snapshot; `transfer`: reads one, for a start, a peer or a backup, and receives one
+//! - `reclaim`: frees space; `repair`: replaces damaged blocks
+
+mod file;
+mod output;
+mod reclaim;
+mod repair;
+mod snapshot;
+#[cfg(test)]
+mod tests;
+mod transfer;
+mod view;
+
+pub use repair::Damage;
+pub use snapshot::SnapshotFiles;
+pub(crate) use transfer::Received;
+pub use transfer::{Import, Slices};
+pub use view::{Reader, View};
+
+use super::names::{self, Kind};
+use super::{Disk, LogError, files};
+use crate::lock;
+use crate::planted;
+use crate::replica::SnapshotMeta;
+use crate::types::LogIndex;
+use crate::value::{Bug, Ranges};
+use file::ValueFile;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard};
+use view::{Cache, FileSet};
+
+/// The addresses of values, which are the same on all replicas.
+const SHARED: Range<u64> = 0..1 << 63;
+
+/// The addresses at which this node stores slices of rows. No file has addresses of both kinds.
+const LOCAL: Range<u64> = SHARED.end..u64::MAX;
+
+/// The sizes of the store in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct Sizes {
+    /// A read fetches and checks a whole block.
+    pub block_bytes: usize,
+    /// Only whole files are removed or rewritten.
+    pub file_bytes: u64,
+    /// The limit on the blocks in memory.
+    pub cache_bytes: usize,
+}
+
+impl Sizes {
+    /// Returns the sizes for a node with this memory.
+    pub fn for_memory(bytes: u64) -> Self {
+        Self {
+            block_bytes: 128 << 10,
+            file_bytes: 32 << 20,
+            cache_bytes: (bytes / 64).min(16 << 20) as usize,
+        }
+    }
+}
+
+/// The values in a data directory. Clones share them.
+pub struct ValueFiles<D>(Arc<Shared<D>>);
+
+struct Shared<D> {
+    disk: D,
+    sizes: Sizes,
+    state: Mutex<State>,
+    cache: Mutex<Cache>,
+}
+
+/// A snapshot and the addresses to which it refers.
+#[derive(Clone, Debug, Default)]
+struct Root {
+    index: u64,
+    live: Arc<Ranges>,
+}
+
+#[derive(Default)]
+struct State {
+    files: Arc<FileSet>,
+    base: Root,
+    /// The live addresses of the stored snapshots that the log has not recorded, by their index.
+    later: BTreeMap<u64, Arc<Ranges>>,
+    /// The files that are no longer needed, and are removed when no view has them.
+    retired: Vec<Arc<ValueFile>>,
+    /// The last number of a file.
+    last_number: u64,
+    /// The next address in [`LOCAL`].
+    next_local: u64,
+    /// The spans of the damaged blocks, by their file and their number.
+    damaged: BTreeMap<(u64, usize), Damage>,
+    /// Whether the disk was tight when [`ValueFiles::reclaim`] last found nothing to do, unless something has changed since.
+    settled: Option<bool>,
+}
+
+impl<D> Clone for ValueFiles<D> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<D> std::fmt::Debug for ValueFiles<D> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("ValueFiles")
+    }
+}
+
+impl<D: Disk> ValueFiles<D> {
+    /// Opens the values of a directory whose log is open and has recovered the snapshot `base`. It reads no value.
+    ///
+    /// # Errors
+    /// A file is missing or corrupt, or the disk fails.
+    pub fn open(disk: D, base: Option<&SnapshotMeta>, sizes: Sizes) -> Result<Self, LogError> {
+        let mut state = State::default();
+        if let Some(meta) = base {
+            state.base = Root {
+                index: meta.index.0,
+                live: Arc::new(transfer::live_addresses(&disk, meta)?),
+            };
+        }
+        let (mut found, mut leftovers) = (Vec::new(), Vec::new());
+        for name in files::list(&disk)? {
+            if let Kind::Values { number, index } = names::kind(&name) {
+                state.last_number = state.last_number.max(number);
+                if index > state.base.index {
+                    leftovers.push(name);
+                } else {
+                    found.push(Arc::new(ValueFile::open(&disk, number, index)?));
+                }
+            }
+        }
+        state.next_local = found
+            .iter()
+            .map(|file| file.span().end)
+            .fold(LOCAL.start, u64::max);
+        state.files = Arc::new(FileSet::new(found));
+        state.files.check_has(&state.base)?;
+        for name in &leftovers {
+            files::remove(&disk, name)?;
+        }
+        if !leftovers.is_empty() {
+            // A later base must not find such a file again, because the local addresses in it may then have other bytes.
+            files::sync_dir(&disk)?;
+        }
+        Ok(Self(Arc::new(Shared {
+            disk,
+            sizes,
+            state: Mutex::new(state),
+            cache: Mutex::default(),
+        })))
+    }
+
+    /// Returns the directory.
+    pub fn disk(&self) -> &D {
+        &self.0.disk
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.0.state)
+    }
+
+    /// Returns the size of all files in bytes.
+    pub fn bytes(&self) -> u64 {
+        let state = self.state();
+        state
+            .files
+            .iter()
+            .chain(&state.retired)
+            .map(|file| file.size)
+            .sum()
+    }
+
+    /// Returns the address from which a newer snapshot can have values that this node lacks.
+    pub fn wanted_from(&self) -> u64 {
+        let live = Arc::clone(&self.state().base.live);
+        let ranges = live.as_slice();
+        let shared = &ranges[..ranges.partition_point(|range| range.start < SHARED.end)];
+        shared.last().map_or(0, |last| last.end)
+    }
+
+    /// Makes a stored snapshot the base, after the log has synced the write that records it.
+    pub fn recorded(&self, index: LogIndex) {
+        let mut state = self.state();
+        let mut later = state.later.split_off(&index.0);
+        if let Some(live) = later.remove(&index.0) {
+            state.base = Root {
+                index: index.0,
+                live,
+            };
+            state.settled = None;
+        }
+        state.later = later;
+    }
+
+    /// Registers a snapshot whose file is durable.
+    fn stored(&self, Root { index, mut live }: Root) {
+        let mut state = self.state();
+        if index <= state.base.index {
+            return;
+        }
+        // The leader can send the snapshot that this node takes itself. Either file may be the one that remains.
+        if let Some(other) = state.later.get(&index) {
+            live = Arc::new(
+                live.as_slice()
+                    .iter()
+                    .chain(other.as_slice())
+                    .cloned()
+                    .collect(),
+            );
+        }
+        state.later.insert(index, live);
+        drop(state);
+        if planted::is_active(Bug::ReclaimedBeforeRecorded) {
+            self.recorded(LogIndex(index));
+        }
+    }
+
+    /// Makes durable files readable.
+    fn add(&self, new: Vec<Arc<ValueFile>>) {
+        let mut state = self.state();
+        state.files = Arc::new(FileSet::new(
+            state.files.iter().cloned().chain(new).collect(),
+        ));
+        state.settled = None;
+    }
+}
+
+/// Returns an empty store for tests.
+#[cfg(test)]
+pub(crate) fn in_memory() -> ValueFiles<super::MemDisk> {
+    ValueFiles::open(super::MemDisk::default(), None, Sizes::for_memory(1 << 30))
+        .expect("it is empty")
+}

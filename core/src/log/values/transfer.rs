@@ -1,0 +1,192 @@
+//! A snapshot as a stream of slices that does not depend on the files of a node: the rows, the live addresses, and their values.
+//! Both ends of the stream have only one slice in memory.
+
+use super::snapshot::{Unfinished, live_slices};
+use super::view::Reader;
+use super::{SHARED, ValueFiles};
+use crate::codec::{self, CodecError};
+use crate::log::{Disk, LogError, SnapshotReader};
+use crate::planted;
+use crate::replica::{LEVEL_FIRST, SnapshotMeta};
+use crate::value::slice::{LIVE, POINTER, VALUES};
+use crate::value::{Block, Bug, Ranges, ValueSource as _};
+
+/// The slices of a stored snapshot. It stays readable after a newer one has replaced it.
+pub type Slices = Box<dyn Iterator<Item = Result<Vec<u8>, LogError>> + Send>;
+
+fn ranges(content: &[u8]) -> Result<Ranges, LogError> {
+    codec::decode(content).map_err(|error| LogError::undecodable("the snapshot", 0, error))
+}
+
+/// Returns the addresses to which a stored snapshot refers.
+pub(super) fn live_addresses<D: Disk>(disk: &D, meta: &SnapshotMeta) -> Result<Ranges, LogError> {
+    let mut live = Vec::new();
+    if meta.level > LEVEL_FIRST {
+        for slice in SnapshotReader::open_lazily(disk, meta)? {
+            if let Some((&LIVE, content)) = slice?.split_first() {
+                live.extend_from_slice(ranges(content)?.as_slice());
+            }
+        }
+    }
+    Ok(Ranges::from_iter(live))
+}
+
+/// Returns the rows that a slice of a snapshot file contains or points to.
+fn rows_of<D: Disk>(slice: Vec<u8>, reader: &mut Reader<D>) -> Result<Option<Vec<u8>>, LogError> {
+    match slice.split_first() {
+        Some((&LIVE, _)) => Ok(None),
+        Some((&POINTER, content)) => {
+            let mut rows = Vec::new();
+            reader.read_into(ranges(content)?.span(), &mut rows)?;
+            Ok(Some(rows))
+        }
+        _ => Ok(Some(slice)),
+    }
+}
+
+impl<D: Disk> ValueFiles<D> {
+    /// Returns the rows of the snapshot from which this node starts.
+    ///
+    /// # Errors
+    /// The snapshot is missing or corrupt.
+    pub fn rows(&self, meta: &SnapshotMeta) -> Result<Slices, LogError> {
+        let file = SnapshotReader::open_lazily(self.disk(), meta)?;
+        Ok(Self::resolve(file, self.view().scanner()))
+    }
+
+    fn resolve(file: SnapshotReader<D>, mut reader: Reader<D>) -> Slices {
+        Box::new(file.filter_map(move |it| it.and_then(|it| rows_of(it, &mut reader)).transpose()))
+    }
+
+    /// Returns a snapshot for a peer or a backup, without the values below the address `from`.
+    ///
+    /// # Errors
+    /// [`LogError::NoSnapshot`] if a newer snapshot has replaced it. Another error if its file is corrupt.
+    pub fn export(&self, meta: &SnapshotMeta, from: u64) -> Result<Slices, LogError> {
+        // The view comes first. It has all values of the snapshot unless the base has passed it.
+        let view = self.view();
+        if self.state().base.index > meta.index.0 {
+            return Err(LogError::NoSnapshot { index: meta.index });
+        }
+        let live = live_addresses(self.disk(), meta)?.within(SHARED);
+        let rows = Self::resolve(SnapshotReader::open(self.disk(), meta)?, view.scanner());
+        let wanted = live.within(from..SHARED.end);
+        let blocks = Block::read_all(view.scanner(), &wanted, self.0.sizes.block_bytes);
+        let values = blocks.map(|block| {
+            let mut slice = vec![VALUES];
+            block?.encode_into(&mut slice);
+            Ok(slice)
+        });
+        let live = Vec::from_iter(live_slices(&live).map(Ok));
+        Ok(Box::new(rows.chain(live).chain(values)))
+    }
+
+    /// Begins to store a snapshot that a peer has exported from the address `from` on.
+    ///
+    /// # Errors
+    /// The disk is full or fails.
+    pub fn import(&self, meta: SnapshotMeta, from: u64) -> Result<Import<D>, LogError> {
+        Ok(Import {
+            files: Unfinished::begin(self, meta)?,
+            received: Received::from_address(from),
+        })
+    }
+}
+
+/// Checks that a stream has exactly the values to which its snapshot refers.
+#[derive(Debug, Default)]
+pub(crate) struct Received {
+    from: u64,
+    live: Ranges,
+    arrived: Ranges,
+}
+
+impl Received {
+    fn from_address(from: u64) -> Self {
+        Self {
+            from,
+            ..Self::default()
+        }
+    }
+
+    /// Accepts a slice without rows. Returns its values, if it has any.
+    pub(crate) fn slice(&mut self, slice: &[u8]) -> Result<Option<Block>, CodecError> {
+        let append = |all: &mut Ranges, new: &Ranges| {
+            if new.span().start < all.span().end || new.span().end > SHARED.end {
+                return Err(CodecError::Malformed(
+                    "its values are out of order".to_owned(),
+                ));
+            }
+            new.as_slice()
+                .iter()
+                .for_each(|range| all.push(range.clone()));
+            Ok(())
+        };
+        match slice.split_first() {
+            Some((&VALUES, content)) => {
+                let block = Block::decode(content)?;
+                append(&mut self.arrived, block.ranges())?;
+                Ok(Some(block))
+            }
+            Some((&LIVE, content)) => {
+                append(&mut self.live, &codec::decode(content)?).map(|()| None)
+            }
+            _ => Err(CodecError::Malformed(
+                "it has rows after its values".to_owned(),
+            )),
+        }
+    }
+
+    /// Returns the live addresses.
+    pub(crate) fn finish(self) -> Result<Ranges, CodecError> {
+        let is_complete = self.live.within(self.from..SHARED.end) == self.arrived;
+        if is_complete || planted::is_active(Bug::InstalledWithoutValues) {
+            return Ok(self.live);
+        }
+        Err(CodecError::Malformed(
+            "some of its values are missing".to_owned(),
+        ))
+    }
+}
+
+/// Stores the snapshot of a peer. Dropping it removes its files.
+pub struct Import<D: Disk> {
+    files: Unfinished<D>,
+    received: Received,
+}
+
+impl<D: Disk> std::fmt::Debug for Import<D> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.received.fmt(f)
+    }
+}
+
+fn malformed(error: CodecError) -> LogError {
+    LogError::undecodable("the received snapshot", 0, error)
+}
+
+impl<D: Disk> Import<D> {
+    /// Stores the next slice. If it [has rows](crate::value::slice::has_rows), the caller must restore it too.
+    ///
+    /// # Errors
+    /// The slice is malformed, or the disk is full or fails.
+    pub fn slice(&mut self, slice: &[u8]) -> Result<(), LogError> {
+        if crate::value::slice::has_rows(slice) {
+            return self.files.file.slice(slice);
+        }
+        match self.received.slice(slice).map_err(malformed)? {
+            Some(_) if planted::is_active(Bug::InstalledWithoutValues) => Ok(()),
+            Some(block) => self.files.values.put_block(&block),
+            None => Ok(()),
+        }
+    }
+
+    /// Makes the snapshot and its values durable. Only then may the replica install it.
+    ///
+    /// # Errors
+    /// Values are missing, or the disk is full or fails.
+    pub fn finish(self) -> Result<SnapshotMeta, LogError> {
+        self.files
+            .finish(self.received.finish().map_err(malformed)?)
+    }
+}

@@ -1,0 +1,115 @@
+//! Reads the values that a response lacks. This runs in the task of the request, so that the driver never waits for the disk.
+
+use super::any_disk::AnyDisk;
+use super::driver::DriverInput;
+use super::handle::Shared;
+use crate::clock;
+use crate::log::values::View;
+use crate::machine::StateMachine;
+use crate::replica::{Response, Unloaded};
+use crate::standalone::REPLACE_NODE;
+use crate::value::{Unreadable, ValueSource as _};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+/// The limit on responses that are read at the same time. Each has a few MiB at most.
+const READS_MAX: usize = 4;
+
+/// The pause before a value is read again.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// The limits on the reads of a node.
+#[derive(Debug)]
+pub(super) struct Readers {
+    for_responses: Semaphore,
+    ahead: Arc<Semaphore>,
+}
+
+impl Default for Readers {
+    fn default() -> Self {
+        Self {
+            for_responses: Semaphore::new(READS_MAX),
+            ahead: Arc::new(Semaphore::new(1)),
+        }
+    }
+}
+
+/// A response, and the files that had its values when the replica produced it.
+#[derive(Debug)]
+pub(super) struct Load<M: StateMachine> {
+    pub(super) unloaded: Unloaded<M>,
+    pub(super) view: View<AnyDisk>,
+    pub(super) readers: Arc<Readers>,
+}
+
+impl<M: StateMachine> Load<M> {
+    /// Returns the complete response, or `None` if the caller must treat it as lost. It waits for the repair of damaged values.
+    pub(super) async fn finish(mut self: Box<Self>, shared: &Shared<M>) -> Option<Response<M>> {
+        let last = self.unloaded.wanted().last().map(|it| it.range().start);
+        let mut result = self.unloaded.load(&mut self.view.cached());
+        let mut is_first_view = true;
+        while result.is_err() {
+            (self, result) = self.read(shared).await?;
+            match &result {
+                Ok(()) => break,
+                Err(missing @ Unreadable::Missing(_)) if is_first_view => {
+                    let reason = format!("{missing} or wrong; {REPLACE_NODE}");
+                    shared.mailbox.push(DriverInput::Fatal(reason));
+                    return None;
+                }
+                // The value was removed from the state while it was damaged.
+                Err(Unreadable::Missing(_)) => return None,
+                Err(Unreadable::Damaged(_)) => {
+                    self.view
+                        .store()
+                        .await_repair(&self.unloaded.wanted().next()?.range());
+                }
+                Err(Unreadable::Failed(error)) => {
+                    tracing::warn!(error, "cannot read stored data; retrying")
+                }
+            }
+            let pause = tokio::time::sleep(RETRY_PAUSE);
+            shared.stopping.run_until_cancelled(pause).await?;
+            (self.view, is_first_view) = (self.view.store().view(), false);
+        }
+        self.read_ahead(shared, last?);
+        Some(self.unloaded.finish())
+    }
+
+    async fn read(
+        mut self: Box<Self>,
+        shared: &Shared<M>,
+    ) -> Option<(Box<Self>, Result<(), Unreadable>)> {
+        let readers = Arc::clone(&self.readers);
+        let _permit = readers.for_responses.acquire().await.ok()?;
+        let read = move || {
+            let result = self.unloaded.load(&mut self.view.reader());
+            (self, result)
+        };
+        metrics::counter!("quorate_values_reads_total").increment(1);
+        match clock::is_virtual() {
+            true => Some(read()),
+            false => shared.tasks.spawn_blocking(read).await.ok(),
+        }
+    }
+
+    /// Fills the cache for the next responses, if the workers take the values in the order of their addresses.
+    fn read_ahead(&self, shared: &Shared<M>, address: u64) {
+        let Ok(permit) = Arc::clone(&self.readers.ahead).try_acquire_owned() else {
+            return;
+        };
+        let addresses = self.view.ahead_of(address);
+        if addresses.is_empty() || clock::is_virtual() {
+            return;
+        }
+        let mut reader = self.view.reader();
+        shared.tasks.spawn_blocking(move || {
+            // The response that needs an unreadable block handles the error.
+            let _ = addresses
+                .into_iter()
+                .try_for_each(|it| reader.read(it).map(drop));
+            drop(permit);
+        });
+    }
+}

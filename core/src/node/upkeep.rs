@@ -1,0 +1,117 @@
+//! The background work on the files of values: a thread reclaims their space and measures the disk, and a task repairs them.
+
+use super::any_disk::AnyDisk;
+use super::driver::DriverInput;
+use super::handle::Shared;
+use super::mailbox::Mailbox;
+use crate::log::values::{Damage, ValueFiles};
+use crate::log::{Disk as _, LogError};
+use crate::machine::StateMachine;
+use crate::standalone::REPLACE_NODE;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The time between two measurements of the free space, and between two searches for work.
+const INTERVAL: Duration = Duration::from_millis(200);
+
+/// The pause after a compaction has found the disk full.
+const FULL_PAUSE: Duration = Duration::from_secs(2);
+
+/// A disk is tight if its free space is below its size divided by this number, and below the size of its values.
+const TIGHT_SHARE: u64 = 3;
+
+/// The time for which responses wait for a repair before the node stops.
+const REPAIR_MAX: Duration = Duration::from_secs(20);
+
+/// Reclaims space until `stop` is closed.
+pub(super) fn run_reclaim<M: StateMachine>(
+    files: &ValueFiles<AnyDisk>,
+    stop: &Mailbox<()>,
+    driver: &Mailbox<DriverInput<M>>,
+) {
+    let mut pause = Duration::ZERO;
+    while stop.take(&mut Vec::new(), Some(pause)) {
+        let (space, bytes) = (files.disk().space(), files.bytes());
+        metrics::gauge!("quorate_values_disk_bytes").set(bytes as f64);
+        if let Some(space) = space {
+            // If the mailbox is full, the next measurement replaces this one.
+            let _ = driver.offer(DriverInput::Space(None, space));
+        }
+        let is_tight =
+            space.is_some_and(|it| it.free_bytes < bytes.min(it.total_bytes / TIGHT_SHARE));
+        pause = match files.reclaim(is_tight) {
+            Ok(true) => Duration::ZERO,
+            Ok(false) => INTERVAL,
+            Err(LogError::Full { .. }) => FULL_PAUSE,
+            Err(error) => return driver.push(DriverInput::Fatal(error.to_string())),
+        };
+    }
+}
+
+/// Repairs damaged blocks with the bytes of other members. Stops the node if a response waits for a block that none of them
+/// provides.
+pub(super) async fn repair<M: StateMachine>(shared: Arc<Shared<M>>, files: ValueFiles<AnyDisk>) {
+    // The time of the first failure for each block, once before and once after a response began to wait for it.
+    let mut failing = BTreeMap::new();
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let earlier = std::mem::take(&mut failing);
+        for damage in files.damage() {
+            if !damage.has_rows() && fetch(&shared, &files, &damage).await {
+                continue;
+            }
+            let key = (damage.what.clone(), damage.is_urgent);
+            let since = earlier.get(&key).copied().unwrap_or_else(|| {
+                // A newer snapshot needs none of these rows, and no value that the other members have reclaimed.
+                shared.mailbox.push(DriverInput::WantSnapshot);
+                Instant::now()
+            });
+            failing.insert(key, since);
+            let is_alone = shared.peers.members().all.len() == 1;
+            if damage.is_urgent && (is_alone || since.elapsed() >= REPAIR_MAX) {
+                let remedy = if is_alone {
+                    "restore a backup"
+                } else {
+                    REPLACE_NODE
+                };
+                let reason = format!(
+                    "{}, and no other node has provided a copy; {remedy}",
+                    damage.what
+                );
+                return shared.mailbox.push(DriverInput::Fatal(reason));
+            }
+        }
+    }
+}
+
+/// Returns whether a block was replaced.
+async fn fetch<M: StateMachine>(
+    shared: &Shared<M>,
+    files: &ValueFiles<AnyDisk>,
+    damage: &Damage,
+) -> bool {
+    let Some(block) = shared.peers.fetch_values(&damage.wanted).await else {
+        return false;
+    };
+    let (files, own) = (files.clone(), damage.clone());
+    match shared
+        .tasks
+        .spawn_blocking(move || files.repair(&own, &block))
+        .await
+    {
+        Ok(Ok(())) => {
+            tracing::info!(
+                what = damage.what,
+                "repaired stored data with the copy of another node"
+            );
+            true
+        }
+        Ok(Err(error)) => {
+            tracing::warn!(%error, "cannot repair stored data; retrying");
+            false
+        }
+        Err(_) => false,
+    }
+}

@@ -1,0 +1,133 @@
+//! The forms in which a job contains a completion and a failure. They have the encoding of the settlements, but the result and
+//! the log tail can be outside the row.
+
+use super::types::{Blob, Completion, Failure, Handover, blobs_bytes};
+use bytes::Bytes;
+use quorate_core::value::{Value, Values};
+use serde::{Deserialize, Serialize};
+use std::sync::{Arc, LazyLock};
+
+/// See [`Completion`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct CompletionRow {
+    pub(super) result: Value,
+    pub(super) result_is_json: bool,
+    pub(super) outputs: Vec<Blob>,
+    pub(super) log: Option<Box<Blob>>,
+    pub(super) handover: Option<Box<Handover>>,
+}
+
+/// See [`Failure`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct FailureRow {
+    pub(super) error: Arc<str>,
+    pub(super) retry: bool,
+    pub(super) delay_ms: Option<u64>,
+    pub(super) exit_code: Option<i32>,
+    pub(super) signal: Option<i32>,
+    pub(super) log_tail: Value,
+    uncounted: bool,
+    pub(super) log: Option<Box<Blob>>,
+}
+
+fn log_bytes(log: Option<&Blob>) -> usize {
+    log.map_or(0, |log| blobs_bytes(std::slice::from_ref(log)))
+}
+
+impl CompletionRow {
+    /// Empty completions are common, and need no allocation.
+    pub(super) fn new(done: Completion, values: &mut Values) -> Arc<Self> {
+        static EMPTY: LazyLock<Arc<CompletionRow>> = LazyLock::new(Arc::default);
+        if EMPTY.matches(&done) {
+            return Arc::clone(&EMPTY);
+        }
+        let Completion {
+            result,
+            result_is_json,
+            outputs,
+            log,
+            handover,
+        } = done;
+        Arc::new(Self {
+            result: values.store(result),
+            result_is_json,
+            outputs,
+            log,
+            handover,
+        })
+    }
+
+    /// Whether the row was made from this completion.
+    pub(super) fn matches(&self, done: &Completion) -> bool {
+        let Completion {
+            result,
+            result_is_json,
+            outputs,
+            log,
+            handover,
+        } = done;
+        (
+            &self.result_is_json,
+            &self.outputs,
+            &self.log,
+            &self.handover,
+        ) == (result_is_json, outputs, log, handover)
+            && self.result.matches(result)
+    }
+
+    /// See [`Completion::bytes`].
+    pub(super) fn bytes(&self) -> usize {
+        let routes = self.handover.iter().flat_map(|it| &it.routes);
+        let routes = routes.map(|route| route.len()).sum::<usize>();
+        self.result.len() + blobs_bytes(&self.outputs) + log_bytes(self.log.as_deref()) + routes
+    }
+}
+
+impl FailureRow {
+    pub(super) fn new(failure: Failure, values: &mut Values) -> Box<Self> {
+        let Failure {
+            error,
+            retry,
+            delay_ms,
+            exit_code,
+            signal,
+            log_tail,
+            uncounted,
+            log,
+        } = failure;
+        let log_tail = values.store(Bytes::copy_from_slice(log_tail.as_bytes()));
+        Box::new(Self {
+            error,
+            retry,
+            delay_ms,
+            exit_code,
+            signal,
+            log_tail,
+            uncounted,
+            log,
+        })
+    }
+
+    /// Whether the row was made from this failure.
+    pub(super) fn matches(&self, failure: &Failure) -> bool {
+        let Failure {
+            error,
+            retry,
+            delay_ms,
+            exit_code,
+            signal,
+            log_tail,
+            uncounted,
+            log,
+        } = failure;
+        (&self.error, &self.retry, &self.delay_ms, &self.uncounted)
+            == (error, retry, delay_ms, uncounted)
+            && (&self.exit_code, &self.signal, &self.log) == (exit_code, signal, log)
+            && self.log_tail.matches(log_tail.as_bytes())
+    }
+
+    /// See [`Failure::bytes`].
+    pub(super) fn bytes(&self) -> usize {
+        self.error.len() + self.log_tail.len() + log_bytes(self.log.as_deref())
+    }
+}
