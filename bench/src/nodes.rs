@@ -53,7 +53,17 @@ impl Nodes {
         data_dir: Option<&Path>,
         variables: &[(&str, String)],
     ) -> Result<Self> {
-        let program = quorate()?;
+        Self::start_program(&quorate()?, pattern, count, data_dir, variables).await
+    }
+
+    /// Does the same with any build of `quorate`.
+    pub(crate) async fn start_program(
+        program: &Path,
+        pattern: &str,
+        count: u32,
+        data_dir: Option<&Path>,
+        variables: &[(&str, String)],
+    ) -> Result<Self> {
         let data = temp_dir(data_dir, "quorate-bench-").context("cannot create --data-dir")?;
         let count = count as usize;
         let ports = free_ports(count * PORTS)?;
@@ -66,7 +76,7 @@ impl Nodes {
         for (index, ports) in ports.chunks_exact(PORTS).enumerate() {
             let name = format!("node-{}", index + 1);
             let (api, ops, peer) = (local(ports[0]), local(ports[1]), local(ports[2]));
-            let mut command = clean_command(&program);
+            let mut command = clean_command(program);
             command
                 .args(["serve", pattern])
                 .env("QUORATE_LISTEN", api.to_string())
@@ -110,6 +120,33 @@ impl Nodes {
     /// Returns the resources that each node uses, without a request to it.
     pub(crate) fn usage(&self) -> Vec<Usage> {
         self.nodes.iter().map(|node| node.server.usage()).collect()
+    }
+
+    /// Returns the highest resident memory that any node has had, in bytes.
+    pub(crate) fn peak_rss_bytes(&self) -> u64 {
+        let peaks = self.nodes.iter().map(|node| node.server.peak_rss_bytes());
+        peaks.max().unwrap_or(0)
+    }
+
+    /// Returns the size of the largest data directory, in bytes.
+    pub(crate) fn disk_bytes(&self) -> Result<u64> {
+        let mut largest = 0;
+        for index in 0..self.nodes.len() {
+            let files = std::fs::read_dir(self.data_dir(index))?.flatten();
+            // The node may remove a file meanwhile.
+            let sizes = files.filter_map(|file| Some(file.metadata().ok()?.len()));
+            largest = sizes.sum::<u64>().max(largest);
+        }
+        Ok(largest)
+    }
+
+    /// Returns the highest value that a gauge has on any node, or 0.
+    pub(crate) async fn highest(&self, gauge: &str) -> u64 {
+        let mut highest = 0;
+        for node in &self.nodes {
+            highest = highest.max(counter(&metrics_of(node).await, gauge).unwrap_or(0));
+        }
+        highest
     }
 
     /// Waits for `time`, and returns the share of one core that the busiest node used meanwhile, in percent.
@@ -190,10 +227,7 @@ impl Nodes {
     pub(crate) async fn reports(&self) -> Vec<NodeReport> {
         let mut reports = Vec::with_capacity(self.nodes.len());
         for node in &self.nodes {
-            let metrics = match get(node.ops, "/metrics").await {
-                Ok((200, body)) => body,
-                _ => String::new(),
-            };
+            let metrics = metrics_of(node).await;
             reports.push(NodeReport {
                 syncs: counter(&metrics, "quorate_log_syncs_total"),
                 entries: counter(&metrics, "quorate_log_entries_total"),
@@ -202,6 +236,14 @@ impl Nodes {
             });
         }
         reports
+    }
+}
+
+/// Returns the metrics of a node, which are empty if it does not respond.
+async fn metrics_of(node: &Node) -> String {
+    match get(node.ops, "/metrics").await {
+        Ok((200, body)) => body,
+        _ => String::new(),
     }
 }
 

@@ -40,6 +40,11 @@ pub(crate) fn note(text: impl std::fmt::Display) {
     }
 }
 
+/// Returns a size in whole MiB.
+pub(crate) fn mib(bytes: u64) -> u64 {
+    bytes >> 20
+}
+
 /// Makes a row for [`columns`] out of values that can be displayed.
 macro_rules! row {
     ($($cell:expr),* $(,)?) => { vec![$($cell.to_string()),*] };

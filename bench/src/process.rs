@@ -22,6 +22,8 @@ pub struct Server {
     child: Option<Child>,
     /// Processor time of earlier runs of this server.
     spent: Duration,
+    /// The highest resident memory of these runs, in bytes.
+    earlier_peak_bytes: u64,
 }
 
 /// Resources that a process uses.
@@ -62,6 +64,7 @@ impl Server {
             log,
             child: None,
             spent: Duration::ZERO,
+            earlier_peak_bytes: 0,
         };
         server.restart()?;
         Ok(server)
@@ -103,6 +106,7 @@ impl Server {
     /// The process cannot be killed.
     pub fn kill(&mut self) -> io::Result<()> {
         let spent = Duration::from_secs_f64(self.usage().cpu_seconds);
+        self.earlier_peak_bytes = self.peak_rss_bytes();
         if let Some(mut child) = self.child.take() {
             child.kill()?;
             child.wait()?;
@@ -144,6 +148,13 @@ impl Server {
         let mut usage = running.unwrap_or_default();
         usage.cpu_seconds += self.spent.as_secs_f64();
         usage
+    }
+
+    /// Returns the highest resident memory of all runs of the server, in bytes.
+    pub(crate) fn peak_rss_bytes(&self) -> u64 {
+        let running = self.child.as_ref();
+        let running = running.and_then(|child| memory(child.id(), "VmHWM:"));
+        running.unwrap_or(0).max(self.earlier_peak_bytes)
     }
 }
 

@@ -119,17 +119,41 @@ fn a_deep_queue_keeps_its_backlog_over_restarts() {
         "--inflight",
         "8",
     ]);
-    // Workers may complete a few more jobs before they stop.
-    let waiting = report["waiting"].as_u64().unwrap();
-    assert!((250..=500).contains(&waiting), "{report}");
+    // An enqueue request with an unknown outcome can add a job.
+    assert!(report["waiting"].as_u64() >= Some(500), "{report}");
+    for size in ["peak_rss_bytes", "live_bytes", "disk_bytes"] {
+        assert!(report[size].as_u64() >= Some(500 * 256), "{report}");
+    }
+    assert!(report["deep"]["pause_ms"].as_f64() > Some(0.0), "{report}");
     assert_eq!(report["children"], 50, "{report}");
     for figure in [
         "restored_bytes_per_job",
         "restart_seconds",
+        "ready_seconds",
         "leases_cpu_percent",
     ] {
         assert!(report[figure].is_f64(), "{report}");
     }
+}
+
+#[test]
+fn a_steady_load_is_measured_over_time() {
+    let args = "work-queue --steady 100 --seconds 1 --nodes 1 --connections 1 --inflight 2 --http --key-ttl 60";
+    let report = json(&Vec::from_iter(args.split(' ')));
+    let (jobs, periods) = (&report["accounting"], report["periods"].as_array().unwrap());
+    assert!(jobs["completed"].as_u64() > Some(0), "{report}");
+    assert!(report["refused"] == 0 && periods.len() == 12, "{report}");
+    for size in ["rss_bytes", "state_bytes", "disk_bytes"] {
+        assert!(periods[11][size].as_u64() > Some(0), "{report}");
+    }
+}
+
+#[test]
+fn a_comparison_starts_the_other_program() {
+    let args = ["work-queue", "--against", "/no/quorate"];
+    let output = command(&args).output().unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(errors.contains("cannot start /no/quorate"), "{errors}");
 }
 
 #[test]

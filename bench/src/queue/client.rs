@@ -5,7 +5,7 @@ use super::transport::{Failed, Lane, Transport};
 use super::{QUEUE, WorkQueue, body, sharing};
 use crate::Latency;
 use async_trait::async_trait;
-use quorate_core::error::{Error, Kind};
+use quorate_core::error::{Code, Error, Kind};
 use quorate_core::lock;
 use quorate_work_queue::machine::{
     Completion, Lease, LeaseId, NewJob, Resources, Settlement, Sharing,
@@ -71,6 +71,9 @@ impl Transport for RustClient {
         match receipt {
             Ok(_) => Ok(()),
             Err(error) if error.outcome == Kind::Unknown => Err(Failed::Unknown(error.to_string())),
+            Err(error) if matches!(error.code, Code::OverQuota | Code::StorageFull) => {
+                Err(Failed::Refused(error.to_string()))
+            }
             Err(error) => Err(Failed::Rejected(error.to_string())),
         }
     }

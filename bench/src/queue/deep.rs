@@ -7,9 +7,9 @@
 
 use super::phases::{Load, Until};
 use super::{JOBS_MAX, QUEUE, WorkQueue, body, configure, connect};
-use crate::BrokenPromise;
 use crate::nodes::Nodes;
-use crate::output::{columns_with_aims, note, row};
+use crate::output::{columns_with_aims, mib, note, row};
+use crate::{BrokenPromise, Phase};
 use anyhow::{Context as _, Result};
 use async_trait::async_trait;
 use quorate_work_queue::machine::{Completion, Lease, Settlement};
@@ -22,8 +22,10 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Rounds of a fifth of the backlog each. With the default sizes, they write enough to include a snapshot.
-const ROUNDS: u32 = 3;
+/// A round has a fifth of the backlog, but at most these bytes of payloads, so that the empty queue stays short.
+const ROUND_BYTES_MAX: u64 = 64 << 20;
+/// The rounds together have three fifths of the backlog, but at most these bytes. They write enough to include snapshots.
+const ROUNDS_BYTES_MAX: u64 = 2 << 30;
 /// The queue of the batch.
 const CHILDREN: &str = "bench-children";
 /// Leases of one worker, which is its maximum.
@@ -42,6 +44,8 @@ struct Rates {
     cycle_per_second: f64,
     /// The longest time until an enqueue or a completion was acknowledged.
     longest_ms: f64,
+    /// The longest time without any acknowledgement.
+    pause_ms: f64,
 }
 
 #[derive(Debug, Serialize)]
@@ -50,14 +54,22 @@ pub(super) struct Deep {
     waiting: u64,
     payload_bytes: u32,
     empty: Rates,
-    /// Its longest time includes the creation of the backlog.
+    /// Its longest times include the creation of the backlog.
     deep: Rates,
-    /// Resident memory of a waiting job without its payload, after a restart from a snapshot.
+    /// The highest resident memory of any node during the run.
+    peak_rss_bytes: u64,
+    /// The payloads of the waiting jobs, and of the completed jobs that the queue keeps.
+    live_bytes: u64,
+    /// The largest data directory after the rounds with the backlog.
+    disk_bytes: u64,
+    /// Resident memory of a waiting job, whose payload is on disk, after a restart from a snapshot.
     restored_bytes_per_job: f64,
     /// The same before the restart, with the log and the unused memory of the allocator.
     running_bytes_per_job: f64,
     /// From the start of all killed nodes until a write is acknowledged.
     restart_seconds: f64,
+    /// From the same start until all nodes are ready.
+    ready_seconds: f64,
     /// Children of the batch, which are also the live leases.
     children: u32,
     /// From the creation of the batch until it is sealed.
@@ -67,14 +79,15 @@ pub(super) struct Deep {
 }
 
 pub(super) async fn measure(options: &WorkQueue, backlog: u32) -> Result<Deep> {
-    let jobs = u64::from(backlog / 5);
+    let rounds = Rounds::new(backlog.into(), options.payload.into());
     // Small runs do not wait as long as a run with a million jobs.
     let scale = (f64::from(backlog) / 1e6).min(1.0);
     let mut nodes = options.start().await?;
 
     note("an empty queue");
     let load = options.new_load(options.transport(&nodes).await?, JOBS_MAX);
-    let empty = rates(&load, jobs).await?;
+    let empty = rounds.measure(&load, rounds.jobs).await?;
+    load.work(rounds.jobs, |_| true).await?;
     check_waiting(&nodes, &load).await?;
     drop(load);
     let empty_running = rss(&nodes);
@@ -82,19 +95,15 @@ pub(super) async fn measure(options: &WorkQueue, backlog: u32) -> Result<Deep> {
 
     note(format!("a backlog of {backlog} jobs"));
     let load = options.new_load(options.transport(&nodes).await?, JOBS_MAX);
-    let filled = load.enqueue(Until::Jobs(backlog.into())).await?;
-    let mut deep = rates(&load, jobs).await?;
-    deep.longest_ms = deep.longest_ms.max(filled.latency.max_ms);
-    let deep_running = rss(&nodes);
+    let deep = rounds.measure(&load, backlog.into()).await?;
+    let (deep_running, disk_bytes) = (rss(&nodes), nodes.disk_bytes()?);
+    let live_bytes = nodes.highest("quorate_values_bytes").await;
 
     note("all nodes restart");
-    let killed = nodes.restart_all()?;
-    configure(&connect(&nodes)?).await?;
-    let restart_seconds = killed.elapsed().as_secs_f64();
-    nodes.wait_ready().await?;
+    let (restart_seconds, ready_seconds) = restart(&mut nodes).await?;
     let deep_restored = restored_rss(&mut nodes, scale).await?;
     let waiting = check_waiting(&nodes, &load).await?;
-    let per_job = |bytes: f64| bytes / waiting as f64 - f64::from(options.payload);
+    let per_job = |bytes: f64| bytes / waiting as f64;
 
     let children = backlog / 10;
     note(format!("a batch of {children} jobs, and a lease for each"));
@@ -111,34 +120,74 @@ pub(super) async fn measure(options: &WorkQueue, backlog: u32) -> Result<Deep> {
         payload_bytes: options.payload,
         empty,
         deep,
+        peak_rss_bytes: nodes.peak_rss_bytes(),
+        live_bytes,
+        disk_bytes,
         restored_bytes_per_job: per_job(deep_restored - empty_restored),
         running_bytes_per_job: per_job(deep_running - empty_running),
         restart_seconds,
+        ready_seconds,
         children,
         batch_seconds,
         leases_cpu_percent,
     })
 }
 
-/// Enqueues and then completes `jobs` jobs in each round, so that the backlog keeps its size.
-async fn rates(load: &Load, jobs: u64) -> Result<Rates> {
-    let (mut total, mut enqueue_seconds, mut cycle_seconds) = (0.0, 0.0, 0.0);
-    let mut longest_ms = 0.0_f64;
-    for _ in 0..ROUNDS {
-        let enqueue = load.enqueue(Until::Jobs(jobs)).await?;
-        let cycle = load.work(enqueue.jobs, |_| true).await?;
-        total += enqueue.jobs as f64;
-        enqueue_seconds += enqueue.seconds;
-        cycle_seconds += cycle.seconds;
-        longest_ms = longest_ms
-            .max(enqueue.latency.max_ms)
-            .max(cycle.latency.max_ms);
+/// The rounds in which rates are measured.
+struct Rounds {
+    count: u64,
+    /// The jobs in each.
+    jobs: u64,
+}
+
+impl Rounds {
+    fn new(backlog: u64, payload_bytes: u64) -> Self {
+        let fitting = |bytes: u64| bytes / payload_bytes.max(1);
+        let jobs = (backlog / 5).min(fitting(ROUND_BYTES_MAX));
+        let total = (backlog / 5 * 3).min(fitting(ROUNDS_BYTES_MAX));
+        Self {
+            count: total / jobs,
+            jobs,
+        }
     }
-    Ok(Rates {
-        enqueue_per_second: total / enqueue_seconds,
-        cycle_per_second: total / cycle_seconds,
-        longest_ms,
-    })
+
+    /// Fills the queue with `depth` jobs. Each round then completes some of them, and replaces them.
+    async fn measure(&self, load: &Load, depth: u64) -> Result<Rates> {
+        let fill = async || {
+            let ledger = &load.ledger;
+            let missing =
+                (depth + ledger.completed_count()).saturating_sub(ledger.acknowledged_count());
+            load.enqueue(Until::Jobs(missing)).await
+        };
+        let first = fill().await?;
+        let (mut enqueues, mut cycles) = (Vec::new(), Vec::new());
+        for _ in 0..self.count {
+            cycles.push(load.work(self.jobs, |_| true).await?);
+            enqueues.push(fill().await?);
+        }
+        let phases = enqueues.iter().chain(&cycles).chain([&first]);
+        Ok(Rates {
+            enqueue_per_second: per_second(&enqueues),
+            cycle_per_second: per_second(&cycles),
+            longest_ms: phases.map(|it| it.latency.max_ms).fold(0.0, f64::max),
+            pause_ms: load.gaps.longest().as_secs_f64() * 1_000.0,
+        })
+    }
+}
+
+fn per_second(phases: &[Phase]) -> f64 {
+    let jobs: u64 = phases.iter().map(|phase| phase.jobs).sum();
+    jobs as f64 / phases.iter().map(|phase| phase.seconds).sum::<f64>()
+}
+
+/// Kills and starts all nodes. Returns the seconds until a write is acknowledged, and until all nodes are ready.
+async fn restart(nodes: &mut Nodes) -> Result<(f64, f64)> {
+    let killed = nodes.restart_all()?;
+    let seconds = |()| killed.elapsed().as_secs_f64();
+    let queue = connect(nodes)?;
+    let written = async { configure(&queue).await.map(seconds) };
+    let ready = async { nodes.wait_ready().await.map(seconds) };
+    tokio::try_join!(written, ready)
 }
 
 /// Checks that the queue contains as many jobs as the load has left in it, and returns their number.
@@ -280,6 +329,27 @@ pub(super) fn table(report: &Deep, aims: bool) -> String {
             "aim"
         ],
         single(
+            "waiting payloads",
+            format!(
+                "{} MiB",
+                mib(report.waiting * u64::from(report.payload_bytes))
+            ),
+            "",
+        ),
+        single(
+            "highest resident memory of a node",
+            format!("{} MiB", mib(report.peak_rss_bytes)),
+            "",
+        ),
+        single(
+            &format!(
+                "disk of a node, for {} MiB of live data",
+                mib(report.live_bytes)
+            ),
+            format!("{} MiB", mib(report.disk_bytes)),
+            "<= 2x + constant",
+        ),
+        single(
             "memory of a job beyond its payload",
             format!("{:.0} B", report.restored_bytes_per_job),
             "<= 200 B",
@@ -306,9 +376,21 @@ pub(super) fn table(report: &Deep, aims: bool) -> String {
             format!("{:+.0} ms", deep.longest_ms - empty.longest_ms),
             "<= +50 ms"
         ],
+        row![
+            "longest pause, ms",
+            format!("{:.0}", empty.pause_ms),
+            format!("{:.0}", deep.pause_ms),
+            format!("{:.0} ms", deep.pause_ms),
+            "<= 50 ms"
+        ],
         single(
             "restart of all nodes until a write",
             format!("{:.2} s", report.restart_seconds),
+            "< 10 s",
+        ),
+        single(
+            "  until all are ready",
+            format!("{:.2} s", report.ready_seconds),
             "< 10 s",
         ),
         single(

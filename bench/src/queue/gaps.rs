@@ -32,6 +32,16 @@ impl Gaps {
         }
     }
 
+    /// Starts a gap at `now`, after a time without load.
+    pub(super) fn resume(&self, now: Instant) {
+        lock(&self.0).last = now;
+    }
+
+    /// Returns the longest gap that has ended.
+    pub(super) fn longest(&self) -> Duration {
+        lock(&self.0).longest
+    }
+
     /// Returns the longest gap since the last call, including the current one.
     pub(super) fn take_longest(&self, now: Instant) -> Duration {
         let mut state = lock(&self.0);
@@ -60,5 +70,8 @@ mod tests {
         assert_eq!(gaps.take_longest(at(230)), Duration::from_millis(200));
         gaps.acknowledged(at(225));
         assert_eq!(gaps.take_longest(at(725)), Duration::from_millis(500));
+        gaps.resume(at(900));
+        gaps.acknowledged(at(930));
+        assert_eq!(gaps.longest(), Duration::from_millis(30));
     }
 }

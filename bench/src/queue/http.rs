@@ -29,6 +29,8 @@ const LEASE_MS: u64 = 10_000;
 const RETRY_DELAY: Duration = Duration::from_millis(5);
 /// Attempts before the outcome of a request counts as unknown.
 const ATTEMPTS_MAX: usize = 2_000;
+/// Like our clients, this one retries after `over_quota` only if the response asks for a shorter delay, in milliseconds.
+const PEAK_MS_MAX: u64 = 1_000;
 /// The minimum room for a read.
 const READ_BYTES: usize = 2 << 10;
 
@@ -169,9 +171,11 @@ impl Http {
                 Ok(Ok(Response { status, body, .. })) => {
                     let text = String::from_utf8_lossy(&body).into_owned();
                     match status {
-                        StatusCode::SERVICE_UNAVAILABLE
-                        | StatusCode::GATEWAY_TIMEOUT
-                        | StatusCode::TOO_MANY_REQUESTS => text,
+                        StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => text,
+                        StatusCode::TOO_MANY_REQUESTS if is_peak(&body) => text,
+                        StatusCode::TOO_MANY_REQUESTS | StatusCode::INSUFFICIENT_STORAGE => {
+                            return Err(Failed::Refused(text));
+                        }
                         StatusCode::GONE | StatusCode::CONFLICT => {
                             return Err(Failed::LeaseLost(text));
                         }
@@ -187,6 +191,13 @@ impl Http {
     }
 }
 
+/// Whether a problem document reports a short peak of load.
+fn is_peak(problem: &[u8]) -> bool {
+    let problem: serde_json::Value = serde_json::from_slice(problem).unwrap_or_default();
+    let delay_ms = problem["retry_after_ms"].as_u64();
+    delay_ms.is_some_and(|ms| ms < PEAK_MS_MAX)
+}
+
 #[async_trait]
 impl Transport for Http {
     async fn enqueue(&self, lane: Lane, number: u64) -> Result<(), Failed> {
@@ -197,10 +208,15 @@ impl Transport for Http {
             [b"{\"payload\":", &payload[..], b"}"].concat()
         };
         let path = format!("/v1/queues/{QUEUE}/jobs");
-        // While leaders are killed, retries need a key.
-        let key = match self.options.kill_leader {
-            0 => String::new(),
-            _ => format!("idempotency-key: bench-{number}\r\n"),
+        let key = match self.options.key_ttl {
+            Some(ttl) => {
+                format!("idempotency-key: bench-{number}\r\nidempotency-key-ttl: {ttl}\r\n")
+            }
+            // While leaders are killed, retries need a key.
+            None if self.options.keys || self.options.kill_leader > 0 => {
+                format!("idempotency-key: bench-{number}\r\n")
+            }
+            None => String::new(),
         };
         self.post(lane, &path, &key, &body).await.map(drop)
     }

@@ -85,6 +85,11 @@ impl Ledger {
         self.unknown.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Records that the queue refused a job.
+    pub(super) fn refused(&self, number: u64) {
+        lock(&self.end_to_end).due.remove(&number);
+    }
+
     /// Records that a worker leased a job.
     pub(crate) fn leased(&self, number: u64) {
         if !self.numbered {

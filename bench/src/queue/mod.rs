@@ -12,12 +12,14 @@ mod kills;
 pub(crate) mod ledger;
 mod phases;
 mod pipeline;
+mod refusals;
 mod sharing;
+mod steady;
 mod sweep;
 mod tracing;
 pub(crate) mod transport;
 
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, quorate};
 use crate::output::{Format, columns, note, row};
 use crate::{Accounting, BrokenPromise, Load as LoadReport, Outage, Phase, Report, Summary, Usage};
 use anyhow::{Context as _, Result};
@@ -49,6 +51,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
   quorate bench work-queue --http --seconds 10 -o json
   quorate bench work-queue --kill-leader 10
   quorate bench work-queue --deep
+  quorate bench work-queue --deep 1310720 --payload 8192 --memory 1024
+  quorate bench work-queue --steady --seconds 3600 --memory 1024
+  quorate bench work-queue --steady --http --combined --keys
+  quorate bench work-queue --against old/quorate
   quorate bench work-queue --sharing
   quorate bench work-queue --tracing
   quorate bench work-queue --pipeline
@@ -77,6 +83,17 @@ pub(crate) struct Experiment {
     /// Measure a pipeline of five stages, and compare it with plain enqueues
     #[arg(long, conflicts_with_all = ["deep", "sweep", "sharing", "seconds", "backlog", "kill_leader", "http", "grpc"])]
     pipeline: bool,
+    /// Enqueue and complete this many jobs per second for --seconds, by default 60, and show refusals, memory and disk over time
+    #[arg(long, value_name = "RATE", num_args = 0..=1, default_missing_value = "5000", value_parser = clap::value_parser!(u32).range(1..=1_000_000),
+        conflicts_with_all = ["deep", "sweep", "sharing", "tracing", "pipeline", "jobs", "backlog", "kill_leader", "rate", "grpc"])]
+    steady: Option<u32>,
+    /// Compare the servers with those of another build of quorate, in alternating rounds
+    #[arg(long, value_name = "PROGRAM",
+        conflicts_with_all = ["deep", "sweep", "sharing", "tracing", "pipeline", "steady", "seconds", "backlog", "kill_leader"])]
+    against: Option<PathBuf>,
+    /// Rounds of --against
+    #[arg(long, value_name = "N", default_value_t = 5, requires = "against", value_parser = clap::value_parser!(u32).range(1..=100))]
+    rounds: u32,
     /// Draw the results of --sweep into this SVG file
     #[arg(long, value_name = "FILE", requires = "sweep")]
     plot: Option<PathBuf>,
@@ -93,6 +110,9 @@ pub(crate) struct WorkQueue {
     /// Number of nodes: 1, 3 or 5
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = node_count)]
     nodes: u32,
+    /// Memory of each node; by default that of the host
+    #[arg(long, value_name = "MIB")]
+    memory: Option<u32>,
     /// Use plain HTTP/JSON with kept-alive connections, one job per request, instead of the Rust client
     #[arg(long)]
     pub(crate) http: bool,
@@ -102,6 +122,12 @@ pub(crate) struct WorkQueue {
     /// Let HTTP workers send each completion with their next request for a lease, which halves their requests
     #[arg(long)]
     pub(crate) combined: bool,
+    /// Let HTTP producers send an Idempotency-Key with each job
+    #[arg(long, requires = "http")]
+    keys: bool,
+    /// Like --keys, with this many seconds in the header Idempotency-Key-Ttl
+    #[arg(long, value_name = "S", requires = "http")]
+    key_ttl: Option<u32>,
     /// Use unary gRPC calls to the leader, one job per call, instead of the Rust client
     #[arg(long, conflicts_with_all = ["http", "kill_leader"])]
     grpc: bool,
@@ -118,7 +144,7 @@ pub(crate) struct WorkQueue {
     #[arg(long, value_name = "N", default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..=JOBS_MAX / 2))]
     pub(crate) jobs: u64,
     /// Enqueue for this many seconds instead of a number of jobs
-    #[arg(long, value_name = "S", conflicts_with = "jobs", value_parser = clap::value_parser!(u64).range(1..=300))]
+    #[arg(long, value_name = "S", conflicts_with = "jobs", value_parser = clap::value_parser!(u64).range(1..=86_400))]
     seconds: Option<u64>,
     /// Jobs that wait in the queue before the measurement
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=JOBS_MAX / 4))]
@@ -144,6 +170,9 @@ pub(crate) struct WorkQueue {
     /// Additional environment variables of the nodes.
     #[arg(skip)]
     variables: Vec<(&'static str, String)>,
+    /// The program of the nodes, if it is not that of this build.
+    #[arg(skip)]
+    program: Option<PathBuf>,
 }
 
 /// Parses the number of nodes of a cluster.
@@ -172,6 +201,19 @@ impl Experiment {
         if let Some(backlog) = self.deep {
             let report = crate::block_on(deep::measure(load, backlog))?;
             return format.print(&report, |report| deep::table(report, self.aims));
+        }
+        if let Some(rate) = self.steady {
+            let report = crate::block_on(steady::measure(load, rate))?;
+            format.print(&report, |report| steady::table(report, self.aims))?;
+            return check_accounting(report.accounting);
+        }
+        if let Some(program) = self.against {
+            let mut other = load.clone();
+            other.program = Some(program);
+            let loads = [("the other build", other), ("this build", load.clone())];
+            let rates = crate::block_on(sharing::compare(&loads, self.rounds))?;
+            let aim = self.aims.then_some(">= 0.95x");
+            return format.print(&rates, |rates| sharing::table(rates, aim));
         }
         if let Some(rounds) = self.sharing {
             return format.print(&crate::block_on(sharing::measure(load, rounds))?, |rates| {
@@ -213,7 +255,7 @@ fn check_accounting(jobs: Accounting) -> Result<()> {
     Ok(())
 }
 
-/// Raises the limits of the queue above the needs of any run. The memory of the nodes still limits it.
+/// Raises the limits of the queue above the needs of any run. The memory and the disks of the nodes still limit it.
 async fn configure(queue: &Queue) -> Result<()> {
     Ok(queue.configure(QUEUE, settings()).await?)
 }
@@ -252,7 +294,12 @@ impl WorkQueue {
     async fn start(&self) -> Result<Nodes> {
         note(format!("starting {} node(s)", self.nodes));
         let dir = self.data_dir.as_deref();
-        let nodes = Nodes::start("work-queue", self.nodes, dir, &self.variables).await?;
+        let program = self.program.clone().map_or_else(quorate, Ok)?;
+        let mut variables = self.variables.clone();
+        let memory = self.memory.map(|mib| (u64::from(mib) << 20).to_string());
+        variables.extend(memory.map(|bytes| ("QUORATE_MEMORY_BYTES", bytes)));
+        let nodes = Nodes::start_program(&program, "work-queue", self.nodes, dir, &variables);
+        let nodes = nodes.await?;
         configure(&connect(&nodes)?).await?;
         Ok(nodes)
     }
@@ -286,6 +333,7 @@ impl WorkQueue {
             connections: self.connections,
             inflight: self.inflight,
             gaps: Arc::new(Gaps::new(Instant::now())),
+            refusals: None,
         }
     }
 

@@ -2,9 +2,11 @@
 
 use super::gaps::Gaps;
 use super::ledger::Ledger;
+use super::refusals::Refusals;
 use super::transport::{Failed, Lane, Transport};
 use crate::{Latency, Phase, timer};
 use anyhow::{Result, bail};
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -27,8 +29,10 @@ pub(super) struct Load {
     pub(super) connections: u32,
     /// Jobs in flight on each connection.
     pub(super) inflight: u32,
-    /// Gaps between the acknowledgements of enqueued jobs.
+    /// Gaps between the acknowledgements of [`Load::enqueue`] and [`Load::work`].
     pub(super) gaps: Arc<Gaps>,
+    /// Without it, a refused job ends the run.
+    pub(super) refusals: Option<Arc<Refusals>>,
 }
 
 /// The condition that ends an enqueue phase.
@@ -64,6 +68,7 @@ impl Load {
     /// Enqueues jobs from every lane.
     pub(super) async fn enqueue(&self, until: Until) -> Result<Phase> {
         let start = Instant::now();
+        self.gaps.resume(start);
         let pace = Arc::new(Pace::new(until, start));
         let before = self.ledger.acknowledged_count();
         let mut tasks = JoinSet::new();
@@ -104,9 +109,17 @@ impl Load {
         let stop = CancellationToken::new();
         let mut workers = self.start_workers(&stop);
         let start = Instant::now();
-        let target = self.ledger.completed_count() + jobs;
-        self.wait(&mut workers, |ledger| ledger.completed_count() >= target)
-            .await?;
+        self.gaps.resume(start);
+        let seen = Cell::new(self.ledger.completed_count());
+        let target = seen.get() + jobs;
+        let has_reached_target = move |ledger: &Ledger| {
+            let completed = ledger.completed_count();
+            if seen.replace(completed) < completed {
+                self.gaps.acknowledged(Instant::now());
+            }
+            completed >= target
+        };
+        self.wait(&mut workers, has_reached_target).await?;
         let seconds = start.elapsed().as_secs_f64();
         self.wait(&mut workers, done).await?;
         stop.cancel();
@@ -164,6 +177,14 @@ async fn produce(load: Load, lane: Lane, pace: Arc<Pace>) -> Result<Latency, Fai
                 load.ledger.acknowledged(number);
             }
             Err(Failed::Unknown(_) | Failed::LeaseLost(_)) => load.ledger.unknown(number),
+            Err(Failed::Refused(reason)) => {
+                let accepted = load.ledger.acknowledged_count();
+                let Some(refusals) = &load.refusals else {
+                    return Err(Failed::Refused(format!("after {accepted} jobs: {reason}")));
+                };
+                refusals.record(accepted, reason);
+                load.ledger.refused(number);
+            }
             Err(rejected @ Failed::Rejected(_)) => return Err(rejected),
         }
     }

@@ -26,6 +26,8 @@ pub(crate) enum Failed {
     Unknown(String),
     /// The lease has expired. The queue returns the job.
     LeaseLost(String),
+    /// The memory, a disk or a quota is exhausted, and the request was not executed.
+    Refused(String),
     /// The request was rejected. This ends the run, because the load or the queue has a bug.
     Rejected(String),
 }
