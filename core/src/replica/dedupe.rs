@@ -31,6 +31,11 @@ pub const KEY_KEPT_MS: u64 = 60 * 60 * 1000;
 /// The limit on the open streams of a group.
 const STREAMS_MAX: usize = 100_000;
 
+/// While the values are active, a new stream beyond [`STREAMS_MAX`] replaces one that is idle for this time in milliseconds. Each
+/// run of the command line leaves a stream, and this allows 5,000 of them in a second. It is twice the default timeout of a
+/// request, so that retries still find their responses.
+const STREAM_REPLACED_MS: u64 = 20_000;
+
 /// The limit on the stored responses of one stream. It is higher than the number of requests that any client has in
 /// flight.
 const STREAM_ANSWERS_MAX: u32 = 4096;
@@ -194,6 +199,13 @@ impl Dedupe {
         principal: &Principal,
         id: u64,
     ) -> Result<u64, Error> {
+        if self.streams.len() >= STREAMS_MAX
+            && self.compact.is_some()
+            && let Some(&(used, oldest)) = self.idle.first()
+            && time.saturating_ms_since(used) >= STREAM_REPLACED_MS
+        {
+            self.expire_stream(oldest);
+        }
         if self.streams.len() >= STREAMS_MAX {
             return Err(over_quota(format!(
                 "{STREAMS_MAX} client streams are open; idle ones expire"
@@ -596,6 +608,22 @@ mod tests {
             }
             copy.restore(&slice.into_rows()).unwrap();
         }
+    }
+
+    #[test]
+    fn a_new_stream_replaces_an_idle_one_only_while_the_values_are_active() {
+        let (mut dedupe, principal) = (Dedupe::default(), Principal::anonymous());
+        for id in 1..=STREAMS_MAX as u64 {
+            dedupe.open(LogTime(0), &principal, id).unwrap();
+        }
+        let (early, late) = (LogTime(STREAM_REPLACED_MS - 1), LogTime(STREAM_REPLACED_MS));
+        assert!(dedupe.open(late, &principal, 0).is_err());
+        dedupe.compact = Some(Keys::default());
+        assert!(dedupe.open(early, &principal, 0).is_err());
+        assert!(dedupe.open(late, &principal, 0).is_ok());
+        let mut is_open =
+            |id| dedupe.look_up_stream(late, &principal, id, 1, 1) == DedupeDecision::Execute;
+        assert_eq!([is_open(0), is_open(1), is_open(2)], [true, false, true]);
     }
 
     /// Replicas must agree on the removed rows, also if one of them was restored from a snapshot in between.

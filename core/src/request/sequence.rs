@@ -12,7 +12,7 @@ use std::sync::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The limit on the distance between the smallest number in use and the newest one. The cluster must store all responses between
-/// the two, but stores at most 4,096 for a stream. If one slow request causes this distance, later requests use a new stream.
+/// the two, but stores at most 4,096 for a stream. If one slow request causes this distance, later requests use another stream.
 const SPAN_MAX: u64 = 4_000;
 
 /// The limit on the numbers in use.
@@ -31,18 +31,31 @@ pub struct SequenceNumbers {
 struct State {
     stream: Option<u64>,
     last: u64,
+    /// The other open streams, each with its last number. One is used again when its requests have ended, because the cluster
+    /// would otherwise store its last responses until it expires. There are at most [`IN_USE_MAX`].
+    spare: Vec<(u64, u64)>,
     in_use: BTreeSet<(u64, u64)>,
 }
 
 impl State {
-    /// Returns the stream and its next number, if a stream is open.
+    /// Returns a stream and its next number, if an open stream has room.
     fn take_number(&mut self) -> Option<(u64, u64)> {
+        if self.stream.is_none() {
+            let is_idle = |&(stream, _): &(u64, u64)| {
+                let mut numbers = self.in_use.range((stream, 0)..=(stream, u64::MAX));
+                numbers.next().is_none()
+            };
+            let place = self.spare.iter().position(is_idle)?;
+            let (stream, last) = self.spare.remove(place);
+            (self.stream, self.last) = (Some(stream), last);
+        }
         let stream = self.stream?;
         self.last += 1;
         self.in_use.insert((stream, self.last));
         let (_, smallest) = self.in_use.range((stream, 0)..).next()?;
         if self.last - smallest >= SPAN_MAX {
             self.stream = None;
+            self.spare.push((stream, self.last));
         }
         Some((stream, self.last))
     }
@@ -111,11 +124,11 @@ impl SequenceNumbers {
                 break number;
             }
             let _opening = self.opening.lock().await;
-            if lock(&self.state).stream.is_none() {
-                let stream = open().await?;
-                let mut state = lock(&self.state);
-                (state.stream, state.last) = (Some(stream), 0);
+            if let Some(number) = lock(&self.state).take_number() {
+                break number;
             }
+            let stream = open().await?;
+            lock(&self.state).spare.push((stream, 0));
         };
         Ok(SequenceNumber {
             numbers: self,
@@ -125,9 +138,10 @@ impl SequenceNumbers {
         })
     }
 
-    /// Forgets a stream that the cluster no longer knows. The next number opens another one.
+    /// Forgets a stream that the cluster no longer knows, and the spare ones, which may have expired too.
     fn expired(&self, stream: u64) {
         let mut state = lock(&self.state);
+        state.spare.clear();
         if state.stream == Some(stream) {
             state.stream = None;
         }
@@ -195,6 +209,24 @@ mod tests {
             assert!(number.seq - number.done_below() <= SPAN_MAX);
             assert!([1, SPAN_MAX + 2].contains(&number.stream));
         }
+    }
+
+    /// The cluster stores thousands of responses for each stream that a client leaves.
+    #[tokio::test]
+    async fn a_series_of_slow_requests_needs_only_two_streams() {
+        let numbers = SequenceNumbers::default();
+        let next = |stream| numbers.next(move || async move { Ok(stream) });
+        let (mut slow, mut used) = (next(0).await.unwrap(), BTreeSet::new());
+        for stream in 1..5 * SPAN_MAX {
+            let number = next(stream).await.unwrap();
+            assert!(used.insert((number.stream, number.seq)));
+            assert!(number.seq - number.done_below() <= SPAN_MAX);
+            if number.stream != slow.stream {
+                slow = number;
+            }
+        }
+        let streams = BTreeSet::from_iter(used.iter().map(|(stream, _)| stream));
+        assert_eq!(streams.len(), 2);
     }
 
     #[tokio::test]
