@@ -32,7 +32,7 @@ macro_rules! methods {
                 extend ExtendRequest KeptResponse = Extend { lease, session, lease_ms }
                     [check: self::lease_ms(*lease_ms), apply: extend(lease, session, lease_ms)];
                 checkpoint CheckpointRequest KeptResponse = Checkpoint { lease, session, number, data }
-                    [check: bytes("data", data.len(), limits::RESULT_BYTES_MAX), apply: checkpoint(lease, session, number, data)];
+                    [check: bytes("data", data.len()), apply: checkpoint(lease, session, number, data)];
                 open_session OpenSessionRequest OpenSessionResponse = OpenSession { worker, queue, provides }
                     [check: text("worker", worker).and_then(|()| resources("provides", provides)),
                      apply: open_requested_session(&worker, queue.as_ref(), &provides)];

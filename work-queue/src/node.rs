@@ -12,6 +12,7 @@ use quorate_core::machine::Origin;
 use quorate_core::node::Node;
 use quorate_core::types::Name;
 use std::sync::Arc;
+use tokio::time::Instant;
 
 /// A replica of the queue. Clones share it.
 pub type QueueNode = Node<QueueStateMachine>;
@@ -56,6 +57,12 @@ fn cluster_of(node: &QueueNode) -> Result<Arc<str>, Error> {
 impl QueueService for QueueNode {
     async fn execute(&self, caller: &RequestContext, mut command: Command) -> Result<Reply, Error> {
         check::command(&mut command)?;
+        let mut timeout = caller.timeout;
+        if check::depends_on_level(&command) {
+            let begin = Instant::now();
+            check::at_level(&mut command, Box::pin(self.active_level(timeout)).await?)?;
+            timeout = timeout.saturating_sub(begin.elapsed());
+        }
         if let Command::CollectBlobs {
             cluster_id, names, ..
         } = &command
@@ -86,7 +93,7 @@ impl QueueService for QueueNode {
             principal: caller.principal.clone(),
             key: caller.key.clone(),
         };
-        Self::execute(self, origin, command, caller.wait, caller.timeout)
+        Self::execute(self, origin, command, caller.wait, timeout)
             .await
             .map(|(mut reply, replayed)| {
                 if replayed {
@@ -121,6 +128,10 @@ impl QueueService for QueueNode {
 
     async fn cluster(&self) -> Result<ClusterInfo, Error> {
         Ok(self.status().borrow().clone().into())
+    }
+
+    fn known_level(&self) -> u16 {
+        self.applied_level()
     }
 }
 

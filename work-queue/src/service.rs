@@ -41,6 +41,12 @@ pub trait QueueService: Send + Sync + 'static {
     /// Returns the state of this endpoint and of its connection to the cluster.
     async fn cluster(&self) -> Result<ClusterInfo, Error>;
 
+    /// Returns a machine level that the cluster is known to have reached, or zero. This sends no request. A remote client learns
+    /// the level from [`QueueService::cluster`], which a sidecar calls regularly.
+    fn known_level(&self) -> u16 {
+        0
+    }
+
     /// Returns the remote client if this service is one. Workers open their gRPC streams through it.
     #[cfg(feature = "client")]
     fn client(&self) -> Option<&Client> {
@@ -166,5 +172,9 @@ impl<S: QueueService> QueueService for Retrying<S> {
 
     async fn cluster(&self) -> Result<ClusterInfo, Error> {
         self.service.cluster().await
+    }
+
+    fn known_level(&self) -> u16 {
+        self.service.known_level()
     }
 }

@@ -389,7 +389,7 @@ messages! {
     Renewal = HeartbeatRequest { session number leases progress progress_only }
     Renewed = HeartbeatResponse { live ended cancelled }
     ClusterInfo = Info { cluster_id node_id leader ready reason term commit applied }
-        + version |_info| { String::new() } + role |_info| { String::new() }
+        + version |_info| { String::new() } + role |_info| { String::new() } + level |_info| { 0 }
 }
 
 /// Declares the conversions of messages that are required fields of other messages. Protobuf represents them as `Option`.
@@ -414,10 +414,13 @@ macro_rules! settings {
     ($($as:ident = $($field:ident).+;)* + with $($own:ident = $($place:ident).+;)*) => {
         impl Wire<Option<pb::Settings>> for Settings {
             fn into_pb(self) -> Option<pb::Settings> {
-                Some(pb::Settings {
+                let mut pb = pb::Settings {
                     $($as: Some(self.$($field).+),)*
                     $($own: self.$($place).+.into_pb(),)*
-                })
+                };
+                // A server of any version then chooses its default.
+                pb.max_bytes.take_if(|bytes| *bytes == Self::MAX_BYTES_UNSET);
+                Some(pb)
             }
             fn from_pb(pb: Option<pb::Settings>) -> Result<Self, Error> {
                 let (pb, mut settings) = (pb.unwrap_or_default(), Self::default());

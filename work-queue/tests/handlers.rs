@@ -416,7 +416,7 @@ async fn a_test_context_records_reports_until_its_lease_ends() {
     tokio::join!(context.draining(), context.cancelled());
     context.checkpoint("half").await.unwrap();
     assert_eq!(
-        context.checkpoint(vec![0; 70_000]).await.unwrap_err().code,
+        context.checkpoint(vec![0; 600_000]).await.unwrap_err().code,
         Code::TooLarge
     );
     test.stop(StopReason::LeaseEnded);

@@ -84,7 +84,7 @@ async fn a_full_queue_is_reported_at_once_also_by_a_producer() {
 #[tokio::test]
 async fn all_size_limits_have_the_same_error() {
     let errors = both(async |queue| {
-        let large = "x".repeat(70_000);
+        let large = "x".repeat(600_000);
         let error = queue.enqueue("q", &large).await.unwrap_err();
         assert!(error.detail.contains("Queue::blobs"), "{error}");
         let producer = queue.producer("q").unwrap();
@@ -153,7 +153,7 @@ async fn large_payloads_and_results_pass_through_the_blob_store() {
 
         // A worker without the store cannot return a large result, and leaves a large payload to other workers.
         let worker = double(&plain);
-        let job = queue.enqueue("q", &large[..40_000]).await.unwrap();
+        let job = plain.enqueue("q", &"x".repeat(300_000)).await.unwrap();
         let error = queue.wait::<String>(job).await.unwrap_err();
         assert!(error.to_string().contains("Queue::blobs"), "{error}");
         let job = queue.job("q", &large).max_attempts(1).enqueue().await;

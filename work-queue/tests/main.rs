@@ -24,6 +24,7 @@ mod contract;
 mod events;
 mod forwarding;
 mod handlers;
+mod levels;
 mod library;
 mod malformed;
 mod pipelines;

@@ -156,7 +156,7 @@ async fn an_input_that_exceeds_its_queue_waits_for_room() {
         assert_eq!(results(&queue, &run).await, ["aa", "bb", "cc"]);
 
         let mut invalid = items(&queue, ["a", "b"]).await;
-        invalid[1].payload = vec![0; 65 << 10].into();
+        invalid[1].payload = vec![0; 513 << 10].into();
         let error = queue
             .start_run("p", NewRun::new(invalid))
             .await

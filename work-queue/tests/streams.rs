@@ -329,7 +329,7 @@ async fn each_settlement_has_its_own_outcome_and_a_large_result_affects_no_other
     let leases = worker.leases(2).await;
     let large = pb::Settlement {
         outcome: Some(Outcome::Complete(pb::Complete {
-            result: vec![0; 65 * 1024].into(),
+            result: vec![0; 513 * 1024].into(),
             ..Default::default()
         })),
         ..completed(leases[0].id)

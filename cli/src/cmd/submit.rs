@@ -14,9 +14,9 @@ use crate::submit::template::Text;
 use crate::submit::{Jobs, Source, Template};
 use crate::table::Table;
 use clap::Args;
-use quorate_core::Code;
 use quorate_core::clock;
 use quorate_core::output::Destination;
+use quorate_core::retry::lacks_room;
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::text;
 use quorate_core::types::{LogTime, Name};
@@ -311,7 +311,7 @@ impl Submit {
     }
 }
 
-/// Enqueues jobs, and waits for room if the queue is full. It does not wait if the queue is draining, because the purpose of a
+/// Enqueues jobs, and waits for room if the queue or a disk is full. It does not wait if the queue is draining, because the purpose of a
 /// drain is to empty the queue.
 async fn add(
     client: &Queue,
@@ -322,7 +322,7 @@ async fn add(
     let mut full_since = None;
     loop {
         let error = match client.add(queue, jobs.clone()).await {
-            Err(error) if error.code == Code::OverQuota && error.retryable() => error,
+            Err(error) if lacks_room(&error) => error,
             result => return Ok(result?),
         };
         if client.inspect(queue).await.is_ok_and(|view| view.draining) {

@@ -146,7 +146,7 @@ pub(super) struct WorkerOptions {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum StdoutArg {
-    /// As the result of the job, unless it writes result.json: JSON or text, up to 64 KiB
+    /// As the result of the job, unless it writes result.json: JSON or text, up to 512 KiB
     Result,
     /// As the stdout of this worker, which is in the log of its container
     Log,

@@ -12,7 +12,7 @@ use crate::submit::template::Text;
 use crate::submit::{Item as Input, Jobs, Selection, Source, Template, is_json};
 use clap::Args;
 use quorate_core::output::Destination;
-use quorate_core::retry::Backoff;
+use quorate_core::retry::{Backoff, lacks_room};
 use quorate_core::runtime::Settings;
 use quorate_core::text::hex;
 use quorate_work_queue::{Code, Item, NewRun, Queue, Run};
@@ -202,12 +202,12 @@ impl Start {
     }
 }
 
-/// Adds items to a run, and waits while its first queue is full.
+/// Adds items to a run, and waits while its first queue or a disk is full.
 async fn feed(run: &Run, first: u32, items: Vec<Item>, close: bool) -> Outcome {
     let (mut backoff, mut is_noted) = (Backoff::default(), false);
     loop {
         match run.feed(first, items.clone(), close).await {
-            Err(error) if error.code == Code::OverQuota && error.retryable() => {
+            Err(error) if lacks_room(&error) => {
                 if !std::mem::replace(&mut is_noted, true) {
                     Destination::Stderr.line(format_args!("waiting for room: {}", error.detail));
                 }

@@ -9,7 +9,7 @@ use hyper_util::rt::TokioExecutor;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quorate_core::encoding;
 use quorate_core::error::root_cause;
-use quorate_work_queue::limits::PAYLOAD_BYTES_MAX;
+use quorate_work_queue::limits::INLINE_BYTES_MAX;
 use serde::de::{DeserializeOwned, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
@@ -22,7 +22,7 @@ use std::time::Duration;
 const LIST_BYTES_MAX: usize = 8 << 20;
 
 /// Maximum size of the response for an item, which has room for other fields next to the payload.
-const ITEM_BYTES_MAX: usize = 2 * PAYLOAD_BYTES_MAX;
+const ITEM_BYTES_MAX: usize = 2 * INLINE_BYTES_MAX;
 
 /// Maximum length of a name, so that it fits into a dedupe key.
 const NAME_BYTES_MAX: usize = 1_000;
@@ -136,9 +136,9 @@ impl Application {
         let url = format!("{}/api/v1/items/{name}", self.url);
         let Item { data } = self.get(&url, ITEM_BYTES_MAX).await?;
         match data.get().len() {
-            ..=PAYLOAD_BYTES_MAX => Ok(data),
+            ..=INLINE_BYTES_MAX => Ok(data),
             len => Err(format!(
-                "the data has {len} bytes, but the limit is {PAYLOAD_BYTES_MAX}; return the name of a file instead"
+                "the data has {len} bytes, but the limit is {INLINE_BYTES_MAX}; return the name of a file instead"
             )),
         }
     }

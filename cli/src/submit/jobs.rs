@@ -38,11 +38,11 @@ impl Jobs {
             Some(template) => template.fill(item)?,
             None => plain(item),
         };
-        if payload.len() > limits::PAYLOAD_BYTES_MAX {
+        if payload.len() > limits::INLINE_BYTES_MAX {
             return Err(format!(
                 "the payload is {} bytes but the limit is {}; write it to a file and submit the file with --glob",
                 payload.len(),
-                limits::PAYLOAD_BYTES_MAX
+                limits::INLINE_BYTES_MAX
             ));
         }
         let key = |text: &Option<Text>| {
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn the_error_for_a_large_payload_names_its_item() {
-        let long = "x".repeat(limits::PAYLOAD_BYTES_MAX + 1);
+        let long = "x".repeat(limits::INLINE_BYTES_MAX + 1);
         let error = jobs().make(&[item(&long, false)], None).unwrap_err();
         assert!(
             error.contains("item 4") && error.contains("--glob"),

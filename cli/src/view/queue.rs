@@ -31,7 +31,10 @@ impl Render for QueueView {
             true => completed,
             false => format!("completed {completed}, dead {dead}, cancelled {cancelled}"),
         };
-        let payloads = format!("{} of {}", size(self.bytes), size(settings.max_bytes));
+        let payloads = match settings.byte_quota() {
+            Some(max) => format!("{} of {}", size(self.bytes), size(max)),
+            None => format!("{}, limited by the disks", size(self.bytes)),
+        };
         let backoff = format!(
             "{} to {}",
             duration(settings.backoff.initial_ms),

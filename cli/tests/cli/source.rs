@@ -178,8 +178,8 @@ fn a_bad_item_is_logged_once_and_retried_and_does_not_stop_the_others() {
     for name in ["", "..", &long, "last"] {
         application.item(name, &Value::Null);
     }
-    application.item("large", &json!("x".repeat(65_535)));
-    application.item("huge", &json!("x".repeat(200_000)));
+    application.item("large", &json!("x".repeat(524_287)));
+    application.item("huge", &json!("x".repeat(1_100_000)));
     application.body("/html", "<html>");
     application.body("/no-data", r#"{"kind":"Item"}"#);
     application.respond("/slow", ENDLESS);
@@ -195,7 +195,7 @@ fn a_bad_item_is_logged_once_and_retried_and_does_not_stop_the_others() {
     expect_items(&dev, &[odd, "last", "missing"]);
     let log = log(&dev, "log");
     assert_eq!(log.matches("this item").count(), bad.len(), "{log}");
-    for reason in ["65537 bytes", "more than 131072", "after 6s", "`data`"] {
+    for reason in ["524289 bytes", "more than 1048576", "after 6s", "`data`"] {
         assert!(log.contains(reason), "{reason}: {log}");
     }
 }

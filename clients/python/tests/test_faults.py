@@ -2,7 +2,9 @@
 
 import threading
 import time
+from http.client import HTTPConnection
 from typing import Any
+from unittest.mock import patch
 
 from support import TIMEOUT, Test, api, until
 
@@ -68,6 +70,15 @@ class FaultsTest(Test):
     def hang(self) -> bool:
         self.ended.wait(TIMEOUT)
         return False
+
+    def test_a_key_is_needed_for_as_long_as_its_request_is_retried(self) -> None:
+        with patch.object(HTTPConnection, "request", autospec=True, side_effect=HTTPConnection.request) as request:
+            job_id = quorate.Queue("q", self.server, timeout=100).enqueue(1)
+            with self.queue.worker(lease=50)(lambda job: job.save_checkpoint(1)):
+                self.queue.wait(job_id, TIMEOUT)
+        sent = [(call.args[2].rpartition("/")[2], call.args[4]) for call in request.call_args_list]
+        ttls = {route: headers["Idempotency-Key-Ttl"] for route, headers in sent if "Idempotency-Key" in headers}
+        self.assertEqual(ttls, {"jobs": "130", "checkpoint": "80", "leases": "3600"})
 
     def test_a_forked_child_neither_has_nor_ends_the_leadership(self) -> None:
         output = self.python("-W", "ignore", "-c", FORKING_LEADER, QUORATE_SERVERS=self.elections).finish()

@@ -37,7 +37,7 @@ class QueueTest(Test):
 
     def test_errors_have_types(self) -> None:
         with self.assertRaises(quorate.Rejected) as rejected:
-            self.queue.enqueue("x" * 70_000)
+            self.queue.enqueue("x" * 600_000)
         self.assertEqual(pickle.loads(pickle.dumps(rejected.exception)).code, "too_large")
         with self.assertRaises(quorate.Rejected):
             quorate.Queue("a/b c", self.server).enqueue(1)

@@ -68,7 +68,7 @@ class WorkerTest(Test):
                 case "set":
                     return {1}
                 case "large":
-                    return "x" * 70_000
+                    return "x" * 600_000
                 case "huge":
                     return "x" * 5_000_000
                 case "labels":
@@ -76,7 +76,7 @@ class WorkerTest(Test):
             return job.payload
 
         with work:
-            for payload in None, {"a": [1.5, "ü"]}, b"\xff\0", b"", "retry":
+            for payload in None, {"a": [1.5, "ü"]}, b"\xff\0", b"", "retry", bytes(512 << 10):
                 self.assertEqual(self.queue.wait(self.queue.enqueue(payload, max_attempts=1), TIMEOUT), payload)
             job_id = self.queue.enqueue("labels", labels={"a": "b"}, requires={"gpu": 1})
             self.assertEqual(self.queue.wait(job_id, TIMEOUT), {"a": "b"})
@@ -89,7 +89,7 @@ class WorkerTest(Test):
                 ("untraceable", 1, "SyntaxError"),
                 ("exit", 1, "SystemExit"),
                 ("set", 1, "not JSON serializable"),
-                ("large", 1, "65536"),
+                ("large", 1, "524288"),
                 ("huge", 1, "bytes"),
             ]:
                 job_id = self.queue.enqueue(payload, max_attempts=attempts)

@@ -212,6 +212,37 @@ impl<M: StateMachine> Node<M> {
         self.shared.status.subscribe()
     }
 
+    /// Returns the machine level that this node has applied, or zero. The cluster may already be at a higher one.
+    #[doc(hidden)]
+    pub fn applied_level(&self) -> u16 {
+        self.shared.status.borrow().replica.level
+    }
+
+    /// Returns the active machine level, including each activation that has ended before the call.
+    ///
+    /// # Errors
+    /// `no_quorum`, `deadline_exceeded` or `over_quota`.
+    #[doc(hidden)]
+    pub async fn active_level(&self, timeout: Duration) -> Result<u16, Error> {
+        if self.applied_level() >= M::LEVEL {
+            return Ok(self.applied_level());
+        }
+        let deadline = Instant::now() + timeout.min(TIMEOUT_MAX);
+        let read = self.request(Request::ReadIndex, Duration::ZERO, timeout);
+        let Response::ReadIndex(index) = read.await? else {
+            return Err(unexpected_response());
+        };
+        let is_known = |it: &NodeStatus| it.replica.applied >= index && it.replica.level > 0;
+        let mut status = self.status();
+        let known = status.wait_for(|it| is_known(it) || it.has_ended());
+        match tokio::time::timeout_at(deadline, known).await {
+            Ok(Ok(status)) if is_known(&status) => Ok(status.replica.level),
+            _ => Err(Error::no_quorum(
+                "this node is behind the leader; retry the request, or use another node",
+            )),
+        }
+    }
+
     /// Returns the events that this node applies from now on. A receiver that is too slow misses events.
     pub fn events(&self) -> broadcast::Receiver<Arc<Applied<M::Event>>> {
         self.shared.events.subscribe()

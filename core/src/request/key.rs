@@ -9,6 +9,9 @@ use tonic::metadata::MetadataMap;
 
 /// The header or metadata with a key that the caller has chosen.
 pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
+/// The header or metadata with the seconds for which the caller needs its idempotency key.
+#[doc(hidden)]
+pub const IDEMPOTENCY_KEY_TTL: &str = "idempotency-key-ttl";
 /// The metadata with the hash of a request that has an idempotency key, in hexadecimal. The first server that receives
 /// the request computes it. Later servers reuse it, because a sidecar may change the request before it forwards it.
 pub const REQUEST_HASH_KEY: &str = "quorate-request-hash";
@@ -74,6 +77,22 @@ fn scoped(principal: &Principal, route: &str, key: &str) -> Result<u128, Error> 
     }
     let parts = [principal.0.as_bytes(), route.as_bytes(), key.as_bytes()];
     Ok(digest(&parts))
+}
+
+/// Reads the value of [`IDEMPOTENCY_KEY_TTL`].
+///
+/// # Errors
+/// It is not a number of seconds for which a cluster can store a key.
+#[doc(hidden)]
+pub fn ttl_seconds(text: &str) -> Result<u64, Error> {
+    let [.., max] = KEY_LIFETIMES_S;
+    let seconds = text.parse().ok().filter(|it| (1..=max).contains(it));
+    seconds.ok_or_else(|| {
+        Error::invalid(format!(
+            "{IDEMPOTENCY_KEY_TTL}: send the whole seconds for which the request may be retried, from 1 to {max}; no key \
+             is stored for longer"
+        ))
+    })
 }
 
 impl OpKey {

@@ -20,7 +20,8 @@ const DELAY_MAX: Duration = Duration::from_secs(2);
 /// The limit on the delay that a server requests.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
 /// An `over_quota` error whose `retry_after_ms` is below this value reports a short peak of load, and is retried. Any other
-/// `over_quota` error reports that a resource is full.
+/// `over_quota` error reports that a resource is full. So does `storage_full` with such a delay. Without a delay, it concerns only
+/// the disk of the leader, which another node may replace.
 const PEAK_MS_MAX: u64 = 1_000;
 /// The maximum number of different errors that are logged until a call succeeds.
 const LOGGED_MAX: usize = 8;
@@ -72,6 +73,12 @@ impl Backoff {
     }
 }
 
+/// Whether a request was not executed because a queue, the memory or a disk is full, so that its caller can wait for room.
+#[doc(hidden)]
+pub fn lacks_room(error: &Error) -> bool {
+    matches!(error.code, Code::OverQuota | Code::StorageFull) && error.retryable()
+}
+
 /// Which failed attempts are retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetryPolicy {
@@ -113,8 +120,10 @@ where
             Kind::Retryable => (true, begin.elapsed().min(within / 10)),
             Kind::Unknown => (policy == RetryPolicy::Always, Duration::ZERO),
         };
-        let is_full = error.code == Code::OverQuota
-            && error.retry_after_ms.is_none_or(|ms| ms >= PEAK_MS_MAX);
+        let is_full = match (error.code, error.retry_after_ms) {
+            (Code::OverQuota | Code::StorageFull, Some(ms)) => ms >= PEAK_MS_MAX,
+            (code, _) => code == Code::OverQuota,
+        };
         if !can_retry || is_full || Instant::now() + delay + needed >= end {
             return Err(error);
         }
@@ -154,6 +163,17 @@ mod tests {
         let attempt = |_| std::future::ready(ends.next().unwrap());
         let result = run(TIMEOUT_MAX, RetryPolicy::Always, attempt).await;
         assert_eq!(result, quota(1_000));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_full_disk_of_a_leader_is_retried_and_that_of_the_cluster_is_not() {
+        let leader = Error::new(Code::StorageFull, "");
+        let cluster = leader.clone().retry_after_ms(1_000);
+        let mut ends = [Err(leader), Err(cluster.clone()), Ok(())].into_iter();
+        let attempt = |_| std::future::ready(ends.next().unwrap());
+        let result = run(TIMEOUT_MAX, RetryPolicy::Always, attempt).await;
+        assert!(lacks_room(&cluster));
+        assert_eq!(result, Err(cluster));
     }
 
     /// The reason of a long failure is logged even if it was preceded by another error, and only once.

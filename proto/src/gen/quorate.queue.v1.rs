@@ -50,6 +50,9 @@ pub struct Info {
     pub commit: u64,
     #[prost(uint64, tag = "10")]
     pub applied: u64,
+    /// The cluster has at least this machine level. 0 if the server does not know one.
+    #[prost(uint32, tag = "11")]
+    pub level: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpenStreamRequest {
@@ -81,7 +84,8 @@ pub struct Settings {
     /// Maximum number of jobs that are not final.
     #[prost(uint64, optional, tag = "6")]
     pub max_jobs: ::core::option::Option<u64>,
-    /// Maximum payload bytes of jobs that are not final.
+    /// Maximum payload bytes of jobs that are not final. The default is 2^53, so that only the disks limit them, or 256 MiB at
+    /// machine level 1.
     #[prost(uint64, optional, tag = "7")]
     pub max_bytes: ::core::option::Option<u64>,
     /// How long jobs are stored in each final state.
@@ -869,7 +873,7 @@ pub struct CheckpointRequest {
     pub lease: u64,
     #[prost(fixed64, optional, tag = "2")]
     pub session: ::core::option::Option<u64>,
-    /// At most 64 KiB.
+    /// At most 512 KiB, or 64 KiB at machine level 1.
     #[prost(bytes = "bytes", tag = "3")]
     pub data: ::prost::bytes::Bytes,
     /// From 1 and growing within the lease, so that a delayed copy of an older checkpoint changes nothing.

@@ -13,7 +13,7 @@ use super::workdir::{AttemptDir, OUTPUT};
 use super::{manifest, stage};
 use crate::blobs::{BlobError, Blobs};
 use crate::dir::blocking;
-use crate::machine::{Blob, Failure, Lease, Settlement, StageKind};
+use crate::machine::{Blob, Failure, Lease, Settlement, StageKind, limits};
 use crate::queue::{Queue, is_value_or_command_result};
 use crate::worker::{Context, StopReason};
 use futures::FutureExt as _;
@@ -145,7 +145,10 @@ impl Attempt<'_> {
                 _ => stage::drop_if(is_dropped || has_emitted),
             };
             let blobs = self.setup.blobs.as_ref().map(Blobs::with_long_retries);
-            let stored = files::store_folder(blobs.as_ref(), &dir.dir, OUTPUT, &prefix);
+            // The next stage receives a large result as a file, whether or not this worker has a blob store.
+            let result_max =
+                stage.map_or(self.queue.inline_bytes_max(), |_| limits::RESULT_BYTES_MAX);
+            let stored = files::store_folder(blobs.as_ref(), &dir.dir, OUTPUT, &prefix, result_max);
             let stored = self.transfer(stored).await;
             let mut outcome = stored.map_err(failed_step("cannot store the outputs"))?;
             if let Some(stdout) = process.result()

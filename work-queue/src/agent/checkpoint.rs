@@ -20,6 +20,8 @@ use std::path::Path;
 const FILES_MAX: usize = 32;
 /// Maximum size of the files within the checkpoint itself. It leaves room for base64 and names.
 const INLINE_BYTES_MAX: u64 = limits::RESULT_BYTES_MAX as u64 / 2;
+/// The same without a blob store. Base64 needs a quarter of the checkpoint, and each name a kibibyte.
+const WITHOUT_STORE_BYTES_MAX: u64 = (limits::INLINE_BYTES_MAX / 4 * 3 - FILES_MAX * 1024) as u64;
 /// Suffixes of files that are still being written.
 const UNFINISHED: [&str; 2] = [".tmp", ".part"];
 
@@ -117,7 +119,7 @@ impl Checkpoints {
             version: VERSION,
             files: Vec::with_capacity(files.len()),
         };
-        let mut left = INLINE_BYTES_MAX;
+        let mut left = blobs.map_or(WITHOUT_STORE_BYTES_MAX, |_| INLINE_BYTES_MAX);
         for LocalFile { name, .. } in files {
             let (file, size) = open(&self.dir, CHECKPOINT, name).await?;
             let content = if size <= left {
@@ -249,6 +251,19 @@ mod tests {
         assert!(
             !dir.path().join("inner/evil").exists() && !std::path::Path::new("/evil2").exists()
         );
+    }
+
+    #[tokio::test]
+    async fn without_a_blob_store_the_files_can_fill_the_largest_checkpoint() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, attempt) = attempt(&dir, "one");
+        let mut checkpoints = Checkpoints::new(&attempt, "").await;
+        std::fs::write(path.join("a"), vec![9; WITHOUT_STORE_BYTES_MAX as usize]).unwrap();
+        let data = checkpoints.changed(None, true).await.unwrap().unwrap();
+        assert!(data.len() <= limits::INLINE_BYTES_MAX);
+        std::fs::write(path.join("b"), "b").unwrap();
+        let failure = checkpoints.changed(None, true).await.unwrap_err();
+        assert!(failure.error.contains("QUORATE_BLOBS"), "{failure:?}");
     }
 
     /// Proves that a file that is replaced after it was listed is saved completely.

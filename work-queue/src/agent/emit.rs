@@ -73,10 +73,10 @@ impl<'a> Outbox<'a> {
     /// Emits each complete line of `text` that is not empty, and removes it. At the end, the last line needs no line break.
     pub(super) async fn lines(&mut self, text: &mut Vec<u8>, is_end: bool) -> Result<(), Failure> {
         let lines = text.split(|byte| *byte == b'\n');
-        if lines.map(<[u8]>::len).max() > Some(limits::PAYLOAD_BYTES_MAX) {
+        if lines.map(<[u8]>::len).max() > Some(limits::INLINE_BYTES_MAX) {
             return Err(Failure::dead(format!(
                 "an emitted line has more than {} bytes; emit a file instead",
-                limits::PAYLOAD_BYTES_MAX
+                limits::INLINE_BYTES_MAX
             )));
         }
         let end = match text.iter().rposition(|byte| *byte == b'\n') {
@@ -273,7 +273,8 @@ async fn store(
         ..Item::default()
     };
     if dir.dir(&folder).is_ok() {
-        let stored = files::store_folder(blobs, dir, &folder, &prefix).await?;
+        let result_max = limits::RESULT_BYTES_MAX;
+        let stored = files::store_folder(blobs, dir, &folder, &prefix, result_max).await?;
         item.inputs = stored.outputs;
         if !stored.result.is_empty() {
             item.payload = stored.result;

@@ -173,10 +173,10 @@ impl Endpoint {
         };
         if has_type(&head.headers, "application/json") && is_json(&body) {
             add_result(queue, &mut completion, body).await?;
-        } else if body.len() <= limits::RESULT_BYTES_MAX {
+        } else if body.len() <= limits::INLINE_BYTES_MAX {
             completion.result = body;
         } else {
-            return Err(too_large(" and is not JSON", limits::RESULT_BYTES_MAX));
+            return Err(too_large(" and is not JSON", limits::INLINE_BYTES_MAX));
         }
         Ok(completion)
     }

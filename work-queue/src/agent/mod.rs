@@ -11,7 +11,7 @@
 //! |---|---|
 //! | `WORK_ITEM_FILE` | file with the payload |
 //! | `WORK_INPUT_DIR` | the input files, each named by the last segment of its name in the blob store (`INDEX-NAME` for a name that occurs again) |
-//! | `WORK_OUTPUT_DIR` | directory for output files, which are stored as blobs if the command exits with 0; `result.json` (up to 64 KiB) becomes the result, without white space between its tokens |
+//! | `WORK_OUTPUT_DIR` | directory for output files, which are stored as blobs if the command exits with 0; `result.json` (up to 64 KiB, or 512 KiB outside a pipeline if there is no blob store) becomes the result, without white space between its tokens |
 //! | `WORK_PROGRESS_FILE` | file for progress: lines `done/total unit message`, JSON objects, or the output of ffmpeg's `-progress` |
 //! | `WORK_CHECKPOINT_DIR` | directory for checkpoint files, which are saved while the command runs and when it fails or is stopped; the next attempt finds them there |
 //! | `WORK_MANIFEST_FILE` | for a join job: file with one JSON line for each child, by index |

@@ -571,4 +571,8 @@ impl QueueService for Authorized {
     async fn cluster(&self) -> Result<ClusterInfo, Error> {
         self.service.cluster().await
     }
+
+    fn known_level(&self) -> u16 {
+        self.service.known_level()
+    }
 }

@@ -18,13 +18,17 @@ mod poll;
 pub(crate) use dashboard::worker_page;
 
 use crate::blobs::Blobs;
-use crate::machine::{Command, Query, QueueView, Reply};
+use crate::machine::{Command, Query, QueueView, Reply, limits};
 use crate::service::{QueueService, RequestContext};
 use authorized::Authorized;
 use elements::{ELEMENT_BYTES, Elements as _};
+use http::HeaderMap;
 use quorate_core::budget::FetchLimit;
 use quorate_core::error::{Code, Error};
+use quorate_core::key::{self, IDEMPOTENCY_KEY_TTL};
+use quorate_core::machine::OpKey;
 use quorate_core::runtime::ProcessRole;
+use quorate_core::runtime::api::header;
 use quorate_core::runtime::backpressure;
 use quorate_core::types::Name;
 use std::sync::Arc;
@@ -68,6 +72,20 @@ impl Api {
     pub(crate) fn with_blobs(mut self, blobs: Option<Blobs>) -> Self {
         self.blobs = blobs.map(rest::BlobStore::from);
         self
+    }
+
+    /// Applies the `Idempotency-Key-Ttl` of a request to its key. That changes the hash of the request, so the key keeps its hour
+    /// while a retry may reach a node of version 0.1.0.
+    fn apply_key_ttl(&self, caller: &mut RequestContext, headers: &HeaderMap) -> Result<(), Error> {
+        if let Some(key @ OpKey::Idempotency { .. }) = &mut caller.key
+            && let Some(text) = header(headers, IDEMPOTENCY_KEY_TTL)?
+        {
+            let seconds = key::ttl_seconds(text)?;
+            if self.service.known_level() >= limits::DISK_LEVEL {
+                *key = key.clone().needed_for(seconds);
+            }
+        }
+        Ok(())
     }
 
     /// Executes the command of a request. The memory of its decoded lists is charged to the request until the response is sent.

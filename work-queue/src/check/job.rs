@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 /// Checks a job, and sorts its labels.
 pub(crate) fn new_job(job: &mut NewJob) -> Result<(), Error> {
-    bytes("payload", job.payload.len(), limits::PAYLOAD_BYTES_MAX)?;
+    bytes("payload", job.payload.len())?;
     blobs("inputs", &job.inputs)?;
     range("priority", job.priority, 0..=NewJob::PRIORITY_MAX)?;
     positive("max_attempts", job.max_attempts, limits::ATTEMPTS_MAX)?;

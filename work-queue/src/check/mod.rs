@@ -8,6 +8,7 @@
 pub(crate) mod cron;
 mod field;
 mod job;
+mod level;
 mod pipeline;
 #[cfg(feature = "pipeline-files")]
 mod pipeline_file;
@@ -18,6 +19,7 @@ mod settings;
 pub(crate) use field::is_sha256;
 pub(crate) use field::{blob, range, text, within};
 pub(crate) use job::new_job;
+pub use level::{at_level, depends_on_level};
 pub(crate) use pipeline::items;
 pub(crate) use resources::resources;
 
@@ -163,11 +165,11 @@ pub(crate) fn lease_ms(lease_ms: u64) -> Result<(), Error> {
     range("lease_ms", lease_ms, limits::LEASE_MS)
 }
 
-/// Checks a settlement, and truncates its texts.
-pub(crate) fn settlement(settlement: &mut Settlement) -> Result<(), Error> {
+/// Checks a settlement against the limits of a machine level, and truncates its texts.
+pub(crate) fn settlement(settlement: &mut Settlement, level: u16) -> Result<(), Error> {
     match settlement {
         Settlement::Complete(done) => {
-            bytes("result", done.result.len(), limits::RESULT_BYTES_MAX)?;
+            level::bytes("result", done.result.len(), level)?;
             blobs("outputs", &done.outputs)?;
             done.handover.take_if(|it| **it == Handover::default());
             if let Some(Handover { routes, .. }) = done.handover.as_deref() {
@@ -288,7 +290,7 @@ mod tests {
             }],
             ..job()
         };
-        let max = limits::PAYLOAD_BYTES_MAX;
+        let max = limits::INLINE_BYTES_MAX;
         assert_eq!(
             enqueue(vec![payload(max), labels(["b", "a"]), key("k"), input("")]),
             None

@@ -281,7 +281,7 @@ pub(super) fn new_run(run: &mut NewRun) -> Result<(), Error> {
 pub(crate) fn items(items: &mut [Item]) -> Result<(), Error> {
     at_most("items", items.len(), limits::JOBS_PER_ENQUEUE_MAX)?;
     each("items", items.iter_mut(), |item| {
-        bytes("payload", item.payload.len(), limits::PAYLOAD_BYTES_MAX)?;
+        bytes("payload", item.payload.len())?;
         blobs("inputs", &item.inputs)?;
         labels(&mut item.labels)
     })?;

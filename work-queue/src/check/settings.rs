@@ -25,7 +25,9 @@ pub(super) fn settings(settings: &Settings) -> Result<(), Error> {
     }
     // The minimum is 1 and not 0. To stop a queue, pause it.
     range("max_jobs", settings.max_jobs, 1..=COUNT_MAX)?;
-    range("max_bytes", settings.max_bytes, 1..=COUNT_MAX)?;
+    if settings.max_bytes != Settings::MAX_BYTES_UNSET {
+        range("max_bytes", settings.max_bytes, 1..=COUNT_MAX)?;
+    }
     positive("max_jobs_per_key", settings.max_jobs_per_key, COUNT_MAX)?;
     positive("max_bytes_per_key", settings.max_bytes_per_key, COUNT_MAX)?;
     let (concurrency, of_key) = (settings.concurrency, settings.rate.per_key);

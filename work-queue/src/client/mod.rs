@@ -25,6 +25,7 @@ use quorate_core::types::Name;
 use quorate_proto::queue as pb;
 use quorate_proto::queue::queues_client::QueuesClient;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 use tonic::{Request, Status};
 
@@ -68,6 +69,8 @@ pub struct Client {
     servers: Arc<Servers>,
     numbers: Arc<SequenceNumbers>,
     enqueues: EnqueueStream,
+    /// The machine level that a server has reported last. It is not the highest one, because a restore can lower the level.
+    level: Arc<AtomicU16>,
 }
 
 impl Client {
@@ -79,6 +82,7 @@ impl Client {
             enqueues: EnqueueStream::new(&servers),
             servers,
             numbers: Arc::default(),
+            level: Arc::default(),
         })
     }
 
@@ -213,10 +217,17 @@ impl QueueService for Client {
         let timeout = RequestContext::default().timeout;
         let call = |mut grpc: Grpc, limit| async move {
             let request = self.servers.request(pb::GetInfoRequest {}, limit, None)?;
-            Wire::from_pb(message_of(grpc.get_info(request).await)?)
+            let info = message_of(grpc.get_info(request).await)?;
+            let level = info.level.try_into().unwrap_or_default();
+            self.level.store(level, Ordering::Relaxed);
+            Wire::from_pb(info)
         };
         self.servers
             .call_with_retry(timeout, Duration::ZERO, RetryPolicy::Always, call)
             .await
+    }
+
+    fn known_level(&self) -> u16 {
+        self.level.load(Ordering::Relaxed)
     }
 }

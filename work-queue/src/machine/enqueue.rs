@@ -1,7 +1,6 @@
 //! `Enqueue`: adds all jobs of a request, or none.
 
 use super::planted::{self, Bug};
-use super::quota::Quota;
 use super::rows::{Job, JobFlags, JobLinks, JobOptions, QueueId};
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{BatchId, BatchState, Dedupe, JobId, NewJob, Reply, State};
@@ -142,7 +141,7 @@ impl QueueStateMachine {
         if new_jobs == 0 {
             return Ok(());
         }
-        let quota = queue.map_or_else(|| Quota::of_new_queue(name), |queue| self.quota(queue));
+        let quota = queue.map_or_else(|| self.quota_of_new_queue(name), |queue| self.quota(queue));
         quota.check_not_draining()?;
         quota.check_totals(new_jobs, new_bytes)?;
         quota.check_keys(keyed)

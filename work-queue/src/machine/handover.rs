@@ -12,7 +12,7 @@ use super::check;
 use super::item::ItemRow;
 use super::pipeline::{ItemKey, Purpose, StageLink};
 use super::planted::{self, Bug};
-use super::quota::{Demand, Quota};
+use super::quota::Demand;
 use super::rows::{Job, JobLinks, QueueId};
 use super::run::count_duplicates;
 use super::store::{Ctx, QueueStateMachine};
@@ -258,7 +258,7 @@ impl QueueStateMachine {
         for (name, jobs) in &added {
             match (self.names.get(*name), emitter) {
                 // The start of a run creates its queues after this check.
-                (None, _) => Quota::of_new_queue(name).check(jobs)?,
+                (None, _) => self.quota_of_new_queue(name).check(jobs)?,
                 (Some(&queue), None) => self.quota(queue).check(jobs)?,
                 (Some(&queue), Some(own)) if own == queue => {}
                 (Some(&queue), Some(_)) => self.quota(queue).check_room(jobs)?,

@@ -100,7 +100,7 @@ impl StateMachine for QueueStateMachine {
 
     const NAME: &'static str = "work-queue";
     const LEVEL: u16 = 2;
-    const VALUES_LEVEL: Option<u16> = Some(2);
+    const VALUES_LEVEL: Option<u16> = Some(limits::DISK_LEVEL);
 
     #[cfg(feature = "next-level")]
     fn command_level(command: &Command) -> u16 {

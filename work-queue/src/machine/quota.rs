@@ -36,20 +36,28 @@ impl QueueStateMachine {
             is_draining: row.draining,
         }
     }
-}
 
-impl<'a> Quota<'a> {
     /// Returns the quota of a queue that does not exist yet.
-    pub(super) fn of_new_queue(name: &'a Name) -> Self {
-        static EMPTY: LazyLock<(Settings, QueueIndex)> = LazyLock::new(Default::default);
-        Self {
+    pub(super) fn quota_of_new_queue<'a>(&self, name: &'a Name) -> Quota<'a> {
+        static EMPTY: LazyLock<QueueIndex> = LazyLock::new(Default::default);
+        Quota {
             name,
-            settings: &EMPTY.0,
-            index: &EMPTY.1,
+            settings: self.default_settings(),
+            index: &EMPTY,
             is_draining: false,
         }
     }
 
+    /// Returns the settings of a queue that is created without a configuration. They depend on whether its data is on disk.
+    pub(super) fn default_settings(&self) -> &'static Settings {
+        static DEFAULTS: LazyLock<[Settings; 2]> = LazyLock::new(|| {
+            [1, limits::DISK_LEVEL].map(|level| Settings::default().at_level(level))
+        });
+        &DEFAULTS[usize::from(self.values.is_active())]
+    }
+}
+
+impl Quota<'_> {
     /// Fails if the queue is draining, or has no room for these jobs.
     pub(super) fn check(&self, jobs: &[Demand]) -> Result<(), Error> {
         self.check_not_draining()?;

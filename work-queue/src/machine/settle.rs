@@ -117,7 +117,7 @@ impl QueueStateMachine {
     fn settle_one(&mut self, ctx: &mut Ctx<'_>, settle: Settle) -> Settled {
         let (lease, mut settlement) = (settle.lease, settle.settlement);
         // This check is part of the replicated behavior, so a change of its limits needs a new machine level.
-        check_settlement(&mut settlement)?;
+        check_settlement(&mut settlement, ctx.level)?;
         match self.lease_status(lease, settle.session)? {
             LeaseStatus::Live(id) if self.is_cancelled(self.job(id)) => {
                 let is_completion = matches!(settlement, Settlement::Complete(_));

@@ -23,7 +23,7 @@ use super::rows::{Batch, Job, JobFlags, Queue, QueueId, QueueSweep, Session, cou
 use super::schedule::ScheduleRow;
 use super::statistics::Tally;
 use super::types::{
-    BatchId, DependencyId, Event, JobId, LeaseId, NewJob, RunId, SessionId, Settings, State, limits,
+    BatchId, DependencyId, Event, JobId, LeaseId, NewJob, RunId, SessionId, State, limits,
 };
 use super::worker::{Usage, Worker};
 use quorate_core::error::{Code, Error};
@@ -228,7 +228,7 @@ impl QueueStateMachine {
         self.header.revision += 1;
         let queue = Queue {
             name: name.clone(),
-            settings: Settings::default(),
+            settings: self.default_settings().clone(),
             paused: false,
             epoch: false,
             sweep: None,

@@ -215,6 +215,7 @@ mod tests {
             (0, 1),
             (0, limits::TEXT_BYTES_MAX - 2),
             (limits::PAYLOAD_BYTES_MAX, 1),
+            (limits::INLINE_BYTES_MAX, limits::TEXT_BYTES_MAX - 2),
         ] {
             let job = NewJob {
                 payload: vec![b'0'; payload].into(),
@@ -223,8 +224,8 @@ mod tests {
                 not_before: Some(LogTime(u64::MAX)),
                 ..NewJob::default()
             };
-            let mut jobs = 0;
-            for jobs_of_one in requests(vec![job; 2_000]) {
+            let (mut jobs, count) = (0, 2_000.min((16 << 20) / job.bytes()));
+            for jobs_of_one in requests(vec![job; count]) {
                 jobs += jobs_of_one.len();
                 let command = Command::Enqueue {
                     queue: Name::new("q").unwrap(),
@@ -233,7 +234,7 @@ mod tests {
                 let bytes = quorate_core::codec::encode(&command).len();
                 assert!(bytes < (1 << 20) - 8192, "{bytes}");
             }
-            assert_eq!(jobs, 2_000);
+            assert_eq!(jobs, count);
         }
     }
 }

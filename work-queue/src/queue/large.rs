@@ -1,4 +1,4 @@
-//! Payloads and results that exceed their size limit. Such a value is stored as a file in the blob store. The job then contains
+//! Large payloads and results. Such a value is stored as a file in the blob store, if there is one. The job then contains
 //! an empty value, and a reference to the file among its inputs or outputs. A command that the worker agent runs returns large
 //! results in the same way.
 
@@ -30,11 +30,19 @@ pub(crate) fn is_value_or_command_result(file: &Blob) -> bool {
 }
 
 impl Queue {
+    /// Returns the size above which a value needs the blob store. With a store, it is the limit that each cluster accepts.
+    pub(crate) fn inline_bytes_max(&self) -> usize {
+        match self.files {
+            Some(_) => limits::PAYLOAD_BYTES_MAX,
+            None => limits::INLINE_BYTES_MAX,
+        }
+    }
+
     /// Moves a large payload to the blob store.
     pub(super) async fn store_payload(&self, job: &mut NewJob) -> Result<(), Error> {
-        if job.payload_is_json && job.payload.len() > limits::PAYLOAD_BYTES_MAX {
+        if job.payload_is_json && job.payload.len() > self.inline_bytes_max() {
             let payload = std::mem::take(&mut job.payload);
-            let stored = self.store("payload", payload, limits::PAYLOAD_BYTES_MAX);
+            let stored = self.store("payload", payload);
             job.inputs.push(Box::pin(stored).await?);
             job.payload_is_json = false;
         }
@@ -65,12 +73,8 @@ impl Queue {
     /// Returns the completion of a job with this JSON as its result.
     pub(crate) async fn store_result(&self, mut result: Bytes) -> Result<Completion, Error> {
         let mut outputs = Vec::new();
-        if result.len() > limits::RESULT_BYTES_MAX {
-            let stored = self.store(
-                "result",
-                std::mem::take(&mut result),
-                limits::RESULT_BYTES_MAX,
-            );
+        if result.len() > self.inline_bytes_max() {
+            let stored = self.store("result", std::mem::take(&mut result));
             outputs.push(Box::pin(stored).await?);
         }
         Ok(Completion {
@@ -81,9 +85,9 @@ impl Queue {
         })
     }
 
-    async fn store(&self, what: &str, json: Bytes, inline_max: usize) -> Result<Blob, Error> {
+    async fn store(&self, what: &str, json: Bytes) -> Result<Blob, Error> {
         self.check_running()?;
-        let len = json.len();
+        let (len, inline_max) = (json.len(), self.inline_bytes_max());
         let Some(files) = &self.files else {
             bail!(
                 TooLarge,

@@ -49,7 +49,8 @@ use tokio_util::task::TaskTracker;
 ///
 /// # Errors
 /// A call is retried within the [timeout](Queue::timeout), and is executed at most once. A full queue returns
-/// [`OverQuota`](crate::Code::OverQuota) at once. The `outcome` of an [`Error`] states whether the call may have been executed.
+/// [`OverQuota`](crate::Code::OverQuota) at once, and a full disk [`StorageFull`](crate::Code::StorageFull). The `outcome` of an
+/// [`Error`] states whether the call may have been executed.
 ///
 /// # Dropped futures
 /// The future of each method can be dropped at any time. A read then has no effect. A change is executed either completely

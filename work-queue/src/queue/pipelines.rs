@@ -8,7 +8,7 @@ use crate::machine::{
 };
 use futures::{Stream, TryStreamExt as _, stream};
 use quorate_core::error::{Code, Error};
-use quorate_core::retry::Backoff;
+use quorate_core::retry::{Backoff, lacks_room};
 use quorate_core::types::Name;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -105,8 +105,8 @@ impl Queue {
     }
 
     /// Starts a run, or returns the one with the same key and input. A large input is sent in several requests. Once the run
-    /// exists, they wait for room in its queues, so the workers must already be running. The wait ends with
-    /// [`OverQuota`](Code::OverQuota) if a dead job holds the run.
+    /// exists, they wait for room in its queues and on the disks, so the workers must already be running. The wait ends with
+    /// [`OverQuota`](Code::OverQuota) or [`StorageFull`](Code::StorageFull) if a dead job holds the run.
     ///
     /// If the call fails or is dropped after the first request, the run stays open, and the error names it. A call with the same key
     /// and input continues it. Without a key, use [`Queue::open_run`].
@@ -248,7 +248,7 @@ impl Run {
         self.send(item_requests(first, items), close, None).await
     }
 
-    /// Sends input. With a `backoff`, it waits while a queue is full.
+    /// Sends input. With a `backoff`, it waits while a queue or a disk is full.
     async fn send(
         &self,
         mut requests: ItemRequests,
@@ -273,9 +273,7 @@ impl Run {
                     fed = reply.count()?;
                     backoff.iter_mut().for_each(Backoff::reset);
                 }
-                (Err(error), Some(backoff))
-                    if error.code == Code::OverQuota && error.retryable() =>
-                {
+                (Err(error), Some(backoff)) if lacks_room(&error) => {
                     // Dead jobs count towards the limits of their queue, so a held run might wait for room forever.
                     if self.view_through_outages().await?.state == RunState::Held {
                         return Err(error);

@@ -2,7 +2,7 @@
 
 use super::{Enqueued, Queue, jobs};
 use crate::check;
-use crate::machine::{NewJob, unexpected_reply};
+use crate::machine::{NewJob, limits, unexpected_reply};
 use futures::StreamExt as _;
 use futures::stream;
 use quorate_core::error::{Code, Error};
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
-/// Maximum number of jobs that are not acknowledged.
+/// Maximum number of jobs that are not acknowledged. A job counts once for each 64 KiB of its payload, which limits the memory.
 const WINDOW_JOBS: usize = 16_384;
 /// Maximum number of requests in flight, enough to cover the time of a disk sync.
 const REQUESTS_MAX: usize = 32;
@@ -61,6 +61,17 @@ struct PendingJob {
     permit: OwnedSemaphorePermit,
 }
 
+impl PendingJob {
+    /// Returns the room that the job takes in a request. A job that machine level 1 rejects gets its own request, so that it cannot
+    /// fail other jobs.
+    fn request_bytes(&self) -> usize {
+        match self.job.payload.len() {
+            ..=limits::PAYLOAD_BYTES_MAX => self.job.bytes(),
+            _ => limits::REQUEST_BYTES + 1,
+        }
+    }
+}
+
 impl Producer {
     pub(super) fn start(name: Name, queue: Queue) -> Self {
         let (jobs, from) = mpsc::channel(WINDOW_JOBS);
@@ -85,7 +96,9 @@ impl Producer {
         self.queue.store_payload(&mut job).await?;
         // An invalid job would also fail the other jobs in its request.
         check::new_job(&mut job)?;
-        let permit = Arc::clone(&self.window).acquire_owned().await;
+        let share = job.payload.len().div_ceil(limits::PAYLOAD_BYTES_MAX).max(1);
+        let share = u32::try_from(share).unwrap_or(u32::MAX);
+        let permit = Arc::clone(&self.window).acquire_many_owned(share).await;
         let (answer, receipt) = oneshot::channel();
         let sent = PendingJob {
             job,
@@ -111,7 +124,7 @@ async fn run(name: Name, queue: Queue, from: mpsc::Receiver<PendingJob>) {
         (from.recv_many(&mut pending, REQUEST_JOBS_MAX).await > 0).then_some((pending, from))
     };
     stream::unfold(from, ready)
-        .flat_map(|pending| stream::iter(jobs::split(pending, |sent| sent.job.bytes())))
+        .flat_map(|pending| stream::iter(jobs::split(pending, PendingJob::request_bytes)))
         .map(|pending| enqueue(&queue, &name, pending))
         .buffer_unordered(REQUESTS_MAX)
         .for_each(std::future::ready)

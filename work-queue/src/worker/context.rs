@@ -277,7 +277,7 @@ impl Context {
         Ok(())
     }
 
-    /// Saves up to 64 KiB for the next attempt, in case this one does not finish. The checkpoint is synced on a majority
+    /// Saves up to 512 KiB for the next attempt, in case this one does not finish. The checkpoint is synced on a majority
     /// when this returns. Fails if the lease has ended. If the future is dropped, the checkpoint may or may not be saved.
     pub async fn checkpoint(&self, data: impl Into<Bytes>) -> Result<(), Error> {
         let data: Bytes = data.into();

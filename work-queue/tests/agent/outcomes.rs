@@ -69,7 +69,7 @@ async fn the_standard_output_can_be_the_result() {
         // A JSON string would be too long.
         ("yes | head -c 60000", Some(&*"y\n".repeat(30_000))),
         ("yes | head -c 17000000", None),
-        (r"yes | head -c 70000; printf '\377'", None),
+        (r"yes | head -c 600000; printf '\377'", None),
     ] {
         let id = bench.fake.push(script);
         match bench.fake.outcome(id).await {
@@ -82,6 +82,31 @@ async fn the_standard_output_can_be_the_result() {
                 assert!(expected.is_none() && !failure.retry, "{failure:?}");
             }
         }
+    }
+    bench.finish(agent).await;
+}
+
+#[tokio::test]
+async fn a_large_result_needs_no_blob_store() {
+    let mut bench = Bench::new(10_000, ". \"$WORK_ITEM_FILE\"");
+    (bench.config.stdout, bench.config.blobs) = (Some(StdoutUse::Result), None);
+    let agent = bench.start();
+    for (script, is_json) in [
+        (
+            r#"printf '"%0524286d"' 0 > "$WORK_OUTPUT_DIR/result.json""#,
+            true,
+        ),
+        ("printf %0524286d 0", true),
+        ("yes | head -c 524288", false),
+    ] {
+        let id = bench.fake.push(script);
+        let Settlement::Complete(done) = bench.fake.outcome(id).await else {
+            panic!("{script}");
+        };
+        assert_eq!(
+            (done.result.len(), done.result_is_json),
+            (512 << 10, is_json)
+        );
     }
     bench.finish(agent).await;
 }

@@ -35,6 +35,8 @@ struct Inner {
     parked: usize,
     fails_queries: bool,
     stalls_commands: bool,
+    level: u16,
+    last_key: Option<OpKey>,
 }
 
 pub struct Backend(Mutex<Inner>);
@@ -54,6 +56,8 @@ impl Default for Backend {
             parked: 0,
             fails_queries: false,
             stalls_commands: false,
+            level: 0,
+            last_key: None,
         }))
     }
 }
@@ -73,6 +77,16 @@ impl Backend {
     /// Makes all later commands wait, as without a leader.
     pub fn stall_commands(&self) {
         self.0.lock().unwrap().stalls_commands = true;
+    }
+
+    /// Sets the machine level that the API sees.
+    pub fn report_level(&self, level: u16) {
+        self.0.lock().unwrap().level = level;
+    }
+
+    /// Returns the key of the last command.
+    pub fn last_key(&self) -> Option<OpKey> {
+        self.0.lock().unwrap().last_key.clone()
     }
 
     /// Returns the number of waiting requests.
@@ -208,6 +222,8 @@ impl QueueService for Backend {
             return std::future::pending().await;
         }
         check::command(&mut command)?;
+        check::at_level(&mut command, QueueStateMachine::LEVEL)?;
+        self.0.lock().unwrap().last_key.clone_from(&caller.key);
         let scope = caller.key.as_ref().and_then(|_| command.scope());
         let caller = caller.within(scope.as_ref());
         let until = Instant::now() + caller.wait;
@@ -276,6 +292,10 @@ impl QueueService for Backend {
         inner.streams += 1;
         let slot = queue.as_ref().map(Slot::of).unwrap_or_default();
         Ok(slot.id(inner.streams))
+    }
+
+    fn known_level(&self) -> u16 {
+        self.0.lock().unwrap().level
     }
 
     async fn cluster(&self) -> Result<ClusterInfo, Error> {

@@ -71,7 +71,7 @@ async fn sizes_types_and_headers() {
     };
     let json = ("content-type", "application/json");
 
-    let large = format!("{{\"payload\":{:?}}}", "x".repeat(64 * 1024 - 1));
+    let large = format!("{{\"payload\":{:?}}}", "x".repeat(512 * 1024 - 1));
     let (status, code, detail) = send(vec![json], large).await;
     assert_eq!((status, code), (413, "too_large".into()));
     assert!(

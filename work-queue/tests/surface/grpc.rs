@@ -92,7 +92,7 @@ async fn errors_have_a_code_and_name_the_field() {
         ),
         (
             job(pb::NewJob {
-                payload: vec![0; 65 * 1024].into(),
+                payload: vec![0; 513 * 1024].into(),
                 ..Default::default()
             }),
             Code::TooLarge,

@@ -5,6 +5,7 @@ use crate::container::Container;
 use crate::container::http::{Answer, Http};
 use bytes::Bytes;
 use quorate_core::error::{Code, Error};
+use quorate_core::machine::OpKey;
 use quorate_core::types::{Name, Slot, number_of};
 use quorate_proto::queue as pb;
 use quorate_work_queue::machine::JobId;
@@ -53,6 +54,66 @@ async fn idempotency_keys() {
     let again = post_with_key(&http, leases, "l", body).await;
     assert_eq!(first.ok()["leases"].as_array().unwrap().len(), 1);
     assert_eq!(first.body, again.body);
+}
+
+/// Enqueues a job over REST and over gRPC. Returns the keys that reach the queue behind `container`, or the errors.
+async fn keys_with_ttl(
+    container: &Container,
+    through: &Container,
+    ttl: Option<&'static str>,
+) -> [Result<OpKey, String>; 2] {
+    let mut headers = vec![("idempotency-key", "k")];
+    headers.extend(ttl.map(|ttl| ("idempotency-key-ttl", ttl)));
+    let mut request = tonic::Request::new(pb::EnqueueRequest {
+        queue: "q".into(),
+        jobs: vec![pb::NewJob::default()],
+    });
+    for &(name, value) in &headers {
+        request.metadata_mut().insert(name, value.parse().unwrap());
+    }
+    headers.push(JSON);
+    // Unlike a replica, the test's queue reports a mismatch if only the lifetime differs.
+    let key = |code: &str, detail: &str| match code {
+        "invalid_argument" => Err(detail.to_owned()),
+        _ => Ok(container.backend().last_key().unwrap()),
+    };
+    let (http, body) = (through.http(), Bytes::from_static(br#"{"payload":1}"#));
+    let answer = http.send("POST", "/v1/queues/q/jobs", &headers, body).await;
+    let rest = key(
+        answer.json()["code"].as_str().unwrap_or_default(),
+        answer.text(),
+    );
+    let error = through.grpc().enqueue(request).await.err();
+    let error = error.map(|status| Error::from_status(&status));
+    [
+        rest,
+        error.map_or_else(|| key("", ""), |it| key(it.code.as_str(), &it.detail)),
+    ]
+}
+
+/// Proves that `Idempotency-Key-Ttl` shortens a key over both protocols and through a sidecar, but only at machine level 2.
+#[tokio::test]
+async fn a_key_is_shortened_only_if_the_cluster_is_known_to_support_it() {
+    for level in [1, 2] {
+        let container = Container::start(false).await;
+        container.backend().report_level(level);
+        for through in [&container, &container.sidecar().await] {
+            let plain = keys_with_ttl(&container, through, None).await;
+            for (ttl, kept) in [("1", 60), ("61", 600), ("3600", 3600)] {
+                let kept = if level == 2 { kept } else { 3600 };
+                let expected = plain.clone().map(|key| Ok(key.unwrap().needed_for(kept)));
+                assert_eq!(
+                    keys_with_ttl(&container, through, Some(ttl)).await,
+                    expected
+                );
+            }
+            for ttl in ["0", "3601", "1.5", "10s", ""] {
+                for error in keys_with_ttl(&container, through, Some(ttl)).await {
+                    assert!(error.unwrap_err().contains("from 1 to 3600"), "{ttl}");
+                }
+            }
+        }
+    }
 }
 
 /// Proves that both APIs restrict a key to the job, batch or lease that a request names instead of a queue.

@@ -85,7 +85,7 @@ async fn each_settlement_has_its_own_outcome() {
     let (late, _) = new_lease(&http).await;
     let body = json!({
         "complete": [
-            {"lease_id": large, "result": "x".repeat(70_000)},
+            {"lease_id": large, "result": "x".repeat(600_000)},
             {"lease_id": good},
             {"lease_id": "bogus"},
         ],

@@ -25,6 +25,10 @@ log = logging.getLogger("quorate")
 
 # All retries of a request must end well within the hour for which the cluster stores its idempotency key.
 TIMEOUT_MAX = 1800.0
+# The longest time for which a cluster stores an idempotency key.
+KEY_TTL_MAX = 3600
+# The time by which a key outlasts the retries, because a sidecar and a server can each retry the last one for 10 s.
+KEY_MARGIN = 30.0
 # A healthy server responds within this time, however short a lease is.
 RENEWAL_TIMEOUT_MIN = 1.0
 # The time for the response to a long poll that ends with the timeout of its caller.
@@ -159,6 +163,7 @@ class Client:
         body: object = None,
         *,
         key: str | None = None,
+        retried_for: float | None = None,
         wait: float = 0.0,
         timeout: float | None = None,
         cutoff: float = math.inf,
@@ -169,13 +174,14 @@ class Client:
         A `body` of bytes is already JSON. With an idempotency `key`, an uncertain attempt is reported as
         `OutcomeUnknown`. Without one, the request must be safe to repeat. `wait` is the additional time for which the
         server may hold the request. The call ends at the time `cutoff` at the latest. `one_round` tries each server at
-        most once.
+        most once. A caller that repeats the call with the same key passes the total time as `retried_for`.
         """
         data = body if body is None or isinstance(body, bytes) else to_json(body)
         headers = {} if data is None else {"Content-Type": "application/json"}
-        if key:
-            headers["Idempotency-Key"] = key
         timeout = self._timeout if timeout is None else timeout
+        if key:
+            ttl = (wait + timeout if retried_for is None else retried_for) + KEY_MARGIN
+            headers |= {"Idempotency-Key": key, "Idempotency-Key-Ttl": str(math.ceil(min(ttl, KEY_TTL_MAX)))}
         end = min(now() + wait + timeout, cutoff)
         # A server that hangs leaves time for the others.
         attempt_timeout = timeout / 3

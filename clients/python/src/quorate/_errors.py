@@ -23,7 +23,7 @@ class NotFound(Rejected):
 
 
 class OverQuota(QuorateError):
-    """The request was not executed, because the queue or the cluster is full. Repeat it later."""
+    """The request was not executed, because the queue, or the memory or a disk of the cluster, is full."""
 
 
 class Unavailable(QuorateError):

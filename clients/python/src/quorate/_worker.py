@@ -335,7 +335,9 @@ class _Engine:
         """Requests jobs without a session. The same request is repeated, so that the worker learns of each lease."""
         request, key = self._opening = self._opening or (request, new_key())
         try:
-            response = self._client.call("POST", path, request, key=key, timeout=self._opening_timeout, one_round=True)
+            response = self._client.call(
+                "POST", path, request, key=key, retried_for=math.inf, timeout=self._opening_timeout, one_round=True
+            )
         except OverQuota:
             # A cluster that cannot store another key still needs workers.
             self._opening = request, None
@@ -447,7 +449,9 @@ class _Engine:
         while True:
             try:
                 # A handler that is cancelled by a shutdown can still save a last checkpoint.
-                self._client.call("POST", path, body, key=key, cutoff=cutoff_for(now() + job._lease.remaining()))
+                cutoff = cutoff_for(now() + job._lease.remaining())
+                # An outage ends the retries with the lease.
+                self._client.call("POST", path, body, key=key, retried_for=attempt.seconds, cutoff=cutoff)
                 return outage.succeeded()
             except QuorateError as error:
                 if error.code in ("lease_expired", "stale_fencing_token", "already_settled", "not_found"):

@@ -25,12 +25,14 @@ pub(crate) fn prefix(folder: &str, lease: &Lease) -> String {
     format!("{folder}/jobs/{}/{}", lease.job, lease.id.token())
 }
 
-/// Stores the files in a folder of an attempt in the order of their names. The result is the content of `result.json`.
+/// Stores the files in a folder of an attempt in the order of their names. The result is the content of `result.json`, if that
+/// has at most `result_max` bytes.
 pub(crate) async fn store_folder(
     blobs: Option<&Blobs>,
     dir: &Dir,
     folder: &str,
     prefix: &str,
+    result_max: usize,
 ) -> Result<Completion, Failure> {
     let files = list(dir, folder, limits::FILES_MAX + 1).await?;
     if files.iter().filter(|file| file.name != RESULT).count() > limits::FILES_MAX {
@@ -41,7 +43,7 @@ pub(crate) async fn store_folder(
     let (mut outcome, mut storing) = (Completion::default(), FuturesOrdered::new());
     loop {
         for file in files.by_ref().take(TRANSFERS_MAX - storing.len()) {
-            storing.push_back(store_output(blobs, dir, folder, prefix, file));
+            storing.push_back(store_output(blobs, dir, folder, prefix, result_max, file));
         }
         match storing.try_next().await? {
             Some(Output::Result(json)) => (outcome.result, outcome.result_is_json) = (json, true),
@@ -69,6 +71,7 @@ async fn store_output(
     dir: &Dir,
     folder: &str,
     prefix: &str,
+    result_max: usize,
     LocalFile { name, .. }: LocalFile,
 ) -> Result<Output, Failure> {
     let (mut file, size) = open(dir, folder, &name).await?;
@@ -77,7 +80,7 @@ async fn store_output(
             .await
             .map_err(io_failure(&name))?;
     }
-    if name == RESULT && size <= limits::RESULT_BYTES_MAX as u64 {
+    if name == RESULT && size <= result_max as u64 {
         let result = read(file, size).await.map_err(io_failure(&name))?;
         serde_json::from_slice::<serde::de::IgnoredAny>(&result)
             .map_err(|error| Failure::new(format!("{RESULT} is not JSON: {error}")))?;
@@ -121,14 +124,20 @@ pub(crate) async fn add_stdout(
         Ok("") | Err(_) => None,
         Ok(text) => Some(Bytes::from(serde_json::json!(text.trim_end()).to_string())),
     };
-    let fits = |bytes: &[u8]| bytes.len() <= limits::RESULT_BYTES_MAX;
+    // The first limit is the one that each cluster accepts.
+    let only_text_fits = |json: &[u8]| {
+        let sizes = [limits::RESULT_BYTES_MAX, queue.inline_bytes_max()];
+        sizes
+            .iter()
+            .any(|max| (stdout.len()..json.len()).contains(max))
+    };
     match json {
-        Some(json) if fits(&json) || !fits(&stdout) => add_result(queue, outcome, json).await,
-        _ if fits(&stdout) => {
+        Some(json) if !only_text_fits(&json) => add_result(queue, outcome, json).await,
+        _ if stdout.len() <= limits::INLINE_BYTES_MAX => {
             outcome.result = stdout.into();
             Ok(())
         }
-        _ => Err(too_large(" and is not UTF-8", limits::RESULT_BYTES_MAX)),
+        _ => Err(too_large(" and is not UTF-8", limits::INLINE_BYTES_MAX)),
     }
 }
 
@@ -183,6 +192,7 @@ pub(crate) fn minified(json: &[u8]) -> Bytes {
 mod tests {
     use super::*;
     use crate::agent::workdir::OUTPUT;
+    use limits::RESULT_BYTES_MAX;
 
     #[tokio::test]
     async fn outputs_go_under_the_prefix_of_their_attempt_and_result_json_becomes_the_result() {
@@ -194,16 +204,24 @@ mod tests {
         std::fs::write(out.join("b.bin"), "bb").unwrap();
         std::fs::write(out.join("sub/a\nb"), "a").unwrap();
         std::fs::write(out.join(RESULT), "{\"n\": 1}").unwrap();
-        let outcome = store_folder(Some(&blobs), &attempt, OUTPUT, "jobs/j1/7")
-            .await
-            .unwrap();
+        let outcome = store_folder(
+            Some(&blobs),
+            &attempt,
+            OUTPUT,
+            "jobs/j1/7",
+            RESULT_BYTES_MAX,
+        )
+        .await
+        .unwrap();
         assert_eq!(&outcome.result[..], b"{\"n\":1}");
         let names: Vec<_> = outcome.outputs.iter().map(|b| b.uri.to_string()).collect();
         assert_eq!(names, ["jobs/j1/7/b.bin", "jobs/j1/7/sub/a\nb"]);
-        let none = store_folder(None, &attempt, OUTPUT, "x").await.unwrap_err();
+        let none = store_folder(None, &attempt, OUTPUT, "x", RESULT_BYTES_MAX)
+            .await
+            .unwrap_err();
         assert!(none.error.contains("QUORATE_BLOBS"), "{none:?}");
         std::fs::write(out.join(RESULT), "{").unwrap();
-        let bad = store_folder(Some(&blobs), &attempt, OUTPUT, "x")
+        let bad = store_folder(Some(&blobs), &attempt, OUTPUT, "x", RESULT_BYTES_MAX)
             .await
             .unwrap_err();
         assert!(bad.error.contains("not JSON") && bad.retry, "{bad:?}");
@@ -219,7 +237,7 @@ mod tests {
         for json in ["1".to_owned(), format!("\"{}\"", "x".repeat(70_000))] {
             for mark in ["", "\u{feff}"] {
                 std::fs::write(out.join(RESULT), format!("{mark}{json}")).unwrap();
-                let outcome = store_folder(Some(&blobs), &attempt, OUTPUT, "x")
+                let outcome = store_folder(Some(&blobs), &attempt, OUTPUT, "x", RESULT_BYTES_MAX)
                     .await
                     .unwrap();
                 let result = match outcome.outputs.first() {

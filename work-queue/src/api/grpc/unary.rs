@@ -27,14 +27,26 @@ pub(super) struct Queues(pub(super) Api);
 type Answered<T> = Result<Response<T>, Status>;
 
 impl Queues {
-    /// Executes a command. `method` scopes its idempotency key.
+    /// Returns the caller of a request that changes something. `method` scopes its idempotency key.
+    fn mutation<R: Message>(
+        &self,
+        request: &Request<R>,
+        method: &str,
+    ) -> Result<RequestContext, Error> {
+        let mut caller = grpc_mutation(request, method)?;
+        self.0
+            .apply_key_ttl(&mut caller, request.metadata().as_ref())?;
+        Ok(caller)
+    }
+
+    /// Executes a command.
     async fn command<R, T>(&self, method: &str, request: Request<R>) -> Answered<T>
     where
         R: Message,
         Command: TryFrom<R, Error = Error>,
         T: TryFrom<Reply, Error = Error>,
     {
-        let caller = grpc_mutation(&request, method)?;
+        let caller = self.mutation(&request, method)?;
         let context = header(request.metadata().as_ref(), "traceparent")?.map(Arc::from);
         let mut command = Command::try_from(request.into_inner())?;
         trace(&mut command, context.as_ref());
@@ -99,6 +111,7 @@ macro_rules! server {
                     version: self.0.version.to_owned(),
                     role: self.0.role.name().to_owned(),
                     node_id,
+                    level: self.0.service.known_level().into(),
                     ..info.into_pb()
                 }))
             }
@@ -114,7 +127,7 @@ macro_rules! server {
             }
 
             async fn cancel_jobs(&self, request: Request<pb::CancelJobsRequest>) -> Answered<pb::CancelJobsResponse> {
-                let caller = grpc_mutation(&request, "cancel_jobs")?;
+                let caller = self.mutation(&request, "cancel_jobs")?;
                 let (queue, selection) = job_selection(request.into_inner())?;
                 let cancelled = self.0.cancel_jobs(&caller, &queue, selection).await?;
                 Ok(Response::new(pb::CancelJobsResponse {
@@ -125,14 +138,14 @@ macro_rules! server {
             }
 
             async fn lease(&self, request: Request<pb::LeaseRequest>) -> Answered<pb::LeaseResponse> {
-                let caller = grpc_mutation(&request, "lease")?;
+                let caller = self.mutation(&request, "lease")?;
                 let (request, wait_ms) = lease_request(request.into_inner())?;
                 let (_, leased) = self.0.settle(&caller, Vec::new(), Some(request), wait_ms).await?;
                 Ok(Response::new(leased.ok_or_else(unexpected_reply)?.into_pb()))
             }
 
             async fn settle(&self, request: Request<pb::SettleRequest>) -> Answered<pb::SettleResponse> {
-                let caller = grpc_mutation(&request, "settle")?;
+                let caller = self.mutation(&request, "settle")?;
                 let message = request.into_inner();
                 let then = message.then.map(lease_request).transpose();
                 let (then, wait_ms) = then.map_err(|e| within("then", e))?.unzip();

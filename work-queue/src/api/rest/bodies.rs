@@ -98,7 +98,7 @@ macro_rules! jobs {
         $(#[$doc])*
         pub(super) struct $name {
             $($(#[$own_doc])* pub(super) $own: $own_type,)*
-            /// Any JSON value, up to 64 KiB. Workers receive it byte for byte. A job with `inputs` needs none.
+            /// Any JSON value, up to 512 KiB. Workers receive it byte for byte. A job with `inputs` needs none.
             #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
             #[schema(value_type = Option<Value>)] payload: Option<Box<RawValue>>,
             /// Any bytes, instead of `payload`.
@@ -352,7 +352,7 @@ bodies! {
     /// The data that passes from one stage to the next. It needs a payload or files.
     #[schema(as = NewItem)]
     ItemIn {
-        /// Any JSON value, up to 64 KiB.
+        /// Any JSON value, up to 512 KiB.
         #[serde(default, deserialize_with = "present")]
         #[schema(value_type = Option<Value>)] payload: Option<Box<RawValue>>,
         /// Any bytes, instead of `payload`.
@@ -454,7 +454,7 @@ bodies! {
 
     /// The state of an attempt, for the next one.
     Checkpoint {
-        /// Any JSON value, up to 64 KiB. The next attempt receives it.
+        /// Any JSON value, up to 512 KiB. The next attempt receives it.
         #[serde(default, deserialize_with = "present")]
         #[schema(value_type = Option<Value>)] data: Option<Box<RawValue>>,
         /// Any bytes, instead of `data`. The next attempt receives them as JSON if they are JSON text.
@@ -589,7 +589,7 @@ macro_rules! settlements {
 settlements! {
     /// Completes a job.
     Complete {
-        /// The result: any JSON value, up to 64 KiB.
+        /// The result: any JSON value, up to 512 KiB.
         #[serde(deserialize_with = "present")] #[schema(value_type = Option<Value>)] result: Option<Box<RawValue>>,
         /// Any bytes, instead of `result`.
         result_base64: Option<Base64>,

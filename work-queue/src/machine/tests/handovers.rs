@@ -165,7 +165,7 @@ fn the_limits_of_a_new_queue_apply_to_the_input_of_a_run() {
         payload: Bytes::from(vec![0; 1 << 20]),
         ..Item::default()
     };
-    let count = (Settings::default().max_bytes >> 20) as usize + 1;
+    let count = (rig.machine.default_settings().max_bytes >> 20) as usize + 1;
     let run = NewRun {
         // The state machine would otherwise hash all payloads.
         fingerprint: Some(0),

@@ -1,6 +1,7 @@
 //! Jobs, their input files, and the settings of a queue.
 
 use super::ids::BatchId;
+use super::limits::DISK_LEVEL;
 use super::retention::Retention;
 use super::rules::JobRules;
 use super::sharing::{Concurrency, Fairness, Quarantine, Rate, Sharing, Speculation};
@@ -12,7 +13,7 @@ use std::sync::Arc;
 /// The number of bytes that a dependency adds to the size of its job. It exceeds the size of an encoded dependency.
 const DEPENDENCY_BYTES: usize = 16;
 
-/// A reference to a file in the blob store, for data that exceeds the 64 KiB limit of a payload.
+/// A reference to a file in the blob store, for data that exceeds the limit of a payload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "server", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
@@ -204,12 +205,16 @@ pub struct Settings {
         schema(minimum = 1, maximum = 9_007_199_254_740_992_u64)
     )]
     pub max_jobs: u64,
-    /// Maximum size of the jobs that count towards `max_jobs`, in bytes. Default 256 MiB, which fits into nodes with 1 GiB of
-    /// memory.
+    /// Maximum size of the jobs that count towards `max_jobs`, in bytes. The default is 256 MiB at machine level 1. From level 2 on
+    /// it is 2^53, so that only the disks limit the queue. In Rust, the default is a placeholder that the cluster replaces.
     #[serde(deserialize_with = "integer")]
     #[cfg_attr(
         feature = "server",
-        schema(minimum = 1, maximum = 9_007_199_254_740_992_u64)
+        schema(
+            default = 268_435_456,
+            minimum = 1,
+            maximum = 9_007_199_254_740_992_u64
+        )
     )]
     pub max_bytes: u64,
     /// How long final jobs are kept, at least 10000. Default one day.
@@ -250,6 +255,33 @@ pub struct Settings {
     pub added: quorate_core::next_level::Added,
 }
 
+impl Settings {
+    /// The `max_bytes` of settings that leave it to the cluster. No explicit value is that large, and no queue stores it.
+    pub(crate) const MAX_BYTES_UNSET: u64 = 1 << 54;
+    /// The default `max_bytes` of machine level 1, which fits into nodes with 1 GiB of memory.
+    const MAX_BYTES_IN_MEMORY: u64 = 256 << 20;
+    /// The default `max_bytes` of later levels, which is the largest valid one.
+    const MAX_BYTES_ON_DISK: u64 = 1 << 53;
+
+    /// Returns the settings with the defaults of a machine level.
+    #[must_use]
+    pub(crate) fn at_level(mut self, level: u16) -> Self {
+        if self.max_bytes == Self::MAX_BYTES_UNSET {
+            self.max_bytes = match level {
+                DISK_LEVEL.. => Self::MAX_BYTES_ON_DISK,
+                _ => Self::MAX_BYTES_IN_MEMORY,
+            };
+        }
+        self
+    }
+
+    /// Returns `max_bytes`, unless only the disks limit the queue.
+    #[doc(hidden)]
+    pub fn byte_quota(&self) -> Option<u64> {
+        Some(self.max_bytes).filter(|bytes| *bytes < Self::MAX_BYTES_ON_DISK)
+    }
+}
+
 impl Default for Settings {
     fn default() -> Self {
         Self {
@@ -258,7 +290,7 @@ impl Default for Settings {
             max_attempts: 5,
             backoff: BackoffSettings::default(),
             max_jobs: 10_000_000,
-            max_bytes: 256 << 20,
+            max_bytes: Self::MAX_BYTES_UNSET,
             retention_ms: Retention::default(),
             order: Order::Fifo,
             ageing_ms: 0,

@@ -1,17 +1,25 @@
 //! Limits of the queue, and the reasons for them. A cluster is one Raft group today, so a limit for a group of replicas applies
 //! to the whole cluster.
 
-/// Maximum size of a payload. Larger data belongs in a blob.
+/// The machine level from which payloads and results are on disk. It raises several limits.
+pub(crate) const DISK_LEVEL: u16 = 2;
+
+/// Maximum size of a payload, a result or a checkpoint from machine level 2 on. A job of this size fits into a log entry with all
+/// its options. Larger data belongs in a blob.
+pub const INLINE_BYTES_MAX: usize = 512 * 1024;
+/// Maximum size of a payload at machine level 1. A client with a blob store moves larger payloads there at each level.
 pub const PAYLOAD_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of jobs in one atomic enqueue.
 pub const JOBS_PER_ENQUEUE_MAX: usize = 1_000;
 /// Maximum number of leases in a response and of settlements in a request.
 pub const LEASES_PER_REQUEST_MAX: usize = 1_000;
 /// Size of payloads, results and texts, in bytes, at which clients start another request. Even with the overhead of the maximum
-/// number of jobs or settlements, a request stays below the limit of a log entry, which is just under 1 MiB.
+/// number of jobs or settlements, a request stays below the limit of a log entry, which is just under 1 MiB. A larger job or
+/// settlement gets its own request.
 pub const REQUEST_BYTES: usize = 512 << 10;
 /// Maximum size of the payloads in a response to a lease request, and of the views in a page, in bytes. Only the last
-/// item may exceed it, which keeps the response below the 4 MiB limit of a gRPC message.
+/// item may exceed it. That is at most a job with two values of [`INLINE_BYTES_MAX`] and its texts, which keeps the response below
+/// the 4 MiB limit of a gRPC message.
 pub const ANSWER_BYTES_MAX: usize = 2 << 20;
 /// Maximum number of references in the inputs, and in the outputs, of a job. Workers replace more by one reference to a list.
 pub const INPUTS_MAX: usize = 16;
@@ -21,7 +29,7 @@ pub const FILES_MAX: usize = 100_000;
 pub const LABELS_MAX: usize = 16;
 /// Maximum length of a label key or value, worker name, dedupe key or URI.
 pub const TEXT_BYTES_MAX: usize = 1024;
-/// Maximum size of a result or checkpoint.
+/// Like [`PAYLOAD_BYTES_MAX`], for a result or checkpoint.
 pub const RESULT_BYTES_MAX: usize = 64 * 1024;
 /// Maximum size of the stored tail of a worker's output.
 pub const LOG_TAIL_BYTES_MAX: usize = 4 * 1024;

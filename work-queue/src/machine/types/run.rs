@@ -17,7 +17,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Item {
-    /// Opaque bytes, up to 64 KiB.
+    /// Opaque bytes, up to 512 KiB.
     pub payload: Bytes,
     /// Whether the payload is JSON text.
     pub payload_is_json: bool,

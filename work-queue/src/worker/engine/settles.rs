@@ -43,7 +43,8 @@ impl Engine {
     /// Queues an outcome to be sent. If it exceeds a limit, it is replaced by a failure that makes the job dead.
     pub(super) fn outcome(&mut self, lease: LeaseId, mut settlement: Settlement) {
         if let Some(held) = self.held.get_mut(&lease) {
-            if let Err(error) = check::settlement(&mut settlement) {
+            // A cluster with a lower limit rejects the result itself, see `handle_settled`.
+            if let Err(error) = check::settlement(&mut settlement, limits::DISK_LEVEL) {
                 settlement = dead_for_rejected_result(held.shared.job, &error);
             }
             held.phase = Phase::Settling(settlement);
