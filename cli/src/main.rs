@@ -5,6 +5,7 @@
 
 mod adapter;
 mod args;
+mod backup_source;
 mod cmd;
 mod confirm;
 mod connect;
@@ -43,6 +44,7 @@ fn main() -> ExitCode {
         return exit;
     }
     quorate_core::standalone::mark_as_quorate_program();
+    quorate_work_queue::BackupBucket::enable();
     let cli = args::Cli::parse();
     let output = output::Output::new(cli.output);
     let code = match cli.command.run(output) {

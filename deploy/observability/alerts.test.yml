@@ -100,6 +100,50 @@ tests:
               description: "Free space in the data directory."
   - interval: 1m
     input_series:
+      - { series: 'quorate_raft_role{job="bad",role="leader"}', values: 1x60 }
+      - { series: 'quorate_values_bytes{job="bad"}', values: 9e9x60 }
+      - { series: 'quorate_values_room_bytes{job="bad"}', values: 2e9x30 0x30 }
+      - { series: 'quorate_raft_role{job="good",role="leader"}', values: 1x60 }
+      - { series: 'quorate_values_bytes{job="good"}', values: 9e9x60 }
+      - { series: 'quorate_values_room_bytes{job="good"}', values: 3e9x60 }
+      - { series: 'quorate_raft_role{job="follower",role="leader"}', values: 0x60 }
+      - { series: 'quorate_values_bytes{job="follower"}', values: 9e9x60 }
+      - { series: 'quorate_values_room_bytes{job="follower"}', values: 0x60 }
+      - { series: 'quorate_raft_role{job="unlimited",role="leader"}', values: 1x60 }
+      - { series: 'quorate_values_bytes{job="unlimited"}', values: 0x60 }
+      - { series: 'quorate_values_room_bytes{job="unlimited"}', values: Inf+0x60 }
+    alert_rule_test:
+      - alertname: QuorateRoomNearlyUsed
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad }
+            exp_annotations:
+              summary: "bad has little room for new jobs on its disks"
+              description: "Add workers, shorten the retention, or enlarge the volumes."
+      - alertname: QuorateNoRoom
+        eval_time: 30m
+        exp_alerts: []
+      - alertname: QuorateNoRoom
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: bad }
+            exp_annotations:
+              summary: "bad rejects new jobs, because a disk is full"
+              description: "Workers can still finish jobs. Run `quorate doctor`, which names the node."
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_values_damaged_total{job="bad"}', values: 0x27 1x30 }
+      - { series: 'quorate_values_damaged_total{job="good"}', values: 0 1x60 }
+    alert_rule_test:
+      - alertname: QuorateDataDamaged
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad }
+            exp_annotations:
+              summary: "A disk of bad has damaged stored data"
+              description: "Run `quorate doctor`, and check that disk. The log of the process names the file."
+  - interval: 1m
+    input_series:
       - { series: 'quorate_state_bytes{job="bad"}', values: 90x60 }
       - { series: 'quorate_state_bytes_max{job="bad"}', values: 100x60 }
       - { series: 'quorate_state_bytes{job="good"}', values: 70x60 }

@@ -54,6 +54,36 @@ groups:
         annotations:
           summary: "A disk of {{ $labels.job }} is full or nearly full"
           description: "Free space in the data directory."
+      # Only the Raft leader knows the disks of all members.
+      - alert: QuorateRoomNearlyUsed
+        expr: |
+          max by (job) (
+            quorate_values_room_bytes < clamp_min(quorate_values_bytes / 4, 128 * 1024 * 1024)
+            and ignoring (role) quorate_raft_role{role="leader"} == 1
+          )
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has little room for new jobs on its disks"
+          description: "Add workers, shorten the retention, or enlarge the volumes."
+      # Workers free some room between the rejections, so the rule remembers a minute.
+      - alert: QuorateNoRoom
+        expr: |
+          max by (job) (
+            min_over_time(quorate_values_room_bytes[1m]) == 0
+            and ignoring (role) quorate_raft_role{role="leader"} == 1
+          )
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} rejects new jobs, because a disk is full"
+          description: "Workers can still finish jobs. Run `quorate doctor`, which names the node."
+      - alert: QuorateDataDamaged
+        expr: increase(quorate_values_damaged_total[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "A disk of {{ $labels.job }} has damaged stored data"
+          description: "Run `quorate doctor`, and check that disk. The log of the process names the file."
       - alert: QuorateMemoryNearlyFull
         expr: max by (job) (quorate_state_bytes / quorate_state_bytes_max) > 0.8
         for: 5m

@@ -62,6 +62,9 @@ pub mod service;
 #[doc(hidden)]
 pub mod wire;
 
+#[cfg(all(feature = "node", feature = "s3"))]
+#[doc(hidden)]
+pub use blobs::BackupBucket;
 pub use blobs::{BlobEntry, BlobError, Blobs};
 pub use machine::types::{
     Attempt, AttemptOutcome, BackoffSettings, BatchId, BatchState, BatchView, Blob, BlobSettings,

@@ -1,13 +1,17 @@
 //! `quorate cluster snapshot`, `verify`, `restore` and `unsafe-recover`.
 
+use crate::backup_source;
 use crate::confirm::confirm;
 use crate::connect;
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
+use crate::runtime::cannot_start;
 use crate::view::{BackupDocument, NewClusterDocument, SurvivorDocument};
 use clap::{Args, ValueEnum};
+use futures::StreamExt as _;
 use quorate_core::machine::StateMachine;
-use quorate_core::node::backup::{self, RestoreError, Survivor};
+use quorate_core::node::backup::{self, Backup, BucketLocation, RestoreError, Survivor};
+use quorate_core::runtime::Shutdown;
 use quorate_core::runtime::settings::{BackupLocation, ClientFlags, Value, without_line_end};
 use quorate_core::service::ClusterService as _;
 use quorate_core::types::{NodeId, Principal};
@@ -27,13 +31,14 @@ enum Replicated {
 
 /// Write a consistent backup while the cluster continues
 #[derive(Debug, Args)]
-#[command(after_help = "Example:
+#[command(after_help = "Examples:
   quorate cluster snapshot --to queue.backup --servers http://10.0.0.2:7072
+  quorate cluster snapshot --to s3://backups/queue/ --servers http://10.0.0.2:7072
 
 The backup contains every write that was acknowledged before this command. The first server that responds does the work.
-The file contains all payloads without encryption, and only you can read it.")]
+It contains all payloads without encryption. Only you can read a file. A bucket needs the same variables as a blob store.")]
 pub(super) struct Snapshot {
-    /// File to write, or a directory in which a file is created: a path or file:///path
+    /// File to write, or a directory in which a file is created: a path, file:///path, s3://bucket/name or s3://bucket/folder/
     #[arg(long, value_name = "FILE", value_parser = BackupLocation::parse)]
     to: BackupLocation,
     #[command(flatten)]
@@ -45,9 +50,10 @@ pub(super) struct Snapshot {
 #[command(after_help = "Example:
   quorate cluster verify queue.backup
 
-It checks all checksums and rebuilds the state, which needs as much memory as the data in a node.")]
+It checks all checksums and rebuilds the state, which needs as much memory as the state in a node. It exits 75 if a bucket
+does not respond.")]
 pub(super) struct Verify {
-    /// The backup: a path or file:///path
+    /// The backup: a path, file:///path, s3://bucket/name, or s3://bucket/folder/ for its newest one
     #[arg(value_parser = BackupLocation::parse)]
     file: BackupLocation,
 }
@@ -63,7 +69,7 @@ pub(super) struct Restore {
     /// The pattern
     #[arg(value_enum)]
     pattern: Replicated,
-    /// The backup: a path or file:///path
+    /// The backup: a path, file:///path, s3://bucket/name, or s3://bucket/folder/ for its newest one
     #[arg(long, value_name = "FILE", value_parser = BackupLocation::parse)]
     from: BackupLocation,
     /// Data directory of the node, which must be empty
@@ -113,33 +119,48 @@ impl From<RestoreError> for Failure {
 
 impl Snapshot {
     pub(super) async fn run(self, output: Output) -> Outcome {
+        let bucket = BucketLocation::open(&self.to.0).map_err(Failure::config)?;
         let cluster = connect::cluster(&self.client)?;
         let chunks = cluster.backup(&Principal::anonymous()).await?;
-        let (file, header) = backup::save(chunks, &self.to.0).await?;
+        // A signal truncates the backup, which removes its temporary file or its parts.
+        let signal = Shutdown::on_signals().map_err(cannot_start)?.token();
+        let chunks = chunks.take_until(signal.clone().cancelled_owned()).boxed();
+        let saved = match bucket {
+            Some(bucket) => bucket.save(chunks).await,
+            None => backup::save(chunks, &self.to.0).await,
+        };
+        if saved.is_err() && signal.is_cancelled() {
+            return Err(Failure::temporary("interrupted; no backup was stored"));
+        }
+        let (file, header) = saved?;
         output.print(&BackupDocument::new(&file, header))
     }
 }
 
 impl Verify {
     pub(super) fn run(self, output: Output) -> Outcome {
-        let file = &self.file.0;
-        let header = if backup::header(file)?.pattern == ElectionStateMachine::NAME {
-            backup::verify::<ElectionStateMachine>(file)?
-        } else {
-            backup::verify::<QueueStateMachine>(file)?
+        let verify = |backup: Backup| match &*backup.header().pattern {
+            ElectionStateMachine::NAME => backup.verify::<ElectionStateMachine>(),
+            _ => backup.verify::<QueueStateMachine>(),
         };
-        output.print(&BackupDocument::new(file, header))
+        let patterns = [ElectionStateMachine::NAME, QueueStateMachine::NAME];
+        let (header, file) = backup_source::read(&self.file.0, &patterns, verify)?;
+        output.print(&BackupDocument::new(&file, header))
     }
 }
 
 impl Restore {
     pub(super) fn run(self, output: Output) -> Outcome {
-        let restore = match self.pattern {
-            Replicated::LeaderElection => backup::restore::<ElectionStateMachine>,
-            Replicated::WorkQueue => backup::restore::<QueueStateMachine>,
-        };
-        let new = restore(&self.from.0, &self.data_dir, self.node_id)?;
-        output.print(&NewClusterDocument::new(&new, None))
+        match self.pattern {
+            Replicated::LeaderElection => self.restore::<ElectionStateMachine>(output),
+            Replicated::WorkQueue => self.restore::<QueueStateMachine>(output),
+        }
+    }
+
+    fn restore<M: StateMachine>(&self, output: Output) -> Outcome {
+        let restore = |backup: Backup| backup.restore::<M>(&self.data_dir, self.node_id);
+        let (new, file) = backup_source::read(&self.from.0, &[M::NAME], restore)?;
+        output.print(&NewClusterDocument::restored(&new, &file))
     }
 }
 
@@ -173,6 +194,6 @@ If a majority of the nodes can be started again, do that instead.
         );
         confirm(output, self.yes, "Create a new cluster from this node?")?;
         let (new, old_files) = survivor.recover()?;
-        output.print(&NewClusterDocument::new(&new, Some(&old_files)))
+        output.print(&NewClusterDocument::recovered(&new, &old_files))
     }
 }

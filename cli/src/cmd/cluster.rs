@@ -8,7 +8,7 @@ use crate::connect;
 use crate::errors::{Exit, Failure, Outcome};
 use crate::output::Output;
 use crate::runtime::block_on;
-use crate::view::{ClusterDocument, LevelDocument, NodeRow};
+use crate::view::{ClusterDocument, DiskRow, LevelDocument, NodeRow};
 use clap::{Args, Subcommand};
 use quorate_core::error::{Code, Error};
 use quorate_core::runtime::settings::ClientFlags;
@@ -45,7 +45,7 @@ enum Command {
   quorate cluster status --servers http://10.0.0.1:7072,http://10.0.0.2:7072,http://10.0.0.3:7072
 
 It works for work queues and for leader election. One address is enough to show all members. Other addresses show whether this
-host can reach them.")]
+host can reach them. Below the nodes, it shows how much of the memory and of the disks the data uses.")]
 struct Status {
     /// Time limit for each server
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = crate::parse::time)]
@@ -186,6 +186,11 @@ fn document(responses: Vec<(String, Result<GetResponse, Error>)>) -> ClusterDocu
                 1.. if !state.ready => format!("{} ({lag} entries behind)", state.reason),
                 _ => state.reason.clone(),
             },
+            disk: (state.total_bytes > 0).then_some(DiskRow {
+                free_bytes: state.free_bytes,
+                total_bytes: state.total_bytes,
+                values_bytes: state.values_disk_bytes,
+            }),
         }
     };
     let mut nodes: Vec<NodeRow> = responses
@@ -226,6 +231,7 @@ fn document(responses: Vec<(String, Result<GetResponse, Error>)>) -> ClusterDocu
         cluster_id: Some(newest.cluster_id.clone()).filter(|id| !id.is_empty()),
         leader: Some(newest.leader).filter(|leader| *leader != 0),
         nodes,
+        usage: newest.usage.map(Into::into),
     }
 }
 

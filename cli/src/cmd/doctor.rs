@@ -12,6 +12,7 @@ use futures::future::join_all;
 use quorate_core::client;
 use quorate_core::error::{Code, Error};
 use quorate_core::node::HostSettings;
+use quorate_core::node::backup::BucketLocation;
 use quorate_core::runtime::Settings;
 use quorate_core::runtime::settings::{Origin, ServeFlags};
 use quorate_core::service::ClusterService as _;
@@ -90,6 +91,7 @@ async fn examine(settings: &Settings, report: &mut Report) {
         }
     }
     if is_node {
+        examine_backups(settings, report).await;
         examine_peers(settings, report).await;
     }
     if !is_node
@@ -106,6 +108,24 @@ async fn examine(settings: &Settings, report: &mut Report) {
             }
             Err(failure) => wrong_settings(&failure.message, report),
         }
+    }
+}
+
+/// Checks that this host can list the bucket of the scheduled backups.
+async fn examine_backups(settings: &Settings, report: &mut Report) {
+    let Some(location) = &settings.backup else {
+        return;
+    };
+    let checked = match BucketLocation::open_folder(&location.0) {
+        Ok(None) => return,
+        Ok(Some(folder)) => folder.check().await.map_err(|error| error.detail),
+        Err(problem) => Err(problem),
+    };
+    report.examined.push(location.0.display().to_string());
+    if let Err(problem) = checked {
+        let remedy =
+            "create the bucket, or correct `QUORATE_BACKUP` and the variables of its service";
+        report.add("backup", HERE, &problem, remedy);
     }
 }
 

@@ -1,6 +1,7 @@
 //! The rules for a cluster as a whole.
 
 use super::{Report, node};
+use quorate_core::runtime::cluster::usage_hints;
 use quorate_proto::cluster::{Facts, GetResponse, Member};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,6 +10,10 @@ const CLUSTER: &str = "cluster";
 
 /// A member that lags behind the leader by at least this time is reported.
 const LAG_MS_MAX: u64 = 1_000;
+
+/// The effects of the machine level from which payloads are stored outside the memory.
+const VALUES_BENEFITS: &str = ". The new level moves payloads from the memory to the disks, so that a backlog can be larger than \
+    the memory. It also allows larger payloads and more idempotency keys. Existing queues keep their `max_bytes`";
 
 impl Report {
     /// Checks a cluster. `facts` contains what each member has reported about itself and its connections.
@@ -33,6 +38,15 @@ impl Report {
         self.clocks(facts);
         self.versions(cluster);
         self.placement(cluster, facts);
+        for hint in usage_hints(cluster) {
+            self.hint(
+                hint.kind,
+                &hint.subject,
+                &hint.problem,
+                &hint.detail,
+                hint.remedy,
+            );
+        }
     }
 
     /// Checks the connections from all other members to this one.
@@ -151,10 +165,17 @@ impl Report {
                 "restart the nodes with one version, and then run `quorate cluster upgrade`",
             );
         } else if cluster.level != 0 && common > cluster.level {
+            let mut problem = format!(
+                "all nodes know machine level {common}, but level {} is active",
+                cluster.level
+            );
+            if (cluster.level + 1..=common).contains(&cluster.values_level) {
+                problem += VALUES_BENEFITS;
+            }
             self.add(
                 "level",
                 CLUSTER,
-                &format!("all nodes know machine level {common}, but level {} is active", cluster.level),
+                &problem,
                 "run `quorate cluster upgrade` when you no longer need to return to the earlier version",
             );
         }

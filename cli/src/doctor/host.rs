@@ -103,7 +103,7 @@ impl Report {
                 &format!("run `chmod go-w {dir}`"),
             );
         }
-        // The log and the snapshots never need more than twice the memory.
+        // The log and the rows of snapshots never need more than twice the memory. The check `room` covers the payloads.
         let wanted = (disk.total_bytes / 10)
             .min(memory_bytes.saturating_mul(2))
             .max(FREE_BYTES_MIN);

@@ -60,10 +60,19 @@ impl Report {
                     && (it.subject == hint.subject || it.problem.contains(&hint.subject))
             };
             if !self.findings.iter().any(is_known) {
-                let problem = format!("it {}. {}", hint.problem, hint.detail);
-                self.add(&hint.kind, &hint.subject, &problem, &hint.remedy);
+                self.hint(
+                    &hint.kind,
+                    &hint.subject,
+                    &hint.problem,
+                    &hint.detail,
+                    &hint.remedy,
+                );
             }
         }
+    }
+
+    fn hint(&mut self, kind: &str, subject: &str, problem: &str, detail: &str, remedy: &str) {
+        self.add(kind, subject, &format!("it {problem}. {detail}"), remedy);
     }
 }
 

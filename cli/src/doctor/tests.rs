@@ -2,7 +2,7 @@
 
 use super::Report;
 use quorate_proto::cluster::{
-    Certificate, Clocks, Disk, Facts, GetResponse, Host, Levels, Member, NodeState, Progress,
+    Certificate, Clocks, Disk, Facts, GetResponse, Host, Levels, Member, NodeState, Progress, Usage,
 };
 
 const DAY_S: u64 = 24 * 60 * 60;
@@ -67,6 +67,19 @@ impl Healthy {
 
     fn member(&mut self) -> &mut Member {
         &mut self.cluster.members[1]
+    }
+
+    fn state(&mut self) -> &mut NodeState {
+        self.member().state.as_mut().unwrap()
+    }
+
+    fn usage(&mut self) -> &mut Usage {
+        self.cluster.usage.get_or_insert(Usage {
+            state_bytes: 10,
+            state_bytes_max: 100,
+            values_bytes: Some(4 << 30),
+            room_bytes: Some(4 << 30),
+        })
     }
 
     fn host(&mut self) -> &mut Host {
@@ -193,6 +206,41 @@ fn disks_and_limits_are_checked() {
         it.host().descriptors_max = 1_024;
     });
     finds("memory of node 2", |it| it.host().memory_bytes += 1);
+}
+
+#[test]
+fn the_room_the_memory_and_damaged_blocks_are_checked() {
+    finds("", |it| it.usage().room_bytes = Some(1 << 30));
+    finds("room of cluster", |it| {
+        it.usage().room_bytes = Some(1_000 << 20);
+    });
+    finds("room of node 2", |it| it.state().is_disk_full = true);
+    finds("room of cluster", |it| {
+        it.state().is_disk_full = true;
+        it.usage().room_bytes = Some(0);
+    });
+    finds("", |it| it.usage().state_bytes = 80);
+    finds("state_memory of cluster", |it| it.usage().state_bytes = 81);
+    finds("state_memory of cluster", |it| it.usage().state_bytes = 200);
+    finds("damaged_blocks of node 2", |it| {
+        it.state().damaged_blocks = 1;
+    });
+}
+
+#[test]
+fn only_a_cluster_with_payloads_in_memory_learns_that_an_upgrade_moves_them() {
+    for (level, values_level, mentions) in [(1, 2, 2), (1, 0, 0), (2, 2, 0)] {
+        let mut healthy = Healthy::new();
+        healthy.usage().state_bytes = 90;
+        (healthy.cluster.level, healthy.cluster.values_level) = (level, values_level);
+        for member in &mut healthy.cluster.members {
+            member.levels = Some(Levels { min: 1, max: 3 });
+        }
+        let mut report = Report::default();
+        report.cluster(&healthy.cluster, &healthy.facts);
+        let text = format!("{:?}", report.findings);
+        assert_eq!(text.matches("to the disks").count(), mentions, "{text}");
+    }
 }
 
 #[test]

@@ -91,17 +91,29 @@ pub(crate) struct NewClusterDocument {
     cluster_id: String,
     node_id: u64,
     longest_lease_ms: u64,
+    /// The backup, after a restore.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    file: Option<String>,
     /// The directory with the files of the old cluster, after a recovery.
     #[serde(skip_serializing_if = "Option::is_none")]
     old_files: Option<String>,
 }
 
 impl NewClusterDocument {
-    pub(crate) fn new(new: &NewCluster, old_files: Option<&Path>) -> Self {
+    pub(crate) fn restored(new: &NewCluster, file: &Path) -> Self {
+        Self::new(new, Some(file), None)
+    }
+
+    pub(crate) fn recovered(new: &NewCluster, old_files: &Path) -> Self {
+        Self::new(new, None, Some(old_files))
+    }
+
+    fn new(new: &NewCluster, file: Option<&Path>, old_files: Option<&Path>) -> Self {
         Self {
             cluster_id: new.cluster.to_string(),
             node_id: new.node.0,
             longest_lease_ms: new.longest_lease_ms,
+            file: file.map(|file| file.display().to_string()),
             old_files: old_files.map(|dir| dir.display().to_string()),
         }
     }
@@ -115,6 +127,7 @@ impl Render for NewClusterDocument {
             .field("new cluster", &self.cluster_id)
             .field("node", self.node_id)
             .field("longest lease", duration(self.longest_lease_ms))
+            .field_if("backup", self.file.as_ref())
             .field_if("old files", self.old_files.as_ref())
             .below(&format!(
                 "\n1. Stop all nodes of the old cluster, and wait for the longest lease that your clients use.\n\

@@ -1,10 +1,10 @@
 //! The nodes of a cluster.
 
-use super::text::or_dash;
+use super::text::{or_dash, size};
 use crate::output::{Document, Render};
 use crate::table::Table;
 use quorate_core::text::on_one_line;
-use quorate_proto::cluster::GetResponse;
+use quorate_proto::cluster::{GetResponse, Usage};
 use serde::Serialize;
 
 /// The cluster as its nodes see it.
@@ -13,6 +13,65 @@ pub(crate) struct ClusterDocument {
     pub(crate) cluster_id: Option<String>,
     pub(crate) leader: Option<u64>,
     pub(crate) nodes: Vec<NodeRow>,
+    /// `None` if no server has measured it.
+    pub(crate) usage: Option<UsageDocument>,
+}
+
+/// The size of the data and its limits. The fields are those of `GET /v1/cluster`.
+#[derive(Debug, Serialize)]
+pub(crate) struct UsageDocument {
+    state_bytes: u64,
+    state_bytes_max: u64,
+    values_bytes: Option<u64>,
+    room_bytes: Option<u64>,
+}
+
+impl From<Usage> for UsageDocument {
+    fn from(usage: Usage) -> Self {
+        Self {
+            state_bytes: usage.state_bytes,
+            state_bytes_max: usage.state_bytes_max,
+            values_bytes: usage.values_bytes,
+            room_bytes: usage.room_bytes,
+        }
+    }
+}
+
+impl UsageDocument {
+    fn table(&self, nodes: &[NodeRow]) -> Table {
+        let memory = format!(
+            "{} of {}",
+            size(self.state_bytes),
+            size(self.state_bytes_max)
+        );
+        let mut table = Table::fields().field("memory", memory);
+        let Some(stored) = self.values_bytes.map(size) else {
+            return table;
+        };
+        let payloads = match self.room_bytes {
+            None => stored,
+            Some(0) => format!("{stored}; a disk is full, so new jobs are rejected"),
+            Some(room) => format!("{stored}, with room for {} more", size(room)),
+        };
+        table = table.field("payloads", payloads);
+        for node in nodes {
+            if let (Some(id), Some(disk)) = (node.node_id, &node.disk) {
+                let (files, free) = (size(disk.values_bytes), size(disk.free_bytes));
+                let usage = format!("{files} in payload files, {free} free");
+                table = table.field(&format!("disk {id}"), usage);
+            }
+        }
+        table
+    }
+}
+
+/// The volume of a node.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct DiskRow {
+    pub(crate) free_bytes: u64,
+    pub(crate) total_bytes: u64,
+    /// The size of its files of payloads.
+    pub(crate) values_bytes: u64,
 }
 
 /// One node.
@@ -33,6 +92,8 @@ pub(crate) struct NodeRow {
     pub(crate) applied: u64,
     /// The reason if the node is not ready or cannot be reached, or a problem that it has.
     pub(crate) reason: String,
+    /// `None` for a node that has no data directory or does not respond.
+    pub(crate) disk: Option<DiskRow>,
 }
 
 impl NodeRow {
@@ -60,6 +121,9 @@ impl Render for ClusterDocument {
             .column(">COMMIT", |node| node.commit)
             .column(">APPLIED", |node| node.applied)
             .build();
+        if let Some(usage) = &self.usage {
+            table = table.then(usage.table(&self.nodes));
+        }
         // The reasons are printed below the table, because a column for them would not fit into a terminal.
         for node in self.nodes.iter().filter(|node| !node.reason.is_empty()) {
             let name = match &node.server {
@@ -152,6 +216,7 @@ mod tests {
         let cluster = ClusterDocument {
             cluster_id: None,
             leader: None,
+            usage: None,
             nodes: vec![NodeRow::unknown(Some(server.to_owned()), reason.to_owned())],
         };
         let text = cluster.table().to_text(false, Some(50));

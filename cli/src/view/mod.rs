@@ -17,7 +17,7 @@ mod worker;
 pub(crate) use backup::{BackupDocument, NewClusterDocument, SurvivorDocument};
 pub(crate) use batch::{bar_line, total};
 pub(crate) use blobs::{Cleanup, QUOTA_PROBLEM, QUOTA_REMEDY};
-pub(crate) use cluster::{ClusterDocument, LevelDocument, MembersDocument, NodeRow};
+pub(crate) use cluster::{ClusterDocument, DiskRow, LevelDocument, MembersDocument, NodeRow};
 pub(crate) use job::title;
 pub(crate) use pipeline::{nodes, run_line, stage_table};
 pub(crate) use queue::AffectedJobs;

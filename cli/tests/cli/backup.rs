@@ -55,7 +55,7 @@ async fn release(queue: &Queue, lease: LeaseId) -> Result<(), Code> {
 }
 
 /// Asserts that a command fails with this exit code and reason.
-fn assert_fails(code: i32, args: &[&str], reason: &str) {
+pub(crate) fn assert_fails(code: i32, args: &[&str], reason: &str) {
     let output = run(args);
     let error = text(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "{args:?}: {error}");
@@ -361,8 +361,8 @@ fn a_bad_backup_or_directory_is_rejected_and_changes_nothing() {
 
     assert_fails(
         2,
-        &["cluster", "snapshot", "--to", "s3://bucket/key"],
-        "not implemented",
+        &["cluster", "snapshot", "--to", "ftp://127.0.0.1/key"],
+        "is not supported",
     );
     assert_fails(
         2,

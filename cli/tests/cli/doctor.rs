@@ -19,8 +19,8 @@ fn findings(args: &[&str]) -> Vec<String> {
     let fields = all
         .iter()
         .map(|it| ["check", "subject"].map(|field| it[field].as_str().unwrap()));
-    let own =
-        fields.filter(|[check, _]| !["sync_latency", "free_space", "clock_step"].contains(check));
+    let own = fields
+        .filter(|[check, _]| !["sync_latency", "free_space", "room", "clock_step"].contains(check));
     own.map(|[check, subject]| format!("{check} of {subject}"))
         .collect()
 }

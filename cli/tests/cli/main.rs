@@ -4,6 +4,7 @@
 
 mod adapters;
 mod backup;
+mod backup_values;
 mod blobs;
 mod canary;
 mod chain;

@@ -18,6 +18,8 @@ const FIRST: Place = Place {
     number: 1,
 };
 
+const AFTER_END: &str = "there is data after its end";
+
 /// The description of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -96,9 +98,71 @@ impl<R: Read> BackupReader<R> {
         }
         match read_up_to(&mut self.source, 1)?.len() {
             0 => Ok(None),
-            _ => Err(damaged("there is data after its end")),
+            _ => Err(damaged(AFTER_END)),
         }
     }
+}
+
+/// Checks the frames of a backup while it passes in chunks of any size. Its errors are those of [`BackupReader`].
+#[derive(Default)]
+pub(crate) struct BackupCheck {
+    /// The header, as soon as it has passed.
+    pub(crate) header: Option<BackupHeader>,
+    /// The number of frames that have passed.
+    frames: u64,
+    /// The beginning of the next frame.
+    partial: Vec<u8>,
+    has_ended: bool,
+}
+
+impl BackupCheck {
+    fn next_place(&self) -> Place {
+        let header = self.header.as_ref();
+        header.map_or(FIRST, |header| header.place(self.frames + 1))
+    }
+
+    /// Checks the frames that end in this chunk.
+    pub(crate) fn push(&mut self, chunk: &[u8]) -> Result<(), String> {
+        self.partial.extend_from_slice(chunk);
+        let mut rest = &self.partial[..];
+        while !rest.is_empty() {
+            if self.has_ended {
+                return Err(damaged(AFTER_END));
+            }
+            let place = self.next_place();
+            if is_partial(rest, place) {
+                break;
+            }
+            let body = read_frame(&mut rest, place)?;
+            self.frames += 1;
+            match self.header {
+                None => self.header = Some(codec::decode(&body).map_err(|it| undecodable(&it))?),
+                Some(_) => self.has_ended = body.is_empty(),
+            }
+        }
+        let checked = self.partial.len() - rest.len();
+        self.partial.drain(..checked);
+        Ok(())
+    }
+
+    /// Fails unless the whole backup has passed.
+    pub(crate) fn finish(&self) -> Result<(), String> {
+        match self.has_ended {
+            true => Ok(()),
+            false => read_frame(&mut &self.partial[..], self.next_place()).map(drop),
+        }
+    }
+}
+
+/// Whether more bytes could complete the frame with which these begin.
+fn is_partial(bytes: &[u8], place: Place) -> bool {
+    bytes
+        .len()
+        .checked_sub(HEADER_BYTES)
+        .is_none_or(|received| {
+            let header = Header::decode(bytes, place.key);
+            header.is_ok_and(|it| (received + 1..=SLICE_BYTES_MAX + 1).contains(&it.rest_len()))
+        })
 }
 
 /// Describes why the content of an undamaged frame cannot be used.
@@ -167,9 +231,18 @@ mod tests {
         header.frames(slices).map(Result::unwrap).collect()
     }
 
+    /// Returns the slices, and asserts that a check in chunks has the same outcome.
     fn read(bytes: &[u8]) -> Result<Vec<Vec<u8>>, String> {
-        let mut reader = BackupReader::new(bytes)?;
-        std::iter::from_fn(|| reader.next_slice().transpose()).collect()
+        let slices: Result<Vec<_>, _> = BackupReader::new(bytes).and_then(|mut reader| {
+            std::iter::from_fn(|| reader.next_slice().transpose()).collect()
+        });
+        for size in [1, 50, usize::MAX] {
+            let mut check = BackupCheck::default();
+            let pushed = bytes.chunks(size).try_for_each(|chunk| check.push(chunk));
+            let checked = pushed.and_then(|()| check.finish());
+            assert_eq!(checked.err(), slices.clone().err(), "{size}");
+        }
+        slices
     }
 
     #[test]

@@ -41,7 +41,7 @@ pub mod values;
 mod writer;
 
 pub use backup::BackupHeader;
-pub(crate) use backup::{BackupReader, undecodable};
+pub(crate) use backup::{BackupCheck, BackupReader, undecodable};
 pub use disk::{Disk, DiskFile};
 pub use error::LogError;
 pub use identity::Identity;

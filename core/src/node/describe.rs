@@ -1,7 +1,7 @@
 //! Describes the cluster for operators: what each member reports about itself, and what the leader knows about it.
 
-use super::Node;
 use super::peers::Answers;
+use super::{Node, NodeStatus};
 use crate::machine::StateMachine;
 use crate::replica::{Members, Progress, Request, Response, Role, is_much_slower};
 use crate::types::GroupId;
@@ -76,6 +76,10 @@ impl<M: StateMachine> Node<M> {
                         snapshot_index: state.snapshot_index,
                         snapshot_bytes: state.snapshot_bytes,
                         snapshot_time_ms: state.snapshot_time_ms,
+                        values_disk_bytes: state.values_disk_bytes,
+                        is_disk_full: state.is_disk_full,
+                        damaged_blocks: state.damaged_blocks,
+                        unrepaired_blocks: state.unrepaired_blocks,
                     }),
                 levels: identity.as_ref().map(|identity| pb::Levels {
                     min: identity.machine_level_min,
@@ -105,7 +109,24 @@ impl<M: StateMachine> Node<M> {
             changing: members.is_changing(),
             joint: members.is_joint(),
             config_index: members.index.0,
+            usage: self.usage(&status, &answers),
+            values_level: M::VALUES_LEVEL.unwrap_or(0).into(),
         }
+    }
+
+    /// Returns the usage that the leader reports. Otherwise it returns that of this node, which does not know the other disks.
+    fn usage(&self, status: &NodeStatus, answers: &Answers) -> Option<pb::Usage> {
+        let leader = status.replica.leader;
+        let answer = leader.and_then(|leader| answers.get(&leader)?.as_ref().ok());
+        let of_leader = answer.and_then(|answer| answer.state.as_ref()?.usage);
+        let usage = of_leader.or(self.shared.examiner.usage.borrow().usage)?;
+        let knows_disks = of_leader.is_some() || leader == Some(status.node);
+        Some(pb::Usage {
+            state_bytes: usage.state_bytes,
+            state_bytes_max: usage.state_bytes_max,
+            values_bytes: usage.values_bytes,
+            room_bytes: usage.room_bytes.filter(|_| knows_disks),
+        })
     }
 }
 

@@ -195,9 +195,10 @@ impl<M: StateMachine> Driver<M> {
             metrics::gauge!("quorate_values_bytes")
                 .set(self.replica.machine().stored_bytes() as f64);
         }
-        if let Some(room) = self.replica.room_bytes() {
-            metrics::gauge!("quorate_values_room_bytes").set(room as f64);
-        }
+        // A gauge that is never set is reported as 0, which would mean that the disks are full.
+        let room = self.replica.room_bytes();
+        metrics::gauge!("quorate_values_room_bytes")
+            .set(room.map_or(f64::INFINITY, |it| it as f64));
     }
 
     /// Passes the responses that lack values to their callers, which read them. Returns the number of new operations among them.

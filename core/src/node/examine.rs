@@ -34,6 +34,8 @@ pub(super) struct Examiner {
     step: watch::Sender<(MonoInstant, i64)>,
     /// The last measurement of the volume and the snapshot.
     pub(super) storage: watch::Sender<quorate_proto::peer::NodeState>,
+    /// The last measurement of the usage and the files of values.
+    pub(super) usage: watch::Sender<quorate_proto::peer::NodeState>,
     /// Locked while facts are collected, so that many clients cannot use up the connections of the peer ports.
     collecting: Mutex<()>,
 }
@@ -57,6 +59,7 @@ impl Examiner {
             starts_alone: config.may_bootstrap() && config.peers.len() == 1,
             step: watch::Sender::default(),
             storage: watch::Sender::default(),
+            usage: watch::Sender::default(),
             collecting: Mutex::default(),
         }
     }
@@ -94,9 +97,19 @@ fn step_ms(before: ClockReading, now: ClockReading) -> Option<i64> {
 }
 
 impl<M: StateMachine> Node<M> {
-    /// Returns the last measurement of the volume and the snapshot.
+    /// Returns the last measurements, as peers receive them.
     pub(super) fn storage(&self) -> quorate_proto::peer::NodeState {
-        self.shared.examiner.storage.borrow().clone()
+        let examiner = &self.shared.examiner;
+        let (volume, data) = (examiner.storage.borrow(), examiner.usage.borrow());
+        quorate_proto::peer::NodeState {
+            values_disk_bytes: data.values_disk_bytes,
+            is_disk_full: data.is_disk_full,
+            damaged_blocks: data.damaged_blocks,
+            unrepaired_blocks: data.unrepaired_blocks,
+            // Until the values are active, the messages between peers are those of version 0.1.0.
+            usage: data.usage.filter(|it| it.values_bytes.is_some()),
+            ..volume.clone()
+        }
     }
 
     /// Returns the cluster and the facts of all members.

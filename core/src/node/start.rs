@@ -1,7 +1,7 @@
 //! Starts and stops a node: its data directory, its peer listener, the bootstrap of the cluster, its threads and its tasks.
 
 use super::any_disk::AnyDisk;
-use super::backup::Backups;
+use super::backup::{Backups, Scheduler};
 use super::config::{Config, StartError};
 use super::driver::DriverInput;
 use super::examine::Examiner;
@@ -145,6 +145,8 @@ async fn start_on<M: StateMachine>(
     tasks: TaskTracker,
 ) -> Result<Node<M>, StartError> {
     let number = config.node;
+    let scheduler = config.backup.clone().map(Scheduler::new).transpose();
+    let scheduler = scheduler.map_err(StartError::Config)?;
     let memory_bytes = memory_bytes(&config)?;
     let opened = blocking(&tasks, move || open(disk, number, M::NAME, memory_bytes)).await?;
     let is_member = opened.identity.cluster.is_some();
@@ -219,8 +221,10 @@ async fn start_on<M: StateMachine>(
     if let Some(dir) = config.data_dir.clone() {
         shared.spawn(super::storage::watch(dir, shared.examiner.storage.clone()));
     }
-    if let Some(schedule) = config.backup.clone() {
-        shared.spawn(schedule.run(internal.clone()));
+    let values = opened.values.clone();
+    shared.spawn(super::storage::watch_usage(internal.clone(), values));
+    if let Some(scheduler) = scheduler {
+        shared.spawn(scheduler.run(internal.clone()));
     }
     if let Some(listener) = listener {
         let accepting = peers::accept(internal.clone(), opened.values.clone(), listener, tls);

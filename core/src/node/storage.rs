@@ -1,7 +1,13 @@
-//! Measures the volume and the snapshot of a node for operators. It runs in the background, because a disk may not respond.
+//! Measures the volume, the snapshot and the data of a node for operators. It runs in the background, because a disk may not respond
+//! and the replica may be busy.
 
+use super::any_disk::AnyDisk;
+use super::{Node, NodeState as Phase};
 use crate::log::snapshot_index;
-use quorate_proto::peer::NodeState;
+use crate::log::values::ValueFiles;
+use crate::machine::StateMachine;
+use crate::replica::Replica;
+use quorate_proto::peer::{NodeState, Usage};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
@@ -10,7 +16,10 @@ use tokio::sync::watch;
 /// The time between two measurements.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Keeps the fields about storage in `state` current. Never returns.
+/// The time between two measurements of the usage, which need no disk.
+const USAGE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Keeps the fields about the volume and the snapshot in `state` current. Never returns.
 pub(super) async fn watch(dir: PathBuf, state: watch::Sender<NodeState>) {
     loop {
         let dir = dir.clone();
@@ -18,6 +27,40 @@ pub(super) async fn watch(dir: PathBuf, state: watch::Sender<NodeState>) {
             state.send_replace(measured);
         }
         tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// Keeps the fields about the usage and the files of values current, while the replica runs.
+pub(super) async fn watch_usage<M: StateMachine>(node: Node<M>, files: ValueFiles<AnyDisk>) {
+    let mut status = node.status();
+    while status
+        .wait_for(|it| it.state == Phase::Running)
+        .await
+        .is_ok()
+    {
+        let read = |replica: &Replica<M>, _| (usage_of(replica), replica.is_disk_full());
+        if let Some((usage, is_disk_full)) = node.inspect(read).await {
+            let (damaged_blocks, unrepaired_blocks) = files.damaged_blocks();
+            node.shared.examiner.usage.send_replace(NodeState {
+                values_disk_bytes: files.bytes(),
+                is_disk_full,
+                damaged_blocks,
+                unrepaired_blocks,
+                usage: Some(usage),
+                ..NodeState::default()
+            });
+        }
+        tokio::time::sleep(USAGE_INTERVAL).await;
+    }
+}
+
+fn usage_of<M: StateMachine>(replica: &Replica<M>) -> Usage {
+    let (state_bytes, state_bytes_max) = replica.memory_bytes();
+    Usage {
+        state_bytes,
+        state_bytes_max,
+        values_bytes: replica.values().map(|_| replica.machine().stored_bytes()),
+        room_bytes: replica.room_bytes(),
     }
 }
 

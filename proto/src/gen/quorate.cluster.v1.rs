@@ -30,6 +30,26 @@ pub struct GetResponse {
     /// The log entry that contains these members. Of two responses, the one with the higher index is newer.
     #[prost(uint64, tag = "10")]
     pub config_index: u64,
+    /// What the data uses and what is left, as measured within the last seconds. Absent while the node starts.
+    #[prost(message, optional, tag = "11")]
+    pub usage: ::core::option::Option<Usage>,
+    /// The machine level from which payloads are stored outside the memory; 0 if the pattern has none.
+    #[prost(uint32, tag = "12")]
+    pub values_level: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Usage {
+    /// The memory of the replicated state, and the size from which the leader rejects new data.
+    #[prost(uint64, tag = "1")]
+    pub state_bytes: u64,
+    #[prost(uint64, tag = "2")]
+    pub state_bytes_max: u64,
+    /// The payloads, results, checkpoints and log tails outside the memory. Absent below `values_level`.
+    #[prost(uint64, optional, tag = "3")]
+    pub values_bytes: ::core::option::Option<u64>,
+    /// Further bytes of them that the disks accept. Absent if no disk limits them, or if the leader does not respond.
+    #[prost(uint64, optional, tag = "4")]
+    pub room_bytes: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Member {
@@ -101,12 +121,24 @@ pub struct NodeState {
     #[prost(uint64, tag = "8")]
     pub total_bytes: u64,
     /// The last log entry in its newest snapshot, the size of the file, and when it was written. 0 if it has none.
+    /// From `values_level` on, most of the state is in the files of values instead.
     #[prost(uint64, tag = "9")]
     pub snapshot_index: u64,
     #[prost(uint64, tag = "10")]
     pub snapshot_bytes: u64,
     #[prost(uint64, tag = "11")]
     pub snapshot_time_ms: u64,
+    /// The size of its files of values, including space that is not reclaimed yet.
+    #[prost(uint64, tag = "12")]
+    pub values_disk_bytes: u64,
+    /// Whether its disk has no room for new payloads.
+    #[prost(bool, tag = "13")]
+    pub is_disk_full: bool,
+    /// The damaged blocks that it has found in these files since its start, and how many of them still need a repair.
+    #[prost(uint64, tag = "14")]
+    pub damaged_blocks: u64,
+    #[prost(uint64, tag = "15")]
+    pub unrepaired_blocks: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Levels {

@@ -93,6 +93,29 @@ pub struct NodeState {
     pub snapshot_bytes: u64,
     #[prost(uint64, tag = "11")]
     pub snapshot_time_ms: u64,
+    /// The following fields are empty at a machine level without values.
+    #[prost(uint64, tag = "12")]
+    pub values_disk_bytes: u64,
+    #[prost(bool, tag = "13")]
+    pub is_disk_full: bool,
+    #[prost(uint64, tag = "14")]
+    pub damaged_blocks: u64,
+    #[prost(uint64, tag = "15")]
+    pub unrepaired_blocks: u64,
+    #[prost(message, optional, tag = "16")]
+    pub usage: ::core::option::Option<Usage>,
+}
+/// The fields have the meaning of quorate.cluster.v1.Usage.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Usage {
+    #[prost(uint64, tag = "1")]
+    pub state_bytes: u64,
+    #[prost(uint64, tag = "2")]
+    pub state_bytes_max: u64,
+    #[prost(uint64, optional, tag = "3")]
+    pub values_bytes: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "4")]
+    pub room_bytes: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RaftFrame {

@@ -13,6 +13,8 @@ mod directory;
 mod error;
 mod source;
 
+#[cfg(all(feature = "node", feature = "s3"))]
+pub use bucket::backups::BackupBucket;
 pub use error::BlobError;
 #[cfg(feature = "agent")]
 pub(crate) use error::disk_hint;
@@ -66,6 +68,19 @@ pub struct BlobEntry {
     pub version: String,
     /// For an incomplete upload to S3, its ID.
     pub(crate) upload: Option<String>,
+}
+
+impl BlobEntry {
+    /// Returns the entry with which a complete file is deleted.
+    fn named(name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            size: 0,
+            modified: SystemTime::UNIX_EPOCH,
+            version: String::new(),
+            upload: None,
+        }
+    }
 }
 
 /// The kinds of entries in a listing.
@@ -200,15 +215,8 @@ impl Blobs {
     /// Fails if the file cannot be written.
     pub async fn check_writable(&self) -> Result<(), BlobError> {
         self.put(PROBE, Bytes::new()).await?;
-        let entry = BlobEntry {
-            name: PROBE.to_owned(),
-            size: 0,
-            modified: SystemTime::UNIX_EPOCH,
-            version: String::new(),
-            upload: None,
-        };
         // A writer does not need the permission to delete.
-        let _best_effort = self.delete(&entry).await;
+        let _best_effort = self.delete(&BlobEntry::named(PROBE)).await;
         Ok(())
     }
 

@@ -48,6 +48,8 @@ pub(super) struct Observed {
     pub(super) queues: Vec<QueueView>,
     pub(super) workers: Vec<WorkerView>,
     pub(super) flows: BTreeMap<Name, Flow>,
+    /// The further bytes of payloads that the disks accept, if they limit them.
+    pub(super) room_bytes: Option<u64>,
 }
 
 /// A period in which each sample of a queue has had ready jobs without a worker. It can be longer than any job has waited, because
@@ -143,7 +145,9 @@ pub(super) fn examine(
         let period = Unserved::of(queue, flow, previous.get(name));
         let of_period = period.as_ref().and_then(|it| stuck(&it.reason, now));
         unserved.extend(period.map(|it| (name.clone(), it)));
-        let of_queue = [of_period, growing(queue, &series)].into_iter().flatten();
+        let of_queue = [of_period, growing(queue, &series, observed.room_bytes)]
+            .into_iter()
+            .flatten();
         let of_queue = of_queue.map(|hint| Hint {
             subject: format!("queue {name}"),
             page: format!("/ui/queues/{name}"),
@@ -185,7 +189,7 @@ fn stuck(reason: &Waiting, now: LogTime) -> Option<Hint> {
     })
 }
 
-fn growing(queue: &QueueView, series: &Series) -> Option<Hint> {
+fn growing(queue: &QueueView, series: &Series, room_bytes: Option<u64>) -> Option<Hint> {
     let levels = (MINUTES - 2 - GROWTH_MINUTES..MINUTES - 1).map(|at| series.value("ready", at));
     let levels: Vec<u64> = levels.collect::<Option<_>>()?;
     let (minutes, ready) = (last(GROWTH_MINUTES + 1), queue.counts.ready);
@@ -203,15 +207,19 @@ fn growing(queue: &QueueView, series: &Series) -> Option<Hint> {
     };
     let (enqueued, completed) = (rate("enqueued")?, rate("completed")?);
     let (held, settings) = (queue.counts.unfinished() + queue.held_dead, &queue.settings);
-    let by_bytes =
-        settings.max_bytes.saturating_sub(queue.bytes) / (queue.bytes / held.max(1)).max(1);
-    let room = settings.max_jobs.saturating_sub(held).min(by_bytes);
+    let jobs_in = |bytes: u64| bytes / (queue.bytes / held.max(1)).max(1);
+    let by_bytes = jobs_in(settings.max_bytes.saturating_sub(queue.bytes));
+    let by_quota = settings.max_jobs.saturating_sub(held).min(by_bytes);
+    let (room, end) = match room_bytes.map(jobs_in) {
+        Some(by_disks) if by_disks < by_quota => (by_disks, "fills the disks"),
+        _ => (by_quota, "reaches its quota"),
+    };
     let minutes_left = room.saturating_mul(series.sampled_ms(minutes.clone())) / growth / MINUTE_MS;
     let quota_in_ms = minutes_left.max(1).saturating_mul(MINUTE_MS);
     Some(Hint {
         kind: "growing_queue",
         problem: format!(
-            "grows faster than it drains, and reaches its quota in about {}",
+            "grows faster than it drains, and {end} in about {}",
             quota_in_ms.duration()
         ),
         detail: format!(
@@ -387,6 +395,7 @@ mod tests {
             queues: vec![queue],
             workers: ["a", "b", "c"].map(worker).into(),
             flows: BTreeMap::from([(name.clone(), flow)]),
+            room_bytes: None,
         }
     }
 
@@ -520,6 +529,15 @@ mod tests {
             it.queues[0].bytes = it.queues[0].settings.max_bytes / 2;
         });
         assert!(large.contains("in about 9 min"), "{large}");
+        let on_disks = finds(|step, it| {
+            grow(step, it);
+            it.queues[0].settings.max_bytes = 1 << 53;
+            (it.queues[0].bytes, it.room_bytes) = (1 << 30, Some(1 << 30));
+        });
+        assert!(
+            on_disks.contains("fills the disks in about 9 min"),
+            "{on_disks}"
+        );
         let with_dead = |held_dead| {
             finds(|step, it| {
                 grow(step, it);

@@ -16,6 +16,8 @@ use std::sync::Arc;
 /// # Errors
 /// Fails if the settings contradict each other, the data directory is rejected, or a port is in use.
 pub async fn replica(starting: StartContext) -> Result<StartedService, Failure> {
+    #[cfg(feature = "s3")]
+    crate::BackupBucket::enable();
     let node = starting.start_node(metrics::collect).await?;
     let mut service = compose(Arc::new(node.clone()), &starting)?;
     if let Some(blobs) = open_blobs(&starting)? {
@@ -47,11 +49,12 @@ async fn sample(node: QueueNode) -> Result<Observed, Error> {
     })
     .await?
     .workers()?;
-    let flows = node.inspect(move |replica, _| replica.machine().flows(limit as usize));
-    let flows = flows.await.unwrap_or_default();
+    let own = node.inspect(move |it, _| (it.machine().flows(limit as usize), it.room_bytes()));
+    let (flows, room_bytes) = own.await.unwrap_or_default();
     Ok(Observed {
         queues,
         workers,
         flows,
+        room_bytes,
     })
 }

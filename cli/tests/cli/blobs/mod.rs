@@ -1,5 +1,6 @@
 //! Tests of the blob store with real processes and a real S3 server.
 
+mod backups;
 pub(crate) mod bucket;
 mod cleanup;
 mod credentials;

@@ -101,6 +101,8 @@ struct State {
     next_local: u64,
     /// The spans of the damaged blocks, by their file and their number.
     damaged: BTreeMap<(u64, usize), Damage>,
+    /// The number of blocks that were ever added to `damaged`.
+    damaged_count: u64,
     /// Whether the disk was tight when [`ValueFiles::reclaim`] last found nothing to do, unless something has changed since.
     settled: Option<bool>,
 }

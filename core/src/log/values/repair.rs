@@ -46,7 +46,9 @@ impl<D: Disk> ValueFiles<D> {
             other => other.to_string(),
         };
         let place = (file.number, at);
-        self.state().damaged.entry(place).or_insert_with(|| {
+        let state = &mut *self.state();
+        state.damaged.entry(place).or_insert_with(|| {
+            state.damaged_count += 1;
             tracing::error!(what, "stored data is damaged; check this disk");
             metrics::counter!("quorate_values_damaged_total").increment(1);
             Damage {
@@ -59,6 +61,12 @@ impl<D: Disk> ValueFiles<D> {
             }
         });
         Unreadable::Damaged(what)
+    }
+
+    /// Returns the number of damaged blocks that were found since the start, and the number of those that are not repaired.
+    pub fn damaged_blocks(&self) -> (u64, u64) {
+        let state = self.state();
+        (state.damaged_count, state.damaged.len() as u64)
     }
 
     /// Records that a response waits for these addresses.

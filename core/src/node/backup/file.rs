@@ -1,8 +1,8 @@
 //! Writes a backup to a file.
 
 use super::BackupHeader;
+use super::check::checked;
 use crate::error::{Code, Error};
-use crate::log::BackupReader;
 use crate::service::BackupStream;
 use crate::types::ClusterId;
 use futures::TryStreamExt as _;
@@ -14,7 +14,7 @@ use tokio::io::AsyncWriteExt as _;
 /// The prefix of the file names of incomplete backups.
 pub(super) const INCOMPLETE: &str = ".quorate-incomplete-";
 
-/// The suffix of the file names that are generated for backups in a directory.
+/// The suffix of the names that are generated for backups in a directory or a bucket.
 pub(super) const SUFFIX: &str = ".backup";
 
 /// The number of bytes between syncs. A single sync of a large file would block a log on the same disk.
@@ -24,6 +24,19 @@ const SYNC_AFTER_BYTES: usize = 4 << 20;
 pub(super) fn prefix(pattern: &str, cluster: ClusterId) -> String {
     let pattern = pattern.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
     format!("{pattern}-{cluster}-")
+}
+
+/// Returns the generated name of a backup.
+pub(super) fn name(header: &BackupHeader) -> String {
+    let prefix = prefix(&header.pattern, header.cluster);
+    format!("{prefix}{}{SUFFIX}", header.time.0)
+}
+
+/// Splits a generated name into its [`prefix`] and its time in milliseconds.
+pub(super) fn split_name(name: &str) -> Option<(&str, u64)> {
+    let stem = name.strip_suffix(SUFFIX).filter(|it| !it.contains('/'))?;
+    let (prefix, time) = stem.split_at(stem.rfind('-')? + 1);
+    Some((prefix, time.parse().ok()?))
 }
 
 /// Converts an error of the file system.
@@ -45,10 +58,7 @@ pub(super) fn unwritable(path: &Path, error: &io::Error) -> Error {
 ///
 /// # Errors
 /// The backup is incomplete, or the file cannot be written. An existing file is then unchanged.
-pub async fn save(
-    mut backup: BackupStream,
-    target: &Path,
-) -> Result<(PathBuf, BackupHeader), Error> {
+pub async fn save(backup: BackupStream, target: &Path) -> Result<(PathBuf, BackupHeader), Error> {
     let failed = |error: io::Error| unwritable(target, &error);
     let is_directory = match fs::metadata(target).await {
         Ok(found) if !found.is_file() && !found.is_dir() => {
@@ -66,6 +76,7 @@ pub async fn save(
     let mut file = options.open(&temporary).await.map_err(failed)?;
     // Removes the temporary file after an error. After a successful rename, the removal fails harmlessly.
     let _remove = scopeguard::guard(temporary.clone(), |path| drop(std::fs::remove_file(path)));
+    let (header, mut backup) = checked(backup).await?;
     let mut unsynced = 0;
     while let Some(chunk) = backup.try_next().await? {
         file.write_all(&chunk).await.map_err(failed)?;
@@ -77,21 +88,8 @@ pub async fn save(
     }
     sync(&mut file).await.map_err(failed)?;
 
-    let written = File::open(&temporary).await.map_err(failed)?;
-    let written = written.into_std().await;
-    let checked = tokio::task::spawn_blocking(move || {
-        let mut reader = BackupReader::new(written)?;
-        while reader.next_slice()?.is_some() {}
-        Ok::<_, String>(reader.header)
-    });
-    let header = checked.await.map_err(|error| failed(error.into()))?;
-    let header = header.map_err(|problem| Error::internal(format!("the new backup {problem}")))?;
     let path = match is_directory {
-        true => dir.join(format!(
-            "{}{}{SUFFIX}",
-            prefix(&header.pattern, header.cluster),
-            header.time.0
-        )),
+        true => dir.join(name(&header)),
         false => target.clone(),
     };
     fs::rename(&temporary, &path).await.map_err(failed)?;

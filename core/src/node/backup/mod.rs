@@ -4,6 +4,8 @@
 //! [`verify`], [`restore`] and [`Survivor`] work on files, without a cluster. They block. Like a node, they hold the
 //! rows of the state in memory, but not its payloads.
 
+mod bucket;
+mod check;
 mod file;
 mod read;
 mod restore;
@@ -11,10 +13,13 @@ mod schedule;
 mod take;
 
 pub use crate::log::BackupHeader;
+#[doc(hidden)]
+pub use bucket::{Bucket, BucketLocation, NameFilter, enable_buckets};
 pub use file::save;
 #[doc(hidden)]
 pub use read::Backup;
 pub use restore::{NewCluster, RestoreError, Survivor, header, restore, verify};
 pub use schedule::Schedule;
 
+pub(super) use schedule::Scheduler;
 pub(super) use take::Backups;

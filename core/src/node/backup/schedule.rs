@@ -1,11 +1,13 @@
-//! Takes backups at regular intervals. The files in the directory are the only state, so that restarts and changes of leader
-//! neither delay a backup nor cause additional ones.
+//! Takes backups at regular intervals. The names in the directory or the bucket are the only state, so that restarts and changes
+//! of leader neither delay a backup nor cause additional ones.
 
-use super::file::{self, INCOMPLETE, SUFFIX};
+use super::file::{self, INCOMPLETE};
+use super::{BackupHeader, BucketLocation};
 use crate::clock;
 use crate::error::Error;
 use crate::machine::StateMachine;
 use crate::node::Node;
+use crate::service::BackupStream;
 use crate::types::ClusterId;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,10 +20,14 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The time without a write after which an incomplete file is regarded as left over from a crash.
 const ABANDONED_AFTER: Duration = Duration::from_secs(60 * 60);
 
+/// The same for an upload to a bucket. It is long, because it counts from the beginning of the upload.
+const UPLOAD_ABANDONED_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
+
 /// Regular backups, which the leader takes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Schedule {
-    /// The directory of the files. It must exist, and all nodes should share it.
+    /// The directory of the files. It must exist, and all nodes should share it. In the programs `quorate` and
+    /// `quorate-work-queue`, it can also be the URL of a folder in a bucket.
     pub dir: PathBuf,
     /// The time between two backups.
     pub every: Duration,
@@ -29,11 +35,32 @@ pub struct Schedule {
     pub keep: usize,
 }
 
-impl Schedule {
+/// A schedule that is ready to run.
+pub(in crate::node) struct Scheduler {
+    schedule: Schedule,
+    /// `None` for a directory.
+    folder: Option<BucketLocation>,
+}
+
+impl Scheduler {
+    /// Fails if the settings of the bucket are invalid. It sends no request, because a node must also start while the bucket fails.
+    pub(in crate::node) fn new(schedule: Schedule) -> Result<Self, String> {
+        let folder = BucketLocation::open_folder(&schedule.dir);
+        let folder = folder.map_err(|problem| format!("QUORATE_BACKUP: {problem}"))?;
+        Ok(Self { schedule, folder })
+    }
+
     /// Takes the backups that are due while the node leads.
     pub(in crate::node) async fn run<M: StateMachine>(self, node: Node<M>) {
         // An alert notices the first increase only if the counter exists before it.
         let failures = metrics::counter!("quorate_backup_failures_total");
+        // Otherwise, the wrong credentials of a follower would go unnoticed until it leads.
+        if let Some(folder) = &self.folder
+            && let Err(error) = folder.check().await
+        {
+            tracing::error!(%error, "this node cannot use the bucket in QUORATE_BACKUP");
+            failures.increment(1);
+        }
         let mut status = node.status();
         loop {
             let leads =
@@ -44,7 +71,7 @@ impl Schedule {
             let pause = self.step(&node, cluster).await.unwrap_or_else(|error| {
                 tracing::error!(%error, "the scheduled backup has failed; retrying later");
                 failures.increment(1);
-                self.every
+                self.schedule.every
             });
             tokio::time::sleep(pause.min(PAUSE_MAX)).await;
         }
@@ -56,10 +83,12 @@ impl Schedule {
         node: &Node<M>,
         cluster: ClusterId,
     ) -> Result<Duration, Error> {
-        let failed = |error: io::Error| file::unwritable(&self.dir, &error);
-        let earlier = scan(&self.dir, &file::prefix(M::NAME, cluster))
-            .await
-            .map_err(failed)?;
+        let Schedule { every, keep, .. } = self.schedule;
+        let prefix = file::prefix(M::NAME, cluster);
+        let time_of = |name: &str| Some(file::split_name(name).filter(|it| it.0 == prefix)?.1);
+        let names = self.list(&prefix).await?.into_iter();
+        let mut earlier = Vec::from_iter(names.filter_map(|name| Some((time_of(&name)?, name))));
+        earlier.sort();
         let now_ms = clock::wall_ms();
         // The age is an absolute difference, so that a file with a time far in the future does not suspend the backups.
         let age = |time_ms: u64| Duration::from_millis(now_ms.abs_diff(time_ms));
@@ -69,11 +98,17 @@ impl Schedule {
             .min_by_key(|time_ms| age(*time_ms))
         {
             metrics::gauge!("quorate_backup_last_timestamp_seconds").set(last_ms as f64 / 1000.0);
-            if age(last_ms) < self.every {
-                return Ok(self.every - age(last_ms));
+            if age(last_ms) < every {
+                return Ok(every - age(last_ms));
             }
         }
-        let (path, header) = file::save(node.take_backup(None).await?, &self.dir).await?;
+        if let Some(folder) = &self.folder {
+            let is_abandoned =
+                |name: &str| time_of(name).is_some_and(|it| age(it) > UPLOAD_ABANDONED_AFTER);
+            // A failure is ignored, because the permission to list uploads is optional.
+            let _ = folder.bucket.discard_uploads(&prefix, &is_abandoned).await;
+        }
+        let (path, header) = self.save(node.take_backup(None).await?).await?;
         metrics::gauge!("quorate_backup_last_timestamp_seconds").set(header.time.0 as f64 / 1000.0);
         tracing::info!(file = %path.display(), index = header.index.0, "backup stored");
         for (_, old) in earlier
@@ -81,40 +116,68 @@ impl Schedule {
             .rev()
             // Files with a time in the future do not count toward `keep`, so that they do not displace the others.
             .filter(|(time_ms, _)| *time_ms <= now_ms)
-            .skip(self.keep.saturating_sub(1))
-            .filter(|(_, old)| old.file_name() != path.file_name())
+            .skip(keep.saturating_sub(1))
+            .filter(|(time_ms, _)| *time_ms != header.time.0)
         {
-            fs::remove_file(old).await.map_err(failed)?;
+            self.remove(old).await?;
         }
         Ok(Duration::ZERO)
     }
+
+    fn failed(&self, error: &io::Error) -> Error {
+        file::unwritable(&self.schedule.dir, error)
+    }
+
+    /// Returns at least the names that begin with `prefix`.
+    async fn list(&self, prefix: &str) -> Result<Vec<String>, Error> {
+        match &self.folder {
+            Some(folder) => folder.bucket.list(prefix).await,
+            None => scan(&self.schedule.dir)
+                .await
+                .map_err(|it| self.failed(&it)),
+        }
+    }
+
+    async fn save(&self, backup: BackupStream) -> Result<(PathBuf, BackupHeader), Error> {
+        match &self.folder {
+            Some(folder) => folder.save(backup).await,
+            None => file::save(backup, &self.schedule.dir).await,
+        }
+    }
+
+    async fn remove(&self, name: &str) -> Result<(), Error> {
+        match &self.folder {
+            Some(folder) => folder.bucket.delete(name).await,
+            None => {
+                let removed = fs::remove_file(self.schedule.dir.join(name)).await;
+                removed.map_err(|error| self.failed(&error))
+            }
+        }
+    }
 }
 
-/// Returns the backups with this prefix and their times, starting with the oldest. Removes abandoned files.
-async fn scan(dir: &Path, prefix: &str) -> io::Result<Vec<(u64, PathBuf)>> {
-    let mut backups = Vec::new();
+/// Returns the names of the complete files in a directory. Removes abandoned files.
+async fn scan(dir: &Path) -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
     let mut entries = fs::read_dir(dir).await?;
     while let Some(entry) = entries.next_entry().await? {
         let name = entry.file_name().to_string_lossy().into_owned();
-        let time = name
-            .strip_prefix(prefix)
-            .and_then(|rest| rest.strip_suffix(SUFFIX));
-        if let Some(time_ms) = time.and_then(|time| time.parse::<u64>().ok()) {
-            backups.push((time_ms, entry.path()));
-        } else if name.starts_with(INCOMPLETE) {
+        if name.starts_with(INCOMPLETE) {
             let modified = entry.metadata().await.and_then(|file| file.modified());
             if modified.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > ABANDONED_AFTER)) {
                 // A failure is ignored, because the file may belong to another user.
                 let _ = fs::remove_file(entry.path()).await;
             }
+        } else {
+            names.push(name);
         }
     }
-    backups.sort();
-    Ok(backups)
+    Ok(names)
 }
 
 #[cfg(test)]
 mod tests {
+    use super::file::SUFFIX;
     use super::*;
     use crate::node::Config;
     use crate::replica::tests::Counter;
@@ -152,6 +215,7 @@ mod tests {
             every,
             keep: 2,
         };
+        let schedule = Scheduler::new(schedule).unwrap();
         assert_eq!(schedule.step(&node, cluster).await, Ok(Duration::ZERO));
         assert!(schedule.step(&node, cluster).await.unwrap() > every / 2);
         assert!(kept.iter().all(|name| dir.path().join(name).exists()));

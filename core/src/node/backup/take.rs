@@ -29,8 +29,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout within which this node must catch up and store a snapshot. It is enough for tens of GiB.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// A backup is aborted if its client reads nothing for this long.
-const STALL_MAX: Duration = Duration::from_secs(60);
+/// A backup is aborted if its client reads nothing for this long. A client that uploads it to a bucket reads nothing while it waits
+/// for a part, which can take five minutes and then be repeated.
+const STALL_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// The maximum size of a chunk, which is far below the limit of a gRPC message.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -145,11 +146,7 @@ impl<M: StateMachine> Node<M> {
         let mut frames: Slices = Box::new(header.frames(slices));
         loop {
             // Each frame is read in a separate blocking task, so that no thread waits for the client.
-            let reading = self
-                .shared
-                .tasks
-                .spawn_blocking(move || (frames.next(), frames));
-            let (frame, rest) = reading.await.map_err(|_| interrupted())?;
+            let (frame, rest) = self.read_files(move || (frames.next(), frames)).await?;
             frames = rest;
             let Some(frame) = frame else {
                 return Ok(());
@@ -165,6 +162,16 @@ impl<M: StateMachine> Node<M> {
         }
     }
 
+    /// Runs a blocking function. Its result keeps the data directory locked, so a shutdown waits until that is dropped too.
+    async fn read_files<T: Send + 'static>(
+        &self,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        let running = self.shared.tasks.token();
+        let reading = tokio::task::spawn_blocking(move || (read(), running));
+        Ok(reading.await.map_err(|_| interrupted())?.0)
+    }
+
     /// Opens a snapshot that includes this index. It stays readable when a newer one replaces it.
     async fn open_snapshot(&self, index: LogIndex) -> Result<(SnapshotMeta, Slices), Error> {
         let backups = &self.shared.backups;
@@ -177,11 +184,7 @@ impl<M: StateMachine> Node<M> {
                 return Err(unexpected_response());
             };
             let open = lock(&backups.open).clone().ok_or_else(interrupted)?;
-            let opening = self
-                .shared
-                .tasks
-                .spawn_blocking(move || (open(&meta), meta));
-            match opening.await.map_err(|_| interrupted())? {
+            match self.read_files(move || (open(&meta), meta)).await? {
                 (Ok(slices), meta) => return Ok((meta, slices)),
                 // A newer snapshot has just replaced this one, so the request is repeated.
                 (Err(LogError::NoSnapshot { index }), _) if missing != Some(index) => {

@@ -153,7 +153,7 @@ areas! {
         Gauge, "quorate_queue_depth" [QUEUE] "Jobs that run or could start now, for autoscalers. Ready jobs do not count while the queue is paused, or beyond its concurrency limit." "Add workers.";
         Gauge, "quorate_queue_oldest_job_age_seconds" [QUEUE, listed("state", &["ready", "delayed", "blocked", "leased", "dead"])] "Time since the oldest job in a state was enqueued." "Look at `quorate_queue_waiting`, or run `quorate why QUEUE`.";
         Gauge, "quorate_queue_waiting" [QUEUE, listed("reason", &["no_worker", "paused", "concurrency", "rate", "resources", "quarantine", "dependency", "delayed"])] "1 while this rule holds jobs of the queue back, as in `quorate why`. `no_worker` is also 1 for a healthy queue whose workers are all busy. Absent above the limit on objects." "`quorate why QUEUE` names the remedy.";
-        Gauge, "quorate_queue_size_bytes" [QUEUE] "Size of the jobs that count toward `max_bytes`." "Move large payloads to the blob store.";
+        Gauge, "quorate_queue_size_bytes" [QUEUE] "Size of the jobs that count toward `max_bytes`." "Add workers, or move large payloads to the blob store.";
         Gauge, "quorate_queue_limit_used_ratio" [QUEUE, listed("limit", &["max_jobs", "max_bytes", "concurrency"])] "Used share of a limit of the queue, or 0 if the limit is not set." "At 1, jobs are rejected or wait. Add workers, or raise the limit.";
         Gauge, "quorate_queue_workers" [QUEUE, listed("state", &["active", "probation", "quarantined"])] "Workers that have requested work from the queue and have a session. The session of a crashed worker lasts five more minutes." "Quarantined workers: run `quorate workers`.";
         Counter, "quorate_queue_enqueued_total" [QUEUE] "New jobs, without duplicates." "If more jobs arrive than finish, add workers.";
@@ -207,7 +207,7 @@ areas! {
         Gauge, "quorate_state_bytes" [] "Approximate memory of the replicated state." "Let the backlog shrink, shorten the retention, or give all replicas more memory.";
         Gauge, "quorate_state_bytes_max" [] "Value of `quorate_state_bytes` from which the leader rejects new data." "None.";
         Gauge, "quorate_values_bytes" [] "Size of the payloads, results, checkpoints and log tails that are stored outside the memory." "Let the backlog shrink, or shorten the retention.";
-        Gauge, "quorate_values_room_bytes" [] "Further bytes of them that the disks accept. The value of the leader counts, because only it knows all members." "At 0, new jobs are rejected. Let the backlog shrink, or enlarge the volumes.";
+        Gauge, "quorate_values_room_bytes" [] "Further bytes of them that the disks accept, or infinity if no disk limits them. The value of the leader counts, because only it knows all members." "At 0, new jobs are rejected. Let the backlog shrink, or enlarge the volumes.";
         Gauge, "quorate_values_disk_bytes" [] "Size of their files on this node, including space that is not reclaimed yet." "If it stays above twice `quorate_values_bytes`, check that snapshots succeed.";
         Counter, "quorate_values_reads_total" [] "Responses that waited for the disk, because their data was not in memory." "None.";
         Counter, "quorate_values_copied_bytes_total" [] "Bytes that were copied to reclaim the space around them." "None.";

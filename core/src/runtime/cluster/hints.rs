@@ -1,4 +1,4 @@
-//! The rules for the disks of a cluster.
+//! The rules for the disks and the memory of a cluster.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 use crate::runtime::dashboard::Number as _;
@@ -7,7 +7,13 @@ use crate::runtime::monitor::{
 };
 use quorate_proto::cluster as pb;
 
-pub(super) const KINDS: &[&str] = &["slow_disk", "free_space"];
+pub(super) const KINDS: &[&str] = &[
+    "slow_disk",
+    "free_space",
+    "room",
+    "state_memory",
+    "damaged_blocks",
+];
 
 /// A disk is slow if, in each of the last minutes, its writes took a multiple of the usual time and at least `SLOW_US_MIN`.
 const SLOW_MINUTES: usize = 3;
@@ -22,13 +28,21 @@ const FREE_BYTES_MAX: u64 = 10 << 30;
 /// The minutes from which the time until a volume is full is estimated.
 const TREND_MINUTES: usize = 10;
 
+/// Data is near a limit if what is left is less than what is used divided by this number, which is at 80%.
+const LEFT_SHARE: u64 = 4;
+
+/// The room for new payloads is also low below this size in bytes, because other files can fill a disk.
+const ROOM_BYTES_MIN: u64 = 128 << 20;
+
+const PAGE: &str = "/ui/cluster";
+
 /// Records the members of a cluster, and returns the hints about them.
 pub(super) fn examine(cluster: &pb::GetResponse, history: &mut History) -> Vec<Hint> {
     let members = cluster.members.iter();
     let members = members.filter_map(|member| Some((member, member.state.as_ref()?)));
     let write_times = members.clone().map(|(_, state)| state.write_us);
     let fastest_us = write_times.filter(|us| *us > 0).min();
-    let mut hints = Vec::new();
+    let mut hints = usage_hints(cluster);
     for (member, state) in members {
         let lag_ms = member.progress.map_or(0, |progress| progress.lag_ms);
         let sample = [
@@ -43,11 +57,119 @@ pub(super) fn examine(cluster: &pb::GetResponse, history: &mut History) -> Vec<H
         let found = [slow_disk(&series, fastest_us), free_space(&series, state)];
         hints.extend(found.into_iter().flatten().map(|hint| Hint {
             subject: format!("node {}", member.node_id),
-            page: "/ui/cluster".to_owned(),
+            page: PAGE.to_owned(),
             ..hint
         }));
     }
     hints
+}
+
+/// Returns the hints that need no history. `quorate doctor` applies these rules too, because a sidecar takes no samples.
+pub fn usage_hints(cluster: &pb::GetResponse) -> Vec<Hint> {
+    let usage = cluster.usage.unwrap_or_default();
+    let own = [room(cluster, usage), state_memory(cluster, usage)];
+    let mut hints = Vec::from_iter(own.map(|hint| ("cluster".to_owned(), hint)));
+    for member in &cluster.members {
+        if let Some(state) = &member.state {
+            // If the cluster has no room, its own hint names the node.
+            let full = full_disk(state).filter(|_| usage.room_bytes != Some(0));
+            let subject = format!("node {}", member.node_id);
+            hints.extend([full, damaged_blocks(state)].map(|hint| (subject.clone(), hint)));
+        }
+    }
+    let found = hints.into_iter().filter_map(|(subject, hint)| {
+        Some(Hint {
+            subject,
+            page: PAGE.to_owned(),
+            ..hint?
+        })
+    });
+    found.collect()
+}
+
+fn room(cluster: &pb::GetResponse, usage: pb::Usage) -> Option<Hint> {
+    let (stored, room) = (usage.values_bytes?, usage.room_bytes?);
+    if room >= (stored / LEFT_SHARE).max(ROOM_BYTES_MIN) {
+        return None;
+    }
+    let (problem, left) = match room {
+        0 => ("rejects new jobs, because a disk is full", "no".to_owned()),
+        _ => (
+            "will soon reject new jobs, because a disk is almost full",
+            room.size(),
+        ),
+    };
+    let mut detail = format!(
+        "The payloads take {}, and {left} more can be stored.",
+        stored.size()
+    );
+    let voters = cluster.members.iter().filter(|member| !member.learner);
+    let free = voters.filter_map(|it| Some((it.state.as_ref()?.free_bytes, it.node_id)));
+    if let Some((free, node)) = free.min() {
+        detail += &format!(" Node {node} has the least free space, {}.", free.size());
+    }
+    Some(Hint {
+        kind: "room",
+        problem: problem.to_owned(),
+        detail,
+        remedy: "add workers, shorten `retention_ms`, or enlarge the volumes",
+        evidence: vec![("values_bytes", stored), ("room_bytes", room)],
+        ..Hint::default()
+    })
+}
+
+fn state_memory(cluster: &pb::GetResponse, usage: pb::Usage) -> Option<Hint> {
+    let (used, max) = (usage.state_bytes, usage.state_bytes_max);
+    let problem = match max.saturating_sub(used) {
+        left if left >= used / LEFT_SHARE => return None,
+        0 => "rejects new data, because its memory is full",
+        _ => "will soon reject new data, because its memory is almost full",
+    };
+    Some(Hint {
+        kind: "state_memory",
+        problem: problem.to_owned(),
+        detail: format!("Its state needs {} of {}.", used.size(), max.size()),
+        remedy: match cluster.level < cluster.values_level {
+            true => {
+                "run `quorate cluster upgrade`, which moves the payloads to the disks, or give every node more memory"
+            }
+            false => {
+                "remove data that is no longer needed, or give every node more memory; `quorate cluster status` shows the usage"
+            }
+        },
+        evidence: vec![("state_bytes", used), ("state_bytes_max", max)],
+        ..Hint::default()
+    })
+}
+
+fn full_disk(state: &pb::NodeState) -> Option<Hint> {
+    state.is_disk_full.then(|| Hint {
+        kind: "room",
+        problem: "has no room for new payloads".to_owned(),
+        detail: format!(
+            "Only {} are free, and it falls behind when its disk is full.",
+            state.free_bytes.size()
+        ),
+        remedy: "enlarge the volume that `df -h` shows, or remove other files from it",
+        evidence: vec![("free_bytes", state.free_bytes)],
+        ..Hint::default()
+    })
+}
+
+fn damaged_blocks(state: &pb::NodeState) -> Option<Hint> {
+    let (found, unrepaired) = (state.damaged_blocks, state.unrepaired_blocks);
+    (found > 0).then(|| Hint {
+        kind: "damaged_blocks",
+        problem: "has a disk that has damaged stored data".to_owned(),
+        detail: format!(
+            "It has found {} since its start, with {} still to repair. Its log names the files.",
+            found.of("damaged block"),
+            unrepaired.number()
+        ),
+        remedy: "check `dmesg` on its host, and move the node to another disk with `quorate cluster replace`",
+        evidence: vec![("damaged_blocks", found), ("unrepaired_blocks", unrepaired)],
+        ..Hint::default()
+    })
 }
 
 fn slow_disk(series: &Series, fastest_us: Option<u64>) -> Option<Hint> {
@@ -184,6 +306,45 @@ mod tests {
         assert_eq!(
             replay(3, |node, _| (if node == 2 { 40_000 } else { 3_000 }, 5_000)),
             ["node 2: A write takes 40 ms, compared with 3 ms on the fastest node."]
+        );
+    }
+
+    #[test]
+    fn the_room_is_reported_from_80_percent_on_with_the_fullest_voter() {
+        let found = |stored_gib: u64, room_mib: Option<u64>| {
+            let member = |node_id| pb::Member {
+                node_id,
+                learner: node_id == 1,
+                state: Some(pb::NodeState {
+                    free_bytes: node_id << 28,
+                    ..Default::default()
+                }),
+                ..Default::default()
+            };
+            let cluster = pb::GetResponse {
+                members: (1..=3).map(member).collect(),
+                usage: Some(pb::Usage {
+                    values_bytes: Some(stored_gib << 30),
+                    room_bytes: room_mib.map(|mib| mib << 20),
+                    ..Default::default()
+                }),
+                ..Default::default()
+            };
+            let hints = examine(&cluster, &mut History::default());
+            String::from_iter(
+                hints
+                    .iter()
+                    .map(|it| format!("{}. {}", it.problem, it.detail)),
+            )
+        };
+        for (stored_gib, room_mib) in [(8, Some(2_048)), (0, Some(128)), (8, None)] {
+            assert_eq!(found(stored_gib, room_mib), "");
+        }
+        assert!(found(8, Some(2_047)).starts_with("will soon reject"));
+        assert!(found(0, Some(127)).starts_with("will soon reject"));
+        assert_eq!(
+            found(8, Some(0)),
+            "rejects new jobs, because a disk is full. The payloads take 8 GiB, and no more can be stored. Node 2 has the least free space, 512 MiB."
         );
     }
 

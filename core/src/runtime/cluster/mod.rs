@@ -3,6 +3,9 @@
 mod hints;
 mod page;
 
+#[doc(hidden)]
+pub use hints::usage_hints;
+
 use super::StartedService;
 use super::api::{MutationWithoutBody, QueryCaller, caller};
 use super::dashboard::Instant as _;
@@ -168,6 +171,21 @@ struct ClusterView {
     level: u32,
     config: ClusterConfig,
     members: Vec<ClusterMember>,
+    /// The size of the data and its limits; null while the replica starts.
+    usage: Option<ClusterUsage>,
+}
+
+/// The size of the data and its limits, as measured within the last seconds.
+#[derive(Serialize, ToSchema)]
+struct ClusterUsage {
+    /// The memory of the replicated state.
+    state_bytes: u64,
+    /// The value of `state_bytes` from which the leader rejects new data.
+    state_bytes_max: u64,
+    /// The payloads, results, checkpoints and log tails outside the memory; null at a machine level that stores none there.
+    values_bytes: Option<u64>,
+    /// Further bytes of them that the disks accept; null if no disk limits them, or if the leader does not respond.
+    room_bytes: Option<u64>,
 }
 
 /// The configuration of a cluster.
@@ -228,6 +246,14 @@ struct ClusterMember {
 struct MemberDisk {
     free_bytes: u64,
     total_bytes: u64,
+    /// The size of the files of payloads, including space that is not reclaimed yet.
+    values_bytes: u64,
+    /// Whether the volume has no room for new payloads.
+    full: bool,
+    /// The damaged blocks that the replica has found in these files since its start.
+    damaged_blocks: u64,
+    /// The number of them that are not repaired.
+    unrepaired_blocks: u64,
 }
 
 /// A snapshot in a data directory.
@@ -235,6 +261,7 @@ struct MemberDisk {
 struct MemberSnapshot {
     /// The last entry that it contains.
     index: u64,
+    /// The size of its file, without the parts of the state that are in the files of payloads.
     bytes: u64,
     #[serde(rename = "written_at", serialize_with = "rfc3339")]
     #[schema(value_type = String)]
@@ -280,6 +307,10 @@ impl From<pb::GetResponse> for ClusterView {
                 disk: state.filter(|it| it.total_bytes > 0).map(|it| MemberDisk {
                     free_bytes: it.free_bytes,
                     total_bytes: it.total_bytes,
+                    values_bytes: it.values_disk_bytes,
+                    full: it.is_disk_full,
+                    damaged_blocks: it.damaged_blocks,
+                    unrepaired_blocks: it.unrepaired_blocks,
                 }),
                 snapshot: state
                     .filter(|it| it.snapshot_index > 0)
@@ -315,6 +346,12 @@ impl From<pb::GetResponse> for ClusterView {
                 joint: cluster.joint,
             },
             members: members.collect(),
+            usage: cluster.usage.map(|usage| ClusterUsage {
+                state_bytes: usage.state_bytes,
+                state_bytes_max: usage.state_bytes_max,
+                values_bytes: usage.values_bytes,
+                room_bytes: usage.room_bytes,
+            }),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The page of the cluster in the dashboard, and its summary on an overview.
 
-use super::{Cluster, ClusterMember, ClusterView, MemberDisk, MemberRole};
+use super::{Cluster, ClusterMember, ClusterUsage, ClusterView, MemberDisk, MemberRole};
 use crate::access::{Role, Scope};
 use crate::error::Error;
 use crate::runtime::dashboard::{Form, Html, Instant as _, Number as _, Visit, bar, spark};
@@ -42,6 +42,13 @@ impl ClusterMember {
 impl MemberDisk {
     fn used_bytes(&self) -> u64 {
         self.total_bytes.saturating_sub(self.free_bytes)
+    }
+}
+
+impl ClusterUsage {
+    /// Returns the size of the payloads at which the disks are full.
+    fn values_bytes_max(&self) -> Option<u64> {
+        Some(self.values_bytes?.saturating_add(self.room_bytes?))
     }
 }
 

@@ -133,7 +133,7 @@ settings! {
     memory_bytes: Option<u64> { "QUORATE_MEMORY_BYTES" "BYTES" Fallback::None, SERVE }
     /// activate a new machine level as soon as all replicas know it, without `quorate cluster upgrade`
     upgrade_automatically: bool { "QUORATE_UPGRADE_AUTOMATICALLY" "BOOL" Fallback::Text("0"), SERVE }
-    /// directory to which the leader writes regular backups: file:///path
+    /// directory or bucket to which the leader writes regular backups: file:///path or s3://bucket/prefix
     backup: Option<BackupLocation> { "QUORATE_BACKUP" "URL" Fallback::None, SERVE }
     /// time between two of these backups
     backup_every_ms: u64 { "QUORATE_BACKUP_EVERY_MS" "MS" Fallback::Text("3600000"), SERVE }

@@ -3,6 +3,8 @@
 //! A [`Service`] sends single requests. Everything else is the same for all services: retries, the detection of outages, the
 //! division of files into parts, and the continuation of downloads.
 
+#[cfg(feature = "node")]
+pub(crate) mod backups;
 #[cfg(any(feature = "azure", feature = "gcs"))]
 mod cloud;
 mod credentials;
@@ -32,6 +34,9 @@ use tokio::sync::Semaphore;
 pub(super) enum Access {
     Read,
     Write,
+    /// The bucket is never marked as down, because no work waits for it.
+    #[cfg_attr(not(feature = "node"), allow(dead_code, reason = "for backups"))]
+    Unmonitored,
 }
 
 #[derive(Clone)]

@@ -92,7 +92,7 @@ impl Bucket {
                 fault.is_none_or(|fault| fault.is_condition_unmet())
             }
             // The file need not exist, and a reader need not have access to it.
-            Access::Read => {
+            Access::Read | Access::Unmonitored => {
                 let key = self.probe_key();
                 let fault = self.service().get(&key, None, 0).await.err();
                 fault.is_none_or(|fault| {
@@ -108,7 +108,9 @@ impl Bucket {
 
     /// Marks the store as down, and probes it until it is back or the last handle is dropped.
     fn set_down(&self, fault: &Fault) {
-        if self.shared.is_down.swap(true, Ordering::Relaxed) {
+        if matches!(self.shared.access, Access::Unmonitored)
+            || self.shared.is_down.swap(true, Ordering::Relaxed)
+        {
             return;
         }
         tracing::warn!(store = %self, error = fault.to_string(), "the blob store is down; work pauses until it is back");

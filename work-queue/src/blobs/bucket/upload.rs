@@ -5,7 +5,7 @@
 //! services, so their interrupted uploads are discarded at once.
 
 use super::service::{StoredPart, Target};
-use super::{BlobError, Bucket, Fault, OWN, Source, list};
+use super::{BlobError, Bucket, Fault, OWN, Source, Store as _, list};
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use md5::{Digest as _, Md5};
@@ -19,6 +19,9 @@ use tokio_util::task::AbortOnDropHandle;
 const PART_BYTES: u64 = 8 << 20;
 /// The limit of S3 and Google on the parts of a file.
 const PARTS_MAX: u64 = 10_000;
+/// If the size of a file is unknown, a part has at least the size of all earlier ones divided by this number. The parts then grow
+/// from 11 GiB on, and reach their limit at 3 TiB.
+const GROWTH_SHARE: u64 = 1_500;
 /// The number of parts of one file that are sent at the same time.
 const IN_FLIGHT_MAX: usize = 4;
 /// The limit on the memory for the parts of all uploads to a store. Further uploads wait.
@@ -34,14 +37,24 @@ struct Part {
 struct Parts<'a> {
     bucket: &'a Bucket,
     source: &'a mut Source,
+    /// The size of the last part, unless the file has ended in it.
     part_bytes: usize,
+    /// The size of all parts so far.
+    offset: u64,
     /// The bytes that were read after the last part.
     rest: Bytes,
+}
+
+/// Returns the size of the part at this offset, in a file whose size may be unknown.
+fn part_bytes(size: Option<u64>, offset: u64) -> u64 {
+    let least = size.map_or(offset / GROWTH_SHARE, |size| size.div_ceil(PARTS_MAX));
+    least.max(PART_BYTES)
 }
 
 impl Parts<'_> {
     /// Returns the next part. Only the last one is shorter than `part_bytes`, and it may be empty.
     async fn next(&mut self) -> Result<Part, BlobError> {
+        self.part_bytes = part_bytes(self.source.size, self.offset) as usize;
         let size = self
             .source
             .size
@@ -62,6 +75,7 @@ impl Parts<'_> {
             let taken = self.rest.len().min(self.part_bytes - bytes.len());
             bytes.extend_from_slice(&self.rest.split_to(taken));
         }
+        self.offset += bytes.len() as u64;
         Ok(Part {
             bytes: bytes.into(),
             // The semaphore is never closed.
@@ -84,7 +98,8 @@ pub(super) async fn write(
     };
     let mut parts = Parts {
         bucket,
-        part_bytes: source.size.unwrap_or(0).div_ceil(PARTS_MAX).max(PART_BYTES) as usize,
+        part_bytes: 0,
+        offset: 0,
         source,
         rest: Bytes::new(),
     };
@@ -115,12 +130,20 @@ pub(super) async fn write(
             runtime.spawn(async move { upload.abort().await });
         }
     });
-    let Some(tags) = upload.send_parts(name, first, parts, &stored).await? else {
-        return Ok(false);
+    let is_stored = match upload.send_parts(name, first, parts, &stored).await {
+        Ok(None) => return Ok(false),
+        Ok(Some(tags)) => upload.complete(&tags).await.map_err(failed),
+        Err(error) => Err(error),
     };
-    let is_stored = upload.complete(&tags).await.map_err(failed)?;
+    if is_stored.is_err() {
+        if is_resumable || bucket.is_down() {
+            return is_stored;
+        }
+        // The process may end after this error, before the task of the guard would run.
+        upload.abort().await;
+    }
     scopeguard::ScopeGuard::into_inner(abort_if_interrupted);
-    Ok(is_stored)
+    is_stored
 }
 
 /// Interprets the response to the request that makes a file visible. Returns false if the name or the upload is already taken.
@@ -249,4 +272,25 @@ async fn resumable(
 /// Whether the ETag is the MD5 of the part. It never is in a bucket that encrypts with KMS, whose uploads therefore start again.
 fn has_etag(part: &Part, etag: &str) -> bool {
     etag.trim_matches('"') == hex(&Md5::digest(&part.bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_of_unknown_size_has_small_parts_at_first_and_can_have_terabytes() {
+        let (mut offset, mut last) = (0, 0);
+        for _ in 0..PARTS_MAX {
+            last = part_bytes(None, offset);
+            assert!(last == PART_BYTES || offset > 11 << 30, "{offset}");
+            assert!(
+                last <= BUFFER_BYTES_MAX.into() || offset > 90 << 30,
+                "{offset}"
+            );
+            offset += last;
+        }
+        // S3 accepts parts of up to 5 GiB.
+        assert!(offset > 3 << 40 && last < 5 << 30, "{offset} {last}");
+    }
 }

@@ -97,7 +97,7 @@ impl Value for BlobsUrl {
     }
 }
 
-/// The location of backups: a path or `file:///path`.
+/// The location of backups: a path or `file:///path`. The URL of a bucket, such as `s3://bucket/prefix/`, is stored as it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupLocation(pub PathBuf);
 
@@ -106,14 +106,17 @@ impl Value for BackupLocation {
         match text.split_once("://") {
             None => Ok(Self(text.into())),
             Some(("file", path)) if path.starts_with('/') => Ok(Self(path.into())),
-            Some(("s3", _)) => Err("backups in S3 are not implemented yet; use file:///absolute/path, and copy the files".to_owned()),
-            Some(_) => Err(format!("{:?} is not supported; use a path or file:///absolute/path", redact(text))),
+            Some(("s3" | "gs" | "az", _)) => BlobsUrl::parse(text).map(|url| Self(url.0.into())),
+            Some(_) => Err(format!(
+                "{:?} is not supported; use a path, file:///absolute/path, or s3://, gs:// or az://bucket/prefix/",
+                Self::show(text)
+            )),
         }
     }
 
     fn show(text: &str) -> String {
         if text.contains("://") {
-            redact(text)
+            BlobsUrl::show(text)
         } else {
             text.to_owned()
         }
@@ -190,6 +193,20 @@ mod tests {
         assert!(!Endpoints::show("http://user:hunter2,x@a:1").contains("hunter2"));
         assert_eq!(Endpoints::parse("https://a:1/").unwrap().0, ["https://a:1"]);
         assert!(Endpoints::parse(",").is_err());
+    }
+
+    #[test]
+    fn the_location_of_backups_keeps_a_url_and_displays_no_credential() {
+        let url = "s3://bucket/prefix/";
+        assert_eq!(BackupLocation::parse(url).unwrap().0.to_str(), Some(url));
+        for url in [
+            "az://c/?sig=hunter2",
+            "s3://key:hunter2@b",
+            "https://h/?sig=hunter2",
+        ] {
+            let shown = BackupLocation::parse(url).unwrap_err() + &BackupLocation::show(url);
+            assert!(!shown.contains("hunter2"), "{shown}");
+        }
     }
 
     #[test]
