@@ -26,6 +26,7 @@ static PROCESS: LazyLock<bool> = LazyLock::new(|| std::env::var_os(VARIABLE).is_
 
 thread_local! {
     static THREAD: Cell<bool> = const { Cell::new(false) };
+    static MIGRATION_ROWS: Cell<usize> = const { Cell::new(usize::MAX) };
 }
 
 /// Makes this thread run the next version or the current one. Used for simulated nodes.
@@ -36,6 +37,18 @@ pub fn run(next: bool) {
 /// Whether this thread or process runs the next version.
 pub fn is_running() -> bool {
     THREAD.get() || *PROCESS
+}
+
+/// Limits the rows that a migration visits in one log entry on this thread, so that it lasts long enough for simulated faults.
+#[doc(hidden)]
+pub fn limit_migration(rows: usize) {
+    MIGRATION_ROWS.set(rows);
+}
+
+/// Returns the limit of [`limit_migration`].
+#[doc(hidden)]
+pub fn migration_rows() -> usize {
+    MIGRATION_ROWS.get()
 }
 
 crate::planted_bugs! {

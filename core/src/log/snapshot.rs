@@ -88,10 +88,21 @@ impl<D: Disk> SnapshotWriter<D> {
     ///
     /// # Errors
     /// The disk is full or fails.
-    pub fn finish(mut self) -> Result<SnapshotMeta, LogError> {
+    pub fn finish(self) -> Result<SnapshotMeta, LogError> {
+        self.finish_after(|| Ok(()))
+    }
+
+    /// Like [`Self::finish`]. `before_name` runs when the file is complete and synced, so that it needs no more space.
+    pub(super) fn finish_after(
+        mut self,
+        before_name: impl FnOnce() -> Result<(), LogError>,
+    ) -> Result<SnapshotMeta, LogError> {
         self.append(&[])?;
         let name = file_name(&self.meta);
-        files::publish(&self.disk, &mut self.file, &self.temporary, &name)?;
+        let failed = |error| LogError::io(format!("cannot finish {name}"), error);
+        self.file.sync().map_err(failed)?;
+        before_name()?;
+        self.disk.rename(&self.temporary, &name).map_err(failed)?;
         self.finished = true;
         files::sync_dir(&self.disk)?;
         Ok(self.meta.clone())

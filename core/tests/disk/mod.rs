@@ -249,6 +249,11 @@ impl SimDisk {
         self.state().faults = faults;
     }
 
+    /// Whether the changes of [`Faults::power_off_after`] are used up.
+    pub fn is_off(&self) -> bool {
+        self.state().faults.power_off_after == Some(0)
+    }
+
     /// Flips a bit of a file durably, like bit rot. Panics if the file or the bit does not exist.
     pub fn flip(&self, name: &str, bit: u64) {
         let mut state = self.state();

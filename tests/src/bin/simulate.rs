@@ -173,8 +173,18 @@ fn missing(pattern: Pattern, sum: &Sum, seeds: u64) -> Vec<&'static str> {
         "removed members",
         "lost disks",
     ];
-    if pattern == Pattern::Election {
-        faults.push("actor pauses");
+    match pattern {
+        Pattern::Election => faults.push("actor pauses"),
+        Pattern::Queue => faults.extend([
+            "compactions",
+            "interrupted reclamations",
+            "interrupted snapshots",
+            "interrupted transfers",
+            "kept slices",
+            "repairs",
+            "responses from files",
+            "snapshots during migrations",
+        ]),
     }
     faults.retain(|fault| seeds >= SEEDS_FOR_ALL_FAULTS && !sum.faults.contains_key(fault));
     faults
@@ -202,7 +212,7 @@ type Known = (String, &'static (dyn std::any::Any + Sync));
 /// of seeds, and the tests of the replica and of the state machines create it directly.
 #[cfg(feature = "planted-bugs")]
 fn known(pattern: Pattern) -> Vec<Known> {
-    use quorate_core::{next_level, planted as core};
+    use quorate_core::{next_level, planted as core, value};
     use quorate_leader_election::machine::planted as election;
     use quorate_tests::sim::election::planted as client;
     use quorate_work_queue::machine::planted as queue;
@@ -216,6 +226,7 @@ fn known(pattern: Pattern) -> Vec<Known> {
     let bugs = except(&[], next_level::Bug::ALL).chain(except(&[], MembersBug::ALL));
     match pattern {
         Pattern::Queue => bugs
+            .chain(except(&[], value::Bug::ALL))
             .chain(except(
                 &[queue::Bug::ExpiryIgnoresExtension],
                 queue::Bug::ALL,

@@ -12,6 +12,7 @@ mod http;
 mod peers;
 mod submit;
 mod targets;
+mod values;
 
 pub use targets::TARGETS;
 

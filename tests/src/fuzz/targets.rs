@@ -1,7 +1,7 @@
 //! The table of targets. A new parser of outside bytes needs a row here.
 
 use super::http::{RUNTIME, seeds, send};
-use super::{Target, adapters, film, peers, submit};
+use super::{Target, adapters, film, peers, submit, values};
 use crate::sim::corpus::{self, Files};
 use axum::Router;
 use bytes::Bytes;
@@ -246,6 +246,11 @@ pub const TARGETS: &[Target] = &[
                 &meta, &slices,
             ))
         },
+    },
+    Target {
+        name: "values",
+        seeds: values::seeds,
+        run: values::import,
     },
     Target {
         name: "progress",

@@ -9,10 +9,10 @@ use super::store::{self, Store};
 use super::workload::Workload;
 use super::{election, queue, world};
 use crate::disk::SimDisk;
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{Context as _, bail, ensure};
 use quorate_core::log::{self, Disk, DiskFile as _, Identity, Log};
 use quorate_core::machine::StateMachine;
-use quorate_core::replica::{Output, Replica, SnapshotMeta};
+use quorate_core::replica::{Medium, Output, Replica, SnapshotMeta};
 use quorate_core::types::{ClockReading, MonoInstant, NodeId};
 use std::fs;
 use std::path::Path;
@@ -99,10 +99,11 @@ pub fn replay<M: StateMachine>(files: &Files) -> anyhow::Result<String> {
         mono: MonoInstant(1),
         wall_ms: 1,
     };
-    let (_, boot, restored) = Store::open::<M>(&disk, NODE).map_err(|error| anyhow!("{error}"))?;
+    let (_, boot, restored) = Store::open::<M>(&disk, NODE)?;
     let commit = boot.hard_state.commit;
     let config = replica_config(NODE, 0, 0);
     let mut replica = Replica::new(config, boot, restored, now).map_err(anyhow::Error::msg)?;
+    replica.store_values(Medium::Disk);
     let mut out = Vec::new();
     while replica.state_hash().0 < commit {
         let applied = replica.state_hash().0;

@@ -3,6 +3,7 @@
 //! The ledger does not depend on the state machine. It records requests, responses, and when each worker considered its
 //! lease valid, in true time. It reports which promise of docs/promises.md was broken.
 
+use super::contents::Contents;
 use super::rng::Rng;
 use super::workload::Record;
 use quorate_core::types::{LogTime, Name};
@@ -12,6 +13,9 @@ use std::sync::Arc;
 
 /// True time in nanoseconds since the start of the run.
 pub(crate) type SimTime = u64;
+
+/// The limit on reported violations. A few examples are sufficient, and the report remains readable.
+const EXAMPLES_MAX: usize = 20;
 
 /// A broken promise.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,6 +82,8 @@ pub(crate) struct Ledger {
     pub(crate) deletions: u64,
     /// The acknowledged runs of the pipeline, by their keys.
     pub(crate) runs: BTreeMap<u64, RunId>,
+    /// The bytes that the clients have sent and received.
+    pub(crate) contents: Contents,
     violations: BTreeSet<Violation>,
     /// Number of acknowledged enqueue requests.
     enqueued: u64,
@@ -89,14 +95,22 @@ pub(crate) struct Ledger {
 
 impl Record for Ledger {
     fn report_violation(&mut self, promise: &'static str, what: String) {
-        // A few examples are sufficient, and the report remains readable.
-        if self.violations.len() < 20 {
+        if self.violations.len() < EXAMPLES_MAX {
             self.violations.insert(Violation { promise, what });
         }
     }
 
     fn violations(&self) -> Vec<Violation> {
-        self.violations.iter().cloned().collect()
+        let wrong = self
+            .contents
+            .wrong
+            .iter()
+            .take(EXAMPLES_MAX)
+            .map(|what| Violation {
+                promise: "P1",
+                what: what.clone(),
+            });
+        self.violations.iter().cloned().chain(wrong).collect()
     }
 
     fn summary(&self) -> Vec<(&'static str, u64)> {
@@ -279,19 +293,16 @@ impl Ledger {
         }
     }
 
-    /// Returns one of the newest acknowledged jobs for a reader.
+    /// Returns an acknowledged job for a reader. It is usually one of the newest, whose state is about to change.
     pub(crate) fn some_job(&self, rng: &mut Rng) -> Option<JobId> {
-        let known: Vec<JobId> = self
-            .jobs
-            .iter()
-            .filter(|(_, record)| record.acked)
-            .map(|(id, _)| *id)
-            .collect();
-        let back = usize::try_from(rng.below(known.len().min(8) as u64)).unwrap_or(0);
-        known
-            .len()
-            .checked_sub(back + 1)
-            .and_then(|index| known.get(index).copied())
+        let known = self.jobs.iter().rev().filter(|(_, record)| record.acked);
+        let newest = if rng.chance(300) {
+            self.unique.len()
+        } else {
+            self.unique.len().min(8)
+        };
+        let back = usize::try_from(rng.below(newest as u64)).unwrap_or(0);
+        known.map(|(id, _)| *id).nth(back)
     }
 
     /// Checks a read that was sent at `sent`. `state` is `None` if the job was not found.

@@ -1,6 +1,6 @@
 //! Simulates a whole cluster with its clients deterministically, on one thread and in simulated time.
 //!
-//! Three replicas of a pattern run their production code (replica, state machine, log) with a simulated network,
+//! Three replicas of a pattern run their production code (replica, state machine, log, files of values) with a simulated network,
 //! simulated disks, and clocks of different rates. Simulated clients use them while faults occur, and in
 //! some runs an operator changes the members. A ledger checks the promises of docs/promises.md. Each pattern implements `workload::Workload`. The seed determines the run completely: two runs
 //! with the same seed have the same trace hash, which covers every input and output.
@@ -10,6 +10,7 @@
 
 mod actors;
 mod audit;
+mod contents;
 pub mod corpus;
 pub mod election;
 mod faults;

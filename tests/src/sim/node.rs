@@ -4,9 +4,10 @@ use super::ledger::SimTime;
 use super::store::Store;
 use quorate_core::machine::StateMachine;
 use quorate_core::next_level;
-use quorate_core::replica::{Config, Input, LogWrite, Output, Replica, SnapshotMeta, TICK};
+use quorate_core::replica::{Config, Input, LogWrite, Medium, Output, Replica, SnapshotMeta, TICK};
 use quorate_core::types::{ClockReading, ClusterId, GroupId, MonoInstant, NodeId};
-use std::collections::VecDeque;
+use quorate_core::value::Unwritten;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// A clock with its own rate and origin.
@@ -56,14 +57,14 @@ impl Clock {
 pub(crate) enum DiskWork {
     /// A write to the log.
     Write(u64, LogWrite),
-    /// The completion of a snapshot file.
-    SnapshotEnd(SnapshotMeta),
+    /// The completion of a snapshot, with its new values.
+    SnapshotEnd(SnapshotMeta, Unwritten),
 }
 
 /// The state of a running node. A crash loses it.
 pub(crate) struct RunningNode<M: StateMachine> {
     pub(crate) replica: Replica<M>,
-    /// Its log and snapshots.
+    /// Its log, snapshots and values.
     pub(crate) store: Store,
     /// When the next tick is due, by its own clock.
     pub(crate) tick_at: MonoInstant,
@@ -71,8 +72,6 @@ pub(crate) struct RunningNode<M: StateMachine> {
     pub(crate) disk_queue: VecDeque<DiskWork>,
     /// Whether a disk operation is in progress.
     pub(crate) disk_busy: bool,
-    /// The snapshot that is being written.
-    pub(crate) snapshot: Option<(SnapshotMeta, Vec<Vec<u8>>)>,
     /// True time of the earliest scheduled wake-up.
     pub(crate) wake_at: Option<SimTime>,
 }
@@ -93,6 +92,10 @@ pub(crate) struct SimNode<M: StateMachine> {
     pub(crate) clients_first: bool,
     /// Bytes of entries between two snapshots.
     pub(crate) snapshot_after_bytes: u64,
+    /// Bytes of entries and of values that stay in memory after a snapshot.
+    pub(crate) slack_bytes: u64,
+    /// The bit that the disk has flipped in each of these files.
+    pub(crate) flipped: BTreeMap<String, u64>,
     /// Whether the node runs the next version from its next start on.
     pub(crate) next: bool,
     /// The reason if the node cannot start again.
@@ -102,10 +105,13 @@ pub(crate) struct SimNode<M: StateMachine> {
 /// The cluster ID of every simulation.
 pub(crate) const CLUSTER: ClusterId = ClusterId(0x51_4d);
 
+/// The usual value of [`SimNode::slack_bytes`].
+pub(crate) const SLACK_BYTES: u64 = 4 << 10;
+
 /// Returns settings with low limits, so that snapshots, truncation and back-pressure occur within a short run.
 pub(crate) fn replica_config(node: NodeId, seed: u64, boot_nonce: u64) -> Config {
     Config {
-        log_slack_bytes: 4 << 10,
+        log_slack_bytes: SLACK_BYTES,
         snapshot_slice_bytes: 2 << 10,
         snapshot_pace: Duration::from_millis(1),
         append_bytes_max: 8 << 10,
@@ -119,26 +125,50 @@ impl<M: StateMachine> SimNode<M> {
         self.incarnation += 1;
         let nonce = seed ^ (self.incarnation << 32) ^ self.id.0;
         next_level::run(self.next);
-        let started = Store::open(&self.disk, self.id).and_then(|(store, boot, restored)| {
+        let opened = Store::open(&self.disk, self.id).map_err(|error| error.to_string());
+        let started = opened.and_then(|(store, boot, restored)| {
             let config = Config {
                 level: self.next.then_some(next_level::LEVEL),
                 snapshot_after_bytes: self.snapshot_after_bytes,
+                log_slack_bytes: self.slack_bytes,
                 ..replica_config(self.id, seed, nonce)
             };
-            let replica = Replica::new(config, boot, restored, self.clock.now(at))?;
+            let mut replica = Replica::new(config, boot, restored, self.clock.now(at))?;
+            replica.store_values(Medium::Disk);
             Ok(RunningNode {
                 replica,
                 store,
                 tick_at: self.clock.mono(at) + TICK,
                 disk_queue: VecDeque::new(),
                 disk_busy: false,
-                snapshot: None,
                 wake_at: None,
             })
         });
         match started {
             Ok(running) => self.running = Some(running),
             Err(reason) => self.ruined = Some(reason),
+        }
+    }
+
+    /// Restores the file with a flipped bit that the node has named as the reason why it cannot start. Returns whether there is one.
+    pub(crate) fn restore_damaged_file(&mut self) -> bool {
+        let is_named = |name: &String| self.ruined.as_ref().is_some_and(|it| it.contains(name));
+        let name = self.flipped.keys().find(|name| is_named(name)).cloned();
+        let Some((name, bit)) = name.and_then(|name| self.flipped.remove_entry(&name)) else {
+            return false;
+        };
+        self.disk.flip(&name, bit);
+        self.ruined = None;
+        true
+    }
+
+    /// Lets the disk stop after this number of changes, or never. This does nothing if it has stopped.
+    pub(crate) fn stop_disk_after(&self, changes: Option<u64>) {
+        if !self.disk.is_off() {
+            self.disk.set_faults(crate::disk::Faults {
+                power_off_after: changes,
+                ..Default::default()
+            });
         }
     }
 

@@ -8,7 +8,8 @@ use super::actors::{admin, pipeliner, planner, tenant};
 use super::audit::Audit;
 use super::ledger::{FinalJob, Ledger, SimTime};
 use super::node::Clock;
-use super::workload::{Effects, Record as _, Signal, Workload};
+use super::workload::{Call, CallResult, Effects, Fill, Record as _, Signal, Workload};
+use quorate_core::error::Error;
 use quorate_core::machine::{LeaderState, StateMachine};
 use quorate_core::next_level::Added;
 use quorate_core::types::{LogTime, MonoInstant, Name};
@@ -77,24 +78,51 @@ impl Workload for Queue {
         }
     }
 
-    fn is_settled(machine: &QueueStateMachine) -> bool {
-        let leader_state = QueueLeaderState::new(machine, MonoInstant(0));
-        let runs = pipeliner::runs(|query| machine.query(&leader_state, LogTime(0), 1, query));
-        runs.iter().all(|run| run.state.is_final()) && FinalState::of(machine).is_settled()
+    fn on_call(ledger: &mut Ledger, call: &Call<QueueStateMachine>) {
+        if let Call::Execute { command, .. } = call {
+            ledger.contents.sent(command);
+        }
     }
 
-    fn check_final_state(ledger: &mut Ledger, machine: &QueueStateMachine) {
-        let state = FinalState::of(machine);
+    fn on_result(ledger: &mut Ledger, result: &CallResult<QueueStateMachine>) {
+        match result {
+            CallResult::Executed(Ok((reply, _))) => ledger.contents.replied(reply),
+            CallResult::Answered(Ok(answer)) => ledger.contents.answered(answer),
+            _ => {}
+        }
+    }
+
+    fn is_settled(machine: &QueueStateMachine) -> bool {
+        let ask = reader(machine, &|_| {});
+        let runs = pipeliner::runs(&ask);
+        runs.iter().all(|run| run.state.is_final()) && FinalState::of(&ask).is_settled()
+    }
+
+    fn check_final_state(
+        ledger: &mut Ledger,
+        machine: &QueueStateMachine,
+        fill: Fill<'_, QueueStateMachine>,
+    ) {
+        let ask = reader(machine, fill);
+        let state = FinalState::of(&ask);
         ledger.settle(&state.jobs, &state.joined);
-        let leader_state = QueueLeaderState::new(machine, MonoInstant(0));
-        pipeliner::check_runs(ledger, |query| {
-            machine.query(&leader_state, LogTime(0), 1, query)
+        pipeliner::check_runs(ledger, &ask);
+        let queues = ask(Query::Queues {
+            after: None,
+            limit: 1_000,
         });
+        for queue in queues.and_then(Answer::queues).unwrap_or_default().0 {
+            for job in jobs(&ask, &queue.name) {
+                ledger.contents.job(&job);
+            }
+        }
         let read = |queue| {
             let queue = planner::name(queue);
-            let jobs = jobs(machine, &leader_state, &queue);
-            let view = machine.query(&leader_state, LogTime(0), 1, Query::Queue { queue });
-            (view.and_then(Answer::queue).ok(), jobs)
+            let jobs = jobs(&ask, &queue);
+            (
+                ask(Query::Queue { queue }).and_then(Answer::queue).ok(),
+                jobs,
+            )
         };
         let [(plans, planned), (_, letters), (_, ticks), (brief, kept)] = [
             planner::PLANS,
@@ -164,12 +192,21 @@ impl Marked for Queue {
     }
 }
 
+/// Returns a function that answers queries as a new leader does.
+fn reader<'a>(
+    machine: &'a QueueStateMachine,
+    fill: Fill<'a, QueueStateMachine>,
+) -> impl Fn(Query) -> Result<Answer, Error> + 'a {
+    let leader_state = QueueLeaderState::new(machine, MonoInstant(0));
+    move |query| {
+        let mut answer = machine.query(&leader_state, LogTime(0), 1, query)?;
+        fill(&mut answer);
+        Ok(answer)
+    }
+}
+
 /// Returns all jobs of a queue, oldest first.
-fn jobs(
-    machine: &QueueStateMachine,
-    leader_state: &QueueLeaderState,
-    queue: &Name,
-) -> Vec<JobView> {
+fn jobs(ask: &impl Fn(Query) -> Result<Answer, Error>, queue: &Name) -> Vec<JobView> {
     let (mut jobs, mut after) = (Vec::new(), None);
     loop {
         let query = Query::Jobs {
@@ -179,10 +216,7 @@ fn jobs(
             after,
             limit: 1_000,
         };
-        let (page, next) = machine
-            .query(leader_state, LogTime(0), 1, query)
-            .and_then(Answer::jobs)
-            .unwrap_or_default();
+        let (page, next) = ask(query).and_then(Answer::jobs).unwrap_or_default();
         jobs.extend(page);
         after = next;
         if after.is_none() {
@@ -200,10 +234,8 @@ pub(crate) struct FinalState {
 
 impl FinalState {
     /// Reads the state machine of the leader page by page, as a client would.
-    pub(crate) fn of(machine: &QueueStateMachine) -> Self {
-        let leader_state = QueueLeaderState::new(machine, MonoInstant(0));
-        let ask = |query| machine.query(&leader_state, LogTime(0), 1, query);
-        let jobs = jobs(machine, &leader_state, &actors::queue()).into_iter();
+    pub(crate) fn of(ask: &impl Fn(Query) -> Result<Answer, Error>) -> Self {
+        let jobs = jobs(ask, &actors::queue()).into_iter();
         let jobs = jobs.map(|job| FinalJob {
             id: job.id,
             state: job.state,

@@ -1,25 +1,43 @@
-//! The storage of a simulated node: the production log and snapshot files on a simulated disk.
+//! The storage of a simulated node: the production log, snapshots and files of values on a simulated disk.
 
 use super::node::{DiskWork, RunningNode};
 use crate::disk::SimDisk;
 use quorate_core::codec::CodecError;
-use quorate_core::log::{Identity, Log, SnapshotReader, SnapshotWriter};
+use quorate_core::log::values::{Reader, Sizes, SnapshotFiles, ValueFiles};
+use quorate_core::log::{Identity, Log, LogError, SnapshotReader};
 use quorate_core::machine::StateMachine;
 use quorate_core::replica::{
     Boot, Input, Member, Members, RestoredState, SnapshotMeta, SnapshotRestore,
 };
 use quorate_core::types::{ClusterId, NodeId};
+use quorate_core::value::slice::has_rows;
+use quorate_core::value::{Recent, Unreadable, ValueSource};
+use std::collections::BTreeSet;
 
 /// Small enough that a run creates many segments.
 const SEGMENT_BYTES: u64 = 16 * 1024;
 
+/// Small enough that values span blocks, and that a run creates many files.
+pub(crate) const SIZES: Sizes = Sizes {
+    block_bytes: 512,
+    file_bytes: 4 << 10,
+    cache_bytes: 1 << 10,
+};
+
 /// The result of [`Store::open`].
 pub(crate) type Opened<M> = (Store, Boot, Option<RestoredState<M>>);
 
-/// The open log of a running node.
+/// The open files of a running node.
 pub(crate) struct Store {
-    disk: SimDisk,
     log: Log<SimDisk>,
+    pub(crate) values: ValueFiles<SimDisk>,
+    pub(crate) snapshots: SnapshotFiles<SimDisk>,
+    /// The snapshot that is being written.
+    pub(crate) begun: Option<SnapshotMeta>,
+    /// The snapshot that the log has recorded.
+    base: Option<SnapshotMeta>,
+    /// The damaged blocks that the last attempt did not repair, and whether a response waited for them.
+    pub(crate) unrepaired: BTreeSet<(String, bool)>,
     writing: Vec<DiskWork>,
 }
 
@@ -37,54 +55,55 @@ impl Store {
     /// Opens the data after a crash, and restores the snapshot.
     ///
     /// # Errors
-    /// The log cannot be opened.
-    pub(crate) fn open<M: StateMachine>(disk: &SimDisk, node: NodeId) -> Result<Opened<M>, String> {
-        let open = || {
-            let identity = Identity::load(disk, node)?.expect("it was formatted at the beginning");
-            let (log, recovered) = Log::open(disk.clone(), &identity, SEGMENT_BYTES)?;
-            Ok::<_, quorate_core::log::LogError>((
-                Self {
-                    disk: disk.clone(),
-                    log,
-                    writing: Vec::new(),
-                },
-                recovered.boot,
-                recovered.snapshot,
-            ))
-        };
-        let (store, boot, meta) = open().map_err(|error| error.to_string())?;
-        let restored = match &meta {
-            Some(meta) => Some(restore(meta, &store.read_snapshot(meta)?)?),
+    /// A file is missing or corrupt.
+    pub(crate) fn open<M: StateMachine>(disk: &SimDisk, node: NodeId) -> anyhow::Result<Opened<M>> {
+        let identity = Identity::load(disk, node)?.expect("it was formatted at the beginning");
+        let (log, recovered) = Log::open(disk.clone(), &identity, SEGMENT_BYTES)?;
+        let values = ValueFiles::open(disk.clone(), recovered.snapshot.as_ref(), SIZES)?;
+        let restored = match &recovered.snapshot {
+            Some(meta) => {
+                let rows: Result<Vec<_>, _> = values.rows(meta)?.collect();
+                Some(restore(meta, &rows?)?)
+            }
             None => None,
         };
-        Ok((store, boot, restored))
-    }
-
-    /// Returns the slices of a stored snapshot.
-    ///
-    /// # Errors
-    /// The snapshot is missing or incomplete.
-    pub(crate) fn read_snapshot(&self, meta: &SnapshotMeta) -> Result<Vec<Vec<u8>>, String> {
-        slices(&self.disk, meta).map_err(|error| error.to_string())
-    }
-
-    /// Stores and syncs a snapshot with its final name.
-    ///
-    /// # Errors
-    /// The disk failed.
-    pub(crate) fn store_snapshot(
-        &self,
-        meta: &SnapshotMeta,
-        slices: &[Vec<u8>],
-    ) -> Result<(), String> {
-        let store = || {
-            let mut writer = SnapshotWriter::begin(self.disk.clone(), meta.clone())?;
-            for slice in slices {
-                writer.slice(slice)?;
-            }
-            writer.finish().map(|_| ())
+        let store = Self {
+            log,
+            snapshots: SnapshotFiles::new(values.clone()),
+            values,
+            begun: None,
+            base: recovered.snapshot,
+            unrepaired: BTreeSet::new(),
+            writing: Vec::new(),
         };
-        store().map_err(|error: quorate_core::log::LogError| error.to_string())
+        Ok((store, recovered.boot, restored))
+    }
+
+    /// Stores and restores a snapshot that a peer has exported from the address `from` on.
+    ///
+    /// # Errors
+    /// The snapshot is malformed, or the disk failed.
+    pub(crate) fn import<M: StateMachine>(
+        &self,
+        (meta, from): (&SnapshotMeta, u64),
+        slices: &[Vec<u8>],
+    ) -> anyhow::Result<RestoredState<M>> {
+        let mut import = self.values.import(meta.clone(), from)?;
+        slices.iter().try_for_each(|slice| import.slice(slice))?;
+        let restored = restore(meta, slices)?;
+        import.finish()?;
+        Ok(restored)
+    }
+
+    /// Reads all rows and values of the recorded snapshot.
+    ///
+    /// # Errors
+    /// One of them is missing or damaged.
+    pub(crate) fn scrub(&self) -> Result<(), LogError> {
+        let Some(meta) = &self.base else {
+            return Ok(());
+        };
+        self.values.export(meta, 0)?.try_for_each(|it| it.map(drop))
     }
 }
 
@@ -95,29 +114,38 @@ impl Store {
 pub(crate) fn restore<M: StateMachine>(
     meta: &SnapshotMeta,
     slices: &[Vec<u8>],
-) -> Result<RestoredState<M>, String> {
-    let restored = || {
-        let mut restore = SnapshotRestore::new(meta.clone());
-        for slice in slices {
-            restore.slice(slice)?;
-        }
-        restore.finish()
-    };
-    restored().map_err(|error: CodecError| error.to_string())
+) -> Result<RestoredState<M>, CodecError> {
+    let mut restore = SnapshotRestore::new(meta.clone());
+    for slice in slices.iter().filter(|slice| has_rows(slice)) {
+        restore.slice(slice)?;
+    }
+    restore.finish()
 }
 
-/// Returns the slices of a stored snapshot.
+/// Returns the slices of a snapshot file.
 ///
 /// # Errors
 /// The snapshot is missing or incomplete.
-pub(crate) fn slices(
-    disk: &SimDisk,
-    meta: &SnapshotMeta,
-) -> Result<Vec<Vec<u8>>, quorate_core::log::LogError> {
+pub(crate) fn slices(disk: &SimDisk, meta: &SnapshotMeta) -> Result<Vec<Vec<u8>>, LogError> {
     SnapshotReader::open(disk, meta)?.collect()
 }
 
+/// The values in the memory and in the files of a node.
+pub(crate) struct AllValues<'a>(&'a Recent, Reader<SimDisk>);
+
+impl ValueSource for AllValues<'_> {
+    fn read(&mut self, address: u64) -> Result<&[u8], Unreadable> {
+        self.0.get(address).map_or_else(|| self.1.read(address), Ok)
+    }
+}
+
 impl<M: StateMachine> RunningNode<M> {
+    /// Returns the values of the node if they are active.
+    pub(crate) fn values(&self) -> Option<AllValues<'_>> {
+        let recent = self.replica.values()?.recent();
+        Some(AllValues(recent, self.store.values.view().scanner()))
+    }
+
     /// Starts all queued operations of the disk. They are complete when [`RunningNode::end_writes`] is called.
     pub(crate) fn begin_writes(&mut self) {
         self.store.writing.extend(self.disk_queue.drain(..));
@@ -126,32 +154,31 @@ impl<M: StateMachine> RunningNode<M> {
     /// Completes the operations of the disk, syncs them, and returns the resulting inputs.
     ///
     /// # Errors
-    /// The log failed.
-    pub(crate) fn end_writes(&mut self) -> Result<Vec<Input<M>>, String> {
+    /// The disk failed.
+    pub(crate) fn end_writes(&mut self) -> Result<Vec<Input<M>>, LogError> {
+        let store = &mut self.store;
         let mut inputs = Vec::new();
-        let mut last = None;
-        for work in std::mem::take(&mut self.store.writing) {
+        let (mut last, mut recorded) = (None, None);
+        for work in std::mem::take(&mut store.writing) {
             match work {
                 DiskWork::Write(ticket, write) => {
-                    self.store
-                        .log
-                        .append(&write)
-                        .map_err(|error| error.to_string())?;
-                    last = Some(ticket);
+                    store.log.append(&write)?;
+                    (last, recorded) = (Some(ticket), write.snapshot.or(recorded));
                 }
-                DiskWork::SnapshotEnd(meta) => {
-                    if let Some((begun, slices)) =
-                        self.snapshot.take_if(|(begun, _)| *begun == meta)
-                    {
-                        self.store.store_snapshot(&begun, &slices)?;
-                        inputs.push(Input::SnapshotStored(begun));
+                DiskWork::SnapshotEnd(meta, new) => {
+                    if store.begun.take_if(|begun| *begun == meta).is_some() {
+                        inputs.extend(store.snapshots.end(&new)?.map(Input::SnapshotStored));
                     }
                 }
             }
         }
         if let Some(ticket) = last {
-            self.store.log.sync().map_err(|error| error.to_string())?;
+            store.log.sync()?;
             inputs.push(Input::Persisted { ticket });
+        }
+        if let Some(meta) = recorded {
+            store.values.recorded(meta.index);
+            store.base = Some(meta);
         }
         Ok(inputs)
     }

@@ -78,6 +78,12 @@ pub(crate) trait Workload: Sized + Debug {
     /// Handles the end of the run.
     fn finish(actor: &mut Self::Actor, at: SimTime, clock: &Clock, ledger: &mut Self::Ledger);
 
+    /// Records a call that has reached a node.
+    fn on_call(_ledger: &mut Self::Ledger, _call: &Call<Self::Machine>) {}
+
+    /// Checks a response that leaves a node.
+    fn on_result(_ledger: &mut Self::Ledger, _result: &CallResult<Self::Machine>) {}
+
     /// Handles an event of an entry that a node applied.
     fn on_event(
         _ledger: &mut Self::Ledger,
@@ -93,8 +99,15 @@ pub(crate) trait Workload: Sized + Debug {
     fn is_settled(machine: &Self::Machine) -> bool;
 
     /// Compares the record with the final state.
-    fn check_final_state(ledger: &mut Self::Ledger, machine: &Self::Machine);
+    fn check_final_state(
+        ledger: &mut Self::Ledger,
+        machine: &Self::Machine,
+        fill: Fill<'_, Self::Machine>,
+    );
 }
+
+/// Replaces the placeholders in an answer with their values.
+pub(crate) type Fill<'a, M> = &'a dyn Fn(&mut <M as StateMachine>::Answer);
 
 /// The record of what the actors of a run saw.
 pub(crate) trait Record: Default {

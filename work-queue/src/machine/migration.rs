@@ -54,7 +54,10 @@ impl QueueStateMachine {
     /// Visits the next rows. New rows store their values themselves.
     pub(super) fn advance_migration(&mut self) {
         let end = self.values.end() + BYTES_MAX;
-        for _ in 0..self.capacity.steps {
+        let rows = self.capacity.steps;
+        #[cfg(feature = "next-level")]
+        let rows = rows.min(quorate_core::next_level::migration_rows());
+        for _ in 0..rows {
             if !self.is_migrating() || self.values.end() >= end {
                 return;
             }

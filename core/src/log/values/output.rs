@@ -124,10 +124,15 @@ impl<D: Disk> Output<D> {
         Ok(())
     }
 
+    /// Completes and syncs the last file.
+    pub(super) fn complete(&mut self) -> Result<(), LogError> {
+        self.write_pending()?;
+        self.end_file()
+    }
+
     /// Makes the files durable under their final names, and then readable.
     pub(super) fn publish(mut self) -> Result<(), LogError> {
-        self.write_pending()?;
-        self.end_file()?;
+        self.complete()?;
         if self.files.is_empty() {
             return Ok(());
         }

@@ -62,15 +62,20 @@ impl<D: Disk> Unfinished<D> {
             index: self.index,
             live: Arc::new(live),
         };
-        self.values.publish()?;
-        self.rows.publish()?;
-        let state = self.store.state();
-        let (files, is_overtaken) = (Arc::clone(&state.files), state.base.index > root.index);
-        drop(state);
-        if !is_overtaken && !planted::is_active(Bug::InstalledWithoutValues) {
-            files.check_has(&root)?;
-        }
-        let meta = self.file.finish()?;
+        // Published files stay until a later snapshot is recorded. On a full disk, they would use the space that it needs.
+        self.values.complete()?;
+        self.rows.complete()?;
+        let meta = self.file.finish_after(|| {
+            self.values.publish()?;
+            self.rows.publish()?;
+            let state = self.store.state();
+            let (files, is_overtaken) = (Arc::clone(&state.files), state.base.index > root.index);
+            drop(state);
+            if is_overtaken || planted::is_active(Bug::InstalledWithoutValues) {
+                return Ok(());
+            }
+            files.check_has(&root)
+        })?;
         self.store.stored(root);
         Ok(meta)
     }

@@ -3,15 +3,18 @@
 use super::{Unreadable, ValueSource};
 use bytes::Bytes;
 use std::collections::VecDeque;
+use std::ops::Range;
 
 /// The size of the allocations. Few large ones are cheaper to share with a snapshot and to free than one for each value.
-const CHUNK_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 16 << 10;
 
 /// The bytes of a contiguous range of addresses. A clone shares all chunks but the last.
 #[derive(Clone, Default)]
 pub struct Recent {
     /// The address of the first chunk.
     start: u64,
+    /// The addresses below this one are forgotten, even if their chunk is not freed yet.
+    first: u64,
     /// The chunks that have `CHUNK_BYTES`.
     full: VecDeque<Bytes>,
     last: Vec<u8>,
@@ -21,6 +24,7 @@ impl Recent {
     pub(super) fn starting_at(start: u64) -> Self {
         Self {
             start,
+            first: start,
             ..Self::default()
         }
     }
@@ -40,17 +44,28 @@ impl Recent {
         self.last.extend_from_slice(bytes);
     }
 
-    /// Frees the chunks that end at this address or before it.
+    /// Forgets the addresses below this one, and frees the chunks that have no others.
     pub(super) fn forget_below(&mut self, address: u64) {
+        self.first = self.first.max(address);
         while self.start + CHUNK_BYTES as u64 <= address && self.full.pop_front().is_some() {
             self.start += CHUNK_BYTES as u64;
         }
     }
 
+    /// Returns the bytes of a range without a copy, if one full chunk contains them. They keep that chunk in memory.
+    #[inline]
+    pub fn share(&self, range: &Range<u64>) -> Option<Bytes> {
+        let bytes = self
+            .get(range.start)?
+            .get(..(range.end - range.start) as usize)?;
+        let chunk = (range.start - self.start) as usize / CHUNK_BYTES;
+        Some(self.full.get(chunk)?.slice_ref(bytes))
+    }
+
     /// Returns the bytes from this address to the end of its chunk.
     #[inline]
     pub fn get(&self, address: u64) -> Option<&[u8]> {
-        if !(self.start..self.end()).contains(&address) {
+        if !(self.first..self.end()).contains(&address) {
             return None;
         }
         let offset = usize::try_from(address - self.start).ok()?;
@@ -69,6 +84,6 @@ impl ValueSource for &Recent {
 
 impl std::fmt::Debug for Recent {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Recent({}..{})", self.start, self.end())
+        write!(f, "Recent({}..{})", self.first, self.end())
     }
 }

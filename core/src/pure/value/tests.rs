@@ -72,13 +72,14 @@ fn values_stay_in_memory_until_they_are_written_and_leave_the_cache() {
     let all = [0, 1, 65_535, 65_536, 200_000, 7]
         .map(|len| Bytes::from_iter((0..len).map(|at| (at % 251) as u8)));
     let stored = all.clone().map(|bytes| values.store(bytes));
-    values.written(10, 0);
+    values.written(1, 0);
     values.written(values.end(), values.end());
-    for (value, bytes) in stored.iter().zip(&all) {
+    assert_eq!(values.recent().get(0), None);
+    for (value, bytes) in stored.iter().zip(&all).skip(2) {
         assert_eq!(content(&values, value), *bytes);
     }
     values.written(values.end(), 7);
-    assert_eq!(values.recent().get(0), None);
+    assert_eq!(values.recent().get(values.end() - 8), None);
     assert_eq!(content(&values, &stored[5]), all[5]);
 }
 

@@ -51,7 +51,8 @@ impl Producer {
             job.payload = if poison {
                 POISON.to_vec()
             } else {
-                format!("{}-{number}", self.actor).into_bytes()
+                let text = format!("{}-{number}-{place} ", self.actor);
+                text.repeat(effects.rng.pick(&[1, 1, 2, 12])).into_bytes()
             }
             .into();
             job.priority = u8::try_from(effects.rng.below(3)).unwrap_or(0);
@@ -81,8 +82,14 @@ impl Producer {
         if insisting.number != number || !insisting.settled(result, effects) {
             return;
         }
-        if let CallResult::Executed(Ok((Reply::Enqueued(ids), _))) = result {
-            for (place, (id, _)) in ids.iter().enumerate() {
+        if let CallResult::Executed(Ok((Reply::Enqueued(ids), _))) = result
+            && let Call::Execute {
+                command: Command::Enqueue { jobs, .. },
+                ..
+            } = &insisting.call
+        {
+            for (place, ((id, _), new)) in ids.iter().zip(jobs).enumerate() {
+                effects.ledger.contents.payload(*id, &new.payload);
                 effects.ledger.enqueue_acked(
                     (self.actor << 40) | (*job << 8) | place as u64,
                     &queue(),

@@ -280,7 +280,7 @@ impl Worker {
                 delay_ms: Some(effects.rng.below(200)),
                 exit_code: Some(1),
                 signal: None,
-                log_tail: Arc::from(""),
+                log_tail: format!("log of {lease}").into(),
                 uncounted,
                 log: None,
             });

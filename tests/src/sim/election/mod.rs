@@ -14,7 +14,7 @@ use super::faults::{Faults, TargetedFault};
 use super::ledger::SimTime;
 use super::node::Clock;
 use super::rng::Rng;
-use super::workload::{Effects, Record as _, Signal, Workload};
+use super::workload::{Effects, Fill, Record as _, Signal, Workload};
 use candidate::Candidate;
 use ledger::Ledger;
 use operator::Operator;
@@ -170,7 +170,11 @@ impl Workload for Elections {
         })
     }
 
-    fn check_final_state(ledger: &mut Ledger, machine: &ElectionStateMachine) {
+    fn check_final_state(
+        ledger: &mut Ledger,
+        machine: &ElectionStateMachine,
+        _: Fill<'_, ElectionStateMachine>,
+    ) {
         if !Self::is_settled(machine) {
             ledger.report_violation(
                 "P11",

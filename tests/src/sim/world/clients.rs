@@ -32,6 +32,7 @@ impl<P: Workload> World<P> {
         number: u64,
         call: Call<P::Machine>,
     ) {
+        P::on_call(&mut self.ledger, &call);
         let via = node;
         let (request, kind, wait_ms) = call.into_request();
         let (node, request) = match self.forward(via, request) {
@@ -89,7 +90,7 @@ impl<P: Workload> World<P> {
         request: RequestId,
         result: Result<Response<P::Machine>, Error>,
     ) {
-        if request == ACTIVATION || self.operator.receives(request, &result) {
+        if request == UNWATCHED || self.operator.receives(request, &result) {
             return;
         }
         let Some(waiter) = self.requests.remove(&(node, request)) else {
@@ -106,6 +107,7 @@ impl<P: Workload> World<P> {
             Err(error) => Err(error),
         };
         let result = CallResult::new(waiter.kind, result);
+        P::on_result(&mut self.ledger, &result);
         self.reply(waiter.actor, waiter.incarnation, waiter.number, result);
     }
 

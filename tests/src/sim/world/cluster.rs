@@ -1,13 +1,19 @@
-//! Passes inputs, messages, disk operations and snapshots to the nodes.
+//! Passes inputs, messages and disk operations to the nodes.
 
 use super::*;
-use quorate_core::next_level;
 
 impl<P: Workload> World<P> {
     pub(super) fn is_current(&self, node: NodeId, incarnation: u64) -> bool {
         self.nodes
             .get(&node)
             .is_some_and(|node| node.incarnation == incarnation && node.running.is_some())
+    }
+
+    /// Returns a node if it is running, and switches to its version.
+    pub(super) fn running(&mut self, id: NodeId) -> Option<&mut RunningNode<P::Machine>> {
+        let node = self.nodes.get_mut(&id)?;
+        next_level::run(node.next);
+        node.running.as_mut()
     }
 
     /// Passes an input to a node, or delays it while the node is paused.
@@ -54,6 +60,8 @@ impl<P: Workload> World<P> {
             return;
         }
         node.turn(self.now, &mut out);
+        let incarnation = node.incarnation;
+        self.begin_loads(id, incarnation);
         for output in out {
             self.output(id, output);
         }
@@ -103,47 +111,13 @@ impl<P: Workload> World<P> {
                 }
             }
             Output::SendSnapshot { to, message, meta } => {
-                self.send_snapshot(id, to, message, &meta);
+                self.send_snapshot(id, to, message, meta);
             }
-            Output::Snapshot(SnapshotJob::Begin(meta)) => {
-                if let Some(running) = self
-                    .nodes
-                    .get_mut(&id)
-                    .and_then(|node| node.running.as_mut())
-                {
-                    running.snapshot = Some((meta, Vec::new()));
-                }
-            }
-            Output::Snapshot(SnapshotJob::Slice(slice)) => {
-                if let Some((_, slices)) = self
-                    .nodes
-                    .get_mut(&id)
-                    .and_then(|node| node.running.as_mut())
-                    .and_then(|running| running.snapshot.as_mut())
-                {
-                    slices.push(slice);
-                }
-                if let Some(node) = self.nodes.get_mut(&id) {
-                    node.step(self.now, Input::SnapshotSliceWritten);
-                }
-            }
-            Output::Snapshot(SnapshotJob::End) => {
-                let meta = self
-                    .nodes
-                    .get(&id)
-                    .and_then(|node| node.running.as_ref())
-                    .and_then(|running| running.snapshot.as_ref())
-                    .map(|(meta, _)| meta.clone());
-                if let Some(meta) = meta {
-                    self.count("snapshots");
-                    self.disk_work(id, DiskWork::SnapshotEnd(meta));
-                }
-            }
+            Output::Snapshot(job) => self.snapshot_job(id, job),
             Output::Response {
                 id: request,
                 result,
             } => self.respond(id, request, result),
-            Output::Snapshot(SnapshotJob::Discard(_)) => {}
             Output::Events(events) => {
                 for event in &events {
                     P::on_event(&mut self.ledger, id, event);
@@ -163,11 +137,7 @@ impl<P: Workload> World<P> {
     }
 
     pub(super) fn disk_work(&mut self, id: NodeId, work: DiskWork) {
-        if let Some(running) = self
-            .nodes
-            .get_mut(&id)
-            .and_then(|node| node.running.as_mut())
-        {
+        if let Some(running) = self.running(id) {
             running.disk_queue.push_back(work);
         }
     }
@@ -200,103 +170,25 @@ impl<P: Workload> World<P> {
     }
 
     pub(super) fn disk_done(&mut self, id: NodeId) {
-        let Some(running) = self
-            .nodes
-            .get_mut(&id)
-            .and_then(|node| node.running.as_mut())
-        else {
+        let Some(running) = self.running(id) else {
             return;
         };
-        let inputs = running.end_writes();
+        let inputs = match running.end_writes() {
+            Ok(inputs) => inputs,
+            Err(error) => return self.disk_failed(id, "interrupted writes", &error),
+        };
         running.disk_busy = false;
-        match inputs {
-            Ok(inputs) => {
-                for input in inputs {
-                    if let Some(node) = self.nodes.get_mut(&id) {
-                        node.step(self.now, input);
-                    }
-                }
-                self.turn(id);
+        let has_stored = inputs
+            .iter()
+            .any(|it| matches!(it, Input::SnapshotStored(_)));
+        for input in inputs {
+            if let Some(node) = self.nodes.get_mut(&id) {
+                node.step(self.now, input);
             }
-            Err(reason) => self.fatal.push(format!("node {id}: {reason}")),
         }
-    }
-
-    pub(super) fn send_snapshot(
-        &mut self,
-        id: NodeId,
-        to: NodeId,
-        message: RaftMessage,
-        meta: &SnapshotMeta,
-    ) {
-        let Some(node) = self.nodes.get(&id) else {
-            return;
-        };
-        let incarnation = node.incarnation;
-        let slices = node
-            .running
-            .as_ref()
-            .and_then(|running| running.store.read_snapshot(meta).ok());
-        let arrives = self.network.passes(id, to) && !self.rng.chance(self.faults.drop_permille);
-        let at = self.now + self.rng.range(1, 50) * MS;
-        let ok = match slices {
-            Some(slices) if arrives => {
-                self.count("snapshots sent");
-                self.at(
-                    at,
-                    Event::Transferred {
-                        to,
-                        from: id,
-                        message,
-                        meta: meta.clone(),
-                        slices,
-                    },
-                );
-                true
-            }
-            _ => false,
-        };
-        self.at(
-            at + MS,
-            Event::TransferEnded {
-                node: id,
-                incarnation,
-                to,
-                ok,
-            },
-        );
-    }
-
-    pub(super) fn transferred(
-        &mut self,
-        to: NodeId,
-        from: NodeId,
-        message: RaftMessage,
-        meta: &SnapshotMeta,
-        slices: &[Vec<u8>],
-    ) {
-        let Some(node) = self.nodes.get_mut(&to) else {
-            return;
-        };
-        let next = node.next;
-        let Some(running) = &mut node.running else {
-            return;
-        };
-        next_level::run(next);
-        let stored = running.store.store_snapshot(meta, slices);
-        match stored.and_then(|()| restore(meta, slices)) {
-            Ok(restored) => {
-                P::on_event_gap(&mut self.ledger, to);
-                self.input(
-                    to,
-                    Input::SnapshotReceived {
-                        from,
-                        message,
-                        restored: Box::new(restored),
-                    },
-                );
-            }
-            Err(reason) => self.fatal.push(format!("node {to}: {reason}")),
+        self.turn(id);
+        if has_stored {
+            self.reclaim_before_record(id);
         }
     }
 }

@@ -3,33 +3,39 @@
 mod clients;
 mod cluster;
 mod members;
+mod migration;
 mod random_faults;
+mod snapshots;
 mod targeted_faults;
 mod upgrade;
+mod values;
 
 use crate::disk::SimDisk;
 use crate::sim::faults::Faults;
 use crate::sim::ledger::SimTime;
 use crate::sim::network::Network;
-use crate::sim::node::{CLUSTER, Clock, DiskWork, SimNode};
+use crate::sim::node::{CLUSTER, Clock, DiskWork, RunningNode, SLACK_BYTES, SimNode};
 use crate::sim::quorums::{Breach, Quorums};
 use crate::sim::report::Report;
 use crate::sim::rng::Rng;
-use crate::sim::store::{Store, restore};
+use crate::sim::store::Store;
 use crate::sim::workload::{Call, CallResult, Effects, Kind, Record as _, Signal, Workload};
 use members::Operator;
 use quorate_core::error::Error;
 use quorate_core::machine::StateMachine;
+use quorate_core::next_level;
 use quorate_core::replica::{
     Input, Member, Members, Output, PeerReport, Request, RequestId, Response, SnapshotJob,
     SnapshotMeta, Status,
 };
 use quorate_core::types::{DiskId, LogIndex, NodeId};
 use quorate_proto::peer::RaftMessage;
+use snapshots::Transfer;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::time::Duration;
 use upgrade::Upgrade;
+use values::{Load, Storage};
 
 /// The options of a run.
 #[derive(Clone, Copy, Debug)]
@@ -61,8 +67,8 @@ impl Default for Options {
 
 const MS: u64 = 1_000_000;
 
-/// The ID of requests to activate a machine level, whose responses are ignored.
-const ACTIVATION: RequestId = RequestId(0);
+/// The ID of requests for an activation or a snapshot, whose responses are ignored.
+const UNWATCHED: RequestId = RequestId(0);
 
 #[allow(clippy::large_enum_variant, reason = "an event lives for one step")]
 #[derive(Debug)]
@@ -77,9 +83,7 @@ enum Event<M: StateMachine> {
     Transferred {
         to: NodeId,
         from: NodeId,
-        message: RaftMessage,
-        meta: SnapshotMeta,
-        slices: Vec<Vec<u8>>,
+        transfer: Transfer,
     },
     /// The transfer of a snapshot ended at the sender.
     TransferEnded {
@@ -94,6 +98,19 @@ enum Event<M: StateMachine> {
     },
     /// The disk of a node has completed its operations.
     DiskDone {
+        node: NodeId,
+        incarnation: u64,
+    },
+    /// A node reads the values of a response.
+    Load {
+        node: NodeId,
+        incarnation: u64,
+        load: Load<M>,
+    },
+    /// A node repairs its files of values, and reclaims their space.
+    Upkeep,
+    /// A node crashes at a chosen moment.
+    Interrupt {
         node: NodeId,
         incarnation: u64,
     },
@@ -129,6 +146,7 @@ enum Event<M: StateMachine> {
     ActorCrash,
     ActorPause,
     WallJump,
+    Flip,
     /// A targeted fault, or the next part of one.
     TargetedFault,
     CutLeader,
@@ -136,6 +154,8 @@ enum Event<M: StateMachine> {
     Upgrade,
     /// An operator activates the next machine level.
     Activate,
+    /// An operator activates the machine level that moves the values out of the rows.
+    Migrate,
     /// An operator changes the members or the leader.
     Operate,
     LoseDisk,
@@ -214,6 +234,9 @@ struct World<P: Workload> {
     /// Whether the next renewal that arrives at a leader pauses it.
     pause_is_due: bool,
     upgrade: Option<Upgrade>,
+    storage: Storage,
+    /// The time until which the cluster stays at the first machine level.
+    migrates_at: Option<SimTime>,
     trace: Option<u64>,
     steps: u64,
     counts: BTreeMap<&'static str, u64>,
@@ -236,7 +259,7 @@ pub(super) fn record<P: Workload>(seed: u64, node: NodeId) -> SimDisk {
         ..Options::default()
     };
     let mut world = World::<P>::new(seed);
-    world.upgrade = None;
+    (world.upgrade, world.migrates_at, world.storage.rotting) = (None, None, None);
     for actor in P::actors_of_the_corpus() {
         world.settle_in(actor);
     }
@@ -272,6 +295,8 @@ impl<P: Workload> World<P> {
             winding_down: false,
             pause_is_due: false,
             upgrade: Upgrade::draw(seed),
+            storage: Storage::draw::<P::Machine>(seed),
+            migrates_at: migration::draw::<P::Machine>(seed),
             trace: None,
             steps: 0,
             counts: BTreeMap::new(),
@@ -315,6 +340,7 @@ impl<P: Workload> World<P> {
             .changes_members
             .unwrap_or(Operator::is_in_seed(self.seed));
         self.quorums = changes_members.then(Quorums::default);
+        self.storage.rotting.take_if(|_| changes_members);
         let members: Members = (1..=3).map(|n| members::node_with(n, n)).collect();
         for member in &members.all {
             let next = self.begins_next();
@@ -344,6 +370,8 @@ impl<P: Workload> World<P> {
             paused_until: 0,
             clients_first: false,
             snapshot_after_bytes: self.snapshot_after_bytes,
+            slack_bytes: self.storage.slack_bytes,
+            flipped: BTreeMap::new(),
             next,
             ruined: None,
         };
@@ -398,20 +426,14 @@ impl<P: Workload> World<P> {
                 if let Some(sender) = self.nodes.get(&from) {
                     let report = PeerReport {
                         wall_ms: sender.clock.now(self.now).wall_ms,
-                        level: sender.level(),
+                        level: self.reported_level(sender),
                         ..PeerReport::default()
                     };
                     self.input(to, Input::Peer { node: from, report });
                 }
                 self.input(to, Input::Message { from, message });
             }
-            Event::Transferred {
-                to,
-                from,
-                message,
-                meta,
-                slices,
-            } => self.transferred(to, from, message, &meta, &slices),
+            Event::Transferred { to, from, transfer } => self.transferred(to, from, transfer),
             Event::TransferEnded {
                 node,
                 incarnation,
@@ -437,6 +459,22 @@ impl<P: Workload> World<P> {
                     self.input(node, input);
                 }
             }
+            Event::Load {
+                node,
+                incarnation,
+                load,
+            } => {
+                if self.is_current(node, incarnation) {
+                    self.load(node, incarnation, load);
+                }
+            }
+            Event::Upkeep => self.upkeep(),
+            Event::Interrupt { node, incarnation } => {
+                if self.is_current(node, incarnation) {
+                    let power = self.rng.chance(self.faults.power_permille);
+                    self.crash_node(node, power);
+                }
+            }
             Event::Restart { node } => self.restart(node),
             Event::Call {
                 node,
@@ -457,10 +495,12 @@ impl<P: Workload> World<P> {
             Event::ActorCrash => self.actor_crash(),
             Event::ActorPause => self.actor_pause(),
             Event::WallJump => self.wall_jump(),
+            Event::Flip => self.flip(),
             Event::TargetedFault => self.inject_targeted_fault(),
             Event::CutLeader => self.cut_leader(),
             Event::Upgrade => self.upgrade(),
             Event::Activate => self.activate(),
+            Event::Migrate => self.migrate(),
             Event::Operate => self.operate(),
             Event::LoseDisk => self.lose_disk(),
             Event::SearchMembers => self.search_members(),
@@ -474,20 +514,22 @@ impl<P: Workload> World<P> {
         let over = || {
             self.is_upgraded()
                 && self.has_all_members()
-                && self.leading().is_some_and(P::is_settled)
+                && self
+                    .leading()
+                    .is_some_and(|it| P::is_settled(it.replica.machine()))
+                && (self.storage.rotting.is_none() || self.scrub().is_empty())
         };
         !self.fatal.is_empty() || over()
     }
 
-    /// Returns the state machine of the ready leader.
-    fn leading(&self) -> Option<&P::Machine> {
+    /// Returns the ready leader.
+    fn leading(&self) -> Option<&RunningNode<P::Machine>> {
         let (leader, _) = self
             .statuses
             .iter()
             .filter(|(id, status)| status.leader == Some(**id) && status.ready)
             .max_by_key(|(_, status)| status.term)?;
-        let running = self.nodes.get(leader)?.running.as_ref()?;
-        Some(running.replica.machine())
+        self.nodes.get(leader)?.running.as_ref()
     }
 
     fn finish(mut self) -> Report {
@@ -497,8 +539,18 @@ impl<P: Workload> World<P> {
             P::finish(&mut sim_actor.actor, now, &clock, &mut self.ledger);
         }
         let mut ledger = std::mem::take(&mut self.ledger);
+        // These come first, because they end the run early, and the ledger limits the number of violations.
+        for fatal in std::mem::take(&mut self.fatal)
+            .into_iter()
+            .chain(self.scrub())
+        {
+            ledger.report_violation("P10", fatal);
+        }
         match self.leading() {
-            Some(machine) => P::check_final_state(&mut ledger, machine),
+            Some(leader) => {
+                let machine = leader.replica.machine();
+                P::check_final_state(&mut ledger, machine, &|it| values::fill(leader, it));
+            }
             None => {
                 let what = "no leader serves after all faults ended";
                 ledger.report_violation("P11", what.to_owned());
@@ -511,9 +563,6 @@ impl<P: Workload> World<P> {
         if !self.has_all_members() {
             let what = "the change of the members is not complete after all faults ended";
             ledger.report_violation("P11", what.to_owned());
-        }
-        for fatal in std::mem::take(&mut self.fatal) {
-            ledger.report_violation("P10", fatal);
         }
         Report {
             seed: self.seed,

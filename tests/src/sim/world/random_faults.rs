@@ -24,6 +24,8 @@ impl<P: Workload> World<P> {
         }
         self.schedule_upgrade();
         self.schedule_operator();
+        self.schedule_values();
+        self.schedule_migration();
     }
 
     pub(super) fn again(&mut self, every_ms: u64, event: Event<P::Machine>) {
@@ -61,11 +63,15 @@ impl<P: Workload> World<P> {
             vec![victim]
         };
         for victim in victims {
-            self.kill(victim, power);
-            let delay = self.rng.range(10, 1_500) * MS;
-            self.at(self.now + delay, Event::Restart { node: victim });
+            self.crash_node(victim, power);
         }
         self.again(self.faults.crash_every_ms, Event::Crash);
+    }
+
+    pub(super) fn crash_node(&mut self, node: NodeId, power: bool) {
+        self.kill(node, power);
+        let delay = self.rng.range(10, 1_500) * MS;
+        self.at(self.now + delay, Event::Restart { node });
     }
 
     pub(super) fn kill(&mut self, id: NodeId, power: bool) {
@@ -73,12 +79,15 @@ impl<P: Workload> World<P> {
         let Some(node) = self.nodes.get_mut(&id) else {
             return;
         };
-        if node.running.take().is_none() {
+        // The state is dropped after the disk is copied, because a crash removes no unfinished files.
+        let Some(_state) = node.running.take() else {
             return;
-        }
-        if power {
-            node.disk = node.disk.crash(seed);
-        }
+        };
+        node.disk = if power {
+            node.disk.crash(seed)
+        } else {
+            node.disk.kill()
+        };
         self.statuses.remove(&id);
         self.requests.retain(|(node, _), _| *node != id);
         self.count(if power { "power cuts" } else { "crashes" });
@@ -93,6 +102,10 @@ impl<P: Workload> World<P> {
             return;
         }
         node.start(seed, now);
+        while node.restore_damaged_file() {
+            *self.counts.entry("refused starts").or_default() += 1;
+            node.start(seed, now);
+        }
         P::on_event_gap(&mut self.ledger, id);
         if let Some(reason) = &node.ruined {
             self.fatal
@@ -213,6 +226,7 @@ impl<P: Workload> World<P> {
         for id in nodes {
             if let Some(node) = self.nodes.get_mut(&id) {
                 node.paused_until = 0;
+                node.stop_disk_after(None);
             }
             self.restart(id);
         }

@@ -4,7 +4,6 @@
 use super::*;
 use quorate_core::codec::{self, CodecError};
 use quorate_core::error::Code;
-use quorate_core::next_level;
 use quorate_core::replica::Control;
 use quorate_core::types::Principal;
 use serde::Serialize;
@@ -93,26 +92,27 @@ impl<P: Workload> World<P> {
             return;
         };
         let all = self.nodes.values().all(|node| node.next);
-        if (all && self.now >= back_until || back_until == 0)
-            && let Some(leader) = self.leader()
-        {
-            let level = next_level::LEVEL;
-            let request = Request::Control {
-                principal: Principal::anonymous(),
-                control: Control::Activate { level },
-            };
-            self.input(
-                leader,
-                Input::Request {
-                    id: ACTIVATION,
-                    request,
-                    wait_until: None,
-                },
-            );
+        if all && self.now >= back_until || back_until == 0 {
+            self.request_level(next_level::LEVEL);
         }
         if !self.is_upgraded() {
             let delay = self.rng.range(1, 2 * ACTIVATE_EVERY_MS) * MS;
             self.at(self.now + delay, Event::Activate);
+        }
+    }
+
+    /// Asks the leader to activate a level, if there is one.
+    pub(super) fn request_level(&mut self, level: u16) {
+        let input = Input::Request {
+            id: UNWATCHED,
+            request: Request::Control {
+                principal: Principal::anonymous(),
+                control: Control::Activate { level },
+            },
+            wait_until: None,
+        };
+        if let Some(leader) = self.leader() {
+            self.input(leader, input);
         }
     }
 
@@ -130,10 +130,11 @@ impl<P: Workload> World<P> {
         }
     }
 
-    /// Returns whether the next level is active, or the run has no upgrade.
+    /// Returns whether all levels that the run activates are active.
     pub(super) fn is_upgraded(&self) -> bool {
         let mut levels = self.statuses.values().map(|status| status.level);
-        self.upgrade.is_none() || levels.any(|level| level == next_level::LEVEL)
+        self.has_migrated()
+            && (self.upgrade.is_none() || levels.any(|level| level == next_level::LEVEL))
     }
 
     /// Forwards a request to the leader that the node knows. Both nodes encode and decode it with their version.

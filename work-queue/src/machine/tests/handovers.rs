@@ -174,3 +174,24 @@ fn the_limits_of_a_new_queue_apply_to_the_input_of_a_run() {
     assert_eq!(code(rig.run(start(run))), Code::TooLarge);
     assert!(rig.machine.names.is_empty());
 }
+
+#[test]
+fn the_items_of_a_run_cannot_fill_the_disks() {
+    let mut rig = Rig::new();
+    rig.machine.values.activate();
+    put(&mut rig, json!([{"name": "first", "queue": "q"}]));
+    rig.enqueue(vec![job("plain")]);
+    let queue = rig.machine.names[&name("q")];
+    rig.machine.index_mut(queue).held_bytes += 256 << 20;
+    let run = || start(NewRun::new(items(1)));
+    assert_eq!(rig.run(run()).unwrap_err().code, Code::OverQuota);
+    rig.enqueue(vec![job("plain")]);
+
+    let settings = serde_json::from_value(json!({"max_bytes": 1 << 30})).unwrap();
+    rig.run(Command::Configure {
+        queue: name("q"),
+        settings,
+    })
+    .unwrap();
+    rig.run(run()).unwrap();
+}

@@ -35,6 +35,8 @@ pub(super) struct Rig {
     pub(super) token: FencingToken,
     /// Events since they were last taken.
     pub(super) events: Vec<Event>,
+    /// The time and the command of each entry, if they are recorded.
+    pub(super) log: Option<Vec<(LogTime, Option<Command>)>>,
 }
 
 impl Rig {
@@ -44,6 +46,7 @@ impl Rig {
             now: LogTime(1_000_000),
             token: FencingToken(100),
             events: Vec::new(),
+            log: None,
         }
     }
 
@@ -64,6 +67,9 @@ impl Rig {
 
     /// Applies a log entry with this command.
     pub(super) fn run(&mut self, command: Command) -> Result<Reply, Error> {
+        if let Some(log) = &mut self.log {
+            log.push((self.now, Some(command.clone())));
+        }
         self.entry(|machine, ctx| {
             machine.advance(ctx);
             machine.apply(ctx, command)
@@ -73,6 +79,9 @@ impl Rig {
     /// Applies a log entry without a command, `ms` later.
     pub(super) fn pass(&mut self, ms: u64) {
         self.now = self.now.saturating_add_ms(ms);
+        if let Some(log) = &mut self.log {
+            log.push((self.now, None));
+        }
         self.entry(|machine, ctx| {
             machine.advance(ctx);
         });

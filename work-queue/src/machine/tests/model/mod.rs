@@ -8,6 +8,7 @@ mod pipelines;
 mod rules;
 mod sharing;
 mod steps;
+mod values;
 
 use pair::Pair;
 use proptest::prelude::*;

@@ -412,8 +412,12 @@ impl Driver {
     }
 }
 
-pub(super) fn check((spec, count, steps): Case) {
-    let mut rig = Rig::new();
+pub(super) fn check(case: Case) {
+    check_on(Rig::new(), case);
+}
+
+/// Runs a case on a new rig, and returns that rig.
+pub(super) fn check_on(mut rig: Rig, (spec, count, steps): Case) -> Rig {
     // Sweeps then take several log entries.
     rig.machine.capacity.steps = 2;
     let new = NewRun {
@@ -453,6 +457,7 @@ pub(super) fn check((spec, count, steps): Case) {
     ];
     assert_eq!(rows, [0; 4]);
     driver.restore();
+    driver.rig
 }
 
 proptest! {

@@ -212,7 +212,13 @@ impl Pair {
                     machine
                         .jobs
                         .iter()
-                        .find(|(_, job)| job.as_enqueued() == *new)
+                        .find(|(_, job)| {
+                            let payload = machine.values.show(&job.payload);
+                            NewJob {
+                                payload,
+                                ..job.as_enqueued()
+                            } == *new
+                        })
                         .expect("a tick has a job (P16)")
                         .0
                 });
