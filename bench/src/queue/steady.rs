@@ -53,13 +53,14 @@ pub(super) struct Steady {
 
 pub(super) async fn measure(options: &WorkQueue, rate: u32) -> Result<Steady> {
     let seconds = options.seconds.unwrap_or(SECONDS);
-    if seconds * u64::from(rate) > JOBS_MAX {
+    let jobs = seconds * u64::from(rate);
+    if jobs > JOBS_MAX {
         crate::usage_error(format!(
             "a run has at most {JOBS_MAX} jobs: lower --steady or --seconds"
         ));
     }
     let mut nodes = options.start().await?;
-    let mut load = options.new_load(options.transport(&nodes).await?, JOBS_MAX);
+    let mut load = options.new_load(options.transport(&nodes).await?, jobs);
     let refusals = Arc::clone(load.refusals.insert(Arc::default()));
     let (stop_producing, stop_working) = (CancellationToken::new(), CancellationToken::new());
     let mut workers = load.start_workers(&stop_working);
