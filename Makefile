@@ -18,7 +18,7 @@ export INPUT
 # The demo is built once, so it skips the extra work that makes a second build faster.
 BUILD_DEMO = CARGO_INCREMENTAL=0 $(CARGO) build -p quorate -p transcode
 
-.PHONY: help build images e2e demo demo-ladder test compat upgrade-test chaos fuzz soak bench profile bench-nats bench-etcd lint features package deny clean
+.PHONY: help build images e2e demo demo-ladder test compat upgrade-test deep-test chaos fuzz soak bench profile bench-nats bench-etcd lint features package deny clean
 
 include tests/steps.mk
 
@@ -56,6 +56,10 @@ compat: compat-rust compat-programs ## check that all that version 0.1.0 offers 
 upgrade-test: test-build ## build version 0.1.0, and upgrade its clusters under load, roll back, activate, and run its clients; needs the git history
 	tests/upgrade/run.py $(BIN)/quorate
 
+deep-test: ## keep 1 GiB of jobs on nodes with 256 MiB, kill them and replace one; BINARIES=DIR uses existing programs
+	$(if $(BINARIES),,$(CARGO) build --release -p quorate -p quorate-tests)
+	$(or $(BINARIES),$(TARGET)/release)/chaos --pattern backlog
+
 chaos: ## kill three processes 20 times under load, half of the time the leader; SEED=1
 	$(CARGO) build --release -p quorate -p quorate-tests
 	$(TARGET)/release/chaos --seed $(or $(SEED),1) --seconds 60 --kills 20
@@ -64,7 +68,7 @@ fuzz: ## pass changed inputs to each parser of outside bytes; SECONDS=10 for eac
 	$(CARGO) build -p quorate-tests --all-features --bin fuzz
 	$(BIN)/fuzz --seconds $(or $(SECONDS),10)
 
-soak: features package deny upgrade-test ## run everything with large counts for about three hours: 50,000 simulated clusters of each pattern, 200 faults on processes
+soak: features package deny upgrade-test deep-test ## run everything with large counts for about three hours: 50,000 simulated clusters of each pattern, 200 faults on processes
 	tools/install-ffmpeg.sh
 	$(CARGO) build --release -p quorate -p quorate-tests
 	$(CARGO) test --release --workspace --all-features --no-fail-fast
@@ -81,12 +85,13 @@ soak: features package deny upgrade-test ## run everything with large counts for
 	$(MAKE) --no-print-directory images
 	$(TARGET)/release/e2e --only attacks
 
-bench: ## measure the work queue, with the Rust client, with HTTP, with its leader killed, deep and in a sweep, and elections
+bench: ## measure the work queue, with the Rust client, with HTTP, with its leader killed, deep, steady and in a sweep, and elections
 	$(CARGO) build --release -p quorate -p quorate-bench
 	$(TARGET)/release/quorate bench work-queue
 	$(TARGET)/release/quorate bench work-queue --http
 	$(TARGET)/release/quorate bench work-queue --kill-leader 10
 	$(TARGET)/release/quorate bench work-queue --deep
+	$(TARGET)/release/quorate bench work-queue --steady
 	$(TARGET)/release/quorate bench work-queue --sharing
 	$(TARGET)/release/quorate bench work-queue --pipeline
 	$(TARGET)/release/quorate bench work-queue --sweep --plot $(TARGET)/sweep.svg

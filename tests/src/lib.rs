@@ -2,6 +2,7 @@
 
 #![allow(clippy::print_stderr, reason = "commands and tests")]
 
+pub mod backlog;
 #[path = "../../core/tests/disk/mod.rs"]
 pub mod disk;
 pub mod e2e;

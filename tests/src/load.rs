@@ -76,6 +76,8 @@ struct Book {
     failed: u64,
     failed_leases: u64,
     failure: String,
+    /// Whether the queue may remove completed jobs early.
+    expects_evictions: bool,
 }
 
 impl Book {
@@ -159,6 +161,11 @@ impl Load {
             workers,
             auditor,
         })
+    }
+
+    /// Accepts that a job is missing after its completion was acknowledged. A cluster whose disks are full removes such jobs.
+    pub fn expect_evictions(&self) {
+        book(&self.shared).expects_evictions = true;
     }
 
     /// Returns the number of acknowledged jobs and completions.
@@ -409,10 +416,9 @@ fn settle(book: &Book, states: &States, faults: u32) -> Outcome {
     let lost = book
         .acknowledged
         .iter()
-        .filter(|id| {
-            states
-                .get(id)
-                .is_none_or(|(state, _)| *state != State::Completed)
+        .filter(|id| match states.get(id) {
+            Some((state, _)) => *state != State::Completed,
+            None => !(book.expects_evictions && book.completed.contains_key(id)),
         })
         .copied()
         .collect();

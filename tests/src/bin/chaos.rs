@@ -1,10 +1,10 @@
 //! `make chaos SEED=…` kills, pauses and disconnects real processes under load on a work queue. It exits with 1 if a
 //! job is lost or completed twice, and with `--pattern election` if two sidecars report leadership for overlapping
-//! periods.
+//! periods. `make deep-test` runs `--pattern backlog`.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command")]
 
 use clap::Parser;
-use quorate_tests::processes::{Chaos, Cluster, ElectionChaos, PipelineChaos};
+use quorate_tests::processes::{Chaos, Cluster, DeepBacklog, ElectionChaos, PipelineChaos};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -36,6 +36,12 @@ struct Arguments {
     /// Hundreds of items that pass through the five stages of a pipeline
     #[arg(long, default_value_t = 100)]
     hundreds: u32,
+    /// MiB of payloads in the backlog
+    #[arg(long, default_value_t = 1024)]
+    backlog_mib: u64,
+    /// MiB of memory of each node that holds the backlog
+    #[arg(long, default_value_t = 256)]
+    memory_mib: u64,
 }
 
 /// A pattern.
@@ -45,6 +51,8 @@ enum Pattern {
     Queue,
     /// A pipeline on the work queue
     Pipeline,
+    /// A backlog that is larger than the memory of the work queue
+    Backlog,
     /// Leader election
     Election,
 }
@@ -71,6 +79,13 @@ async fn main() -> anyhow::Result<ExitCode> {
                 hundreds: arguments.hundreds,
             };
             (chaos.run().await?, true)
+        }
+        Pattern::Backlog => {
+            let test = DeepBacklog {
+                memory_bytes: arguments.memory_mib << 20,
+                backlog_bytes: arguments.backlog_mib << 20,
+            };
+            (test.run().await?, true)
         }
         Pattern::Election => {
             let chaos = ElectionChaos {

@@ -3,6 +3,7 @@
 use super::Images;
 use super::cluster::{Cluster, Options};
 use super::docker::{docker, inspect, log_tail};
+use crate::backlog::Backlog;
 use crate::load::Load;
 use anyhow::{Context as _, bail, ensure};
 use http_body_util::BodyExt as _;
@@ -13,12 +14,16 @@ use quorate_core::types::Name;
 use quorate_work_queue::machine::{Command, NewJob};
 use quorate_work_queue::service::RequestContext;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Size of a data volume: some thousand jobs of the load.
 const VOLUME_BYTES: u64 = 48 << 20;
+
+/// Size of a data volume that jobs fill. It has room for a whole segment of the log next to the reserve of the node.
+const JOBS_VOLUME_BYTES: u64 = 96 << 20;
 
 /// Memory of a container. An idle node needs about a quarter of it.
 pub(super) const MEMORY_BYTES: u64 = 192 << 20;
@@ -36,6 +41,7 @@ pub(super) async fn full_disk(images: Images) -> anyhow::Result<String> {
     let cluster = Cluster::start("quorate-e2e-disk", images.work_queue(), options).await?;
     nearly_full(&cluster).await?;
     let load = Load::start(cluster.queue()?, 3)?;
+    load.expect_evictions();
     tokio::time::sleep(Duration::from_secs(1)).await;
 
     // The disk of the leader is full. The others continue.
@@ -78,9 +84,9 @@ pub(super) async fn full_disk(images: Images) -> anyhow::Result<String> {
     Ok(outcome.to_string())
 }
 
-/// Checks that writes are rejected and reads continue while all disks are nearly full.
+/// Checks that new jobs are rejected and reads continue while all disks are nearly full.
 async fn nearly_full(cluster: &Cluster) -> anyhow::Result<()> {
-    wait_for_response(cluster, "PUT", 200).await?;
+    wait_for_response(cluster, "POST", 201).await?;
     let mut all = Vec::new();
     for id in Cluster::ids() {
         let ballast = Ballast::drop_on(cluster, id)?;
@@ -89,14 +95,14 @@ async fn nearly_full(cluster: &Cluster) -> anyhow::Result<()> {
         file.set_len(file.metadata()?.len() - VOLUME_BYTES / 24)?;
         all.push(ballast);
     }
-    let problem = wait_for_response(cluster, "PUT", 507).await?;
+    let problem = wait_for_response(cluster, "POST", 507).await?;
     ensure!(problem.contains("storage_full"), "{problem}");
     wait_for_response(cluster, "GET", 200).await?;
     all.into_iter().try_for_each(Ballast::lift)?;
-    wait_for_response(cluster, "PUT", 200).await.map(drop)
+    wait_for_response(cluster, "POST", 201).await.map(drop)
 }
 
-/// Repeats a request for a queue until its response has this status. Returns the body.
+/// Repeats a request for the jobs of a queue until its response has this status. Returns the body.
 async fn wait_for_response(cluster: &Cluster, method: &str, status: u16) -> anyhow::Result<String> {
     let (api, end) = (cluster.api(1), Instant::now() + TIMEOUT);
     let tls = Connector::open(&cluster.cert_files())?;
@@ -110,11 +116,15 @@ async fn wait_for_response(cluster: &Cluster, method: &str, status: u16) -> anyh
     loop {
         let request = http::Request::builder()
             .method(method)
-            .uri("/v1/queues/disk")
+            .uri("/v1/queues/disk/jobs")
             .header("host", api.to_string())
             .header("authorization", cluster.token()?.authorization())
             .header("content-type", "application/json")
-            .body(String::from(if method == "GET" { "" } else { "{}" }))?;
+            .body(String::from(if method == "GET" {
+                ""
+            } else {
+                r#"{"payload":0}"#
+            }))?;
         sender.ready().await?;
         let (head, body) = sender.send_request(request).await?.into_parts();
         let body = body.collect().await?.to_bytes();
@@ -180,6 +190,39 @@ impl Ballast {
     }
 }
 
+/// Enqueues jobs until the volumes are full, completes all of them, and enqueues more.
+pub(super) async fn disk(images: Images) -> anyhow::Result<String> {
+    let options = Options {
+        volume_bytes: Some(JOBS_VOLUME_BYTES),
+        // A limit on the container would include its volume, which is in memory.
+        env: vec![("QUORATE_MEMORY_BYTES".to_owned(), MEMORY_BYTES.to_string())],
+        ..Options::default()
+    };
+    let cluster = Cluster::start("quorate-e2e-jobs", images.work_queue(), options).await?;
+    let backlog = Backlog::create(cluster.queue()?, "full", 32 << 10).await?;
+    let request = |first: u64| first..first + backlog.jobs_per_request();
+    let mut jobs = 0;
+    let refusal = loop {
+        match backlog.fill(request(jobs)).await {
+            Ok(()) => jobs = request(jobs).end,
+            Err(error) => break error,
+        }
+    };
+    ensure!(refusal.code == Code::StorageFull && jobs > 0, "{refusal}");
+    backlog.drain(0..jobs).await?;
+
+    // The nodes keep a completed job for some seconds, and reclaim its space after their next snapshot.
+    let end = Instant::now() + TIMEOUT;
+    while let Err(error) = backlog.fill(request(jobs)).await {
+        let may_pass = error.code == Code::StorageFull && Instant::now() < end;
+        ensure!(may_pass, "after all jobs were completed: {error}");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    backlog.drain(request(jobs)).await?;
+    Cluster::ids().try_for_each(|id| runs(&cluster, id))?;
+    Ok(format!("{jobs} jobs, then: {}", refusal.detail))
+}
+
 /// Enqueues jobs with the default settings until one is rejected, kills every node near the limit, and does it again. The
 /// kernel would end a node that needs more than the memory of its container.
 pub(super) async fn memory(images: Images) -> anyhow::Result<String> {
@@ -193,12 +236,14 @@ pub(super) async fn memory(images: Images) -> anyhow::Result<String> {
         timeout: Duration::from_secs(2),
         ..RequestContext::default()
     };
-    // Requests of 900 kB.
+    // Requests of 900 kB. Unlike payloads, labels stay in memory.
+    let text = |key: u8| -> Arc<str> { char::from(key).to_string().repeat(1_000).into() };
     let mut job = NewJob::default();
-    job.payload = vec![b'x'; 60_000].into();
+    job.payload = vec![b'x'; 10_000].into();
+    job.labels = (b'a'..b'q').map(|key| (text(key), text(key))).collect();
     let command = Command::Enqueue {
         queue: Name::new("full").map_err(|error| anyhow::anyhow!(error))?,
-        jobs: vec![job; 15],
+        jobs: vec![job; 21],
     };
     let (mut requests, mut rejections) = (0, Vec::new());
     for round in 0..2 {

@@ -114,7 +114,13 @@ pub static SCENARIOS: &[Scenario] = &[
         "full-disk",
         120,
         limits::full_disk,
-        "nearly full volumes reject writes while reads continue; a full data volume of one node has no effect on clients; full volumes of all nodes stop acknowledgements until there is free space, and no process ends"
+        "nearly full volumes reject new jobs while reads continue; a full data volume of one node has no effect on clients; full volumes of all nodes stop acknowledgements until there is free space, and no process ends"
+    ),
+    scenario!(
+        "disk-limit",
+        180,
+        limits::disk,
+        "volumes that fill with jobs reject new ones with storage_full, while a worker finishes the others; then they accept jobs again"
     ),
     scenario!(
         "memory-limit",

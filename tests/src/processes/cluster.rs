@@ -170,7 +170,7 @@ impl Cluster {
                 .map(|(_, api)| api.to_string()),
         );
         let log = self.log(&format!("node-{id}"))?;
-        let data = self.dir.path().join(format!("data-{id}"));
+        let data = self.data_dir(id);
         let node = self.nodes.get_mut(&id).context("no such node")?;
         let mut command = Command::new(&self.binary);
         if node.next {
@@ -213,7 +213,7 @@ impl Cluster {
     /// # Errors
     /// The data cannot be deleted, or the process cannot be started.
     pub fn start_empty(&mut self, id: u64) -> anyhow::Result<()> {
-        std::fs::remove_dir_all(self.dir.path().join(format!("data-{id}")))?;
+        std::fs::remove_dir_all(self.data_dir(id))?;
         self.nodes.get_mut(&id).context("no such node")?.joins = true;
         self.start_node(id)
     }
@@ -378,15 +378,24 @@ impl Cluster {
     /// A node is not ready within `timeout`. The error contains the end of its log.
     pub async fn wait_ready(&self, timeout: Duration) -> anyhow::Result<()> {
         let deadline = Instant::now() + timeout;
-        for (id, node) in self.nodes.iter().filter(|(_, node)| node.process.is_some()) {
-            while !is_ready(node.ops).await {
-                if Instant::now() > deadline {
-                    let logs = self.nodes.keys().map(|id| self.log_tail(*id));
-                    let logs = logs.collect::<Vec<_>>().join("\n");
-                    bail!("node {id} is not ready; the ends of all logs:\n{logs}");
-                }
-                tokio::time::sleep(Duration::from_millis(20)).await;
+        for (id, _) in self.nodes.iter().filter(|(_, node)| node.process.is_some()) {
+            let left = deadline.saturating_duration_since(Instant::now());
+            self.wait_node_ready(*id, left).await?;
+        }
+        Ok(())
+    }
+
+    /// Does the same for one node.
+    pub(super) async fn wait_node_ready(&self, id: u64, timeout: Duration) -> anyhow::Result<()> {
+        let ops = self.nodes.get(&id).context("no such node")?.ops;
+        let deadline = Instant::now() + timeout;
+        while !is_ready(ops).await {
+            if Instant::now() > deadline {
+                let logs = self.nodes.keys().map(|id| self.log_tail(*id));
+                let logs = logs.collect::<Vec<_>>().join("\n");
+                bail!("node {id} is not ready; the ends of all logs:\n{logs}");
             }
+            tokio::time::sleep(Duration::from_millis(20)).await;
         }
         Ok(())
     }
@@ -396,13 +405,52 @@ impl Cluster {
     /// # Errors
     /// The node does not run.
     pub fn memory_kib(&self, id: u64) -> anyhow::Result<u64> {
+        self.status_kib(id, "RssAnon:")
+    }
+
+    /// Returns the highest resident memory of a running node since its start, in KiB.
+    pub(super) fn peak_memory_kib(&self, id: u64) -> anyhow::Result<u64> {
+        self.status_kib(id, "VmHWM:")
+    }
+
+    fn status_kib(&self, id: u64, field: &str) -> anyhow::Result<u64> {
         let process = self.nodes.get(&id).and_then(|node| node.process.as_ref());
         let process = process.context("the node does not run")?;
         let status = std::fs::read_to_string(format!("/proc/{}/status", process.id()))?;
-        let allocated = status
+        let kib = status
             .lines()
-            .find_map(|line| line.strip_prefix("RssAnon:")?.strip_suffix("kB"));
-        Ok(allocated.context("no RssAnon")?.trim().parse()?)
+            .find_map(|line| line.strip_prefix(field)?.strip_suffix("kB"));
+        let kib = kib.with_context(|| format!("node {id} has ended:\n{}", self.log_tail(id)))?;
+        Ok(kib.trim().parse()?)
+    }
+
+    /// Returns the value of a metric without labels, or 0 if the node has not set it.
+    ///
+    /// # Errors
+    /// The node does not respond.
+    pub async fn metric(&self, id: u64, name: &str) -> anyhow::Result<u64> {
+        let ops = self.nodes.get(&id).context("no such node")?.ops;
+        let (_, body) = send(ops, hyper::Request::get("/metrics"), String::new()).await?;
+        let text = String::from_utf8_lossy(&body);
+        let mut lines = text.lines();
+        let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        Ok(value.unwrap_or("0").parse()?)
+    }
+
+    /// Returns the files of values of a node, with their sizes in bytes.
+    ///
+    /// # Errors
+    /// Its data directory cannot be read.
+    pub fn value_files(&self, id: u64) -> std::io::Result<BTreeMap<PathBuf, u64>> {
+        let files = std::fs::read_dir(self.data_dir(id))?.flatten();
+        let files = files.filter(|file| file.file_name().to_string_lossy().starts_with("values-"));
+        // The node may remove a file meanwhile.
+        let sizes = files.filter_map(|file| Some((file.path(), file.metadata().ok()?.len())));
+        Ok(sizes.collect())
+    }
+
+    fn data_dir(&self, id: u64) -> PathBuf {
+        self.dir.path().join(format!("data-{id}"))
     }
 
     /// Returns the end of the log of a node.

@@ -1,13 +1,16 @@
 //! Kills, pauses and disconnects real processes on loopback: the nodes of a work queue under load, and the servers and
 //! sidecars of elections.
 
+mod admin;
 mod chaos;
 mod cluster;
+mod deep;
 mod election;
 mod link;
 mod pipeline;
 
 pub use chaos::Chaos;
 pub use cluster::{Cluster, binary};
+pub use deep::DeepBacklog;
 pub use election::{ElectionChaos, ElectionReport};
 pub use pipeline::PipelineChaos;

@@ -5,3 +5,4 @@ mod membership;
 mod memory;
 mod rolling;
 mod simulation;
+mod values;

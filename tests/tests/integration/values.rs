@@ -1,0 +1,100 @@
+//! Proves with real processes that a damaged payload is never delivered, and that a member receives only the values that it lacks.
+
+use quorate_core::error::Error;
+use quorate_tests::backlog::Backlog;
+use quorate_tests::processes::Cluster;
+use quorate_work_queue::Queue;
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// With the least memory, a node writes a snapshot after 2 MiB, and keeps as much of the log before it.
+const MEMORY_BYTES: u64 = 64 << 20;
+
+const PAYLOAD_BYTES: u64 = 32 << 10;
+const JOBS_PER_MIB: u64 = (1 << 20) / PAYLOAD_BYTES;
+
+/// Starts a cluster with 1 MiB of jobs, and stops node 1 when it has them in its files of values.
+async fn stopped_with_files(nodes: u64) -> (Cluster, Backlog) {
+    let env = vec![("QUORATE_MEMORY_BYTES", MEMORY_BYTES.to_string())];
+    let mut cluster = Cluster::start_with("work-queue", nodes, env).await.unwrap();
+    let queue = Queue::connect(&cluster.urls().join(",")).unwrap();
+    let backlog = Backlog::create(queue, "q", PAYLOAD_BYTES).await.unwrap();
+    backlog.fill(0..JOBS_PER_MIB).await.unwrap();
+    // A backup makes the node take a snapshot.
+    let (status, text) = cluster.post(1, "/v1/cluster/snapshot", "").await.unwrap();
+    assert_eq!(status, 200, "{text}");
+    cluster.stop(1, PATIENCE).await.unwrap();
+    (cluster, backlog)
+}
+
+/// Flips a bit in the middle of the largest file of values of node 1. Returns the name of the file.
+fn flip_a_bit(cluster: &Cluster) -> String {
+    let files = cluster.value_files(1).unwrap();
+    let (path, _) = files.iter().max_by_key(|(_, size)| **size).unwrap();
+    let mut bytes = std::fs::read(path).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    std::fs::write(path, bytes).unwrap();
+    path.file_name().unwrap().to_str().unwrap().to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_repairs_a_damaged_payload_with_the_copy_of_a_peer() {
+    let (mut cluster, backlog) = stopped_with_files(3).await;
+    flip_a_bit(&cluster);
+    cluster.start_node(1).unwrap();
+    cluster.make_leader(1, PATIENCE).await.unwrap();
+    backlog.drain(0..JOBS_PER_MIB).await.unwrap();
+    for event in ["damaged", "repaired"] {
+        let name = format!("quorate_values_{event}_total");
+        let count = cluster.metric(1, &name).await.unwrap();
+        assert!(count > 0, "{name}:\n{}", cluster.log_tail(1));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_with_a_damaged_payload_stops_and_names_the_file() {
+    let (mut cluster, backlog) = stopped_with_files(1).await;
+    let file = flip_a_bit(&cluster);
+    cluster.start_node(1).unwrap();
+    let working = async {
+        let error = backlog.drain(0..JOBS_PER_MIB).await.unwrap_err();
+        assert!(error.is::<Error>(), "only a request may fail: {error}");
+        std::future::pending::<()>().await;
+    };
+    tokio::select! {
+        ended = cluster.wait_ended(1, PATIENCE) => ended.unwrap(),
+        () = working => {}
+    }
+    let log = cluster.log_tail(1);
+    let last = log.lines().last().unwrap();
+    assert!(
+        last.contains(&file) && last.contains("restore a backup"),
+        "{log}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_was_down_receives_only_the_newer_values() {
+    const NEWER_MIB: u64 = 7;
+    let (mut cluster, backlog) = stopped_with_files(3).await;
+    let before = cluster.value_files(1).unwrap();
+    let jobs = (1 + NEWER_MIB) * JOBS_PER_MIB;
+    backlog.fill(JOBS_PER_MIB..jobs).await.unwrap();
+    let leader = cluster.leader().await.unwrap();
+    // With this snapshot, the node has no newer value to take from the log.
+    let snapshot = cluster.post(leader, "/v1/cluster/snapshot", "").await;
+    assert_eq!(snapshot.unwrap().0, 200);
+    cluster.start_node(1).unwrap();
+    cluster.make_leader(1, PATIENCE).await.unwrap();
+
+    let log = |id| std::fs::read_to_string(cluster.dir().join(format!("node-{id}.log"))).unwrap();
+    let logs = log(2) + &log(3);
+    assert!(logs.contains("snapshot sent"), "{logs}");
+    let mut files = cluster.value_files(1).unwrap();
+    files.retain(|path, _| !before.contains_key(path));
+    let received_mib = files.values().sum::<u64>() >> 20;
+    assert_eq!(received_mib, NEWER_MIB, "{files:?}");
+    backlog.drain(0..jobs).await.unwrap();
+}
