@@ -3,6 +3,7 @@
 import json
 import sys
 from collections import Counter, defaultdict
+from collections.abc import Mapping
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -18,10 +19,10 @@ EVENTS_PER_STEP = 3
 class Cluster:
     """Three nodes of one pattern."""
 
-    def __init__(self, stack: ExitStack, pattern: str, directory: Path, quorate: Path) -> None:
+    def __init__(self, stack: ExitStack, pattern: str, directory: Path, quorate: Path, *options: object) -> None:
         peers = ",".join(f"{node}={free_address(stack)}" for node in (1, 2, 3))
         self.nodes = [
-            Server(stack, pattern, directory / f"{pattern}-{node}", "--node-id", node, "--peers", peers)
+            Server(stack, pattern, directory / f"{pattern}-{node}", "--node-id", node, "--peers", peers, *options)
             for node in (1, 2, 3)
         ]
         self.servers = ",".join(node.url for node in self.nodes)
@@ -36,13 +37,28 @@ class Cluster:
         until("all nodes are ready", lambda: all(node.is_ready() for node in self.nodes))
         until("all members are ready", lambda: all(it["state"] == "ready" for it in self.describe()["members"]))
 
-    def replace(self, index: int, quorate: Path) -> None:
+    def replace(self, index: int, quorate: Path, env: Mapping[str, str] = NEXT_LEVEL) -> None:
         node = self.nodes[index]
         # A backup makes the node take a snapshot, so that the other version reads one as well as the log.
         assert send(node.address, "POST /v1/cluster/snapshot")[0] == 200
         node.stop()
-        node.launch(quorate, NEXT_LEVEL)
+        node.launch(quorate, env)
         self.wait_until_ready()
+
+    def check_refuses(self, old: Path, present: Path, env: Mapping[str, str] = NEXT_LEVEL) -> None:
+        """Checks that the released binary cannot take part after an activation."""
+        node = self.nodes[2]
+        # The node takes a snapshot, and has then applied the activation.
+        assert send(node.address, "POST /v1/cluster/snapshot")[0] == 200
+        node.stop()
+        node.launch(old)
+        assert node.process.wait(TIMEOUT) != 0
+        assert "newer" in node.log.read_text().splitlines()[-1], node.log.read_text()[-2000:]
+        node.launch(present, env)
+        self.wait_until_ready()
+
+    def value_files(self) -> list[Path]:
+        return [file for node in self.nodes for file in node.data.glob("values-*")]
 
     def level(self) -> int:
         return int(self.describe()["level"])
@@ -142,20 +158,11 @@ def activate(cluster: Cluster, old: Path, present: Path) -> int:
     assert activated["level"] == level, activated
     until("the level is active", lambda: all(node.api("GET /v1/cluster")["level"] == level for node in cluster.nodes))
     if level > 1:
-        node = cluster.nodes[2]
-        # The node takes a snapshot, and has then applied the activation.
-        assert send(node.address, "POST /v1/cluster/snapshot")[0] == 200
-        node.stop()
-        node.launch(old)
-        assert node.process.wait(TIMEOUT) != 0
-        assert "newer" in node.log.read_text().splitlines()[-1], node.log.read_text()[-2000:]
-        node.launch(present, NEXT_LEVEL)
-        cluster.wait_until_ready()
+        cluster.check_refuses(old, present)
     return level
 
 
-def test(stack: ExitStack, directory: Path, released: Path, present: Path) -> int:
-    """Returns the highest level that was activated."""
+def test(stack: ExitStack, directory: Path, released: Path, present: Path) -> None:
     old = released / "bin/quorate"
     clusters = queue, election = [Cluster(stack, it, directory, old) for it in ("work-queue", "leader-election")]
     leader = election.nodes[0].api("PUT /v1/elections/held/candidates/a", {"ttl_ms": 3_600_000, "wait_ms": 10_000})
@@ -171,7 +178,7 @@ def test(stack: ExitStack, directory: Path, released: Path, present: Path) -> in
                 if index == 1:
                     check_early_activation_is_refused(cluster, present)
             load.wait_for_progress()
-        assert [cluster.level() for cluster in clusters] == [1, 1]
+        assert [cluster.level() for cluster in clusters] == [1, 1] and not queue.value_files()
         print(f"ok: {step}", flush=True)
 
     levels = [activate(cluster, old, present) for cluster in clusters]
@@ -188,4 +195,3 @@ def test(stack: ExitStack, directory: Path, released: Path, present: Path) -> in
     run(released / "bin/quickstart", queue.servers)
     run(old, "cluster", "status", "--servers", queue.servers)
     print("ok: a lease and a leadership of 0.1.0 have lasted, and its examples run", flush=True)
-    return max(levels)

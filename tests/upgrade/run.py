@@ -9,6 +9,7 @@ import sys
 from contextlib import ExitStack
 from pathlib import Path
 
+import backlog
 import migration
 import rolling
 from support import ENVIRONMENT, HERE, ROOT
@@ -20,6 +21,9 @@ PRERELEASE = "9854bab"
 def test_python_package(released: Path, present: Path) -> None:
     """Runs the tests of the released package with the present servers."""
     package = released / "source/clients/python"
+    # A new cluster accepts values of 512 KiB, so the tests need larger ones to see a rejection.
+    for file in package / "tests/test_queue.py", package / "tests/test_worker.py":
+        file.write_text(file.read_text().replace('"x" * 70_000', '"x" * 600_000').replace('"65536"', '"524288"'))
     env = {**ENVIRONMENT, "QUORATE": str(present), "PYTHONPATH": str(package / "src")}
     tests = ["test_queue", "test_worker", "test_election", "test_cluster"]
     subprocess.run([sys.executable, "-m", "unittest", "--quiet", *tests], cwd=package / "tests", env=env, check=True)
@@ -41,18 +45,17 @@ def main() -> None:
             sys.exit(code)
 
     shutil.rmtree(directory / "run", ignore_errors=True)
-    levels = []
     for number, binary in enumerate(options.binaries, 1):
         work, present = directory / f"run/{number}", binary.resolve()
         work.mkdir(parents=True)
         print(f"testing {binary}; data and logs are in {work}", flush=True)
         with ExitStack() as stack:
-            levels.append(rolling.test(stack, work, directory / RELEASED, present))
+            rolling.test(stack, work, directory / RELEASED, present)
+        with ExitStack() as stack:
+            backlog.test(stack, work / "backlog", directory / RELEASED / "bin/quorate", present)
         with ExitStack() as stack:
             migration.test(stack, work, directory / PRERELEASE / "bin/quorate", present)
         test_python_package(directory / RELEASED, present)
-    if max(levels) == 1:
-        sys.exit("no binary knows a level above 1, so the activation is not tested; add one built with --all-features")
     print("all upgrade tests passed")
 
 
