@@ -90,7 +90,16 @@ impl<M: StateMachine> Load<M> {
         metrics::counter!("quorate_values_reads_total").increment(1);
         match clock::is_virtual() {
             true => Some(read()),
-            false => shared.tasks.spawn_blocking(read).await.ok(),
+            false => {
+                // The result keeps the data directory locked, so a shutdown waits until that is dropped too.
+                let running = shared.tasks.token();
+                Some(
+                    tokio::task::spawn_blocking(move || (read(), running))
+                        .await
+                        .ok()?
+                        .0,
+                )
+            }
         }
     }
 

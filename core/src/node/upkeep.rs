@@ -2,12 +2,14 @@
 
 use super::any_disk::AnyDisk;
 use super::driver::DriverInput;
-use super::handle::Shared;
+use super::handle::{Node, Shared};
 use super::mailbox::Mailbox;
 use crate::log::values::{Damage, ValueFiles};
 use crate::log::{Disk as _, LogError};
 use crate::machine::StateMachine;
+use crate::replica::Control;
 use crate::standalone::REPLACE_NODE;
+use crate::types::Principal;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,13 +61,18 @@ pub(super) async fn repair<M: StateMachine>(shared: Arc<Shared<M>>, files: Value
         tokio::time::sleep(INTERVAL).await;
         let earlier = std::mem::take(&mut failing);
         for damage in files.damage() {
-            if !damage.has_rows() && fetch(&shared, &files, &damage).await {
+            let (store, block) = (files.clone(), damage.clone());
+            let checked = shared
+                .tasks
+                .spawn_blocking(move || store.is_intact_again(&block));
+            if checked.await.unwrap_or(false)
+                || (!damage.has_rows() && fetch(&shared, &files, &damage).await)
+            {
                 continue;
             }
             let key = (damage.what.clone(), damage.is_urgent);
             let since = earlier.get(&key).copied().unwrap_or_else(|| {
-                // A newer snapshot needs none of these rows, and no value that the other members have reclaimed.
-                shared.mailbox.push(DriverInput::WantSnapshot);
+                request_snapshot(&shared);
                 Instant::now()
             });
             failing.insert(key, since);
@@ -84,6 +91,24 @@ pub(super) async fn repair<M: StateMachine>(shared: Arc<Shared<M>>, files: Value
             }
         }
     }
+}
+
+/// Causes a snapshot, which needs none of the damaged rows, and no value that the other members have reclaimed. It must have a new
+/// index, so this also logs an entry without an effect.
+fn request_snapshot<M: StateMachine>(shared: &Arc<Shared<M>>) {
+    shared.mailbox.push(DriverInput::WantSnapshot);
+    let node = Node {
+        shared: Arc::clone(shared),
+        owner: None,
+    };
+    shared.spawn(async move {
+        let (own, nothing) = (
+            Principal("_repair".into()),
+            Control::RaiseCounter { at_least: 0 },
+        );
+        // If this fails, the next leader logs an entry.
+        let _ = node.control(&own, nothing, REPAIR_MAX).await;
+    });
 }
 
 /// Returns whether a block was replaced.

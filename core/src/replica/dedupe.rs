@@ -121,23 +121,34 @@ impl Answer {
         };
         content + ANSWER_OVERHEAD_BYTES
     }
+
+    /// Returns the size of the values that it keeps live.
+    pub(super) fn stored_bytes(&self) -> u64 {
+        match self {
+            Self::Placeholders(.., values) => values.iter().map(|it| it.stored_len() as u64).sum(),
+            Self::Reply(..) | Self::Error(_) => 0,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Usage {
     answers: u64,
     bytes: u64,
+    stored_bytes: u64,
 }
 
 impl Usage {
     fn add(&mut self, answer: &Answer) {
         self.answers += 1;
         self.bytes += answer.bytes();
+        self.stored_bytes += answer.stored_bytes();
     }
 
     fn remove(&mut self, answer: &Answer) {
         self.answers -= 1;
         self.bytes -= answer.bytes();
+        self.stored_bytes -= answer.stored_bytes();
     }
 }
 
@@ -190,6 +201,11 @@ impl Dedupe {
             + (streams.bytes + streams.answers * ANSWER_MEMORY_BYTES)
             + (keys.bytes + keys.answers * KEY_MEMORY_BYTES)
             + self.compact.as_ref().map_or(0, Keys::memory_bytes)
+    }
+
+    /// Returns the size of the values to which the responses refer, in bytes.
+    pub(super) fn stored_bytes(&self) -> u64 {
+        self.streams_usage.stored_bytes + self.compact.as_ref().map_or(0, |keys| keys.stored_bytes)
     }
 
     /// Opens a stream with this new ID.
@@ -624,6 +640,26 @@ mod tests {
         let mut is_open =
             |id| dedupe.look_up_stream(late, &principal, id, 1, 1) == DedupeDecision::Execute;
         assert_eq!([is_open(0), is_open(1), is_open(2)], [true, false, true]);
+    }
+
+    #[test]
+    fn the_values_of_responses_count_until_they_expire() {
+        let (mut dedupe, principal) = (Dedupe::default(), Principal::anonymous());
+        dedupe.compact = Some(Keys::default());
+        dedupe.open(LogTime(0), &principal, 1).unwrap();
+        let value = crate::value::Values::after(0).store(Bytes::from("payload"));
+        let numbered = OpKey::Stream {
+            stream: 1,
+            seq: 1,
+            done_below: 0,
+        };
+        for key in [numbered, OpKey::Idempotency { key: 1, body: 1 }] {
+            let answer = Answer::Placeholders(Bytes::new(), 0, [value.clone()].into());
+            dedupe.store(LogTime(0), &principal, &key, answer);
+        }
+        assert_eq!(dedupe.stored_bytes(), 14);
+        dedupe.advance(LogTime(KEY_KEPT_MS));
+        assert_eq!(dedupe.stored_bytes(), 0);
     }
 
     /// Replicas must agree on the removed rows, also if one of them was restored from a snapshot in between.

@@ -93,6 +93,13 @@ impl KeyRow {
         time.0 / 1000 >= self.until_s.into()
     }
 
+    fn stored_bytes(&self) -> u64 {
+        match &self.answer {
+            Compact::Short(..) => 0,
+            Compact::Long(answer) => answer.stored_bytes(),
+        }
+    }
+
     /// Returns the approximate memory of the row in bytes.
     fn memory(&self) -> u64 {
         let long = match &self.answer {
@@ -141,6 +148,8 @@ pub(super) struct Keys {
     index: Vec<HashTable<u32>>,
     hasher: RandomState,
     memory: u64,
+    /// The size of the values to which the responses refer, in bytes.
+    pub(super) stored_bytes: u64,
     /// The memory of the plain keys of each principal, in bytes.
     plain_memory: BTreeMap<u32, u64>,
 }
@@ -225,6 +234,7 @@ impl Keys {
     fn insert(&mut self, (lifetime, number): (usize, u64), new: KeyRow) {
         let (hash, shard) = self.locate(new.key());
         self.memory += new.memory();
+        self.stored_bytes += new.stored_bytes();
         if lifetime == PLAIN {
             *self.plain_memory.entry(new.principal).or_default() += new.memory();
         }
@@ -251,6 +261,7 @@ impl Keys {
             });
         }
         self.memory -= old.memory();
+        self.stored_bytes -= old.stored_bytes();
         if let Some(used) = self
             .plain_memory
             .get_mut(&old.principal)

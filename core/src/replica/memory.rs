@@ -53,17 +53,22 @@ impl<M: StateMachine> Replica<M> {
         (self.state_bytes(), self.state_bytes_max() / 8 * REJECT_NEW)
     }
 
-    /// Fails if the nodes do not have enough memory or disk space for a command. If the command completes work and there is no memory to
-    /// start new work, removes the part of the command that would do so.
+    /// Fails if the nodes do not have enough memory or disk space for a command. If the command completes work and there is no
+    /// room to start new work, removes the part of the command that would do so.
     pub(super) fn check_memory(&self, command: &mut M::Command) -> Result<(), Error> {
         let part = match M::growth(command) {
             Growth::Adds => {
                 self.check_room()?;
                 REJECT_NEW
             }
-            Growth::Continues => REJECT_WORK,
+            Growth::Continues => {
+                self.check_snapshot_space()?;
+                REJECT_WORK
+            }
             Growth::Completes => {
-                if self.state_bytes() >= self.state_bytes_max() / 8 * REJECT_WORK {
+                if self.state_bytes() >= self.state_bytes_max() / 8 * REJECT_WORK
+                    || self.check_snapshot_space().is_err()
+                {
                     M::strip_new_work(command);
                 }
                 REJECT_RESULTS
@@ -118,7 +123,7 @@ impl<M: StateMachine> Replica<M> {
     /// begins before the leader has to reject new data.
     pub(super) fn release_memory(&mut self, now: ClockReading) {
         let is_low = self.state_bytes() >= self.state_bytes_max() / 8 * RELEASE
-            || self.room_bytes() == Some(0);
+            || self.should_free_disk(now.mono);
         let (index, time) = (self.state.index, self.log_time(now));
         let may_exceed_quota =
             self.state.dedupe.memory_bytes() >= self.state_bytes_max() / 16 * KEYS_OF_PRINCIPAL;

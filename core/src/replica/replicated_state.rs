@@ -109,6 +109,11 @@ impl<M: StateMachine> ReplicatedState<M> {
         self.dedupe.memory_bytes() + self.machine.memory_bytes()
     }
 
+    /// Returns the size of the values to which rows and stored responses refer, in bytes. A value can count more than once.
+    pub(super) fn stored_bytes(&self) -> u64 {
+        self.machine.stored_bytes() + self.dedupe.stored_bytes()
+    }
+
     /// Returns the values of the state machine if they are active.
     pub(super) fn values(&self) -> Option<&Values> {
         self.machine.values().filter(|values| values.is_active())

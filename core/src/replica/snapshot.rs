@@ -263,7 +263,7 @@ impl<M: StateMachine> Replica<M> {
         self.snapshots.applied_bytes = 0;
         self.snapshots.applied_memory_bytes = 0;
         self.snapshots.retry_at = None;
-        self.storage.at_snapshot = (self.state.machine.stored_bytes(), now.mono);
+        self.storage.at_snapshot = (self.state.stored_bytes(), now.mono);
         let has_slices = std::mem::take(&mut self.snapshots.has_slices);
         let mode = match std::mem::take(&mut self.storage.wants_snapshot) {
             false if has_slices => Mode::Incremental,

@@ -34,6 +34,12 @@ pub struct Space {
     pub total_bytes: u64,
 }
 
+impl Space {
+    fn last_bytes(self) -> u64 {
+        LAST_BYTES.min(self.total_bytes / LAST_SHARE)
+    }
+}
+
 /// The last reports of the members, and what follows from them.
 #[derive(Debug, Default)]
 pub(super) struct Spaces {
@@ -64,11 +70,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn reserve(&self, space: Space) -> u64 {
-        let values = self
-            .state
-            .machine
-            .stored_bytes()
-            .min(self.config.log_bytes_max);
+        let values = self.state.stored_bytes().min(self.config.log_bytes_max);
         // The first snapshot after a start writes all rows next to those of the previous one.
         (RESERVE_BYTES + values + self.state.memory_bytes()).min(space.total_bytes / RESERVE_SHARE)
     }
@@ -93,7 +95,7 @@ impl<M: StateMachine> Replica<M> {
         rooms.sort_unstable();
         let holds_data = |(_, node): &&(u64, NodeId)| {
             let space = self.storage.spaces.reports.get(node);
-            space.is_some_and(|it| self.state.machine.stored_bytes() >= self.reserve(*it))
+            space.is_some_and(|it| self.state.stored_bytes() >= self.reserve(*it))
         };
         let of_majority = rooms.get(rooms.len().saturating_sub(voters.len() / 2 + 1));
         let least = rooms
@@ -125,11 +127,25 @@ impl<M: StateMachine> Replica<M> {
         Err(Error::new(Code::StorageFull, detail).retry_after_ms(RETRY_AFTER_MS))
     }
 
+    /// Fails if the results of further work could use the space that the next snapshot needs. Nothing is freed without one.
+    pub(super) fn check_snapshot_space(&self) -> Result<(), Error> {
+        let own = self.storage.spaces.reports.get(&self.config.node);
+        let (Some(&space), Some(values)) = (own, self.values()) else {
+            return Ok(());
+        };
+        // An encoded row has about half the size of its memory.
+        let needed = space.last_bytes() + values.unwritten_bytes() + self.state.memory_bytes() / 2;
+        if space.free_bytes >= needed.min(self.reserve(space) / 2) {
+            return Ok(());
+        }
+        let detail = "the disk of the leader is too full for further work; remove data that is no longer needed, or enlarge its volume";
+        Err(Error::new(Code::StorageFull, detail).retry_after_ms(RETRY_AFTER_MS))
+    }
+
     /// Whether a leader whose disk is nearly full still accepts such a command, because it leads to the removal of values.
     pub(super) fn may_free_space(&self, growth: Growth) -> bool {
         let own = self.storage.spaces.reports.get(&self.config.node);
-        let has_space =
-            own.is_some_and(|it| it.free_bytes >= LAST_BYTES.min(it.total_bytes / LAST_SHARE));
+        let has_space = own.is_some_and(|it| it.free_bytes >= it.last_bytes());
         self.values().is_some()
             && match growth {
                 Growth::Adds => false,

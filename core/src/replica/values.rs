@@ -26,7 +26,7 @@ pub enum Medium {
     Memory,
 }
 
-/// What a replica knows about the values outside its state.
+/// A replica's knowledge about the storage of its values.
 pub(super) struct Storage<M: StateMachine> {
     pub(super) medium: Option<Medium>,
     pub(super) spaces: Spaces,
@@ -130,7 +130,7 @@ impl<M: StateMachine> Replica<M> {
     #[doc(hidden)]
     pub fn store_values(&mut self, medium: Medium) {
         self.storage.medium = Some(medium);
-        self.storage.at_snapshot.0 = self.state.machine.stored_bytes();
+        self.storage.at_snapshot.0 = self.state.stored_bytes();
         self.state.allow_values();
     }
 
@@ -170,8 +170,11 @@ impl<M: StateMachine> Replica<M> {
                 (Piece::Wanted(wanted), Some(recent))
                     if recent.get(wanted.range().start).is_some() =>
                 {
-                    let bytes = read(recent, wanted).expect("all later addresses are in memory");
-                    Piece::Loaded(bytes.into())
+                    Piece::Loaded(recent.share(&wanted.range()).unwrap_or_else(|| {
+                        read(recent, wanted)
+                            .expect("all later addresses are in memory")
+                            .into()
+                    }))
                 }
                 (piece, _) => piece,
             });
@@ -190,19 +193,30 @@ impl<M: StateMachine> Replica<M> {
             return false;
         };
         let (before, begun) = self.storage.at_snapshot;
-        let freed = before.saturating_sub(self.state.machine.stored_bytes());
+        let freed = before.saturating_sub(self.state.stored_bytes());
         let least = self.config.snapshot_after_bytes;
         self.storage.wants_snapshot
             || values.unwritten_bytes() >= least
             || freed >= least.max(before / FREED_SHARE)
-            || (self.is_disk_full() && now >= begun + FULL_INTERVAL)
+            || ((self.is_disk_full() || self.room_bytes() == Some(0))
+                && now >= begun + FULL_INTERVAL)
+    }
+
+    /// Whether the leader should remove data that is stored only for inspection, because a disk is full. Room returns only after a
+    /// snapshot, so it removes a limited amount before each one, and then waits for the effect.
+    pub(super) fn should_free_disk(&self, now: MonoInstant) -> bool {
+        let (before, begun) = self.storage.at_snapshot;
+        self.room_bytes() == Some(0)
+            && !self.snapshots.in_progress()
+            && now >= begun + FULL_INTERVAL / 2
+            && before.saturating_sub(self.state.stored_bytes()) < self.config.snapshot_after_bytes
     }
 
     /// Returns the bytes of values that count toward the memory of the state. The unwritten ones usually come from entries of the
     /// log, and are limited with it.
     pub(super) fn values_memory_bytes(&self) -> u64 {
         match self.storage.medium {
-            Some(Medium::Memory) => self.state.machine.stored_bytes(),
+            Some(Medium::Memory) => self.state.stored_bytes(),
             _ => {
                 let unwritten = self.values().map_or(0, Values::unwritten_bytes);
                 unwritten.saturating_sub(self.config.log_bytes_max)

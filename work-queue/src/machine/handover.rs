@@ -256,12 +256,12 @@ impl QueueStateMachine {
             }
         }
         for (name, jobs) in &added {
+            // The start of a run creates its queues after this check.
+            let quota = self.quota_of_stage(name);
             match (self.names.get(*name), emitter) {
-                // The start of a run creates its queues after this check.
-                (None, _) => self.quota_of_new_queue(name).check(jobs)?,
-                (Some(&queue), None) => self.quota(queue).check(jobs)?,
+                (None, _) | (_, None) => quota.check(jobs)?,
                 (Some(&queue), Some(own)) if own == queue => {}
-                (Some(&queue), Some(_)) => self.quota(queue).check_room(jobs)?,
+                (Some(_), Some(_)) => quota.check_room(jobs)?,
             }
         }
         Ok(())

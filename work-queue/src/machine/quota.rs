@@ -15,6 +15,9 @@ use std::sync::{Arc, LazyLock};
 /// Retry hint for an enqueue to a full queue.
 const FULL_RETRY_AFTER_MS: u64 = 1_000;
 
+/// The size up to which items enter a queue that has no `max_bytes`.
+const STAGE_BYTES_MAX: u64 = 256 << 20;
+
 /// The keys of a job, if it has any, and its size in bytes.
 pub(super) type Demand = (Option<Arc<Keys>>, u64);
 
@@ -22,6 +25,7 @@ pub(super) type Demand = (Option<Arc<Keys>>, u64);
 pub(super) struct Quota<'a> {
     name: &'a Name,
     settings: &'a Settings,
+    max_bytes: u64,
     index: &'a QueueIndex,
     is_draining: bool,
 }
@@ -32,6 +36,7 @@ impl QueueStateMachine {
         Quota {
             name: &row.name,
             settings: &row.settings,
+            max_bytes: row.settings.max_bytes,
             index: self.index(queue),
             is_draining: row.draining,
         }
@@ -43,9 +48,21 @@ impl QueueStateMachine {
         Quota {
             name,
             settings: self.default_settings(),
+            max_bytes: self.default_settings().max_bytes,
             index: &EMPTY,
             is_draining: false,
         }
+    }
+
+    /// Returns the quota for the items of a run. One stage must not fill the disks, because the jobs of the next one could then not
+    /// emit their items, and would never free their payloads.
+    pub(super) fn quota_of_stage<'a>(&'a self, name: &'a Name) -> Quota<'a> {
+        let queue = self.names.get(name);
+        let mut quota = queue.map_or_else(|| self.quota_of_new_queue(name), |it| self.quota(*it));
+        if self.values.is_active() {
+            quota.max_bytes = quota.settings.byte_quota().unwrap_or(STAGE_BYTES_MAX);
+        }
+        quota
     }
 
     /// Returns the settings of a queue that is created without a configuration. They depend on whether its data is on disk.
@@ -89,7 +106,7 @@ impl Quota<'_> {
         let (name, settings, index) = (self.name, self.settings, self.index);
         for (what, new, held, max) in [
             ("jobs", new_jobs, index.held_jobs, settings.max_jobs),
-            ("bytes", new_bytes, index.held_bytes, settings.max_bytes),
+            ("bytes", new_bytes, index.held_bytes, self.max_bytes),
         ] {
             ensure!(
                 new <= max,

@@ -119,14 +119,27 @@ impl<D: Disk> ValueFiles<D> {
         let Some(span) = runs.find_map(next) else {
             return Ok(false);
         };
-        self.state().settled = None;
+        let mut state = self.state();
+        state.settled = None;
+        // While a backup or a transfer holds removed files, a copy would only use more space.
+        if is_tight && !state.retired.is_empty() {
+            return Ok(false);
+        }
+        drop(state);
         self.compact(&view, &base, span)
     }
 
-    /// Copies the live addresses in a span. Returns false if one of them cannot be read now.
+    /// Copies the live addresses in a span. Returns false if one of them cannot be read now, or if the log might lack space meanwhile.
     fn compact(&self, view: &View<D>, base: &Root, span: Range<u64>) -> Result<bool, LogError> {
         let syncs = !planted::is_active(Bug::CompactionNotSynced);
         let (mut output, live) = (Output::new(self, base.index, syncs), base.live.within(span));
+        if self
+            .disk()
+            .space()
+            .is_some_and(|it| it.free_bytes < 2 * live.bytes())
+        {
+            return Ok(false);
+        }
         for block in Block::read_all(view.scanner(), &live, self.0.sizes.block_bytes) {
             match block {
                 Ok(block) => output.put_block(&block)?,

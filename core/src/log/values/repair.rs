@@ -102,6 +102,19 @@ impl<D: Disk> ValueFiles<D> {
         needed
     }
 
+    /// Reads a damaged block again, and forgets the damage if it is intact. A disk can fail for a moment.
+    pub fn is_intact_again(&self, damage: &Damage) -> bool {
+        let (view, (number, at)) = (self.view(), damage.place);
+        let file = view.files.iter().find(|file| file.number == number);
+        let is_intact = file.is_some_and(|file| file.read_block(self.disk(), at).is_ok());
+        if is_intact {
+            let mut state = self.state();
+            state.damaged.remove(&damage.place);
+            state.settled = None;
+        }
+        is_intact
+    }
+
     /// Stores the wanted addresses of a damaged block.
     ///
     /// # Errors

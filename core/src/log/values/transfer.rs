@@ -89,6 +89,7 @@ impl<D: Disk> ValueFiles<D> {
         Ok(Import {
             files: Unfinished::begin(self, meta)?,
             received: Received::from_address(from),
+            free_bytes: self.disk().space().map(|space| space.free_bytes),
         })
     }
 }
@@ -153,6 +154,8 @@ impl Received {
 pub struct Import<D: Disk> {
     files: Unfinished<D>,
     received: Received,
+    /// The free space at the start, until it is compared with the size of the values.
+    free_bytes: Option<u64>,
 }
 
 impl<D: Disk> std::fmt::Debug for Import<D> {
@@ -176,9 +179,33 @@ impl<D: Disk> Import<D> {
         }
         match self.received.slice(slice).map_err(malformed)? {
             Some(_) if planted::is_active(Bug::InstalledWithoutValues) => Ok(()),
-            Some(block) => self.files.values.put_block(&block),
+            Some(block) => {
+                self.check_space()?;
+                self.files.values.put_block(&block)
+            }
             None => Ok(()),
         }
+    }
+
+    /// Fails before the first value is written if not all of them fit. Each attempt would otherwise fill the disk.
+    fn check_space(&mut self) -> Result<(), LogError> {
+        let Some(free) = self.free_bytes.take() else {
+            return Ok(());
+        };
+        let needed = self
+            .received
+            .live
+            .within(self.received.from..SHARED.end)
+            .bytes();
+        if needed <= free {
+            return Ok(());
+        }
+        let what = format!(
+            "this node lacks {} MiB of data and has {} MiB free; it frees its old data only afterwards, so replace it if its volume cannot grow",
+            needed >> 20,
+            free >> 20
+        );
+        Err(LogError::Full { what })
     }
 
     /// Makes the snapshot and its values durable. Only then may the replica install it.

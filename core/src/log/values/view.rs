@@ -104,7 +104,7 @@ pub struct View<D> {
     pub(super) files: Arc<FileSet>,
 }
 
-/// Where a [`Reader`] looks.
+/// The places in which a [`Reader`] looks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reach {
     Cache,

@@ -45,9 +45,9 @@ async fn request(dialer: &Dialer, wanted: &Ranges) -> Option<Block> {
 }
 
 /// The values in the memory and in the files of this node.
-struct Own<D>(Recent, Reader<D>);
+struct MemoryAndFiles<D>(Recent, Reader<D>);
 
-impl<D: Disk> ValueSource for Own<D> {
+impl<D: Disk> ValueSource for MemoryAndFiles<D> {
     fn read(&mut self, address: u64) -> Result<&[u8], Unreadable> {
         self.0.get(address).map_or_else(|| self.1.read(address), Ok)
     }
@@ -66,7 +66,7 @@ pub(super) async fn serve<M: StateMachine, D: Disk>(
         let wanted = codec::decode::<Ranges>(&ranges).ok()?;
         // Values move from the memory to the files, so the memory is read first.
         let recent = node.inspect(|replica, _| Some(replica.values()?.recent().clone()));
-        let own = Own(recent.await??, files.view().scanner());
+        let own = MemoryAndFiles(recent.await??, files.view().scanner());
         let read = move || Block::read_all(own, &wanted, BYTES_MAX).next();
         let mut encoded = Vec::new();
         let block = node.shared.tasks.spawn_blocking(read).await.ok()??;

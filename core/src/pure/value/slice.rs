@@ -31,7 +31,7 @@ pub fn has_rows(slice: &[u8]) -> bool {
 /// Identifies a slice within its snapshot: the number of its table, and the key of its first row.
 pub type SliceId = (u8, u64);
 
-/// What a shell must know about the rows that a replica passes to it.
+/// The description of the rows that a replica passes to its shell.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Tracking {
     /// The slices of the previous snapshot that come next, because they are unchanged.
