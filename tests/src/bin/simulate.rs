@@ -246,14 +246,16 @@ fn known(pattern: Pattern) -> Vec<Known> {
 /// Seeds that detect the bugs for which a search from seed 1 takes long. They are tried first, so a seed that no longer
 /// detects its bug only costs time. The output then shows the seed to enter here.
 #[cfg(feature = "planted-bugs")]
-const DETECTING_SEEDS: [(Pattern, &str, u64); 17] = [
-    (Pattern::Queue, "AnswerNotGated", 18),
-    (Pattern::Queue, "BehaviorNotGated", 13),
+const DETECTING_SEEDS: [(Pattern, &str, u64); 19] = [
     (Pattern::Queue, "CommandNotGated", 9),
-    (Pattern::Queue, "KeyFreedEarly", 7),
-    (Pattern::Queue, "MissedTickRuns", 15),
-    (Pattern::Queue, "StaleTokenAccepted", 6),
-    (Pattern::Queue, "WindowTooShort", 8),
+    (Pattern::Queue, "CompactionNotSynced", 39),
+    (Pattern::Queue, "DeadlineOrderIgnored", 16),
+    (Pattern::Queue, "KeptRowsForgotten", 6),
+    (Pattern::Queue, "KeyFreedEarly", 3),
+    (Pattern::Queue, "MissedTickRuns", 21),
+    (Pattern::Queue, "RetryAfterBatchEnded", 10),
+    (Pattern::Queue, "StaleTokenAccepted", 37),
+    (Pattern::Queue, "ValuesNotSynced", 7),
     (Pattern::Election, "AckAfterExpiryProposed", 273),
     (Pattern::Election, "AckByOlderRound", 213),
     (Pattern::Election, "AnswerNotGated", 9),
