@@ -27,6 +27,9 @@ const TIGHT_SHARE: u64 = 3;
 /// The time for which responses wait for a repair before the node stops.
 const REPAIR_MAX: Duration = Duration::from_secs(20);
 
+/// The time between the snapshots that are requested while a response waits for a repair.
+const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(4);
+
 /// Reclaims space until `stop` is closed.
 pub(super) fn run_reclaim<M: StateMachine>(
     files: &ValueFiles<AnyDisk>,
@@ -55,7 +58,7 @@ pub(super) fn run_reclaim<M: StateMachine>(
 /// Repairs damaged blocks with the bytes of other members. Stops the node if a response waits for a block that none of them
 /// provides.
 pub(super) async fn repair<M: StateMachine>(shared: Arc<Shared<M>>, files: ValueFiles<AnyDisk>) {
-    // The time of the first failure for each block, once before and once after a response began to wait for it.
+    // The time of the first failure and the number of requested snapshots for each block. Both begin again when a response waits.
     let mut failing = BTreeMap::new();
     loop {
         tokio::time::sleep(INTERVAL).await;
@@ -71,11 +74,14 @@ pub(super) async fn repair<M: StateMachine>(shared: Arc<Shared<M>>, files: Value
                 continue;
             }
             let key = (damage.what.clone(), damage.is_urgent);
-            let since = earlier.get(&key).copied().unwrap_or_else(|| {
+            let (since, requests) = earlier.get(&key).copied().unwrap_or((Instant::now(), 0));
+            // The other members can reclaim more of the block after each snapshot of this node.
+            let is_due = requests == 0
+                || (damage.is_urgent && since.elapsed() >= SNAPSHOT_INTERVAL * requests);
+            if is_due {
                 request_snapshot(&shared);
-                Instant::now()
-            });
-            failing.insert(key, since);
+            }
+            failing.insert(key, (since, requests + u32::from(is_due)));
             let is_alone = shared.peers.members().all.len() == 1;
             if damage.is_urgent && (is_alone || since.elapsed() >= REPAIR_MAX) {
                 let remedy = if is_alone {

@@ -120,9 +120,9 @@ impl<M: StateMachine> Replica<M> {
             .copied()
             .unwrap_or_default();
         let detail = format!(
-            "the disk of node {node} is full: it has {} MiB free and needs {} MiB of that for its own work; wait for the workers, remove data that is no longer needed, or enlarge its volume",
+            "the disk of node {node} is full: it has {} MiB free and needs {} MiB for its own work; wait for the workers, remove data that is no longer needed, or enlarge its volume",
             space.free_bytes >> 20,
-            self.reserve(space) >> 20
+            (self.reserve(space) + self.values().map_or(0, Values::unwritten_bytes)) >> 20
         );
         Err(Error::new(Code::StorageFull, detail).retry_after_ms(RETRY_AFTER_MS))
     }

@@ -7,7 +7,7 @@ use super::request::{RequestId, Response};
 use super::space::Spaces;
 use crate::machine::StateMachine;
 use crate::types::MonoInstant;
-use crate::value::{Field, Piece, Unreadable, Unwritten, ValueRef, ValueSource, Values};
+use crate::value::{Field, Piece, Recent, Unreadable, Unwritten, ValueRef, ValueSource, Values};
 use std::time::Duration;
 
 /// A snapshot starts if the stored values have shrunk by their size divided by this number, because only a snapshot shows which
@@ -81,6 +81,21 @@ fn read(source: &mut impl ValueSource, wanted: ValueRef) -> Result<Vec<u8>, Unre
     let mut bytes = Vec::with_capacity((range.end - range.start) as usize);
     source.read_into(range, &mut bytes)?;
     Ok(bytes)
+}
+
+/// Returns the content of a field, which is loaded if it is in memory.
+fn piece_of(field: &Field<'_>, mut recent: &Recent) -> Piece {
+    match field.piece() {
+        Piece::Wanted(wanted) => {
+            let shared = recent.share(&wanted.range());
+            let bytes = shared.or_else(|| {
+                recent.get(wanted.range().start)?;
+                read(&mut recent, wanted).ok().map(Into::into)
+            });
+            bytes.map_or(Piece::Wanted(wanted), Piece::Loaded)
+        }
+        loaded => loaded,
+    }
 }
 
 impl<M: StateMachine> Unloaded<M> {
@@ -163,27 +178,25 @@ impl<M: StateMachine> Replica<M> {
 
     /// Responds with a reply or an answer that contains placeholders.
     pub(super) fn respond_with_values(&mut self, id: RequestId, mut response: Response<M>) {
-        let mut pieces = Vec::new();
-        let mut recent = self.values().map(Values::recent);
+        let values = self.values().expect("only active values have placeholders");
+        let recent = values.recent();
+        let mut is_in_memory = true;
         visit(&mut response, |field| {
-            pieces.push(match (field.piece(), &mut recent) {
-                (Piece::Wanted(wanted), Some(recent))
-                    if recent.get(wanted.range().start).is_some() =>
-                {
-                    Piece::Loaded(recent.share(&wanted.range()).unwrap_or_else(|| {
-                        read(recent, wanted)
-                            .expect("all later addresses are in memory")
-                            .into()
-                    }))
-                }
-                (piece, _) => piece,
-            });
+            is_in_memory &= field
+                .reference()
+                .is_none_or(|it| recent.get(it.range().start).is_some());
         });
-        let unloaded = Unloaded { response, pieces };
-        if unloaded.wanted().next().is_none() {
-            self.respond(id, Ok(unloaded.finish()));
+        let mut pieces = Vec::new();
+        visit(&mut response, |field| match piece_of(&field, recent) {
+            Piece::Loaded(bytes) if is_in_memory => field.fill(bytes),
+            piece => pieces.push(piece),
+        });
+        if is_in_memory {
+            self.respond(id, Ok(response));
         } else {
-            self.storage.unloaded.push((id, unloaded));
+            self.storage
+                .unloaded
+                .push((id, Unloaded { response, pieces }));
         }
     }
 
