@@ -66,7 +66,7 @@ impl<M: StateMachine> Load<M> {
                         .await_repair(&self.unloaded.wanted().next()?.range());
                 }
                 Err(Unreadable::Failed(error)) => {
-                    tracing::warn!(error, "cannot read stored data; retrying")
+                    tracing::warn!(error, "cannot read stored data; retrying");
                 }
             }
             let pause = tokio::time::sleep(RETRY_PAUSE);

@@ -137,7 +137,7 @@ impl<M: StateMachine> Replica<M> {
                 self.respond(id, result);
             }
             (ReplyTarget::Caller(id), Outcome::Placeholders(it)) => {
-                self.respond_with_values(id, it)
+                self.respond_with_values(id, it);
             }
             (ReplyTarget::Waiting { id, position, .. }, Outcome::Placeholders(response)) => {
                 self.wait_queues.found(id, position.as_ref());

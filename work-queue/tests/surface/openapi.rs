@@ -130,21 +130,6 @@ async fn the_credentials_are_described_and_optional() {
     assert_eq!(openapi["security"], alternatives);
 }
 
-#[tokio::test]
-async fn the_headers_of_a_safe_retry_are_described_for_changes() {
-    let container = Container::start(false).await;
-    let openapi = container.http().get("/openapi.json").await.ok();
-    let jobs = &openapi["paths"]["/v1/queues/{queue}/jobs"];
-    let ttl = &jobs["post"]["parameters"][1];
-    assert_eq!(ttl["name"], "Idempotency-Key-Ttl");
-    assert_eq!(
-        (&ttl["in"], &ttl["required"]),
-        (&json!("header"), &json!(false))
-    );
-    assert_eq!(ttl["schema"]["maximum"], 3600);
-    assert!(!jobs["get"].to_string().contains("Idempotency"));
-}
-
 /// Returns a path with parameters that are well-formed.
 fn example(path: &str) -> String {
     path.replace("{queue}", "q")

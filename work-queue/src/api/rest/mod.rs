@@ -22,10 +22,9 @@ pub use json::{
 use super::Api;
 use axum::Router;
 use quorate_core::error::Error;
-use quorate_core::key::KEY_LIFETIMES_S;
 use quorate_core::runtime::api::openapi_json;
 use utoipa::openapi::path::{ParameterBuilder, ParameterIn};
-use utoipa::openapi::schema::{ArrayItems, ObjectBuilder, Schema, Type};
+use utoipa::openapi::schema::{ArrayItems, Schema};
 use utoipa::openapi::{Components, OpenApi, Ref, RefOr, Required, ResponseBuilder};
 use utoipa::{OpenApi as _, PartialSchema as _};
 
@@ -35,7 +34,8 @@ use utoipa::{OpenApi as _, PartialSchema as _};
     info(
         title = "Quorate work queue",
         description = "At-least-once execution, exactly one recorded outcome. Every error is \
-                       `application/problem+json`; mutations take `Idempotency-Key`; `traceparent` \
+                       `application/problem+json`; mutations take `Idempotency-Key` and \
+                       `Idempotency-Key-Ttl`; `traceparent` \
                        is stored with jobs."
     ),
     paths(blobs::get, blobs::put, events::queue_events, events::job_events),
@@ -56,7 +56,7 @@ struct Head;
 /// Returns the OpenAPI document of the queue and its cluster.
 fn openapi() -> OpenApi {
     let mut openapi = Head::openapi();
-    openapi.merge(with_key_headers(routes::Documented::openapi()));
+    openapi.merge(routes::Documented::openapi());
     let types = routes::parameter_types();
     for (path, item) in &mut openapi.paths.paths {
         let names = path.split('/');
@@ -95,43 +95,6 @@ fn openapi() -> OpenApi {
     openapi.merge(quorate_core::runtime::cluster::ApiDoc::openapi());
     openapi.merge(quorate_core::runtime::monitor::ApiDoc::openapi());
     inline_schemas(openapi.components.get_or_insert_default());
-    openapi
-}
-
-/// Adds the headers that make a retry safe to each operation that changes something.
-fn with_key_headers(mut openapi: OpenApi) -> OpenApi {
-    let header = |name: &str, schema: ObjectBuilder, description: &str| {
-        let header = ParameterBuilder::new()
-            .name(name)
-            .schema(Some(schema.build()));
-        let header = header
-            .parameter_in(ParameterIn::Header)
-            .required(Required::False);
-        header.description(Some(description)).build()
-    };
-    let [.., seconds_max] = KEY_LIFETIMES_S;
-    let seconds = ObjectBuilder::new().schema_type(Type::Integer);
-    let headers = [
-        header(
-            "Idempotency-Key",
-            ObjectBuilder::new().schema_type(Type::String),
-            "A request with the same key and content is executed once. The key is stored for an hour.",
-        ),
-        header(
-            "Idempotency-Key-Ttl",
-            seconds.minimum(Some(1)).maximum(Some(seconds_max)),
-            "The seconds for which the caller needs the key. The cluster may remove it after that time.",
-        ),
-    ];
-    for item in openapi.paths.paths.values_mut() {
-        for operation in [&mut item.post, &mut item.put, &mut item.delete]
-            .into_iter()
-            .flatten()
-        {
-            let parameters = operation.parameters.get_or_insert_default();
-            parameters.extend(headers.clone().map(Into::into));
-        }
-    }
     openapi
 }
 
