@@ -208,6 +208,8 @@ async fn use_the_work_queue(browser: &Browser) {
     browser.click("#purge button", "Cancelled 7 jobs.").await;
 
     if browser.has_script {
+        // The keys work only after the script has loaded.
+        browser.sees("Live").await;
         browser.enter("body", "j").await;
         assert_eq!(
             browser
@@ -220,7 +222,6 @@ async fn use_the_work_queue(browser: &Browser) {
             browser.evaluate("document.activeElement.type").await,
             "search"
         );
-        browser.sees("Live").await;
         drop(server);
         browser.sees("The connection is lost.").await;
     }
