@@ -9,10 +9,10 @@ use quorate_core::runtime::BindPolicy;
 use quorate_core::runtime::ProcessRole;
 use quorate_core::runtime::settings::ServeFlags;
 use quorate_core::runtime::{
-    ClusterInfo, ContainerSpec, Exit, Failure, Program, Settings, Shutdown, StartContext, block_on,
-    run, telemetry,
+    ContainerSpec, Exit, Failure, Program, Settings, Shutdown, StartContext, block_on,
+    run_and_notify, telemetry,
 };
-use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 /// Run all patterns in one process on this host, in memory, for development
 ///
@@ -89,21 +89,25 @@ async fn container(pattern: Pattern, settings: Settings, shutdown: Shutdown) -> 
         bind_policy: BindPolicy::Warn,
         ..program.spec(ProcessRole::Dev.name())
     };
-    let exit = run(spec, settings, shutdown.clone(), |starting| async move {
-        let service = (program.serve.start)(starting.clone()).await?;
-        tokio::spawn(greet(program, starting, service.status.clone()));
-        Ok(service)
-    });
+    let serving = CancellationToken::new();
+    let exit = run_and_notify(
+        spec,
+        settings,
+        shutdown.clone(),
+        serving.clone(),
+        |starting| {
+            tokio::spawn(greet(program, starting.clone(), serving));
+            (program.serve.start)(starting)
+        },
+    );
     let exit = exit.await;
     shutdown.trigger();
     exit
 }
 
 /// Prints how to use a container as soon as it is ready.
-async fn greet(program: Program, starting: StartContext, mut status: watch::Receiver<ClusterInfo>) {
-    if status.wait_for(|status| status.ready).await.is_err() {
-        return;
-    }
+async fn greet(program: Program, starting: StartContext, serving: CancellationToken) {
+    serving.cancelled().await;
     let text = (program.greeting)(&starting);
     Destination::Stderr.line(format_args!("\nquorate dev: {text}\n"));
 }

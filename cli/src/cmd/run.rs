@@ -12,7 +12,7 @@ use crate::runtime::cannot_start;
 use clap::Args;
 use quorate_core::output::{self, Destination};
 use quorate_core::runtime::settings::RunFlags;
-use quorate_core::runtime::{self, ClusterInfo, Settings, Shutdown, StartContext, telemetry};
+use quorate_core::runtime::{self, Settings, Shutdown, StartContext, telemetry};
 use quorate_core::signals::EndSignals;
 use quorate_core::supervisor::script;
 use rustix::process::{Pid, Signal, kill_process};
@@ -24,9 +24,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 /// The settings that have an effect without a sidecar.
 const ADAPTER_SETTINGS: &[&str] = &[
@@ -75,7 +76,9 @@ struct Sidecar {
     running: JoinHandle<Exit>,
     exit: Option<Exit>,
     /// Receives the address and the status of the sidecar when it has started.
-    started: oneshot::Receiver<(SocketAddr, watch::Receiver<ClusterInfo>)>,
+    started: oneshot::Receiver<SocketAddr>,
+    /// Cancelled when its API accepts requests, or when it has ended.
+    serving: CancellationToken,
 }
 
 impl Run {
@@ -119,8 +122,8 @@ impl Run {
         };
         let mut sidecar = Sidecar::start(pattern, settings, &adapters);
         let ready = async {
-            let (address, mut status) = (&mut sidecar.started).await.ok()?;
-            let ready = status.wait_for(|status| status.ready);
+            let address = (&mut sidecar.started).await.ok()?;
+            let ready = sidecar.serving.cancelled();
             if tokio::time::timeout(self.wait, ready).await.is_err() {
                 tracing::warn!("the cluster does not respond; starting the application without it");
             }
@@ -247,12 +250,20 @@ impl Sidecar {
             let address = starting.api;
             let service = (program.sidecar.start)(starting).await?;
             // If a signal has arrived meanwhile, the receiver is gone.
-            let _ = report.send((address, service.status.clone()));
+            let _ = report.send(address);
             Ok(service)
         };
         let spec = adapters.attach(program.spec(program.sidecar.name));
+        let serving = CancellationToken::new();
+        let ended = serving.clone().drop_guard();
+        let running =
+            runtime::run_and_notify(spec, settings, shutdown.clone(), serving.clone(), start);
         Self {
-            running: tokio::spawn(runtime::run(spec, settings, shutdown.clone(), start)),
+            running: tokio::spawn(async move {
+                let _ended = ended;
+                running.await
+            }),
+            serving,
             shutdown,
             exit: None,
             started,

@@ -141,7 +141,19 @@ pub async fn run<F: Future<Output = Result<StartedService, Failure>>>(
     shutdown: Shutdown,
     start: impl FnOnce(StartContext) -> F,
 ) -> Exit {
-    match Box::pin(serve(spec, Arc::new(settings), &shutdown, start)).await {
+    run_and_notify(spec, settings, shutdown, CancellationToken::new(), start).await
+}
+
+/// Like [`run`]. It cancels `serving` when the API first accepts requests, which is later than the service reports that it is ready.
+#[doc(hidden)]
+pub async fn run_and_notify<F: Future<Output = Result<StartedService, Failure>>>(
+    spec: ContainerSpec,
+    settings: Settings,
+    shutdown: Shutdown,
+    serving: CancellationToken,
+    start: impl FnOnce(StartContext) -> F,
+) -> Exit {
+    match Box::pin(serve(spec, Arc::new(settings), &shutdown, &serving, start)).await {
         Ok(()) => Exit::Ok,
         Err(failure) => {
             tracing::error!(exit = failure.exit.code(), "{failure}");
@@ -154,6 +166,7 @@ async fn serve<F: Future<Output = Result<StartedService, Failure>>>(
     spec: ContainerSpec,
     settings: Arc<Settings>,
     shutdown: &Shutdown,
+    serving: &CancellationToken,
     start: impl FnOnce(StartContext) -> F,
 ) -> Result<(), Failure> {
     let (health_reporter, health_routes) = health::grpc().await;
@@ -170,7 +183,7 @@ async fn serve<F: Future<Output = Result<StartedService, Failure>>>(
     }
     container.report_running(health_reporter, service.grpc_services);
     let outcome = container
-        .follow(&mut service.status, service.api, shutdown)
+        .follow(&mut service.status, service.api, shutdown, serving)
         .await;
     container.shut_down(service.stop).await;
     outcome
@@ -310,6 +323,7 @@ impl Container {
         service: &mut watch::Receiver<ClusterInfo>,
         routes: Router,
         shutdown: &Shutdown,
+        serving: &CancellationToken,
     ) -> Result<(), Failure> {
         let mut routes = Some(routes);
         loop {
@@ -324,6 +338,9 @@ impl Container {
                 tracing::info!(api = %self.context.api, after = ?self.begin.elapsed(), "ready");
             }
             self.state.send_modify(|state| state.set_status(status));
+            if routes.is_none() {
+                serving.cancel();
+            }
             tokio::select! {
                 () = shutdown.wait() => return Ok(()),
                 changed = service.changed() => if changed.is_err() {

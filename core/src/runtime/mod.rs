@@ -63,6 +63,8 @@ use ops::{health, metrics, recorder, request_metrics};
 
 pub use self::metrics::Metrics;
 pub use crate::service::ClusterInfo;
+#[doc(hidden)]
+pub use container::run_and_notify;
 pub use container::{ContainerSpec, StartContext, StartedService, run};
 pub use exit::{Exit, Failure};
 pub use listen::BindPolicy;
