@@ -43,6 +43,7 @@ pub trait QueueService: Send + Sync + 'static {
 
     /// Returns a machine level that the cluster is known to have reached, or zero. This sends no request. A remote client learns
     /// the level from [`QueueService::cluster`], which a sidecar calls regularly.
+    #[doc(hidden)]
     fn known_level(&self) -> u16 {
         0
     }

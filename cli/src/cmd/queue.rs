@@ -328,7 +328,7 @@ impl Set {
     async fn apply(&self, client: &Client) -> Outcome {
         let mut settings = match client.inspect(&self.queue).await {
             Ok(view) => view.settings,
-            Err(error) if error.code == Code::NotFound => Settings::default(),
+            Err(error) if error.code == Code::NotFound => Settings::for_cluster(),
             Err(error) => return Err(error.into()),
         };
         set(&mut settings.lease_ms, self.lease);

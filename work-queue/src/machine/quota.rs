@@ -68,7 +68,7 @@ impl QueueStateMachine {
     /// Returns the settings of a queue that is created without a configuration. They depend on whether its data is on disk.
     pub(super) fn default_settings(&self) -> &'static Settings {
         static DEFAULTS: LazyLock<[Settings; 2]> = LazyLock::new(|| {
-            [1, limits::DISK_LEVEL].map(|level| Settings::default().at_level(level))
+            [1, limits::DISK_LEVEL].map(|level| Settings::for_cluster().at_level(level))
         });
         &DEFAULTS[usize::from(self.values.is_active())]
     }
@@ -104,14 +104,30 @@ impl Quota<'_> {
     /// Fails if the queue has no room for this number of jobs and bytes.
     pub(super) fn check_totals(&self, new_jobs: u64, new_bytes: u64) -> Result<(), Error> {
         let (name, settings, index) = (self.name, self.settings, self.index);
-        for (what, new, held, max) in [
-            ("jobs", new_jobs, index.held_jobs, settings.max_jobs),
-            ("bytes", new_bytes, index.held_bytes, self.max_bytes),
+        let raise_bytes = match self.max_bytes == settings.max_bytes {
+            true => "raise max_bytes",
+            false => "set a higher max_bytes for the queue",
+        };
+        for (what, new, held, max, raise) in [
+            (
+                "jobs",
+                new_jobs,
+                index.held_jobs,
+                settings.max_jobs,
+                "raise max_jobs",
+            ),
+            (
+                "bytes",
+                new_bytes,
+                index.held_bytes,
+                self.max_bytes,
+                raise_bytes,
+            ),
         ] {
             ensure!(
                 new <= max,
                 TooLarge,
-                "queue {name} cannot take {new} {what}, because its limit is {max}; raise max_{what}, or {}",
+                "queue {name} cannot take {new} {what}, because its limit is {max}; {raise}, or {}",
                 shrink_advice(new_jobs)
             );
             let (needed, dead) = (held + new, index.held_dead());
@@ -123,7 +139,7 @@ impl Quota<'_> {
                     _ => format!("wait for its workers, {remove_dead}"),
                 };
                 return full(format!(
-                    "queue {name} would contain {needed} {what}, but its limit is {max}; {remedy}, or raise max_{what}"
+                    "queue {name} would contain {needed} {what}, but its limit is {max}; {remedy}, or {raise}"
                 ));
             }
         }

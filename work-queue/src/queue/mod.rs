@@ -206,7 +206,8 @@ impl Queue {
         Ok(Producer::start(Name::new(queue)?, self.clone()))
     }
 
-    /// Creates a queue or replaces all its settings. Without this, the first job creates the queue with the default settings.
+    /// Creates a queue or replaces all its settings. Without this, the first job creates the queue with
+    /// [`Settings::for_cluster`].
     pub async fn configure(&self, queue: &str, settings: Settings) -> Result<(), Error> {
         let queue = Name::new(queue)?;
         self.done(Command::Configure {

@@ -104,7 +104,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             "configure",
             Command::Configure {
                 queue: queue.clone(),
-                settings: Settings::default().at_level(1).into(),
+                settings: Settings::default().into(),
             },
         ),
         (
@@ -513,7 +513,7 @@ fn inhabited() -> Rig {
         rules: rules.boxed(),
         ..job("blocked")
     }]);
-    let mut settings = Box::new(Settings::default().at_level(1));
+    let mut settings = Box::new(Settings::default());
     (settings.rate.per_key.per_second, settings.fairness) = (Some(1.0), Fairness::Weighted);
     let queue = name("q");
     rig.run(Command::Configure { queue, settings }).unwrap();

@@ -206,8 +206,9 @@ pub struct Settings {
     )]
     pub max_jobs: u64,
     /// Maximum size of the jobs that count towards `max_jobs`, in bytes. The default is 256 MiB at machine level 1. From level 2 on
-    /// it is 2^53, so that only the disks limit the queue. In Rust, the default is a placeholder that the cluster replaces.
-    #[serde(deserialize_with = "integer")]
+    /// it is 2^53, so that only the disks limit the queue. `Settings::default()` has 256 MiB, and
+    /// `Settings::for_cluster()` leaves the value to the cluster.
+    #[serde(default = "Settings::unset_max_bytes", deserialize_with = "integer")]
     #[cfg_attr(
         feature = "server",
         schema(
@@ -263,6 +264,19 @@ impl Settings {
     /// The default `max_bytes` of later levels, which is the largest valid one.
     const MAX_BYTES_ON_DISK: u64 = 1 << 53;
 
+    /// Returns the defaults of a queue that its first job creates. Its `max_bytes` is not a size, but a placeholder for the default
+    /// of the cluster, with which only the disks limit the queue from machine level 2 on.
+    pub fn for_cluster() -> Self {
+        Self {
+            max_bytes: Self::unset_max_bytes(),
+            ..Self::default()
+        }
+    }
+
+    const fn unset_max_bytes() -> u64 {
+        Self::MAX_BYTES_UNSET
+    }
+
     /// Returns the settings with the defaults of a machine level.
     #[must_use]
     pub(crate) fn at_level(mut self, level: u16) -> Self {
@@ -290,7 +304,7 @@ impl Default for Settings {
             max_attempts: 5,
             backoff: BackoffSettings::default(),
             max_jobs: 10_000_000,
-            max_bytes: Self::MAX_BYTES_UNSET,
+            max_bytes: Self::MAX_BYTES_IN_MEMORY,
             retention_ms: Retention::default(),
             order: Order::Fifo,
             ageing_ms: 0,

@@ -129,7 +129,7 @@ impl Naive {
         if !self.queues.contains_key(&number) {
             self.incarnations += 1;
             let queue = ModelQueue {
-                settings: Settings::default().at_level(1),
+                settings: Settings::default(),
                 paused: false,
                 draining: false,
                 incarnation: self.incarnations,
