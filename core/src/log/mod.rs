@@ -18,6 +18,7 @@
 //! - `writer`: the open log
 
 mod backup;
+mod closer;
 mod contents;
 mod disk;
 mod error;

@@ -1,5 +1,6 @@
 //! A directory of the file system.
 
+use super::closer::Closer;
 use super::names::{self, IDENTITY, Kind};
 use super::{Disk, DiskFile, LogError};
 use crate::replica::Space;
@@ -32,6 +33,7 @@ struct Inner {
     handle: File,
     /// The locked file. The kernel unlocks it when the process ends.
     _lock: File,
+    closer: Closer,
 }
 
 impl RealDisk {
@@ -56,6 +58,7 @@ impl RealDisk {
                 dir: dir.to_owned(),
                 handle,
                 _lock: lock,
+                closer: Closer::default(),
             }),
         })
     }
@@ -237,9 +240,7 @@ impl Disk for RealDisk {
         let open = self.open(name).ok().filter(is_slow);
         fs::remove_file(self.path_of(name))?;
         if let Some(open) = open {
-            // If no thread can be started, this one closes the file.
-            let thread = std::thread::Builder::new().name("quorate-remove".to_owned());
-            let _ = thread.spawn(move || drop(open));
+            self.inner.closer.close(open.file);
         }
         Ok(())
     }
