@@ -28,6 +28,8 @@ const ROUND_BYTES_MAX: u64 = 64 << 20;
 const ROUNDS_BYTES_MAX: u64 = 2 << 30;
 /// The queue of the batch.
 const CHILDREN: &str = "bench-children";
+/// The memory that is reserved for a child with its lease. The batch is smaller if the backlog leaves no room for it.
+const CHILD_BYTES: u64 = 512;
 /// Leases of one worker, which is its maximum.
 const SLOTS: usize = 1_000;
 /// How long the processor time of live leases is measured: a third of the default lease, in which each is renewed.
@@ -105,7 +107,10 @@ pub(super) async fn measure(options: &WorkQueue, backlog: u32) -> Result<Deep> {
     let waiting = check_waiting(&nodes, &load).await?;
     let per_job = |bytes: f64| bytes / waiting as f64;
 
-    let children = backlog / 10;
+    let room = (nodes.highest("quorate_state_bytes_max").await)
+        .saturating_sub(nodes.highest("quorate_state_bytes").await);
+    let children = u32::try_from(room / CHILD_BYTES).map_or(u32::MAX, |it| it.max(1));
+    let children = children.min(backlog / 10);
     note(format!("a batch of {children} jobs, and a lease for each"));
     let queue = connect(&nodes)?;
     let start = Instant::now();
