@@ -91,6 +91,17 @@ impl<M: StateMachine> Shared<M> {
         let task = self.stopping.clone().run_until_cancelled_owned(task);
         self.tasks.spawn(task);
     }
+
+    /// Runs blocking work on the files. Its result keeps the data directory locked, so a shutdown waits until that is dropped too.
+    /// Returns `None` if the work was interrupted.
+    pub(super) async fn read_files<T: Send + 'static>(
+        &self,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let running = self.tasks.token();
+        let reading = tokio::task::spawn_blocking(move || (read(), running));
+        Some(reading.await.ok()?.0)
+    }
 }
 
 impl<M: StateMachine> Clone for Node<M> {

@@ -90,16 +90,7 @@ impl<M: StateMachine> Load<M> {
         metrics::counter!("quorate_values_reads_total").increment(1);
         match clock::is_virtual() {
             true => Some(read()),
-            false => {
-                // The result keeps the data directory locked, so a shutdown waits until that is dropped too.
-                let running = shared.tasks.token();
-                Some(
-                    tokio::task::spawn_blocking(move || (read(), running))
-                        .await
-                        .ok()?
-                        .0,
-                )
-            }
+            false => shared.read_files(read).await,
         }
     }
 

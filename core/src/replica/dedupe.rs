@@ -8,8 +8,9 @@
 //! A *client stream* is a sequence of numbered operations of one client. Each operation carries `done_below`, the number below
 //! which the client no longer needs the responses. The response to an idempotency key is stored for a fixed time instead.
 //!
-//! While the values of the state are active, `keys.rs` stores new idempotency keys. The earlier ones expire here.
+//! The idempotency keys are in `keys.rs` while the values of the state are active, and otherwise in `full_keys.rs`.
 
+use super::full_keys::{FullKeys, StoredAnswer};
 use super::keys::{KeyRow, Keys};
 use crate::codec::{self, CodecError};
 use crate::error::{Code, Error, Kind};
@@ -46,12 +47,6 @@ const STREAM_BYTES_MAX: u64 = 64 << 20;
 /// The limit on the size of the stored responses of all streams, in bytes.
 const STREAMS_BYTES_MAX: u64 = 512 << 20;
 
-/// The limit on the stored idempotency keys of one principal.
-const KEYS_PER_PRINCIPAL_MAX: u64 = 1_000_000;
-
-/// The limit on the size of the responses to the idempotency keys of one principal, in bytes.
-const KEY_BYTES_PER_PRINCIPAL_MAX: u64 = 256 << 20;
-
 /// The bytes that each stored response counts toward the limits, in addition to its content.
 const ANSWER_OVERHEAD_BYTES: u64 = 96;
 
@@ -59,8 +54,6 @@ const ANSWER_OVERHEAD_BYTES: u64 = 96;
 const STREAM_MEMORY_BYTES: u64 = 256;
 /// The measured memory of a stream's stored response, in addition to its content and [`ANSWER_OVERHEAD_BYTES`].
 const ANSWER_MEMORY_BYTES: u64 = 64;
-/// The same for the stored response of an idempotency key.
-const KEY_MEMORY_BYTES: u64 = 160;
 
 /// The bytes that each value of a stored response counts toward the limits.
 const VALUE_BYTES: u64 = 32;
@@ -86,15 +79,6 @@ pub(super) struct Stream {
     principal: Principal,
     used: LogTime,
     done_below: u64,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct StoredAnswer {
-    /// The hash of the body of the request that used the idempotency key.
-    body: u128,
-    principal: Principal,
-    at: LogTime,
-    answer: Answer,
 }
 
 /// The stored outcome of an operation.
@@ -132,20 +116,20 @@ impl Answer {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Usage {
-    answers: u64,
-    bytes: u64,
+pub(super) struct Usage {
+    pub(super) answers: u64,
+    pub(super) bytes: u64,
     stored_bytes: u64,
 }
 
 impl Usage {
-    fn add(&mut self, answer: &Answer) {
+    pub(super) fn add(&mut self, answer: &Answer) {
         self.answers += 1;
         self.bytes += answer.bytes();
         self.stored_bytes += answer.stored_bytes();
     }
 
-    fn remove(&mut self, answer: &Answer) {
+    pub(super) fn remove(&mut self, answer: &Answer) {
         self.answers -= 1;
         self.bytes -= answer.bytes();
         self.stored_bytes -= answer.stored_bytes();
@@ -177,29 +161,25 @@ pub(super) enum DedupeDecision {
 pub(super) struct Dedupe {
     streams: Table<u64, Stream>,
     answers: Table<(u64, u64), Answer>,
-    keys: Table<u128, StoredAnswer>,
+    keys: FullKeys,
     /// Present while the values of the state are active.
     pub(super) compact: Option<Keys>,
     // The following fields are derived from the tables.
     /// All streams, by the time of their last use.
     idle: BTreeSet<(LogTime, u64)>,
-    /// All idempotency keys, by the time of their first use.
-    aging: BTreeSet<(LogTime, u128)>,
     usage_by_stream: BTreeMap<u64, Usage>,
     /// The expired streams whose responses are not all removed.
     expired: BTreeSet<u64>,
     streams_usage: Usage,
-    usage_by_principal: BTreeMap<Principal, Usage>,
-    keys_usage: Usage,
 }
 
 impl Dedupe {
     /// Returns the approximate memory of all streams and responses in bytes.
     pub(super) fn memory_bytes(&self) -> u64 {
-        let (streams, keys) = (self.streams_usage, self.keys_usage);
+        let streams = self.streams_usage;
         self.streams.len() as u64 * STREAM_MEMORY_BYTES
             + (streams.bytes + streams.answers * ANSWER_MEMORY_BYTES)
-            + (keys.bytes + keys.answers * KEY_MEMORY_BYTES)
+            + self.keys.memory_bytes()
             + self.compact.as_ref().map_or(0, Keys::memory_bytes)
     }
 
@@ -262,7 +242,7 @@ impl Dedupe {
                 self.streams.contains_key(&stream) && !self.answers.contains_key(&(stream, seq))
             }
             OpKey::Idempotency { key, .. } => {
-                !self.keys.contains_key(&key)
+                !self.keys.rows.contains_key(&key)
                     && !self.compact.as_ref().is_some_and(|it| it.contains(key))
             }
         }
@@ -340,9 +320,7 @@ impl Dedupe {
         } else {
             u128::MAX
         };
-        let kept = self.keys.get(&key);
-        let kept = kept.filter(|kept| time.saturating_ms_since(kept.at) < KEY_KEPT_MS);
-        let found = kept.map(|kept| {
+        let found = self.keys.get(time, key).map(|kept| {
             let is_same = (kept.body ^ body) & compared == 0 && kept.principal == *principal;
             (kept.answer.clone(), is_same)
         });
@@ -353,22 +331,12 @@ impl Dedupe {
                 "this idempotency key was used for another request; use a new key for a new request",
             )),
             // The leader limits the compact keys by the memory of the nodes.
-            None if self.compact.is_some() => DedupeDecision::Execute,
-            None => {
-                let usage = self
-                    .usage_by_principal
-                    .get(principal)
-                    .copied()
-                    .unwrap_or_default();
-                if usage.answers >= KEYS_PER_PRINCIPAL_MAX
-                    || usage.bytes >= KEY_BYTES_PER_PRINCIPAL_MAX
-                {
-                    return DedupeDecision::Refuse(over_quota(
-                        "this caller has used too many idempotency keys, which are stored for an hour; slow down, or use a client stream".to_owned(),
-                    ));
-                }
-                DedupeDecision::Execute
+            None if self.compact.is_none() && self.keys.is_full_for(principal) => {
+                DedupeDecision::Refuse(over_quota(
+                    "this caller has used too many idempotency keys, which are stored for an hour; slow down, or use a client stream".to_owned(),
+                ))
             }
+            None => DedupeDecision::Execute,
         }
     }
 
@@ -391,7 +359,7 @@ impl Dedupe {
                 self.answers.insert((stream, seq), answer);
             }
             OpKey::Idempotency { key, body } => {
-                self.forget_key(key);
+                self.keys.remove(key);
                 if let Some(compact) = &mut self.compact {
                     return compact.store(time, principal, (key, body), answer);
                 }
@@ -401,20 +369,9 @@ impl Dedupe {
                     at: time,
                     answer,
                 };
-                self.insert_key(key, kept);
+                self.keys.insert(key, kept);
             }
         }
-    }
-
-    fn insert_key(&mut self, key: u128, kept: StoredAnswer) {
-        self.keys_usage.add(&kept.answer);
-        let usage = self
-            .usage_by_principal
-            .entry(kept.principal.clone())
-            .or_default();
-        usage.add(&kept.answer);
-        self.aging.insert((kept.at, key));
-        self.keys.insert(key, kept);
     }
 
     /// Removes a limited number of expired rows.
@@ -428,11 +385,7 @@ impl Dedupe {
                 .first()
                 .copied()
                 .filter(|(used, _)| time.saturating_ms_since(*used) >= STREAM_IDLE_MS);
-            let key = self
-                .aging
-                .first()
-                .copied()
-                .filter(|(at, _)| time.saturating_ms_since(*at) >= KEY_KEPT_MS);
+            let key = self.keys.first_expired(time);
             if let Some((_, id)) = stream {
                 self.expire_stream(id);
             }
@@ -440,8 +393,8 @@ impl Dedupe {
             if let Some(id) = expired {
                 self.forget_first_answer(id);
             }
-            if let Some((_, key)) = key {
-                self.forget_key(key);
+            if let Some(key) = key {
+                self.keys.remove(key);
             }
             if stream.is_none() && expired.is_none() && key.is_none() {
                 break;
@@ -451,11 +404,11 @@ impl Dedupe {
 
     /// Returns whether an entry at this time would remove streams or responses.
     pub(super) fn has_expired(&self, time: LogTime) -> bool {
-        let (idle, aging) = (self.idle.first(), self.aging.first());
+        let idle = self.idle.first();
         !self.expired.is_empty()
             || self.compact.as_ref().is_some_and(|it| it.has_expired(time))
             || idle.is_some_and(|(used, _)| time.saturating_ms_since(*used) >= STREAM_IDLE_MS)
-            || aging.is_some_and(|(at, _)| time.saturating_ms_since(*at) >= KEY_KEPT_MS)
+            || self.keys.first_expired(time).is_some()
     }
 
     /// Removes all streams and their responses.
@@ -516,25 +469,11 @@ impl Dedupe {
         }
     }
 
-    fn forget_key(&mut self, key: u128) {
-        let Some(kept) = self.keys.remove(&key) else {
-            return;
-        };
-        self.aging.remove(&(kept.at, key));
-        self.keys_usage.remove(&kept.answer);
-        if let Some(usage) = self.usage_by_principal.get_mut(&kept.principal) {
-            usage.remove(&kept.answer);
-            if usage.answers == 0 {
-                self.usage_by_principal.remove(&kept.principal);
-            }
-        }
-    }
-
     /// Starts a snapshot of the current rows.
     pub(super) fn snapshot_begin(&mut self) {
         self.streams.snapshot_begin();
         self.answers.snapshot_begin();
-        self.keys.snapshot_begin();
+        self.keys.rows.snapshot_begin();
         self.compact.iter_mut().for_each(Keys::snapshot_begin);
     }
 
@@ -550,6 +489,7 @@ impl Dedupe {
                 .snapshot_rows(|at, row| put(Row::Answer(*at, Cow::Borrowed(row))))
             && self
                 .keys
+                .rows
                 .snapshot_rows(|key, row| put(Row::Key(*key, Cow::Borrowed(row))))
             && self.compact.as_mut().is_none_or(|compact| {
                 compact.snapshot_fill(slice, |slice, at, row| {
@@ -575,7 +515,7 @@ impl Dedupe {
                     }
                     self.answers.insert(at, answer.into_owned());
                 }
-                Row::Key(key, kept) => self.insert_key(key, kept.into_owned()),
+                Row::Key(key, kept) => self.keys.insert(key, kept.into_owned()),
                 Row::CompactKey(at, row) => {
                     if !self
                         .compact
@@ -597,7 +537,7 @@ impl Dedupe {
         [
             self.streams.len() as u64,
             self.answers.len() as u64,
-            (self.keys.len() + self.compact.as_ref().map_or(0, Keys::len)) as u64,
+            (self.keys.rows.len() + self.compact.as_ref().map_or(0, Keys::len)) as u64,
             self.streams_usage.bytes,
         ]
         .into_iter()

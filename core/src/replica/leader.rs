@@ -165,7 +165,7 @@ impl<M: StateMachine> Replica<M> {
             .leader_state
             .take_due_commands(&self.state.machine, reading, &mut commands);
         for mut command in commands {
-            if self.check_memory(&mut command).is_err() {
+            if self.check_capacity(&mut command).is_err() {
                 // There is no memory for the command's work, so the leader logs a form of it that only schedules a retry.
                 M::postpone(&mut command, self.log_time_in(leader_term, now));
             }

@@ -55,7 +55,7 @@ impl<M: StateMachine> Replica<M> {
 
     /// Fails if the nodes do not have enough memory or disk space for a command. If the command completes work and there is no
     /// room to start new work, removes the part of the command that would do so.
-    pub(super) fn check_memory(&self, command: &mut M::Command) -> Result<(), Error> {
+    pub(super) fn check_capacity(&self, command: &mut M::Command) -> Result<(), Error> {
         let part = match M::growth(command) {
             Growth::Adds => {
                 self.check_room()?;

@@ -29,6 +29,7 @@ mod dedupe;
 mod election;
 mod entry;
 mod followers;
+mod full_keys;
 mod input;
 mod keys;
 mod leader;

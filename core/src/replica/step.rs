@@ -369,7 +369,7 @@ impl<M: StateMachine> Replica<M> {
                     self.check_memory_for_retries()?;
                     self.check_key_quota(principal, key)?;
                 }
-                self.check_memory(&mut op.command)
+                self.check_capacity(&mut op.command)
             }
             // Of the memory limits, only the one for retries applies, because a client must open a stream before it can remove
             // data.

@@ -162,14 +162,12 @@ impl<M: StateMachine> Node<M> {
         }
     }
 
-    /// Runs a blocking function. Its result keeps the data directory locked, so a shutdown waits until that is dropped too.
+    /// Runs a blocking function on the files.
     async fn read_files<T: Send + 'static>(
         &self,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
-        let running = self.shared.tasks.token();
-        let reading = tokio::task::spawn_blocking(move || (read(), running));
-        Ok(reading.await.map_err(|_| interrupted())?.0)
+        self.shared.read_files(read).await.ok_or_else(interrupted)
     }
 
     /// Opens a snapshot that includes this index. It stays readable when a newer one replaces it.
