@@ -40,6 +40,9 @@ pub use host::supervisor;
 pub use host::{background, clock, files, output, signals, standalone, trace};
 #[cfg(any(feature = "replica", feature = "server"))]
 use net::connections;
+#[cfg(feature = "kubernetes")]
+#[doc(hidden)]
+pub use net::kubernetes;
 #[cfg(feature = "client")]
 use net::tcp;
 #[cfg(feature = "tls")]

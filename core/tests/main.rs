@@ -7,4 +7,5 @@ mod log;
 mod node;
 mod peer_port;
 mod runtime;
+mod stateful_set;
 mod tls;

@@ -36,6 +36,20 @@ tests:
               description: "The cluster tolerates fewer failures. Run `quorate cluster status`."
   - interval: 1m
     input_series:
+      - { series: 'quorate_stateful_set_replicas{job="bad"}', values: 3x60 }
+      - { series: 'quorate_raft_voters{job="bad"}', values: 5x60 }
+      - { series: 'quorate_stateful_set_replicas{job="good"}', values: 0x20 3x40 }
+      - { series: 'quorate_raft_voters{job="good"}', values: 3x60 }
+    alert_rule_test:
+      - alertname: QuoratePodsDifferFromVoters
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: bad }
+            exp_annotations:
+              summary: "The StatefulSet of bad has more or fewer replicas than the cluster has voters"
+              description: "The cluster may tolerate fewer failures than Kubernetes assumes. Run `quorate cluster status`."
+  - interval: 1m
+    input_series:
       - { series: 'quorate_ready{job="bad"}', values: 0x60 }
       - { series: 'quorate_ready{job="good"}', values: 1x27 0x30 }
     alert_rule_test:

@@ -20,6 +20,13 @@ groups:
         annotations:
           summary: "A voter of {{ $labels.job }} is missing"
           description: "The cluster tolerates fewer failures. Run `quorate cluster status`."
+      - alert: QuoratePodsDifferFromVoters
+        expr: (max by (job) (quorate_stateful_set_replicas) > 0) != max by (job) (quorate_raft_voters)
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The StatefulSet of {{ $labels.job }} has more or fewer replicas than the cluster has voters"
+          description: "The cluster may tolerate fewer failures than Kubernetes assumes. Run `quorate cluster status`."
       - alert: QuorateNotReady
         expr: quorate_ready == 0
         for: 5m

@@ -39,7 +39,8 @@ enum Command {
 }
 
 /// Show each node with its role, version and log, or the reason why it cannot be used; exits 69 unless the cluster has a
-/// leader and a ready server, or 78 if the token is missing or rejected
+/// leader and a ready server, 78 if the token is missing or rejected, or 1 if the voters differ from the replicas of their
+/// StatefulSet
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
   quorate cluster status --servers http://10.0.0.1:7072,http://10.0.0.2:7072,http://10.0.0.3:7072
@@ -92,11 +93,15 @@ async fn status(args: Status, output: Output) -> Outcome {
     let responses = Vec::from_iter(config.servers.iter().cloned().zip(responses));
     let mut errors = responses.iter().filter_map(|(_, it)| it.as_ref().err());
     let is_rejected = errors.any(|error| error.code == Code::Unauthenticated);
+    let clusters = responses.iter().filter_map(|(_, it)| it.as_ref().ok());
+    let difference = clusters
+        .max_by_key(|it| it.config_index)
+        .and_then(difference_from_pods);
     let document = document(responses);
     output.print(&document)?;
     let serves = document.leader.is_some() && document.nodes.iter().any(|node| node.ready);
     if serves {
-        Ok(())
+        difference.map_or(Ok(()), |it| Err(Failure::refused(it)))
     } else if is_rejected && document.cluster_id.is_none() {
         let problem = match config.token {
             Some(_) => "the token was rejected",
@@ -109,6 +114,16 @@ async fn status(args: Status, output: Output) -> Outcome {
             "no server that responds is ready and knows a leader; see the reasons above, or pass other members with --servers",
         ))
     }
+}
+
+/// Returns the problem of a cluster that has more or fewer voters than its StatefulSet has replicas.
+fn difference_from_pods(cluster: &GetResponse) -> Option<String> {
+    let voters = cluster.members.iter().filter(|it| !it.learner).count() as u64;
+    let replicas = cluster.replicas.filter(|replicas| *replicas != voters)?;
+    Some(format!(
+        "the cluster has {voters} voters, but its StatefulSet has {replicas} replicas; start the missing pods, or change the \
+         members or the replicas (see docs/kubernetes-operations.md)"
+    ))
 }
 
 async fn upgrade(args: Upgrade, output: Output) -> Outcome {
@@ -155,6 +170,11 @@ fn document(responses: Vec<(String, Result<GetResponse, Error>)>) -> ClusterDocu
     let row = |server: Option<String>, member: &Member| {
         let Some(state) = &member.state else {
             let reason = match newest.node_id {
+                _ if member.has_successor => format!(
+                    "has lost its data, and an empty node waits in its place; unless the members change automatically, run \
+                     `quorate cluster replace {}`",
+                    member.node_id
+                ),
                 // The response came from a sidecar, which has no node ID.
                 0 => "does not respond to another node".to_owned(),
                 node => format!("does not respond to node {node}"),
@@ -313,6 +333,22 @@ mod tests {
         let warning = old_nodes_warning(&members).unwrap();
         let expected = "level 2 is not active; run a newer version on node 3, and";
         assert!(warning.contains(expected), "{warning}");
+    }
+
+    #[test]
+    fn voters_must_equal_the_replicas_of_a_stateful_set() {
+        let differs = |replicas| {
+            difference_from_pods(&GetResponse {
+                replicas,
+                ..response(1, 7, 1)
+            })
+        };
+        assert_eq!((differs(None), differs(Some(3))), (None, None));
+        assert!(
+            differs(Some(5))
+                .unwrap()
+                .contains("3 voters, but its StatefulSet has 5")
+        );
     }
 
     /// One address is enough to see all members.

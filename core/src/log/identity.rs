@@ -83,6 +83,13 @@ impl Identity {
         Ok(identity)
     }
 
+    /// Marks a directory as unformatted, so that the next start removes its files.
+    pub(crate) fn discard<D: Disk>(disk: &D) -> Result<(), LogError> {
+        disk.create(FORMATTING)
+            .map_err(|error| LogError::io("cannot create a file", error))?;
+        files::sync_dir(disk)
+    }
+
     /// Formats an empty directory for a restored state of the state machine `name`.
     pub(crate) fn format_for_restore<D: Disk>(
         disk: &D,

@@ -10,6 +10,8 @@ pub mod greeting;
 pub mod grpc_channel;
 pub mod grpc_status;
 pub mod grpc_timeout;
+#[cfg(feature = "kubernetes")]
+pub mod kubernetes;
 #[cfg(feature = "client")]
 pub(crate) mod tcp;
 #[cfg(feature = "tls")]

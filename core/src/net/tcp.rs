@@ -5,6 +5,7 @@ use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
 use std::error::Error as _;
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tower::{ServiceExt as _, service_fn};
@@ -31,8 +32,18 @@ impl TcpConnector {
 
     /// Makes a connection. An error has the kind and the text of the underlying system error.
     pub(crate) async fn connect(&self) -> io::Result<TcpStream> {
+        self.connect_preferring(None).await
+    }
+
+    /// Like [`Self::connect`], but first tries an address that is known from elsewhere, because DNS may have an older one.
+    pub(crate) async fn connect_preferring(&self, known: Option<IpAddr>) -> io::Result<TcpStream> {
         // The port of the URI replaces that of the addresses.
-        let addresses = self.addresses.get(LOOKUP_WAIT).await?;
+        let mut addresses = Vec::from_iter(known.map(|ip| SocketAddr::new(ip, 0)));
+        match self.addresses.get(LOOKUP_WAIT).await {
+            Ok(found) => addresses.extend(found.iter().filter(|it| Some(it.ip()) != known)),
+            Err(_) if known.is_some() => {}
+            Err(error) => return Err(error),
+        }
         let resolved = move |_| std::future::ready(io::Result::Ok(addresses.clone().into_iter()));
         let mut tcp = HttpConnector::new_with_resolver(service_fn(resolved));
         tcp.set_nodelay(true);
@@ -75,5 +86,18 @@ mod tests {
         tokio::time::pause();
         sleep(2 * AGE_MAX).await;
         assert!(attempt().await.is_err(), "the address is too old");
+    }
+
+    #[tokio::test]
+    async fn a_known_address_replaces_a_failed_lookup() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let uri = format!("http://new.invalid:{}", address.port());
+        let mut connector = TcpConnector::new(uri.parse().unwrap(), AGE_MAX);
+        let unknown = |_| Box::pin(async { Err(io::Error::other("no such name")) }) as _;
+        connector.addresses = connector.addresses.with_resolver(unknown);
+        assert!(connector.connect().await.is_err());
+        let stream = connector.connect_preferring(Some(address.ip())).await;
+        assert_eq!(stream.unwrap().peer_addr().unwrap(), address);
     }
 }

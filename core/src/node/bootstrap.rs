@@ -59,8 +59,15 @@ pub(super) async fn bootstrap(
     let me = peers.membership().borrow().clone();
     let mut last = String::new();
     loop {
-        let (answers, servers_problem) = peers.search(HELLO_TIMEOUT).await;
-        let reason = match evaluate(&me, config, &answers, ClusterId(rand::random())) {
+        let ((mut answers, servers_problem), (members, obstacle)) =
+            futures::join!(peers.search(HELLO_TIMEOUT), peers.ask_later_pods());
+        answers.extend(members.into_iter().map(|(node, it)| (node, Ok(it))));
+        let fresh = ClusterId(rand::random());
+        let is_new = |cluster| cluster == me.restored.unwrap_or(fresh);
+        let reason = match evaluate(&me, config, &answers, fresh) {
+            BootstrapRound::InitialConfig(it) if is_new(it.cluster) && obstacle.is_some() => {
+                obstacle.unwrap_or_default()
+            }
             BootstrapRound::InitialConfig(config) => return Ok(config),
             BootstrapRound::Refused(reason) => return Err(reason),
             BootstrapRound::NotAdmitted(cluster, reason) => {
@@ -232,7 +239,18 @@ fn join(me: &Member, config: &Config, cluster: ClusterId, members: Members) -> B
             format!("quorate cluster add {address}"),
         ),
     };
+    let is_automatic = config
+        .stateful_set
+        .as_ref()
+        .is_some_and(|it| it.changes_members);
     match config.join {
+        Some(_) if is_automatic => BootstrapRound::NotAdmitted(
+            cluster,
+            format!(
+                "this node has an empty data directory; the leader of cluster {cluster} admits it when the other members are a \
+                 healthy majority"
+            ),
+        ),
         Some(_) => BootstrapRound::NotAdmitted(cluster, format!("{problem} run `{command}`")),
         None => BootstrapRound::Refused(format!(
             "{problem} start it with {JOIN}, and run `{command}`"

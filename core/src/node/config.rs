@@ -9,6 +9,7 @@ use crate::types::NodeId;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// The configuration of a node.
 #[derive(Clone, Debug)]
@@ -39,6 +40,12 @@ pub struct Config {
     pub upgrade_automatically: bool,
     /// The backups that this node takes while it leads.
     pub backup: Option<Schedule>,
+    /// The time without a message from the Raft leader after which this node may start an election. It waits up to twice as long.
+    /// The default of 150 ms is also the minimum. Give all nodes the same value.
+    pub raft_timeout: Duration,
+    /// The StatefulSet to which this node belongs.
+    #[doc(hidden)]
+    pub stateful_set: Option<super::StatefulSet>,
     /// The certificates of the API in this process. The node only reports them, like `api_connections_max`, to `quorate doctor`.
     pub(crate) api_tls: Option<CertFiles>,
     pub(crate) api_connections_max: u32,
@@ -57,6 +64,8 @@ impl Config {
             memory_bytes: None,
             upgrade_automatically: false,
             backup: None,
+            raft_timeout: crate::replica::ELECTION_TIMEOUT,
+            stateful_set: None,
             api_tls: None,
             api_connections_max: 0,
         }

@@ -25,7 +25,7 @@ impl<M: StateMachine> Node<M> {
         answers.await.unwrap_or_default()
     }
 
-    async fn progress(&self) -> Vec<Progress> {
+    pub(super) async fn progress(&self) -> Vec<Progress> {
         if self.shared.status.borrow().replica.leader.is_none() {
             return Vec::new();
         }
@@ -55,7 +55,9 @@ impl<M: StateMachine> Node<M> {
             };
             // Another node can respond at the address of a member that has lost its disk.
             let identity = identity.filter(|identity| membership.admits(identity));
+            let answer = answers.get(&member.raft_id).and_then(|it| it.as_ref().ok());
             pb::Member {
+                has_successor: answer.is_some_and(|it| !it.joins.is_empty()) && identity.is_none(),
                 node_id: member.raft_id.0,
                 peer: peers.address(member).to_owned(),
                 disk_id: member.disk.to_string(),
@@ -111,6 +113,10 @@ impl<M: StateMachine> Node<M> {
             config_index: members.index.0,
             usage: self.usage(&status, &answers),
             values_level: M::VALUES_LEVEL.unwrap_or(0).into(),
+            replicas: peers
+                .stateful_set
+                .as_ref()
+                .and_then(super::StatefulSet::replicas),
         }
     }
 

@@ -108,6 +108,11 @@ impl<M: StateMachine> Node<M> {
             unrepaired_blocks: data.unrepaired_blocks,
             // Until the values are active, the messages between peers are those of version 0.1.0.
             usage: data.usage.filter(|it| it.values_bytes.is_some()),
+            is_stopping: self
+                .shared
+                .peers
+                .is_stopping
+                .load(std::sync::atomic::Ordering::SeqCst),
             ..volume.clone()
         }
     }

@@ -148,13 +148,20 @@ async fn restore<M: StateMachine>(
         .data_dir
         .as_ref()
         .map_or(Medium::Memory, |_| Medium::Disk);
+    let timeout = config.raft_timeout;
     blocking(&shared.tasks, move || {
         let restored = match recovered.snapshot {
             Some(meta) => Some(disk::restore::<M, _>(&values, meta, memory_bytes)?),
             None => None,
         };
-        let mut replica = Replica::new(replica_config, recovered.boot, restored, clock::now())
-            .map_err(StartError::Config)?;
+        let mut replica = Replica::with_election_timeout(
+            replica_config,
+            recovered.boot,
+            restored,
+            clock::now(),
+            timeout,
+        )
+        .map_err(StartError::Config)?;
         replica.store_values(medium);
         Ok(replica)
     })

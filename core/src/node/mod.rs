@@ -33,6 +33,7 @@ mod mailbox;
 mod peers;
 mod requests;
 mod start;
+mod stateful_set;
 mod status;
 mod storage;
 mod upkeep;
@@ -42,4 +43,6 @@ pub use config::{Config, StartError};
 pub use driver::Applied;
 pub use handle::Node;
 pub use host::HostSettings;
+#[doc(hidden)]
+pub use stateful_set::{Pods, StatefulSet};
 pub use status::{NodeState, NodeStatus};

@@ -84,6 +84,7 @@ impl<M: StateMachine> Node<M> {
     /// Shuts the node down gracefully: it transfers its leadership, finishes the requests in flight and closes the log. The
     /// directory and the peer port are then free for the next start.
     pub async fn shutdown(&self) {
+        Box::pin(self.wait_until_spare()).await;
         self.transfer_leadership().await;
         let shared = &self.shared;
         shared.stop();
@@ -129,7 +130,7 @@ impl<M: StateMachine> Node<M> {
 }
 
 impl<M: StateMachine> Shared<M> {
-    fn end(&self, state: NodeState, reason: &str) {
+    pub(super) fn end(&self, state: NodeState, reason: &str) {
         self.status.send_modify(|status| status.end(state, reason));
     }
 
@@ -223,6 +224,14 @@ async fn start_on<M: StateMachine>(
     }
     let values = opened.values.clone();
     shared.spawn(super::storage::watch_usage(internal.clone(), values));
+    if let Some(set) = config.stateful_set.clone().filter(|it| it.changes_members) {
+        let disk = opened.values.disk().clone();
+        shared.spawn(Box::pin(super::stateful_set::follow(
+            internal.clone(),
+            set,
+            disk,
+        )));
+    }
     if let Some(scheduler) = scheduler {
         shared.spawn(scheduler.run(internal.clone()));
     }

@@ -9,20 +9,43 @@ use std::time::Duration;
 pub const TICK: Duration = Duration::from_millis(TICK_MS);
 const TICK_MS: u64 = 50;
 
-/// The minimum number of ticks without a message from the leader before an election starts.
-pub(super) const TICKS_MIN: usize = 3;
-/// The exclusive upper bound of the election timeout, in ticks.
-pub(super) const TICKS_MAX: usize = 6;
-/// The longest time without a message from the leader before an election starts.
-pub(super) const ELECTION_TIMEOUT_MAX: Duration = Duration::from_millis(TICK_MS * TICKS_MAX as u64);
+/// The shortest time without a message from the leader before an election starts, unless a replica is given a longer one.
+pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_millis(3 * TICK_MS);
 
-/// Returns the number of ticks without a leader after which this node starts its next election.
-pub(super) fn timeout_ticks(seed: u64, node: NodeId, term: Term, campaigns: u64) -> usize {
-    let hash = [node.0, term.0, campaigns]
-        .into_iter()
-        .fold(hash::mix(seed), hash::fold);
-    let span = (TICKS_MAX - TICKS_MIN) as u64;
-    TICKS_MIN + usize::try_from(hash % span).unwrap_or(0)
+/// The range of the time without a message from the leader before an election starts.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ElectionTimeout {
+    pub(super) ticks_min: usize,
+}
+
+impl ElectionTimeout {
+    /// Returns the range from `min` to twice that time.
+    pub(super) fn new(min: Duration) -> Self {
+        let ticks = min
+            .max(ELECTION_TIMEOUT)
+            .as_millis()
+            .div_ceil(TICK_MS.into());
+        Self {
+            ticks_min: u16::try_from(ticks).unwrap_or(u16::MAX).into(),
+        }
+    }
+
+    /// Returns the exclusive upper bound, in ticks.
+    pub(super) fn ticks_max(self) -> usize {
+        2 * self.ticks_min
+    }
+
+    pub(super) fn max(self) -> Duration {
+        Duration::from_millis(TICK_MS * self.ticks_max() as u64)
+    }
+
+    /// Returns the number of ticks without a leader after which this node starts its next election.
+    pub(super) fn draw(self, seed: u64, node: NodeId, term: Term, campaigns: u64) -> usize {
+        let hash = [node.0, term.0, campaigns]
+            .into_iter()
+            .fold(hash::mix(seed), hash::fold);
+        self.ticks_min + usize::try_from(hash % self.ticks_min as u64).unwrap_or(0)
+    }
 }
 
 #[cfg(test)]
@@ -31,7 +54,10 @@ mod tests {
 
     #[test]
     fn stays_in_range_reaches_all_of_it_and_differs_between_nodes() {
-        let draw = |node, campaigns| timeout_ticks(7, NodeId(node), Term(3), campaigns);
+        const TICKS_MIN: usize = 3;
+        const TICKS_MAX: usize = 6;
+        let timeout = ElectionTimeout::new(ELECTION_TIMEOUT);
+        let draw = |node, campaigns| timeout.draw(7, NodeId(node), Term(3), campaigns);
         let mut seen = [0_u32; TICKS_MAX];
         let mut equal = 0;
         for campaigns in 0..300 {

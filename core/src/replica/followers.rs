@@ -3,7 +3,7 @@
 //! Each peer regularly sends a *report* about itself (`PeerReport`), and is *active* while its last report is recent. The *lag*
 //! of a member is the time since the commit of the oldest entry that the member has not stored.
 
-use super::election::ELECTION_TIMEOUT_MAX;
+use super::election::ElectionTimeout;
 use super::input::PeerReport;
 use super::replica::Replica;
 use crate::machine::StateMachine;
@@ -69,21 +69,22 @@ impl CommitTimes {
 
 /// Whether a peer whose last report arrived at `at` is active. Raft's own flag is unsuitable, because each quorum check clears
 /// it until the next response to a heartbeat.
-fn is_recent(at: MonoInstant, now: ClockReading) -> bool {
-    now.mono.saturating_duration_since(at) <= ELECTION_TIMEOUT_MAX
+fn is_recent(at: MonoInstant, now: ClockReading, timeout: ElectionTimeout) -> bool {
+    now.mono.saturating_duration_since(at) <= timeout.max()
 }
 
 impl<M: StateMachine> Replica<M> {
     /// Whether `node` is this replica, or has sent a report within the longest election timeout.
     pub(super) fn is_active(&self, node: NodeId, now: ClockReading) -> bool {
         let report = self.reports.get(&node);
-        node == self.config.node || report.is_some_and(|(at, _)| is_recent(*at, now))
+        node == self.config.node
+            || report.is_some_and(|(at, _)| is_recent(*at, now, self.election_timeout))
     }
 
     /// Forgets the machine levels of inactive peers, which may return with another build.
     pub(super) fn forget_levels(&mut self, now: ClockReading) {
         for (at, report) in self.reports.values_mut() {
-            if !is_recent(*at, now) {
+            if !is_recent(*at, now, self.election_timeout) {
                 report.level = 0;
             }
         }
@@ -111,6 +112,21 @@ impl<M: StateMachine> Replica<M> {
         leader_term.map_or(Duration::MAX, |it| {
             it.commit_times.lag(self.matched(node), now.mono)
         })
+    }
+
+    /// Whether this leader has waited in vain for a message of a member, for twice the longest election timeout.
+    pub(super) fn is_silent(&self, node: NodeId, now: ClockReading) -> bool {
+        let report = self.reports.get(&node);
+        let contact = report.map(|(at, _)| now.mono.saturating_duration_since(*at));
+        // A new leader has no recent reports of the other followers. Their lag is then the time since its election.
+        let lag = Some(self.lag(node, now)).filter(|lag| !lag.is_zero());
+        let has_entries = self.matched(node) > 0;
+        let silence = match (contact, lag) {
+            (Some(contact), Some(lag)) => contact.min(lag),
+            (Some(contact), None) if has_entries => contact,
+            (_, lag) => lag.unwrap_or_default(),
+        };
+        node != self.config.node && silence > self.election_timeout.max() * 2
     }
 
     /// Whether a member is active, and its lag is small enough to rely on it for a majority.

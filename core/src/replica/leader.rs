@@ -4,7 +4,6 @@
 //! dropped as soon as the leadership ends.
 
 use super::agreement::Hash;
-use super::election::ELECTION_TIMEOUT_MAX;
 use super::entry::{Header, LoggedOp};
 use super::followers::CommitTimes;
 use super::log_time::{self, TermClock};
@@ -96,7 +95,7 @@ impl<M: StateMachine> Replica<M> {
         self.pending_level = 0;
         self.abandon_membership_change();
         let error = self.no_quorum();
-        let until = now.mono + ELECTION_TIMEOUT_MAX * 2;
+        let until = now.mono + self.election_timeout.max() * 2;
         for waiter in self.pending.end_leader_term(until) {
             self.fail(&waiter, &error);
         }

@@ -185,7 +185,7 @@ impl Members {
     }
 
     /// Whether the nodes that `agrees` accepts can make a decision.
-    pub(super) fn is_quorum(&self, agrees: impl Fn(NodeId) -> bool) -> bool {
+    pub(crate) fn is_quorum(&self, agrees: impl Fn(NodeId) -> bool) -> bool {
         self.is_majority(Role::is_old_voter, &agrees)
             && self.is_majority(Role::is_new_voter, &agrees)
     }

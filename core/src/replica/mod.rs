@@ -41,6 +41,7 @@ mod memory;
 mod output;
 mod pending;
 mod pending_writes;
+mod pods;
 mod reads;
 #[allow(
     clippy::module_inception,
@@ -68,6 +69,7 @@ mod wire;
 pub use change::Change;
 pub use config::{Boot, Config};
 pub use dedupe::{KEY_KEPT_MS, STREAM_IDLE_MS};
+pub(crate) use election::ELECTION_TIMEOUT;
 pub use election::TICK;
 pub use entry::Control;
 pub use followers::Progress;
@@ -75,6 +77,9 @@ pub use input::{Input, PeerReport};
 pub(crate) use levels::LEVEL_FIRST;
 pub use members::{Bug as MembersBug, Member, Members, Role};
 pub use output::{HardState, LogEntry, LogWrite, Output, SnapshotJob, SnapshotMeta, Status};
+#[doc(hidden)]
+pub use pods::Bug as PodsBug;
+pub(crate) use pods::is_surplus;
 pub use replica::Replica;
 pub use request::{Request, RequestId, Response};
 pub use snapshot::{RestoredState, SnapshotRestore};

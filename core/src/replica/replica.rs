@@ -5,7 +5,7 @@
 //! from it (see `vote_restriction.rs`).
 
 use super::config::{Boot, Config};
-use super::election::{TICKS_MAX, TICKS_MIN};
+use super::election::{ELECTION_TIMEOUT, ElectionTimeout};
 use super::entry::LoggedOp;
 use super::followers::PeerReports;
 use super::leader::LeaderTerm;
@@ -46,6 +46,7 @@ const UNCOMMITTED_BYTES_MAX: u64 = 16 << 20;
 /// returns the outputs.
 pub struct Replica<M: StateMachine> {
     pub(super) config: Config,
+    pub(super) election_timeout: ElectionTimeout,
     /// The instance of raft-rs, which owns the log in memory.
     pub(super) raw: RawNode<Window>,
     pub(super) state: ReplicatedState<M>,
@@ -131,6 +132,18 @@ impl<M: StateMachine> Replica<M> {
         snapshot: Option<RestoredState<M>>,
         now: ClockReading,
     ) -> Result<Self, String> {
+        Self::with_election_timeout(config, boot, snapshot, now, ELECTION_TIMEOUT)
+    }
+
+    /// Like [`Replica::new`], with the shortest time without a message from the leader before an election starts.
+    pub(crate) fn with_election_timeout(
+        config: Config,
+        boot: Boot,
+        snapshot: Option<RestoredState<M>>,
+        now: ClockReading,
+        election_timeout: Duration,
+    ) -> Result<Self, String> {
+        let election_timeout = ElectionTimeout::new(election_timeout);
         let Boot {
             members,
             hard_state,
@@ -173,12 +186,13 @@ impl<M: StateMachine> Replica<M> {
         }
         let conf = wire::conf_state_of(&members);
         let (window, hard_state) = window_of(hard_state, conf, entries, snapshot)?;
-        let raw = raw_node(&config, state.index, window)?;
+        let raw = raw_node(&config, election_timeout, state.index, window)?;
         let reads = Reads::new(config.node, config.boot_nonce);
         let mut replica = Self {
             snapshots: Snapshots::default(),
             storage: Storage::default(),
             config,
+            election_timeout,
             raw,
             state,
             members,
@@ -441,12 +455,17 @@ fn window_of(
     ))
 }
 
-fn raw_node(config: &Config, applied: LogIndex, window: Window) -> Result<RawNode<Window>, String> {
+fn raw_node(
+    config: &Config,
+    timeout: ElectionTimeout,
+    applied: LogIndex,
+    window: Window,
+) -> Result<RawNode<Window>, String> {
     let raft = raft::Config {
         id: config.node.0,
-        election_tick: TICKS_MIN,
-        min_election_tick: TICKS_MIN,
-        max_election_tick: TICKS_MAX,
+        election_tick: timeout.ticks_min,
+        min_election_tick: timeout.ticks_min,
+        max_election_tick: timeout.ticks_max(),
         heartbeat_tick: 1,
         applied: applied.0,
         max_size_per_msg: config.append_bytes_max,

@@ -1,6 +1,5 @@
 //! Accepts inputs. `step` updates the replica's state, and the next call of `turn` returns the outputs.
 
-use super::election::{ELECTION_TIMEOUT_MAX, TICKS_MAX, timeout_ticks};
 use super::entry::{Command, Control, LoggedOp};
 use super::input::Input;
 use super::levels::LEVEL_FIRST;
@@ -90,7 +89,9 @@ impl<M: StateMachine> Replica<M> {
         self.loop_clock.advance(now.mono);
         if self.pending_writes.is_empty() {
             self.disk_stuck = false;
-        } else if self.pending_writes.age(self.loop_clock.reading()) > ELECTION_TIMEOUT_MAX * 2 {
+        } else if self.pending_writes.age(self.loop_clock.reading())
+            > self.election_timeout.max() * 2
+        {
             self.disk_stuck = true;
             if self.is_leader() {
                 // The disk of another node may work. The followers no longer receive heartbeats and elect a new leader.
@@ -109,11 +110,11 @@ impl<M: StateMachine> Replica<M> {
             self.record_commit_time(now);
         } else if self.must_not_campaign() {
             return;
-        } else if self.raw.raft.election_elapsed >= TICKS_MAX {
+        } else if self.raw.raft.election_elapsed >= self.election_timeout.ticks_max() {
             // A learner starts no election, and would otherwise never notice that its leader is gone.
             self.step_down(now);
         }
-        let timeout = timeout_ticks(
+        let timeout = self.election_timeout.draw(
             self.config.seed,
             self.config.node,
             Term(self.term()),

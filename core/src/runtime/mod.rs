@@ -49,6 +49,8 @@ pub mod remote;
 mod replica;
 pub mod settings;
 mod shutdown;
+#[cfg(feature = "replica")]
+mod stateful_set;
 pub mod telemetry;
 
 // These modules are named without their folder.

@@ -9,6 +9,7 @@ use crate::machine::StateMachine;
 use crate::metrics::Scrape;
 use crate::node::backup::Schedule;
 use crate::node::{Config, Node, NodeState, NodeStatus, StartError};
+use crate::replica::ELECTION_TIMEOUT;
 use crate::service::ClusterInfo;
 use crate::types::NodeId;
 use std::time::Duration;
@@ -49,6 +50,7 @@ impl StartContext {
                 every: Duration::from_millis(settings.backup_every_ms),
                 keep: settings.backup_keep as usize,
             }),
+            raft_timeout: raft_timeout(settings)?,
             api_tls: settings.listener_tls(),
             api_connections_max: settings.max_connections,
             ..Config::in_memory()
@@ -97,6 +99,7 @@ impl StartContext {
                 own.map(|at| at.to_string()).unwrap_or_default(),
             );
         }
+        config.stateful_set = super::stateful_set::of(settings, config.peer_listen)?;
         Ok(config)
     }
 
@@ -113,6 +116,19 @@ impl StartContext {
         settings.servers_ca = settings.servers_ca.or(settings.peer_tls_ca.clone());
         settings.cluster().map(Some)
     }
+}
+
+fn raft_timeout(settings: &Settings) -> Result<Duration, Failure> {
+    /// Clients give up a request after 10 s by default, and an election can take twice this time.
+    const MAX: Duration = Duration::from_secs(5);
+    let timeout = settings.raft_timeout_ms.duration();
+    if !(ELECTION_TIMEOUT..=MAX).contains(&timeout) {
+        let (min, max) = (ELECTION_TIMEOUT.as_millis(), MAX.as_millis());
+        return Err(Failure::config(format!(
+            "raft_timeout_ms is out of range; set QUORATE_RAFT_TIMEOUT_MS to a value from {min} to {max}"
+        )));
+    }
+    Ok(timeout)
 }
 
 impl StartedService {
@@ -209,5 +225,16 @@ mod tests {
             (NodeId(0), 7272)
         );
         assert_eq!(joining.join.unwrap().servers, ["http://a:1", "https://b:2"]);
+        let slow = config(&[("QUORATE_RAFT_TIMEOUT_MS", "1000")]).unwrap();
+        assert_eq!(slow.raft_timeout, Duration::from_secs(1));
+        for (variable, remedy) in [
+            (("QUORATE_RAFT_TIMEOUT_MS", "10"), "150 to 5000"),
+            (
+                ("QUORATE_CHANGE_MEMBERS_AUTOMATICALLY", "1"),
+                "QUORATE_STATEFUL_SET",
+            ),
+        ] {
+            assert!(config(&[variable]).unwrap_err().message.contains(remedy));
+        }
     }
 }

@@ -36,6 +36,9 @@ pub struct GetResponse {
     /// The machine level from which payloads are stored outside the memory; 0 if the pattern has none.
     #[prost(uint32, tag = "12")]
     pub values_level: u32,
+    /// The replicas of the StatefulSet in QUORATE_STATEFUL_SET. Absent if there is none, or if it cannot be read.
+    #[prost(uint64, optional, tag = "13")]
+    pub replicas: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Usage {
@@ -82,6 +85,9 @@ pub struct Member {
     /// The replication to the member, as the leader sees it. Absent without a leader.
     #[prost(message, optional, tag = "10")]
     pub progress: ::core::option::Option<Progress>,
+    /// Whether a node with an empty data directory waits to be admitted at its address.
+    #[prost(bool, tag = "11")]
+    pub has_successor: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Progress {

@@ -104,6 +104,9 @@ pub struct NodeState {
     pub unrepaired_blocks: u64,
     #[prost(message, optional, tag = "16")]
     pub usage: ::core::option::Option<Usage>,
+    /// Whether the node is about to stop, so that another one must not rely on it.
+    #[prost(bool, tag = "17")]
+    pub is_stopping: bool,
 }
 /// The fields have the meaning of quorate.cluster.v1.Usage.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

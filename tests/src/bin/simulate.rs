@@ -3,7 +3,7 @@
 
 use clap::Parser;
 #[cfg(feature = "planted-bugs")]
-use quorate_core::replica::MembersBug;
+use quorate_core::replica::{MembersBug, PodsBug};
 use quorate_core::{ignore_poison, lock};
 use quorate_tests::sim::{Options, Report, Run, corpus, run, run_election};
 use std::collections::BTreeMap;
@@ -223,7 +223,9 @@ fn known(pattern: Pattern) -> Vec<Known> {
         let reached = bugs.iter().filter(|bug| !unreached.contains(bug));
         reached.map(|bug| (format!("{bug:?}"), bug as _))
     }
-    let bugs = except(&[], next_level::Bug::ALL).chain(except(&[], MembersBug::ALL));
+    let bugs = except(&[], next_level::Bug::ALL)
+        .chain(except(&[], MembersBug::ALL))
+        .chain(except(&[], PodsBug::ALL));
     match pattern {
         Pattern::Queue => bugs
             .chain(except(&[], value::Bug::ALL))
@@ -285,7 +287,8 @@ fn planted(arguments: &Arguments, options: Options) -> ExitCode {
     let hunt = || {
         while let Some((name, bug)) = known.get(next.fetch_add(1, Ordering::Relaxed)) {
             // Only the bugs of membership need changes. The checker of majorities would hide the checkers of the other bugs.
-            let changes_members = Some((*bug as &dyn std::any::Any).is::<MembersBug>());
+            let kind = *bug as &dyn std::any::Any;
+            let changes_members = Some(kind.is::<MembersBug>() || kind.is::<PodsBug>());
             let options = Options {
                 changes_members,
                 ..options

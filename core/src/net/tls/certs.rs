@@ -75,6 +75,17 @@ pub fn hosts(cert: &str) -> Result<BTreeSet<String>, TlsError> {
     Ok(names.chain(addresses).collect())
 }
 
+/// Whether this PEM text is no certificate, or one with less than a third of its validity left.
+#[doc(hidden)]
+pub fn is_due(cert: &str) -> bool {
+    let cert = CertificateDer::from_pem_slice(cert.as_bytes()).ok();
+    cert.and_then(|it| super::files::Validity::of(&it))
+        .is_none_or(|it| {
+            let left_s = it.not_after_s.saturating_sub(UnixTime::now().as_secs());
+            left_s < it.not_after_s.saturating_sub(it.not_before_s) / 3
+        })
+}
+
 /// Whether these PEM texts are a certificate and its private key.
 pub fn is_pair(cert: &[u8], key: &[u8]) -> bool {
     let (Ok(cert), Ok(key)) = (

@@ -223,7 +223,7 @@ pub struct Validity {
 
 impl Validity {
     /// Reads the dates, which `webpki` returns only in its errors.
-    fn of(cert: &CertificateDer<'_>) -> Option<Self> {
+    pub(super) fn of(cert: &CertificateDer<'_>) -> Option<Self> {
         let cert = webpki::EndEntityCert::try_from(cert).ok()?;
         let check = |time| {
             let usage = webpki::KeyUsage::server_auth();

@@ -6,6 +6,7 @@
 
 mod bucket;
 mod check;
+mod directory;
 mod file;
 mod read;
 mod restore;
@@ -15,6 +16,8 @@ mod take;
 pub use crate::log::BackupHeader;
 #[doc(hidden)]
 pub use bucket::{Bucket, BucketLocation, NameFilter, enable_buckets};
+#[doc(hidden)]
+pub use directory::Content;
 pub use file::save;
 #[doc(hidden)]
 pub use read::Backup;

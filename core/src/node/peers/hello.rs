@@ -8,6 +8,7 @@ use crate::tls::peer::PeerTls;
 use crate::types::NodeId;
 use quorate_proto::peer::{HelloRequest, HelloResponse, Purpose};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -29,6 +30,8 @@ pub(super) struct Dialer {
     /// The node number that the certificate of the peer must contain, if it is known.
     pub(super) number: Option<NodeId>,
     pub(super) tcp: TcpConnector,
+    /// The host name of the peer, and the addresses of the pods by their host names.
+    pub(super) pod: Option<(String, watch::Receiver<BTreeMap<String, IpAddr>>)>,
     pub(super) tls: Option<Arc<PeerTls>>,
     pub(super) membership: watch::Receiver<ClusterMembership>,
 }
@@ -45,9 +48,11 @@ impl Dialer {
     }
 
     async fn handshake(&self, purpose: Purpose) -> Result<(Link, HelloResponse), String> {
+        let pod = self.pod.as_ref();
+        let known = pod.and_then(|(host, addresses)| addresses.borrow().get(host).copied());
         let stream = self
             .tcp
-            .connect()
+            .connect_preferring(known)
             .await
             .map_err(|error| error.to_string())?;
         let (mut link, certified) = match &self.tls {
@@ -99,6 +104,18 @@ impl Peers {
     pub(in crate::node) async fn hello_at(&self, address: &str) -> Result<HelloResponse, String> {
         let dialer = self
             .dialer(NodeId(0), None, address)
+            .ok_or("has an invalid address")?;
+        Ok(dialer.connect(Purpose::State).await?.1)
+    }
+
+    /// Like [`Peers::hello_at`], for a node whose certificate must have this number.
+    pub(in crate::node) async fn hello_to(
+        &self,
+        number: NodeId,
+        address: &str,
+    ) -> Result<HelloResponse, String> {
+        let dialer = self
+            .dialer(number, Some(number), address)
             .ok_or("has an invalid address")?;
         Ok(dialer.connect(Purpose::State).await?.1)
     }

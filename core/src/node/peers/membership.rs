@@ -15,6 +15,10 @@ use std::time::Duration;
 /// one after the other.
 pub(super) const NO_CLUSTER: &str = "this node is not part of a cluster yet";
 
+/// The reason for which a waiting node rejects itself. It is not logged, because the node asks each member that the cluster
+/// names, and one of them can have its address.
+pub(super) const ITSELF: &str = "this is the same node";
+
 /// The identity of this node and the known members of the cluster. There is no cluster ID and no member until this node has
 /// become a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -199,6 +203,9 @@ impl ClusterMembership {
             .map_err(|_| "this version does not know the purpose of the connection")?;
         // A node that replaces this one can have the same number. Until it is admitted, it may request the state of this node.
         let is_bootstrap = self.cluster.is_none() && from.cluster_id.is_empty();
+        if is_bootstrap && disk == self.me.disk.0 {
+            return Err(ITSELF.to_owned());
+        }
         if sender == self.me.raft_id && (purpose != Purpose::State || is_bootstrap) {
             return Err(format!(
                 "this node is already node {sender}; set a different {NODE_ID} on each node"
@@ -357,6 +364,17 @@ mod tests {
         );
         let refusal = me.authorize(&hello(formed(2).identity()), Some(NodeId(2)));
         assert!(refusal.unwrap_err().contains("was removed"));
+    }
+
+    #[test]
+    fn a_waiting_node_that_asks_itself_gets_no_advice_about_its_number() {
+        let ask = |from: ClusterMembership| unformed(1).authorize(&hello(from.identity()), None);
+        assert_eq!(ask(unformed(1)).unwrap_err(), ITSELF);
+        assert!(
+            ask(wiped(unformed(1)))
+                .unwrap_err()
+                .contains("already node 1")
+        );
     }
 
     #[test]

@@ -23,6 +23,7 @@ pub(super) use membership::fixtures;
 pub(super) use membership::{ClusterMembership, members_of, number_of};
 pub(super) use server::accept;
 
+use super::StatefulSet;
 use super::config::Config;
 use super::driver::DriverInput;
 use super::handle::Shared;
@@ -42,6 +43,7 @@ use hello::Dialer;
 use quorate_proto::peer::RaftMessage;
 use snapshots::OutgoingSnapshot;
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, RwLock, RwLockReadGuard};
 use std::time::Duration;
 use tokio::sync::{Mutex, mpsc, watch};
@@ -72,6 +74,9 @@ pub(super) struct Peers {
     membership: watch::Sender<ClusterMembership>,
     /// The last states of the other nodes, and when they arrived.
     recent: Mutex<Option<(Answers, Instant)>>,
+    pub(super) stateful_set: Option<StatefulSet>,
+    /// Whether this node has told the others that it is about to stop.
+    pub(super) is_stopping: AtomicBool,
 }
 
 /// The connections to one other member. They are made when they are first used.
@@ -117,6 +122,8 @@ impl Peers {
             others: RwLock::default(),
             membership: watch::Sender::new(membership),
             recent: Mutex::default(),
+            stateful_set: config.stateful_set.clone(),
+            is_stopping: AtomicBool::new(false),
         };
         let others = peers
             .addresses
@@ -130,13 +137,15 @@ impl Peers {
 
     /// Returns the dialer of a node, unless its address is invalid.
     fn dialer(&self, peer: NodeId, number: Option<NodeId>, address: &str) -> Option<Dialer> {
-        let uri = format!("http://{address}").parse().ok()?;
+        let uri: http::Uri = format!("http://{address}").parse().ok()?;
+        let host = uri.host()?.to_owned();
         Some(Dialer {
             peer,
             number,
             // The result of a DNS lookup never expires. An old address does no harm, because the handshake names the node and the
             // cluster.
             tcp: TcpConnector::new(uri, Duration::MAX),
+            pod: (self.stateful_set.as_ref()).map(|set| (host, set.hosts.clone())),
             tls: self.tls.clone(),
             membership: self.membership.subscribe(),
         })

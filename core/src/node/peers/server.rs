@@ -4,7 +4,7 @@
 //! so that connections that never complete theirs cannot keep the replicas out ([`crate::connections`]).
 
 use super::link::Link;
-use super::membership::NO_CLUSTER;
+use super::membership::{ITSELF, NO_CLUSTER};
 use super::{forward_server, messages, own_clocks, snapshots, values};
 use crate::connections::{Connection, Connections};
 use crate::lock;
@@ -161,7 +161,7 @@ impl<M: StateMachine, D: Disk> Server<M, D> {
                 ..HelloResponse::default()
             },
         };
-        if purpose.is_err() && response.refusal != NO_CLUSTER {
+        if purpose.is_err() && ![NO_CLUSTER, ITSELF].contains(&response.refusal.as_str()) {
             self.report_rejection(connection, &response.refusal);
         }
         link.writer.send(response).await.ok()?;

@@ -187,6 +187,7 @@ areas! {
         Gauge, "quorate_raft_term" [] "Current Raft term." "If it keeps rising, check the network, the disks and the CPU limits with `quorate doctor`.";
         Gauge, "quorate_raft_role" [listed("role", &["leader", "follower", "candidate", "learner"])] "1 for the current role of this replica." "Without a leader, start a majority of the members, and let them reach each other.";
         Gauge, "quorate_raft_voters" [] "Voters of the cluster, as this replica knows them." "None. Compare it with the ready replicas.";
+        Gauge, "quorate_stateful_set_replicas" [] "Replicas of the StatefulSet in `QUORATE_STATEFUL_SET`, or 0 if they are unknown." "If they differ from the voters, run `quorate cluster status`.";
         Gauge, "quorate_raft_commit_index" [] "Last log entry that this replica knows to be committed." "None.";
         Gauge, "quorate_raft_applied_index" [] "Last log entry that this replica has applied." "If it stays behind the commit index, give the replica more CPU or a faster disk.";
         Gauge, "quorate_raft_peer_lag_entries" [PEER] "Committed entries that a member has not stored. Only the leader reports it. A new leader omits a member that does not respond." "Check that the member runs, and check its disk and network.";

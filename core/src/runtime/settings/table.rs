@@ -133,6 +133,12 @@ settings! {
     memory_bytes: Option<u64> { "QUORATE_MEMORY_BYTES" "BYTES" Fallback::None, SERVE }
     /// activate a new machine level as soon as all replicas know it, without `quorate cluster upgrade`
     upgrade_automatically: bool { "QUORATE_UPGRADE_AUTOMATICALLY" "BOOL" Fallback::Text("0"), SERVE }
+    /// time without a message from the Raft leader after which a replica may start an election; it waits up to twice as long
+    raft_timeout_ms: Millis { "QUORATE_RAFT_TIMEOUT_MS" "MS" Fallback::Text("150"), SERVE }
+    /// name of the StatefulSet of this replica in Kubernetes; the replica reports its size, and delays its shutdown while the majority depends on it
+    stateful_set: Option<String> { "QUORATE_STATEFUL_SET" "NAME" Fallback::None, SERVE }
+    /// add, remove and replace members, so that they are the pods of the StatefulSet
+    change_members_automatically: bool { "QUORATE_CHANGE_MEMBERS_AUTOMATICALLY" "BOOL" Fallback::Text("0"), SERVE }
     /// directory or bucket to which the leader writes regular backups: file:///path or s3://bucket/prefix
     backup: Option<BackupLocation> { "QUORATE_BACKUP" "URL" Fallback::None, SERVE }
     /// time between two of these backups

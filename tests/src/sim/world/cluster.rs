@@ -39,6 +39,9 @@ impl<P: Workload> World<P> {
                 },
             );
         }
+        if let (Some(pods), Input::Peer { node: from, .. }) = (&mut self.operator.pods, &input) {
+            pods.receives(node, *from, self.now);
+        }
         sim.step(self.now, input);
         self.turn(node);
     }

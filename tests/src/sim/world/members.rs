@@ -19,7 +19,9 @@ const MEMBERS_MAX: usize = 5;
 #[derive(Debug, Default)]
 pub(super) struct Operator {
     /// The nodes with an empty disk that wait to be admitted. The last one is the newest.
-    waiting: Vec<Member>,
+    pub(super) waiting: Vec<Member>,
+    /// The StatefulSet, if the leader changes the members instead of the operator.
+    pub(super) pods: Option<super::pods::Pods>,
     /// The number of the last new node.
     number_last: u64,
     /// The member whose disk was lost last, and the node that starts in its place.
@@ -63,6 +65,7 @@ impl<P: Workload> World<P> {
     pub(super) fn schedule_operator(&mut self) {
         if self.quorums.is_some() {
             self.operator.number_last = self.nodes.len() as u64;
+            self.operator.pods = super::pods::Pods::draw(self.seed);
             self.at(REQUEST_EVERY_MS * MS, Event::Operate);
             self.at(SEARCH_EVERY_MS * MS, Event::SearchMembers);
             self.again(DISK_LOSS_EVERY_MS, Event::LoseDisk);
@@ -82,7 +85,7 @@ impl<P: Workload> World<P> {
     }
 
     /// Starts a node that waits to be admitted. It has a new number, unless it takes the place of another node.
-    fn newcomer(&mut self, number: Option<NodeId>, role: Role) -> Member {
+    pub(super) fn newcomer(&mut self, number: Option<NodeId>, role: Role) -> Member {
         self.operator.number_last += 1;
         let unique = self.operator.number_last;
         let member = Member {
@@ -110,6 +113,10 @@ impl<P: Workload> World<P> {
             return;
         };
         let request = match self.lost_member().cloned() {
+            _ if self.operator.pods.is_some() => match self.follow_pods(leader, &members) {
+                Some(change) => Request::Change(change),
+                None => return,
+            },
             Some((lost, successor)) => Request::Change(Change {
                 add: Vec::from_iter(members.has_role(lost, Role::votes).then_some(successor)),
                 remove: vec![lost],

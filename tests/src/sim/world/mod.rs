@@ -4,6 +4,7 @@ mod clients;
 mod cluster;
 mod members;
 mod migration;
+mod pods;
 mod random_faults;
 mod snapshots;
 mod targeted_faults;

@@ -1,0 +1,173 @@
+//! The API of Kubernetes, as the service account of this pod may use it. No kubeconfig is read.
+//!
+//! Callers name paths and declare the few fields that they need, because the complete types would enlarge each image.
+
+mod slices;
+
+pub use slices::{Conditions, Endpoint, Metadata, Slice, SliceList, slices_path};
+
+use futures::{Stream, StreamExt as _};
+use http::Request;
+use kube::api::WatchEvent;
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use std::error::Error;
+use std::time::Duration;
+
+/// The limit on the duration of a request, except for the events of a watch.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A failed request.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the API of Kubernetes: {problem}")]
+pub struct ApiError {
+    /// The HTTP status, if the server has responded.
+    pub status: Option<u16>,
+    problem: String,
+}
+
+impl ApiError {
+    fn new(problem: String) -> Self {
+        Self {
+            status: None,
+            problem,
+        }
+    }
+}
+
+impl From<kube::Error> for ApiError {
+    fn from(error: kube::Error) -> Self {
+        match error {
+            kube::Error::Api(status) => Self {
+                status: Some(status.code),
+                problem: status.message,
+            },
+            error => {
+                // The outer errors of a failed connection say only that it has failed.
+                let causes = std::iter::successors(Some(&error as &dyn Error), |it| (*it).source());
+                Self::new(causes.last().map(ToString::to_string).unwrap_or_default())
+            }
+        }
+    }
+}
+
+impl From<http::Error> for ApiError {
+    fn from(error: http::Error) -> Self {
+        Self::new(format!("a name is invalid: {error}"))
+    }
+}
+
+/// An event of a watch.
+#[derive(Debug)]
+pub enum Event<T> {
+    /// The object is new or has changed.
+    Changed(T),
+    /// The object was deleted.
+    Deleted(T),
+}
+
+#[derive(Deserialize)]
+struct StatefulSet {
+    spec: StatefulSetSpec,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct StatefulSetSpec {
+    replicas: u16,
+    service_name: String,
+}
+
+/// A client.
+#[derive(Clone)]
+pub struct Kubernetes(kube::Client);
+
+impl std::fmt::Debug for Kubernetes {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Kubernetes")
+    }
+}
+
+impl Kubernetes {
+    /// Returns a client with the credentials of this pod. Call it inside a tokio runtime.
+    ///
+    /// # Errors
+    /// This process is not in a pod that has the token of a service account.
+    pub fn of_pod() -> Result<Self, ApiError> {
+        let config = kube::Config::incluster().map_err(|error| {
+            ApiError::new(format!(
+                "{error}; run this in a pod with automountServiceAccountToken: true"
+            ))
+        })?;
+        Ok(Self(config.try_into()?))
+    }
+
+    /// Returns the namespace of this pod.
+    pub fn namespace(&self) -> &str {
+        self.0.default_namespace()
+    }
+
+    async fn send<T: DeserializeOwned>(&self, request: Request<Vec<u8>>) -> Result<T, ApiError> {
+        let response = tokio::time::timeout(TIMEOUT, self.0.request(request)).await;
+        let silent = "no response; check that the network policy allows its address and port";
+        Ok(response.map_err(|_| ApiError::new(silent.to_owned()))??)
+    }
+
+    /// Returns the object or the list at a path, or `None` if it does not exist.
+    ///
+    /// # Errors
+    /// The server does not respond, or rejects the request.
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, ApiError> {
+        match self.send(Request::get(path).body(Vec::new())?).await {
+            Err(error) if error.status == Some(404) => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
+    /// Creates the object at a path, or replaces the fields that an earlier call has set.
+    ///
+    /// # Errors
+    /// The server does not respond, or rejects the request.
+    pub async fn apply(&self, path: &str, object: &serde_json::Value) -> Result<(), ApiError> {
+        let request = Request::patch(format!("{path}?fieldManager=quorate&force=true"))
+            .header(http::header::CONTENT_TYPE, "application/apply-patch+yaml")
+            .body(object.to_string().into_bytes())?;
+        self.send::<IgnoredAny>(request).await.map(drop)
+    }
+
+    /// Returns the events of a path whose query has `watch=true`. After an error, the caller must list the objects again.
+    ///
+    /// # Errors
+    /// The server does not respond.
+    pub async fn watch<T: Clone + DeserializeOwned>(
+        &self,
+        path: &str,
+    ) -> Result<impl Stream<Item = Result<Event<T>, ApiError>> + use<T>, ApiError> {
+        let request = Request::get(path).body(Vec::new())?;
+        let events = self.0.request_events::<T>(request).await?;
+        Ok(events.filter_map(|event| {
+            std::future::ready(match event {
+                Ok(WatchEvent::Added(it) | WatchEvent::Modified(it)) => {
+                    Some(Ok(Event::Changed(it)))
+                }
+                Ok(WatchEvent::Deleted(it)) => Some(Ok(Event::Deleted(it))),
+                Ok(WatchEvent::Bookmark(_)) => None,
+                Ok(WatchEvent::Error(status)) => Some(Err(kube::Error::Api(status).into())),
+                Err(error) => Some(Err(error.into())),
+            })
+        }))
+    }
+
+    /// Returns the host names of the pods that a StatefulSet in this namespace should have, or `None` if it does not exist.
+    ///
+    /// # Errors
+    /// The server does not respond, or rejects the request.
+    pub async fn pods_of(&self, name: &str) -> Result<Option<Vec<String>>, ApiError> {
+        let namespace = self.namespace();
+        let path = format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}");
+        Ok(self.get(&path).await?.map(|StatefulSet { spec }| {
+            let host = |ordinal| format!("{name}-{ordinal}.{}", spec.service_name);
+            (0..spec.replicas).map(host).collect()
+        }))
+    }
+}
