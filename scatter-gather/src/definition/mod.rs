@@ -7,6 +7,7 @@
 
 mod check;
 mod keys;
+mod numbered;
 mod policy;
 mod replica_source;
 mod template;
@@ -21,6 +22,8 @@ pub use check::{ATTEMPTS_MAX, SHARDS_MAX, TIMEOUT_MS_MAX};
 pub use keys::rendezvous;
 pub(crate) use keys::{KeyError, Keys};
 pub use policy::{PolicyOptions, PolicySpec};
+#[cfg(feature = "kubernetes")]
+pub(crate) use replica_source::EndpointName;
 pub(crate) use replica_source::{Discovery, ReplicaSource};
 pub(crate) use template::{Template, Values};
 
@@ -41,7 +44,9 @@ pub struct FanoutSpec {
     /// The name of the map, unique in a tree of fan-outs. Absent: the name of the fan-out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub map: Option<String>,
-    /// The shards, in the order of their results.
+    /// The shards, in the order of their results. An input can also have an object with `count` and `replicas`, in which
+    /// `${shard}` stands for the numbers from 0.
+    #[serde(deserialize_with = "numbered::shards")]
     pub shards: Vec<ShardSpec>,
     /// When an answer is good enough.
     #[serde(default)]
@@ -130,8 +135,9 @@ impl FanoutSpec {
 pub struct ShardSpec {
     /// Its unique ID in answers.
     pub id: String,
-    /// Its replicas: `http://host:port/base`, `dns+http://name:port/base` for all addresses of a name, or
-    /// `srv+http://_leaf._tcp.name/base` for all its services.
+    /// Its replicas: `http://host:port/base`, `dns+http://name:port/base` for all addresses of a name,
+    /// `srv+http://_leaf._tcp.name/base` for all its services, or `k8s+http://service:port/base` for the ready pods of a
+    /// Service in Kubernetes.
     pub replicas: Vec<String>,
     /// Its keys, from the first text up to but without the second. `""` is the start or the end of all keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,5 +1,5 @@
-//! Replicas as a definition lists them: a URL, all addresses of a DNS name, or the *services* of a DNS name, which are its SRV
-//! records.
+//! Replicas as a definition lists them: a URL, all addresses of a DNS name, the *services* of a DNS name, which are its SRV
+//! records, or the *endpoints* of a Service in Kubernetes.
 
 use crate::pool::{LeafUrl, UrlError};
 
@@ -21,10 +21,46 @@ pub(crate) enum Discovery {
     Addresses,
     /// Each service of the name is a replica.
     Services,
+    /// Each ready pod of the [`EndpointName`] is a replica.
+    Endpoints,
+}
+
+/// `[POD.]SERVICE[.NAMESPACE.svc]`: all pods of a Service in Kubernetes, or the one with this host name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct EndpointName<'a> {
+    pub pod: Option<&'a str>,
+    pub service: &'a str,
+    pub namespace: Option<&'a str>,
+}
+
+impl<'a> EndpointName<'a> {
+    pub(crate) fn parse(host: &'a str) -> Option<Self> {
+        let labels = Vec::from_iter(host.split('.'));
+        let is_valid = |label: &&str| {
+            (1..=63).contains(&label.len())
+                && label
+                    .bytes()
+                    .all(|it| it.is_ascii_alphanumeric() || it == b'-')
+        };
+        let (pod, service, namespace) = match labels[..] {
+            _ if !labels.iter().all(is_valid) => return None,
+            [service] => (None, service, None),
+            [pod, service] => (Some(pod), service, None),
+            [service, namespace, "svc"] => (None, service, Some(namespace)),
+            [pod, service, namespace, "svc"] => (Some(pod), service, Some(namespace)),
+            _ => return None,
+        };
+        Some(Self {
+            pod,
+            service,
+            namespace,
+        })
+    }
 }
 
 impl ReplicaSource {
-    /// Reads `http://host:port/base`, `dns+http://name:port/base` or `srv+http://_service._tcp.name/base`.
+    /// Reads `http://host:port/base`, `dns+http://name:port/base`, `srv+http://_service._tcp.name/base` or
+    /// `k8s+http://service:port/base`.
     ///
     /// # Errors
     /// A text of another form, or a URL that must not be called.
@@ -33,20 +69,27 @@ impl ReplicaSource {
             (rest, Discovery::Addresses)
         } else if let Some(rest) = text.strip_prefix("srv+") {
             (rest, Discovery::Services)
+        } else if let Some(rest) = text.strip_prefix("k8s+") {
+            (rest, Discovery::Endpoints)
         } else {
             (text, Discovery::Plain)
         };
         let url = LeafUrl::parse(rest)?;
         let authority = rest.split("://").nth(1).unwrap_or_default();
         let authority = authority.split('/').next().unwrap_or_default();
-        if discovery == Discovery::Services && authority.contains(':') {
-            return Err(UrlError {
-                url: text.chars().take(100).collect(),
-                problem: "has a port, which SRV records contain: write srv+http://_leaf._tcp.name"
-                    .to_owned(),
-            });
-        }
-        Ok(Self { url, discovery })
+        let problem = match discovery {
+            Discovery::Services if authority.contains(':') => {
+                "has a port, which SRV records contain: write srv+http://_leaf._tcp.name"
+            }
+            Discovery::Endpoints if EndpointName::parse(url.host()).is_none() => {
+                "names no Service: write SERVICE or POD.SERVICE, and add .NAMESPACE.svc for another namespace"
+            }
+            _ => return Ok(Self { url, discovery }),
+        };
+        Err(UrlError {
+            url: text.chars().take(100).collect(),
+            problem: problem.to_owned(),
+        })
     }
 }
 
@@ -61,6 +104,10 @@ mod tests {
             ("http://leaf:80/x", Discovery::Plain),
             ("dns+http://leaf:80/x", Discovery::Addresses),
             (
+                "k8s+http://leaf-0.leaves.search.svc:80/x",
+                Discovery::Endpoints,
+            ),
+            (
                 "srv+http://_leaf._tcp.search.example/x",
                 Discovery::Services,
             ),
@@ -71,6 +118,8 @@ mod tests {
         for bad in [
             "srv+http://_leaf._tcp.x:80",
             "mx+http://leaf",
+            "k8s+http://leaves.search.svc.cluster.local",
+            "k8s+http://a&b",
             "srv+dns+http://leaf",
             "dns+",
             "srv+",

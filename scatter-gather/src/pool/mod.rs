@@ -11,6 +11,8 @@ mod address;
 mod admission;
 mod call;
 mod connect;
+#[cfg(feature = "kubernetes")]
+mod endpoints;
 mod grpc;
 mod h1;
 mod h2;

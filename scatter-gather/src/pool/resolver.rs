@@ -5,7 +5,8 @@
 
 use async_trait::async_trait;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
+use tokio::sync::watch;
 
 /// A resolver for names.
 #[async_trait]
@@ -21,6 +22,21 @@ pub trait Resolve: Send + Sync + 'static {
     /// # Errors
     /// No response, or no such name.
     async fn services(&self, name: &str) -> io::Result<Vec<(String, u16)>>;
+
+    /// Returns the addresses of the ready pods that a name in Kubernetes stands for.
+    #[doc(hidden)]
+    async fn endpoints(&self, _name: &str) -> io::Result<Vec<IpAddr>> {
+        Err(io::Error::new(
+            io::ErrorKind::Unsupported,
+            "this build cannot read the endpoints of Kubernetes: build it with the feature kubernetes",
+        ))
+    }
+
+    /// Returns a channel that reports each change of any endpoints.
+    #[doc(hidden)]
+    fn endpoint_changes(&self) -> Option<watch::Receiver<()>> {
+        None
+    }
 }
 
 /// The resolver of this host.
@@ -28,6 +44,8 @@ pub trait Resolve: Send + Sync + 'static {
 pub struct SystemResolver {
     #[cfg(feature = "dns")]
     servers: dns::Servers,
+    #[cfg(feature = "kubernetes")]
+    endpoints: super::endpoints::Endpoints,
 }
 
 impl SystemResolver {
@@ -36,6 +54,8 @@ impl SystemResolver {
     pub fn of_server(server: SocketAddr) -> Self {
         Self {
             servers: dns::Servers::of(server),
+            #[cfg(feature = "kubernetes")]
+            endpoints: super::endpoints::Endpoints::default(),
         }
     }
 }
@@ -49,6 +69,16 @@ impl Resolve for SystemResolver {
     #[cfg(feature = "dns")]
     async fn services(&self, name: &str) -> io::Result<Vec<(String, u16)>> {
         self.servers.services(name).await
+    }
+
+    #[cfg(feature = "kubernetes")]
+    async fn endpoints(&self, name: &str) -> io::Result<Vec<IpAddr>> {
+        self.endpoints.addresses(name).await
+    }
+
+    #[cfg(feature = "kubernetes")]
+    fn endpoint_changes(&self) -> Option<watch::Receiver<()>> {
+        Some(self.endpoints.changes())
     }
 
     #[cfg(not(feature = "dns"))]

@@ -82,7 +82,7 @@ struct Shard {
 struct Source {
     spec: ReplicaSource,
     /// The result of the last successful lookup. Until there is one, a `dns+` name is used as a single replica, and a `srv+`
-    /// name has no replicas.
+    /// or `k8s+` name has no replicas.
     urls: Mutex<Vec<LeafUrl>>,
 }
 
@@ -346,7 +346,9 @@ impl Fanout {
         let current = self.replicas();
         let known = &current.shards[shard];
         let known_urls = known.targets().iter().map(|target| target.url());
-        if urls.is_empty() || known_urls.eq(urls) {
+        // Kubernetes gives the address of a deleted pod to another one, which may have another shard.
+        let is_in_doubt = urls.is_empty() && !self.shards[shard].has_endpoints();
+        if is_in_doubt || known_urls.eq(urls) {
             return;
         }
         let id = &self.shards[shard].info.id;
@@ -366,6 +368,12 @@ impl Shard {
     fn has_names(&self) -> bool {
         let mut sources = self.sources.iter();
         sources.any(|source| source.spec.discovery != Discovery::Plain)
+    }
+
+    /// Whether some of its replicas are endpoints in Kubernetes.
+    fn has_endpoints(&self) -> bool {
+        let mut sources = self.sources.iter();
+        sources.any(|source| source.spec.discovery == Discovery::Endpoints)
     }
 
     /// Returns the URLs of the known replicas.
@@ -390,7 +398,9 @@ impl Source {
         let mut known = before.into_iter().flat_map(|shard| &shard.sources);
         let urls = match known.find(|source| source.spec == spec) {
             Some(source) => source.urls().clone(),
-            None if spec.discovery == Discovery::Services => Vec::new(),
+            None if matches!(spec.discovery, Discovery::Services | Discovery::Endpoints) => {
+                Vec::new()
+            }
             None => vec![spec.url.clone()],
         };
         let urls = Mutex::new(urls);
@@ -410,6 +420,13 @@ impl Source {
                 found
                     .iter()
                     .map(|a| url.at(&a.ip().to_string(), a.port()))
+                    .collect()
+            }
+            Discovery::Endpoints => {
+                let found = resolver.endpoints(url.host()).await?;
+                found
+                    .iter()
+                    .map(|ip| url.at(&ip.to_string(), url.port()))
                     .collect()
             }
             Discovery::Services => {
@@ -444,13 +461,18 @@ impl ReplicaMap {
 /// Resolves names as long as the fan-out exists. This is a separate task, so that slow lookups do not delay [`upkeep`].
 async fn resolve_names(fanout: Weak<Fanout>) {
     while let Some(fanout) = fanout.upgrade() {
+        let changes = fanout.hosts.names().endpoint_changes();
+        let changes = changes.filter(|_| fanout.shards.iter().any(Shard::has_endpoints));
         if fanout.resolved.initialized() {
             fanout.resolve().await;
         } else {
             fanout.resolved().await;
         }
         drop(fanout);
-        tokio::time::sleep(RESOLVE_EVERY).await;
+        match changes {
+            Some(mut changes) => drop(tokio::time::timeout(RESOLVE_EVERY, changes.changed()).await),
+            None => tokio::time::sleep(RESOLVE_EVERY).await,
+        }
     }
 }
 

@@ -52,6 +52,34 @@ impl Resolve for Set {
         let all = self.addresses("", 0).await?;
         Ok(all.iter().map(|a| (a.ip().to_string(), a.port())).collect())
     }
+
+    async fn endpoints(&self, _: &str) -> io::Result<Vec<std::net::IpAddr>> {
+        let all = self.addresses("", 0).await?;
+        Ok(all.iter().map(SocketAddr::ip).collect())
+    }
+}
+
+/// Proves that a shard whose pod is gone is missing, although a leaf responds at its last address.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shard_without_endpoints_is_missing() {
+    let leaf = Leaf::start(json(&value!({"value": 7}))).await;
+    let names = Arc::new(Set(Mutex::new(Some(vec![leaf.address]))));
+    let root = Root::with_resolver(AdmissionCaps::default(), Arc::clone(&names) as _);
+    let fanout = define(
+        &root,
+        &format!("k8s+http://leaf-0.leaves:{}", leaf.address.port()),
+    );
+    assert_eq!(ask(&root, &fanout).await.unwrap(), r#"{"value":7}"#);
+    *names.0.lock().unwrap() = Some(Vec::new());
+    let emptied = async {
+        while !replicas(&fanout).is_empty() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(crate::container::support::PATIENCE, emptied)
+        .await
+        .unwrap();
+    assert!(ask(&root, &fanout).await.is_err());
 }
 
 /// Proves that all addresses of a name become replicas, also later ones, and that a resolver that fails removes none.
