@@ -29,6 +29,9 @@ mod view;
 use clap::Parser;
 use quorate_core::output::Destination;
 use quorate_core::{supervisor, text};
+use quorate_work_queue::server::PROGRAM;
+use std::ffi::OsString;
+use std::path::Path;
 use std::process::ExitCode;
 
 /// With the allocator of glibc, a request needs a sixth more processor time than with mimalloc.
@@ -40,11 +43,14 @@ fn main() -> ExitCode {
     if let Some(exit) = supervisor::run_if_supervisor() {
         return exit;
     }
+    quorate_work_queue::BackupBucket::enable();
+    if is_container_of_image(std::env::args_os()) {
+        return PROGRAM.main();
+    }
     if let Some(exit) = pid1::intercept() {
         return exit;
     }
     quorate_core::standalone::mark_as_quorate_program();
-    quorate_work_queue::BackupBucket::enable();
     let cli = args::Cli::parse();
     let output = output::Output::new(cli.output);
     let code = match cli.command.run(output) {
@@ -59,4 +65,24 @@ fn main() -> ExitCode {
     };
     quorate_core::output::flush();
     code
+}
+
+/// Whether these arguments are for the program of the image `work-queue`. That image has this program under the name of the other
+/// one, so that an operator can run each command in the container of a replica.
+fn is_container_of_image(mut arguments: impl Iterator<Item = OsString>) -> bool {
+    const OWN: [&str; 8] = [
+        "serve",
+        "sidecar",
+        "healthcheck",
+        "help",
+        "-h",
+        "--help",
+        "-V",
+        "--version",
+    ];
+    let program = arguments.next().unwrap_or_default();
+    Path::new(&program).ends_with(PROGRAM.name)
+        && arguments
+            .next()
+            .is_none_or(|first| OWN.iter().any(|own| first == *own))
 }

@@ -22,7 +22,7 @@ use std::path::PathBuf;
 
 /// A pattern that stores data.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Replicated {
+pub(super) enum Replicated {
     /// Leader election
     LeaderElection,
     /// The work queue
@@ -68,16 +68,16 @@ directories. All writes after the backup are lost. Stop the old cluster first, a
 pub(super) struct Restore {
     /// The pattern
     #[arg(value_enum)]
-    pattern: Replicated,
+    pub(super) pattern: Replicated,
     /// The backup: a path, file:///path, s3://bucket/name, or s3://bucket/folder/ for its newest one
     #[arg(long, value_name = "FILE", value_parser = BackupLocation::parse)]
-    from: BackupLocation,
+    pub(super) from: BackupLocation,
     /// Data directory of the node, which must be empty
     #[arg(long, value_name = "DIR", env = "QUORATE_DATA_DIR", value_parser = setting::<PathBuf>)]
-    data_dir: PathBuf,
+    pub(super) data_dir: PathBuf,
     /// Number of the node: 1, 2, … or ordinal
     #[arg(long, value_name = "N", env = "QUORATE_NODE_ID", default_value = "1", value_parser = setting::<NodeId>)]
-    node_id: NodeId,
+    pub(super) node_id: NodeId,
 }
 
 /// Create a new cluster from the data directory of a stopped node after the majority was lost. THIS CAN LOSE ACKNOWLEDGED WRITES

@@ -15,6 +15,8 @@ mod doctor;
 mod election;
 mod healthcheck;
 mod jobs;
+#[cfg(feature = "kubernetes")]
+mod kubernetes;
 mod members;
 mod outputs;
 mod pipeline;
@@ -57,6 +59,8 @@ pub(crate) enum Command {
     Why(why::Diagnosis),
     Election(election::Election),
     Cluster(cluster::Cluster),
+    #[cfg(feature = "kubernetes")]
+    Kubernetes(kubernetes::Kubernetes),
     Scatter(scatter::Scatter),
     Bench(bench::Bench),
     Doctor(doctor::Doctor),
@@ -84,6 +88,8 @@ impl Command {
             Self::WatchDir(watcher) => watcher.run(),
             Self::Election(election) => election.run(output),
             Self::Cluster(cluster) => cluster.run(output),
+            #[cfg(feature = "kubernetes")]
+            Self::Kubernetes(kubernetes) => kubernetes.run(output),
             Self::Scatter(scatter) => block_on(scatter.run(output)),
             Self::Bench(bench) => bench.run(output),
             Self::Doctor(doctor) => block_on(doctor.run(output)),
