@@ -15,15 +15,15 @@ BIN := $(abspath $(TARGET))/$(HOST)/debug
 TOOLS := $(abspath $(TARGET))/tools
 # The film of `make demo`. The shell reads it, so that its name can contain any character.
 export INPUT
-# The demo is built once, so it skips the extra work that makes a second build faster.
-BUILD_DEMO = CARGO_INCREMENTAL=0 $(CARGO) build -p quorate -p transcode
+# The demo is built once, so it skips the extra work that makes a second build faster, and the client for Kubernetes.
+BUILD_DEMO = CARGO_INCREMENTAL=0 $(CARGO) build --no-default-features -p quorate -p transcode
 
 .PHONY: help build images e2e demo demo-ladder test compat upgrade-test deep-test chaos fuzz soak bench profile bench-nats bench-etcd lint features package deny clean
 
 include tests/steps.mk
 
 help: ## list the targets
-	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):.*## /\1|/' | awk -F'|' '{ printf "make %-12s %s\n", $$1, $$2 }'
+	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):.*## /\1|/' | awk -F'|' '{ printf "make %-16s %s\n", $$1, $$2 }'
 
 build: ## build the crates and the quorate binary, optimized
 	$(CARGO) build --release
@@ -44,6 +44,15 @@ demo-ladder: ## the same with three renditions in HLS, a target for their qualit
 	$(BUILD_DEMO)
 	exec $(TARGET)/debug/transcode demo --dir target/demo-ladder --ladder 360p,240p,144p --crf 28 --preset veryfast \
 	    --package hls --quality psnr=33 --no-compare --report target/demo-ladder/report.html $${INPUT:+--drop all -- "$$INPUT"}
+
+demo-kubernetes: e2e-images ## transcode a film with the Helm chart on a test cluster while a node loses power; REGISTRY=… uses the current context of kubectl
+	examples/transcode/kubernetes/demo.py $${REGISTRY:+--registry "$$REGISTRY"}
+
+kube-test: e2e-images ## run the chart and the overlays on a real Kubernetes through upgrades, lost nodes and lost volumes; needs root and cgroup v1
+	tests/kube/cluster check
+	tools/install-venv.sh $(TARGET)/$(HOST)/tmp/moto tests/s3/requirements.txt
+	tests/upgrade/build-commit.sh 2ca280bf $(TARGET)/upgrade --server
+	KUBE_DNS_CACHE_S=30 tests/kube/test_cluster.py --released $(TARGET)/upgrade/2ca280bf-server --moto $(TARGET)/$(HOST)/tmp/moto/bin/moto_server
 
 test: ## run every test: units, models, sockets, killed processes, simulated clusters, planted bugs; ALSO="lint deny" adds steps
 	+failures=$$(mktemp)
@@ -68,7 +77,7 @@ fuzz: ## pass changed inputs to each parser of outside bytes; SECONDS=10 for eac
 	$(CARGO) build -p quorate-tests --all-features --bin fuzz
 	$(BIN)/fuzz --seconds $(or $(SECONDS),10)
 
-soak: features package deny upgrade-test deep-test ## run everything with large counts for about three hours: 50,000 simulated clusters of each pattern, 200 faults on processes
+soak: features package deny upgrade-test kube-test deep-test ## run everything with large counts for about three hours: 50,000 simulated clusters of each pattern, 200 faults on processes
 	tools/install-ffmpeg.sh
 	$(CARGO) build --release -p quorate -p quorate-tests
 	$(CARGO) test --release --workspace --all-features --no-fail-fast

@@ -1,10 +1,10 @@
 # The steps of `make test` and `make e2e`. Each can run alone, as in `make test-python`, and prints its time.
 
 TEST_STEPS := test-rust test-doc test-simulations test-chaos test-fuzz test-python test-openapi test-dashboard test-archives \
-    compat-rust compat-programs
-E2E_STEPS := e2e-containers e2e-metrics
+    test-chart compat-rust compat-programs
+E2E_STEPS := e2e-containers e2e-metrics e2e-kubernetes
 SETUP_STEPS := test-build test-install test-list e2e-images
-STEPS := $(SETUP_STEPS) $(TEST_STEPS) $(E2E_STEPS) lint deny upgrade-test
+STEPS := $(SETUP_STEPS) $(TEST_STEPS) $(E2E_STEPS) lint deny upgrade-test kube-test demo-kubernetes
 .PHONY: $(STEPS)
 
 RUN_STEPS = $(MAKE) --no-print-directory --silent --jobs --keep-going --output-sync=target
@@ -27,11 +27,13 @@ NEXTEST = PATH="$$PATH:$(TOOLS)/cargo-nextest/bin:$(TOOLS)/kubectl/bin" $(CARGO)
 ifdef FAILURES
 test-chaos: test-rust
 e2e-containers: test-chaos
+e2e-kubernetes: e2e-containers
 
 test-python: e2e-images
 test-openapi: test-python
 test-dashboard: test-openapi
-test-fuzz: test-dashboard
+test-chart: test-dashboard
+test-fuzz: test-chart
 compat-programs: test-fuzz
 e2e-metrics: compat-programs
 
@@ -98,6 +100,12 @@ test-openapi: test-build
 test-dashboard: test-build
 	tools/check-dashboard.sh $(BIN)/quorate
 
+test-chart:
+	command -v micromamba > /dev/null || { echo 'not checked: the Helm chart; install micromamba' >&2; exit $${CI:+1}; }
+	export PATH="$$(tests/kube/cluster tools):$$PATH"
+	deploy/helm/render-bases.sh --check
+	python3 tests/kube/test_chart.py
+
 test-archives:
 	if command -v python3 > /dev/null; then $(IDLE) tools/check-crates.py archives; else echo 'not checked: the packages; install Python' >&2; fi
 
@@ -121,6 +129,10 @@ e2e-images: test-build
 
 e2e-containers: e2e-images
 	$(BIN)/e2e
+
+e2e-kubernetes: e2e-images
+	tests/kube/cluster check || { echo 'not checked: the chart on a real Kubernetes' >&2; exit 0; }
+	tests/kube/test_cluster.py --short
 
 e2e-metrics: e2e-images
 	tools/check-metrics.sh $(BIN)/quorate $(TARGET)/observability

@@ -9,7 +9,7 @@ trap 'rm -rf "$context"' EXIT
 build() { ../images/docker-build --tag "$1" --file "$2" "$context"; }
 
 ../images/pack-host-files.sh "$context/rootfs.tar" \
-    "$(command -v sh)=/bin/sh" "$(command -v sed)=/bin/sed" "$(command -v tr)=/bin/tr" worker.sh=/worker.sh
+    "$(command -v sh)=/bin/sh" "$(command -v sed)=/bin/sed" "$(command -v tr)=/bin/tr" worker.sh=/worker.sh worker.sh=/worker
 build example/worker:0.1.1 Dockerfile
 
 # The directory of the perl core modules, with the path at which perl of this host expects it.

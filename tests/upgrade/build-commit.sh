@@ -1,12 +1,17 @@
 #!/usr/bin/env bash
-# build-commit.sh COMMIT DIR [--clients]: builds `quorate` of an earlier commit, with its default features, into DIR/COMMIT/bin.
+# build-commit.sh COMMIT DIR [--clients|--server]: builds `quorate` of an earlier commit, with its default features, into DIR/COMMIT/bin.
 # With --clients, also builds the example `quickstart` of that commit, and load.rs against its libraries.
+# With --server, builds only the program of the image work-queue, into DIR/COMMIT-server/bin.
 # The sources stay in DIR/COMMIT/source. Programs that are up to date are not built again.
 set -euo pipefail
 here=$(dirname "$(realpath "$0")") commit=$1 dir=$(realpath --canonicalize-missing "$2") clients=${3:-}
-source=$dir/$commit/source bin=$dir/$commit/bin
+name=$commit packages=(--package quorate) programs=(quorate)
+if [ "$clients" = --server ]; then
+    name=$commit-server packages=(--package quorate-work-queue --features server) programs=(quorate-work-queue) clients=
+fi
+source=$dir/$name/source bin=$dir/$name/bin
 
-if [ -x "$bin/quorate" ] && { [ -z "$clients" ] || cmp --silent "$here/load.rs" "$bin/load.rs"; }; then
+if [ -x "$bin/${programs[0]}" ] && { [ -z "$clients" ] || cmp --silent "$here/load.rs" "$bin/load.rs"; }; then
     exit
 fi
 if ! git -C "$here" cat-file -e "$commit^{commit}" 2> /dev/null; then
@@ -20,7 +25,6 @@ mkdir -p "$source" "$bin.new"
 # times of their files, so each build needs files that are newer than the previous build.
 git -C "$here/../.." archive "$commit" | tar --extract --touch --directory "$source"
 
-packages=(--package quorate) programs=(quorate)
 if [ -n "$clients" ]; then
     # As a program of the command line's crate, it needs no change of Cargo.lock.
     install -D --mode 644 "$here/load.rs" "$source/cli/src/bin/load.rs"

@@ -3,9 +3,10 @@
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::{ConfigMap, Namespace, PersistentVolumeClaim, Service};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Service, ServiceAccount};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -19,9 +20,11 @@ pub(crate) enum Checked {
 pub(crate) fn check(kind: &str, object: &Value) -> Checked {
     let result = match kind {
         "v1 ConfigMap" => typed::<ConfigMap>(object),
-        "v1 Namespace" => typed::<Namespace>(object),
         "v1 PersistentVolumeClaim" => typed::<PersistentVolumeClaim>(object),
         "v1 Service" => typed::<Service>(object),
+        "v1 ServiceAccount" => typed::<ServiceAccount>(object),
+        "rbac.authorization.k8s.io/v1 Role" => typed::<Role>(object),
+        "rbac.authorization.k8s.io/v1 RoleBinding" => typed::<RoleBinding>(object),
         "apps/v1 Deployment" => typed::<Deployment>(object),
         "apps/v1 StatefulSet" => typed::<StatefulSet>(object),
         "autoscaling/v2 HorizontalPodAutoscaler" => typed::<HorizontalPodAutoscaler>(object),

@@ -36,6 +36,7 @@ pub(crate) fn broken(objects: &[Value]) -> Vec<String> {
                 pod(object, &mut say);
             }
             "Job" => pod(object, &mut say),
+            "Namespace" => say("deleting this overlay would delete all others, with their volumes"),
             _ => {}
         }
     }
@@ -93,7 +94,7 @@ fn pod(object: &Value, say: &mut impl FnMut(&str)) {
     if spec["enableServiceLinks"] != false {
         say("service links add variables of other services to the settings");
     }
-    if spec["automountServiceAccountToken"] != false {
+    if spec["automountServiceAccountToken"] != false && spec["serviceAccountName"].is_null() {
         say("it has a token for the Kubernetes API, which it does not need");
     }
     for volume in spec["volumes"].as_array().into_iter().flatten() {

@@ -10,7 +10,7 @@ pub(crate) fn has_kubectl() -> bool {
     if !is_installed {
         assert!(std::env::var_os("CI").is_none(), "kubectl is missing");
         eprintln!(
-            "not checked: kubectl is missing (apt-get install kubernetes-client, or see docs/kubernetes.md)"
+            "not checked: kubectl is missing (apt-get install kubernetes-client, or see docs/kustomize.md)"
         );
     }
     is_installed

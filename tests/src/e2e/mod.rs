@@ -108,7 +108,7 @@ pub static SCENARIOS: &[Scenario] = &[
         "operations",
         240,
         operations::as_documented,
-        "under load, the commands in docs/kubernetes.md replace a lost volume, grow a cluster to five members, shrink it, and update it with a rollback; then they restore a backup"
+        "under load, the commands in docs/kustomize.md replace a lost volume, grow a cluster to five members, shrink it, and update it with a rollback; then they restore a backup"
     ),
     scenario!(
         "full-disk",

@@ -1,4 +1,4 @@
-//! Runs the commands in docs/kubernetes.md that change a cluster, as they are written, while clients use the cluster.
+//! Runs the commands in docs/kustomize.md that change a cluster, as they are written, while clients use the cluster.
 //!
 //! The containers have the names and the settings of the pods in deploy/kubernetes. This module does what Kubernetes would do
 //! for each `kubectl` command.
@@ -19,9 +19,8 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::{Duration, Instant};
 
-const PAGE: &str = include_str!("../../../docs/kubernetes.md");
-const KUSTOMIZATION: &str =
-    include_str!("../../../deploy/kubernetes/base/work-queue/kustomization.yaml");
+const PAGE: &str = include_str!("../../../docs/kustomize.md");
+const SETTINGS: &str = include_str!("../../../deploy/kubernetes/base/work-queue/settings.env");
 const RESTORE_JOB: &str =
     include_str!("../../../deploy/kubernetes/overlays/work-queue-restore/job.yaml");
 
@@ -265,9 +264,11 @@ impl Pods {
 
     fn start(&mut self, pod: u8) -> anyhow::Result<()> {
         let (name, data) = (format!("{NAME}-{pod}"), self.data_volume(pod)?);
-        let variables = KUSTOMIZATION
+        // These containers have no API of Kubernetes.
+        let variables = SETTINGS
             .lines()
-            .filter_map(|line| line.trim().strip_prefix("- QUORATE_"));
+            .filter_map(|line| line.strip_prefix("QUORATE_"))
+            .filter(|line| !line.starts_with("STATEFUL_SET="));
         let arguments = variables
             .map(|variable| format!("--env=QUORATE_{variable}"))
             .chain([

@@ -1,9 +1,12 @@
+# Generated from the chart by deploy/helm/render-bases.sh.
 # Only replicas can reach the peer port, only pods with the label of a client the API, and only monitoring the metrics.
-# A new replica finds the members through their API.
+# A new replica finds the members through their API. Monitoring can reach the API too, because KEDA reads it.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: quorate-leader-election
+  labels:
+    app.kubernetes.io/part-of: quorate
 spec:
   podSelector:
     matchLabels:
@@ -50,3 +53,16 @@ spec:
         - { protocol: TCP, port: 53 }
         - { protocol: UDP, port: 5353 }
         - { protocol: TCP, port: 5353 }
+    - ports:
+      - port: 443
+        protocol: TCP
+      - port: 6443
+        protocol: TCP
+      - port: 8443
+        protocol: TCP
+      - port: 16443
+        protocol: TCP
+      - port: 4317
+        protocol: TCP
+      - port: 4318
+        protocol: TCP

@@ -1,8 +1,11 @@
+# Generated from the chart by deploy/helm/render-bases.sh.
 # For replicas: the names of single pods. It includes pods that are not ready, because a cluster needs them to bootstrap.
 apiVersion: v1
 kind: Service
 metadata:
   name: quorate-leader-election-peers
+  labels:
+    app.kubernetes.io/part-of: quorate
 spec:
   selector:
     app.kubernetes.io/name: quorate-leader-election
@@ -21,6 +24,8 @@ apiVersion: v1
 kind: Service
 metadata:
   name: quorate-leader-election
+  labels:
+    app.kubernetes.io/part-of: quorate
 spec:
   selector:
     app.kubernetes.io/name: quorate-leader-election

@@ -1,7 +1,10 @@
+# Generated from the chart by deploy/helm/render-bases.sh.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: quorate-scatter-gather
+  labels:
+    app.kubernetes.io/part-of: quorate
 spec:
   strategy:
     type: RollingUpdate
@@ -15,17 +18,20 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: quorate-scatter-gather
+        app.kubernetes.io/part-of: quorate
     spec:
       enableServiceLinks: false
-      automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
+      serviceAccountName: quorate-scatter-gather
+      automountServiceAccountToken: true
+      terminationGracePeriodSeconds: 30
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -48,8 +54,9 @@ spec:
           startupProbe:
             httpGet: { path: /startupz, port: ops }
             periodSeconds: 1
-            failureThreshold: 30
+            failureThreshold: 120
           livenessProbe:
+            # It does not depend on other pods, so that a lost majority restarts none.
             httpGet: { path: /livez, port: ops }
             periodSeconds: 5
             failureThreshold: 6
@@ -61,9 +68,13 @@ spec:
           lifecycle:
             preStop:
               sleep: { seconds: 5 }
+          terminationMessagePolicy: FallbackToLogsOnError
           resources:
-            requests: { cpu: 250m, memory: 64Mi }
-            limits: { memory: 512Mi }
+            limits:
+              memory: 512Mi
+            requests:
+              cpu: 250m
+              memory: 64Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -1,9 +1,12 @@
+# Generated from the chart by deploy/helm/render-bases.sh.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: quorate-scatter-gather
+  labels:
+    app.kubernetes.io/part-of: quorate
 spec:
-  # Roots store nothing, but at least one must be available.
+  # Hosts are drained one pod at a time. This does not limit a rolling update.
   maxUnavailable: 1
   selector:
     matchLabels:

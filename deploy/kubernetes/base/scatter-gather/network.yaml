@@ -1,8 +1,11 @@
+# Generated from the chart by deploy/helm/render-bases.sh.
 # Clients call roots, and roots call pods with the label of a leaf.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: quorate-scatter-gather
+  labels:
+    app.kubernetes.io/part-of: quorate
 spec:
   podSelector:
     matchLabels:
@@ -38,3 +41,16 @@ spec:
         - { protocol: TCP, port: 53 }
         - { protocol: UDP, port: 5353 }
         - { protocol: TCP, port: 5353 }
+    - ports:
+      - port: 443
+        protocol: TCP
+      - port: 6443
+        protocol: TCP
+      - port: 8443
+        protocol: TCP
+      - port: 16443
+        protocol: TCP
+      - port: 4317
+        protocol: TCP
+      - port: 4318
+        protocol: TCP

@@ -1,7 +1,10 @@
+# Generated from the chart by deploy/helm/render-bases.sh.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: quorate-work-queue
+  labels:
+    app.kubernetes.io/part-of: quorate
 spec:
   serviceName: quorate-work-queue-peers
   replicas: 3
@@ -10,7 +13,6 @@ spec:
   updateStrategy:
     type: RollingUpdate
   persistentVolumeClaimRetentionPolicy:
-    # A replica with an empty volume waits for an operator: see docs/kubernetes.md, "Replacing a lost volume".
     whenDeleted: Retain
     whenScaled: Retain
   selector:
@@ -20,10 +22,11 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: quorate-work-queue
+        app.kubernetes.io/part-of: quorate
+      annotations:
+        kubectl.kubernetes.io/default-container: work-queue
     spec:
       enableServiceLinks: false
-      automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -32,6 +35,9 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
+      serviceAccountName: quorate-work-queue
+      automountServiceAccountToken: true
+      terminationGracePeriodSeconds: 90
       affinity:
         podAntiAffinity:
           # Two replicas on one host would fail together.
@@ -51,6 +57,30 @@ spec:
         - name: work-queue
           image: quorate/work-queue
           args: [serve]
+          ports:
+            - name: api
+              containerPort: 7072
+            - name: ops
+              containerPort: 7172
+            - name: peer
+              containerPort: 7272
+          startupProbe:
+            httpGet: { path: /startupz, port: ops }
+            periodSeconds: 1
+            failureThreshold: 120
+          livenessProbe:
+            # It does not depend on other pods, so that a lost majority restarts none.
+            httpGet: { path: /livez, port: ops }
+            periodSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { path: /readyz, port: ops }
+            periodSeconds: 2
+            failureThreshold: 2
+          # Endpoints are removed while the pod stops. Until then, it accepts requests.
+          lifecycle:
+            preStop:
+              sleep: { seconds: 5 }
           envFrom:
             - configMapRef:
                 name: quorate-work-queue
@@ -64,34 +94,13 @@ spec:
               value: /run/quorate/peer/$(POD_NAME).crt
             - name: QUORATE_PEER_TLS_KEY
               value: /run/quorate/peer/$(POD_NAME).key
-          ports:
-            - name: api
-              containerPort: 7072
-            - name: ops
-              containerPort: 7172
-            - name: peer
-              containerPort: 7272
-          startupProbe:
-            httpGet: { path: /startupz, port: ops }
-            periodSeconds: 1
-            failureThreshold: 120
-          livenessProbe:
-            # It does not depend on other replicas, so that a lost majority restarts no pod.
-            httpGet: { path: /livez, port: ops }
-            periodSeconds: 5
-            failureThreshold: 6
-          readinessProbe:
-            httpGet: { path: /readyz, port: ops }
-            periodSeconds: 2
-            failureThreshold: 2
-          # Endpoints are removed while the pod stops. Until then, it accepts requests.
-          lifecycle:
-            preStop:
-              sleep: { seconds: 5 }
+          terminationMessagePolicy: FallbackToLogsOnError
           resources:
-            # A quarter of the memory is for jobs. The volume must be at least twice as large as the memory.
-            requests: { cpu: 250m, memory: 1Gi }
-            limits: { memory: 1Gi }
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: 250m
+              memory: 1Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -1,9 +1,11 @@
+# Generated from the chart by deploy/helm/render-bases.sh.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: quorate-workers
+  labels:
+    app.kubernetes.io/part-of: quorate
 spec:
-  # The autoscaler or an overlay sets the number of replicas.
   strategy:
     type: RollingUpdate
     rollingUpdate:
@@ -16,24 +18,28 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: quorate-workers
+        app.kubernetes.io/part-of: quorate
         quorate.dev/client: work-queue
+      annotations:
+        kubectl.kubernetes.io/default-container: worker
     spec:
       enableServiceLinks: false
-      automountServiceAccountToken: false
-      # Longer than QUORATE_SHUTDOWN_GRACE_MS, so that the worker can return unfinished jobs to the queue.
-      terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
+      automountServiceAccountToken: false
+      # Longer than QUORATE_SHUTDOWN_GRACE_MS, so that the worker can return unfinished jobs to the queue.
+      terminationGracePeriodSeconds: 60
       containers:
         - name: worker
           image: example/worker
           command: [/quorate]
-          args: [work, jobs, --slots, "2", --work-dir, /work/jobs, --, /worker]
+          args: ["work","jobs","--slots","2","--work-dir","/work/jobs","--","/worker"]
           envFrom:
             - configMapRef:
                 name: quorate-workers
@@ -52,9 +58,15 @@ spec:
           readinessProbe:
             httpGet: { path: /readyz, port: ops }
             periodSeconds: 5
+          terminationMessagePolicy: FallbackToLogsOnError
           resources:
-            requests: { cpu: 500m, memory: 128Mi, ephemeral-storage: 1Gi }
-            limits: { memory: 512Mi, ephemeral-storage: 4Gi }
+            limits:
+              ephemeral-storage: 4Gi
+              memory: 512Mi
+            requests:
+              cpu: 500m
+              ephemeral-storage: 1Gi
+              memory: 128Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -66,11 +78,14 @@ spec:
             - name: client
               mountPath: /run/quorate/client
               readOnly: true
+            - name: tmp
+              mountPath: /tmp
       volumes:
         - name: work
-          emptyDir:
-            sizeLimit: 4Gi
+          emptyDir: {}
         - name: client
           secret:
             secretName: quorate-work-queue-client
             defaultMode: 0440
+        - name: tmp
+          emptyDir: {}

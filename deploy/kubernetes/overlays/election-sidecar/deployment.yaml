@@ -34,6 +34,11 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            - name: QUORATE_ELECTION
+              value: app
+            # Longer than an election of the Raft leader, during which no session is renewed.
+            - name: QUORATE_SESSION_TTL_MS
+              value: "4000"
             - name: QUORATE_APP_HEALTH_URL
               value: http://127.0.0.1:8080/healthz
             - name: QUORATE_SERVERS
@@ -55,7 +60,8 @@ spec:
             periodSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: { path: /readyz, port: ops }
+            # With /readyz, an outage of the election cluster would remove the whole application from its Services.
+            httpGet: { path: /livez, port: ops }
             periodSeconds: 5
           resources:
             requests: { cpu: 20m, memory: 16Mi }

@@ -1,5 +1,5 @@
-# An application of which one instance leads at a time. It calls only http://127.0.0.1:7071/v1/elections/app. The name of
-# the pod is the candidate ID. The sidecar renews the session while the health endpoint of the application returns 2xx.
+# An application of which one instance leads at a time. The sidecar campaigns with the name of the pod while the health endpoint of
+# the application returns 2xx. The application asks http://127.0.0.1:7071/ for the leader (docs/leader-election.md).
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: quorate

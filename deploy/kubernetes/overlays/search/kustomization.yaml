@@ -1,6 +1,6 @@
 # A search over three shards, with roots and leaves. Each leaf is the application of a shard with a gate as a native sidecar.
 # The gate limits the load of the leaf and rejects requests that it cannot process in time. Create these secrets first
-# (docs/kubernetes.md):
+# (docs/kustomize.md):
 #   quorate-scatter-gather-api   tls.crt, tls.key, token
 #   quorate-leaf                 token
 apiVersion: kustomize.config.k8s.io/v1beta1

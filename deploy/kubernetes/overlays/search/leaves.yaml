@@ -19,6 +19,8 @@ spec:
   serviceName: leaves
   replicas: 3
   podManagementPolicy: Parallel
+  # All roots must know a new pod before the next one stops.
+  minReadySeconds: 5
   selector:
     matchLabels:
       app.kubernetes.io/name: leaf

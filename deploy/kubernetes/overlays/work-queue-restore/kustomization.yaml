@@ -1,4 +1,4 @@
-# Creates the volume of the first replica from a backup: see docs/kubernetes.md, "Restoring a backup". The claim quorate-backups
+# Creates the volume of the first replica from a backup: see docs/kustomize.md, "Restoring a backup". The claim quorate-backups
 # must contain the file queue.backup, which user 65532 can read.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

@@ -1,7 +1,10 @@
+# Generated from the chart by deploy/helm/render-bases.sh.
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata:
   name: quorate-workers
+  labels:
+    app.kubernetes.io/part-of: quorate
 spec:
   scaleTargetRef:
     apiVersion: apps/v1

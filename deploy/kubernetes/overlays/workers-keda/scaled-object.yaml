@@ -1,7 +1,10 @@
+# Generated from the chart by deploy/helm/render-bases.sh.
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:
   name: quorate-workers
+  labels:
+    app.kubernetes.io/part-of: quorate
 spec:
   scaleTargetRef:
     name: quorate-workers
@@ -9,8 +12,7 @@ spec:
   maxReplicaCount: 50
   pollingInterval: 5
   cooldownPeriod: 300
-  # Leased jobs count too, so that workers are not removed while they run the last jobs. `slots` is the number of jobs that a
-  # worker runs at the same time (`--slots`).
+  # Leased jobs count too, so that workers are not removed while they run the last jobs.
   triggers:
     - type: metrics-api
       metadata:
@@ -18,9 +20,10 @@ spec:
         valueLocation: desired_workers
         # The response contains the number of workers.
         targetValue: "1"
-        authMode: bearer
+        # KEDA trusts the authority only in the mode tls, which needs a certificate even if the server asks for none.
+        authMode: bearer,tls
       authenticationRef:
-        name: quorate-scaling
+        name: quorate-workers
   fallback:
     failureThreshold: 3
     replicas: 2
@@ -28,12 +31,12 @@ spec:
 apiVersion: keda.sh/v1alpha1
 kind: TriggerAuthentication
 metadata:
-  name: quorate-scaling
+  name: quorate-workers
+  labels:
+    app.kubernetes.io/part-of: quorate
 spec:
   secretTargetRef:
-    - parameter: token
-      name: quorate-work-queue-client
-      key: token
-    - parameter: ca
-      name: quorate-work-queue-client
-      key: ca.crt
+    - { parameter: token, name: quorate-work-queue-client, key: token }
+    - { parameter: ca, name: quorate-work-queue-client, key: ca.crt }
+    - { parameter: cert, name: quorate-work-queue-client, key: client.crt }
+    - { parameter: key, name: quorate-work-queue-client, key: client.key }

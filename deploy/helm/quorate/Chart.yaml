@@ -1,0 +1,8 @@
+apiVersion: v2
+name: quorate
+description: A work queue, leader election and scatter/gather for containers
+type: application
+version: 0.1.1
+appVersion: 0.1.1
+kubeVersion: ">=1.30.0-0"
+home: https://github.com/quorate/quorate

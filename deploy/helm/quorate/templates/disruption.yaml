@@ -1,0 +1,13 @@
+{{- range include "quorate.patterns" . | fromJsonArray }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  {{- include "quorate.metadata" (list $ .name) | nindent 2 }}
+spec:
+  # Hosts are drained one pod at a time. This does not limit a rolling update.
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: {{ .name }}
+{{- end }}

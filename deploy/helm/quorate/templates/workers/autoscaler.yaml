@@ -1,0 +1,78 @@
+{{- $queue := printf "%s-work-queue" .Release.Name }}
+{{- range include "quorate.workers" . | fromJsonArray }}
+{{- if eq .autoscaling.by "cpu" }}
+{{- if lt (int .autoscaling.min) 1 }}{{ fail "only autoscaling.by=keda can stop all workers; set autoscaling.min to 1 or more" }}{{ end }}
+---
+apiVersion: autoscaling/v2
+kind: HorizontalPodAutoscaler
+metadata:
+  {{- include "quorate.metadata" (list $ .name) | nindent 2 }}
+spec:
+  scaleTargetRef:
+    apiVersion: apps/v1
+    kind: Deployment
+    name: {{ .name }}
+  minReplicas: {{ .autoscaling.min }}
+  maxReplicas: {{ .autoscaling.max }}
+  metrics:
+    - type: Resource
+      resource:
+        name: cpu
+        target:
+          type: Utilization
+          averageUtilization: {{ .autoscaling.cpuPercent }}
+  behavior:
+    scaleDown:
+      # A worker finishes its jobs before it stops. Stopping a few at a time keeps most jobs running.
+      stabilizationWindowSeconds: 300
+      policies:
+        - type: Pods
+          value: 1
+          periodSeconds: 60
+{{- else if eq .autoscaling.by "keda" }}
+---
+apiVersion: keda.sh/v1alpha1
+kind: ScaledObject
+metadata:
+  {{- include "quorate.metadata" (list $ .name) | nindent 2 }}
+spec:
+  scaleTargetRef:
+    name: {{ .name }}
+  minReplicaCount: {{ .autoscaling.min }}
+  maxReplicaCount: {{ .autoscaling.max }}
+  pollingInterval: 5
+  cooldownPeriod: 300
+  # Leased jobs count too, so that workers are not removed while they run the last jobs.
+  triggers:
+    - type: metrics-api
+      metadata:
+        url: https://{{ $queue }}.{{ $.Release.Namespace }}:7072/v1/queues/{{ urlquery .queue }}/scaling?slots={{ .slots }}
+        valueLocation: desired_workers
+        # The response contains the number of workers.
+        targetValue: "1"
+        # KEDA trusts the authority only in the mode tls, which needs a certificate even if the server asks for none.
+        authMode: bearer,tls
+      authenticationRef:
+        name: {{ .name }}
+  fallback:
+    failureThreshold: 3
+    replicas: {{ min 2 .autoscaling.max | max .autoscaling.min }}
+---
+apiVersion: keda.sh/v1alpha1
+kind: TriggerAuthentication
+metadata:
+  {{- include "quorate.metadata" (list $ .name) | nindent 2 }}
+spec:
+  secretTargetRef:
+    - { parameter: token, name: {{ $queue }}-client, key: token }
+    {{- if eq $.Values.tls.source "cert-manager" }}
+    - { parameter: ca, name: {{ $queue }}-client-tls, key: ca.crt }
+    - { parameter: cert, name: {{ $queue }}-client-tls, key: tls.crt }
+    - { parameter: key, name: {{ $queue }}-client-tls, key: tls.key }
+    {{- else }}
+    - { parameter: ca, name: {{ $queue }}-client, key: ca.crt }
+    - { parameter: cert, name: {{ $queue }}-client, key: client.crt }
+    - { parameter: key, name: {{ $queue }}-client, key: client.key }
+    {{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,22 @@
+{{- define "quorate.workerSettings" -}}
+{{- $root := index . 0 -}}
+QUORATE_SERVERS: "https://{{ $root.Release.Name }}-work-queue:7072"
+QUORATE_SERVERS_CA: "/run/quorate/client/ca.crt"
+QUORATE_SERVERS_TOKEN_FILE: "/run/quorate/client/token"
+QUORATE_OPS_LISTEN: "0.0.0.0:7172"
+QUORATE_LOG_FORMAT: "json"
+QUORATE_SHUTDOWN_GRACE_MS: "{{ mul (sub (index . 1).terminationGracePeriodSeconds 10) 1000 }}"
+{{- with include "quorate.blobs" $root }}
+QUORATE_BLOBS: {{ quote . }}
+{{- end }}
+{{- end }}
+
+{{- range include "quorate.workers" . | fromJsonArray }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "quorate.metadata" (list $ .name) | nindent 2 }}
+data:
+  {{- include "quorate.workerSettings" (list $ .) | nindent 2 }}
+{{- end }}

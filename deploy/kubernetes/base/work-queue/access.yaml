@@ -1,0 +1,40 @@
+# Generated from the chart by deploy/helm/render-bases.sh.
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: quorate-work-queue
+  labels:
+    app.kubernetes.io/part-of: quorate
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: quorate-work-queue
+  labels:
+    app.kubernetes.io/part-of: quorate
+rules:
+  - apiGroups:
+    - apps
+    resourceNames:
+    - quorate-work-queue
+    resources:
+    - statefulsets
+    verbs:
+    - get
+  - apiGroups:
+    - discovery.k8s.io
+    resources:
+    - endpointslices
+    verbs:
+    - list
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: quorate-work-queue
+  labels:
+    app.kubernetes.io/part-of: quorate
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: quorate-work-queue }
+subjects:
+  - kind: ServiceAccount
+    name: quorate-work-queue

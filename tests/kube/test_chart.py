@@ -1,0 +1,72 @@
+"""Checks the Helm chart without a cluster."""
+
+import json
+import re
+import unittest
+
+from support import CHART, ROOT, VERSION, attempt, run
+
+WORKER = {"name": "w", "image": "example/w:1", "command": ["/w", "a b: {c}"]}
+
+
+def render(values, release="quorate"):
+    command = ["helm", "template", release, CHART, "--kube-version=1.34.0", "--values", "-"]
+    return attempt(*command, stdin=json.dumps(values))
+
+
+class ChartTest(unittest.TestCase):
+    def rendered(self, values):
+        done = render(values)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        return done.stdout
+
+    def test_it_has_the_version_of_the_crates(self):
+        self.assertIn(f'\nversion = "{VERSION}"\n', (ROOT / "Cargo.toml").read_text())
+        run("helm", "lint", "--strict", CHART)
+
+    def test_two_renderings_are_equal_and_own_no_data(self):
+        text = self.rendered({"leaderElection": {"enabled": True}})
+        self.assertEqual(text, self.rendered({"leaderElection": {"enabled": True}}))
+        self.assertIsNone(re.search("^kind: (Namespace|Secret|PersistentVolumeClaim)$", text, re.MULTILINE))
+
+    def test_the_number_of_replicas_changes_nothing_else(self):
+        five = self.rendered({"workQueue": {"replicas": 5}})
+        self.assertEqual(five.replace("replicas: 5", "replicas: 3"), self.rendered({}))
+
+    def test_a_worker_gets_its_command_its_placement_and_its_autoscaler(self):
+        placement = {
+            "priorityClassName": "batch",
+            "affinity": {"nodeAffinity": {"x": "gpu-node"}},
+            "resources": {"limits": {"nvidia.com/gpu": 1}},
+            "autoscaling": {"by": "keda", "min": 0},
+        }
+        text = self.rendered({"workers": [WORKER | placement], "tls": {"source": "existing"}})
+        for expected in '"--","/w","a b: {c}"]', "priorityClassName: batch", "gpu-node", "minReplicaCount: 0":
+            self.assertIn(expected, text)
+        self.assertIn("/v1/queues/w/scaling?slots=1", text)
+        self.assertNotIn("kubernetes\n          - secrets", text)
+
+    def test_cert_manager_issues_each_certificate_that_a_pod_mounts(self):
+        text = self.rendered({"tls": {"source": "cert-manager", "issuerRef": {"name": "a"}}, "workers": [WORKER]})
+        mounted, issued = (set(re.findall(rf"{key}: ([\w-]+-tls)", text)) for key in (" name", "secretName"))
+        self.assertTrue(len(mounted) == 6 and mounted < issued, (mounted, issued))
+        self.assertIn("quorate://quorate-work-queue/node/5", text)
+
+    def test_wrong_values_are_refused(self):
+        for values, problem in [
+            ({"workQueue": {"replicas": 4}}, "replicas"),
+            ({"workQueue": {"replica": 3}}, "replica"),
+            ({"workers": [{"name": "w"}]}, "command"),
+            ({"workers": [WORKER | {"name": "work-queue"}]}, "another one"),
+            ({"workers": [WORKER], "workQueue": {"enabled": False}}, "workQueue.enabled"),
+            ({"tls": {"source": "cert-manager"}}, "issuerRef"),
+            ({"scatterGather": {"enabled": True}}, "at least one fan-out"),
+            ({"blobs": {"url": "s3://a", "existingClaim": "b"}}, "not both"),
+        ]:
+            done = render(values)
+            self.assertTrue(done.returncode and problem in done.stderr, (values, done.stderr))
+        self.assertIn("at most 30", render({}, "a" * 31).stderr)
+
+
+if __name__ == "__main__":
+    unittest.main()
