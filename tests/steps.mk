@@ -27,7 +27,7 @@ NEXTEST = PATH="$$PATH:$(TOOLS)/cargo-nextest/bin:$(TOOLS)/kubectl/bin" $(CARGO)
 ifdef FAILURES
 test-chaos: test-rust
 e2e-containers: test-chaos
-e2e-kubernetes: e2e-containers
+e2e-kubernetes: e2e-containers e2e-metrics
 
 test-python: e2e-images
 test-openapi: test-python

@@ -13,7 +13,8 @@ render() {
         text=$(sed -nE 's/^  (QUORATE_\w+): "(.*)"$/\1=\2/p' <<< "$text")
     else
         # An overlay sets the namespace and the tags, and kustomize restarts the pods after a change of the settings.
-        text=$(sed -E -e '1{/^---$/d}' -e '/^(# Source:|$)/d' -e '/^ *(namespace|imagePullPolicy|quorate.dev\/settings):/d' \
+        # It would also take a name in a Role for that of the ConfigMap, and append its hash.
+        text=$(sed -E -e '/resourceNames:/,+1d' -e '1{/^---$/d}' -e '/^(# Source:|$)/d' -e '/^ *(namespace|imagePullPolicy|quorate.dev\/settings):/d' \
             -e '/app.kubernetes.io\/instance:/d' -e 's/^( *image: [^:]+):.*/\1/' <<< "$text")
     fi
     text="# Generated from the chart by deploy/helm/render-bases.sh."$'\n'$text

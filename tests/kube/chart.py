@@ -67,12 +67,12 @@ def install(release):
     assert release.helm("test", release.name).returncode == 0
     with release.under_load() as queue:
         queue.has_voters(1, 2, 3)
-        # All nodes of this cluster share one host, and a slow disk is possible.
+        # All nodes of this cluster share one host, its disk can be slow, and DNS may not know the pods yet.
         report = json.loads(queue.command("doctor", "-o", "json").stdout)
         assert any(it.startswith("cluster ") for it in report["examined"]), report
-        assert not {"settings", "certificate", "servers", "peers", "data_dir"} & {
-            it["check"] for it in report["findings"]
-        }, report
+        assert not {"settings", "certificate", "servers", "data_dir"} & {it["check"] for it in report["findings"]}, (
+            report
+        )
 
 
 def rolling_update(release):

@@ -68,4 +68,5 @@ def upgrade(released):
         )
 
     until("the workers complete all jobs", completed)
+    space.kubectl("delete", statefulset, "deployment/quorate-workers")
     space.kubectl("delete", "namespace", space.name)

@@ -1,5 +1,5 @@
 //! A node in a StatefulSet of Kubernetes. The leader can make the members equal to the pods, by the rule in `replica/pods.rs`, and
-//! a node that is told to stop waits while the cluster needs it.
+//! a shutdown waits while the cluster needs the node.
 
 use super::any_disk::AnyDisk;
 use super::peers::{Peers, number_of};

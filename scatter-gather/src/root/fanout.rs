@@ -314,10 +314,18 @@ impl Fanout {
             .collect()
     }
 
-    /// Whether some replicas are still unknown, because their SRV records have not been resolved.
+    /// Whether some replicas are still unknown, because their SRV records or endpoints have not been read.
     pub(super) fn is_unresolved(&self) -> bool {
         let mut sources = self.shards.iter().flat_map(|shard| &shard.sources);
-        !self.resolved.initialized() && sources.any(|source| source.urls().is_empty())
+        // A source has its URLs a moment before its shard has the replicas.
+        let lacks_replicas = || {
+            self.replicas()
+                .shards
+                .iter()
+                .any(|it| it.targets().is_empty())
+        };
+        !self.resolved.initialized()
+            && (sources.any(|source| source.urls().is_empty()) || lacks_replicas())
     }
 
     /// Waits until names have been resolved once.

@@ -1,7 +1,7 @@
 //! `quorate kubernetes restore`: the init container that restores a backup once.
 //!
 //! It runs at each start of each pod for as long as the value is set. A ConfigMap, which no release owns, therefore records the backups
-//! that must not be restored any more.
+//! that must not be restored again.
 
 use super::report;
 use crate::cmd::backup::{self, Replicated};

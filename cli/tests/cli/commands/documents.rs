@@ -225,6 +225,9 @@ impl Session {
     }
 }
 
+/// The commands that the Helm chart runs. They report in the log of their container.
+const HOOKS: &str = "kubernetes check,kubernetes install,kubernetes restore,kubernetes secrets";
+
 /// Returns the commands that have no subcommands, from the page that is generated from their definitions.
 fn all_commands() -> BTreeSet<&'static str> {
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/cli.md"));
@@ -265,6 +268,10 @@ fn each_command_prints_one_json_document() {
     let unchecked = BTreeSet::from_iter(all_commands().into_iter().filter(|it| !is_checked(it)));
     assert_eq!(
         unchecked,
-        BTreeSet::from_iter(SERVICES.split(',').chain(STREAMS.split(',')))
+        BTreeSet::from_iter(
+            [SERVICES, STREAMS, HOOKS]
+                .into_iter()
+                .flat_map(|it| it.split(','))
+        )
     );
 }

@@ -37,7 +37,7 @@ pub struct Slice {
 #[derive(Clone, Debug, Deserialize)]
 pub struct Endpoint {
     addresses: Vec<String>,
-    /// Its state.
+    /// The state of the pod.
     #[serde(default)]
     pub conditions: Conditions,
     /// Its name, if it belongs to a StatefulSet with this Service.

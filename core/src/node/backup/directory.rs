@@ -1,4 +1,4 @@
-//! The content of a data directory whose node does not run, for a restore that nobody attends.
+//! The content of a data directory whose node does not run, for an automatic restore.
 
 use super::RestoreError;
 use crate::log::{Identity, RealDisk};

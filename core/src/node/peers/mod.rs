@@ -75,7 +75,7 @@ pub(super) struct Peers {
     /// The last states of the other nodes, and when they arrived.
     recent: Mutex<Option<(Answers, Instant)>>,
     pub(super) stateful_set: Option<StatefulSet>,
-    /// Whether this node has told the others that it is about to stop.
+    /// Whether this node has announced that it is about to stop.
     pub(super) is_stopping: AtomicBool,
 }
 

@@ -15,8 +15,6 @@ metadata:
 rules:
   - apiGroups:
     - apps
-    resourceNames:
-    - quorate-leader-election
     resources:
     - statefulsets
     verbs:

@@ -15,8 +15,6 @@ metadata:
 rules:
   - apiGroups:
     - apps
-    resourceNames:
-    - quorate-work-queue
     resources:
     - statefulsets
     verbs:
