@@ -79,6 +79,43 @@ mod tests {
         }
     }
 
+    /// Each stub is a new number.
+    #[derive(Debug)]
+    struct Numbered;
+
+    impl StubFactory for Numbered {
+        type Stub = u64;
+
+        fn from_channel(_: Channel) -> u64 {
+            rand::random()
+        }
+
+        async fn leader_term(_: &mut u64, _: Request<()>) -> Result<Option<u64>, Status> {
+            Ok(None)
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_single_address_gets_a_new_connection_when_the_old_one_is_silent() {
+        let servers = Arc::new(Servers::<Numbered>::new(&Config::servers("a:1")).unwrap());
+        let (_, dead) = servers.current();
+        let attempt = |stub, _| async move {
+            if stub == dead {
+                std::future::pending::<()>().await;
+            }
+            Ok(stub)
+        };
+        let within = Duration::from_secs(3);
+        let done = servers.call_with_retry(within, Duration::ZERO, RetryPolicy::Always, attempt);
+        let new = done.await.unwrap();
+        servers.mark_failed(0, Code::OutcomeUnknown);
+        assert_eq!(
+            servers.current().1,
+            new,
+            "other calls on the old one fail too"
+        );
+    }
+
     /// Makes a call whose attempts end in this order. Returns its result and the servers of the attempts. The clock is
     /// paused, so that only the test's timeout can end the call.
     async fn call(

@@ -6,6 +6,7 @@ use crate::background;
 use crate::error::{Code, Error, Kind};
 use crate::greeting::{Mismatch, is_mismatch};
 use crate::grpc_channel::checked;
+use crate::ignore_poison;
 use crate::key::{IDEMPOTENCY_KEY, REQUEST_HASH_KEY, STREAM_KEY};
 use crate::machine::OpKey;
 use crate::retry::TIMEOUT_MAX;
@@ -13,9 +14,10 @@ use crate::standalone::{SERVERS, SERVERS_CA};
 use crate::tls::upstream::Connector;
 use crate::token::BearerToken;
 use http::header::AUTHORIZATION;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, RwLock};
 use std::time::Duration;
+use tokio::time::Instant;
 use tonic::transport::Endpoint;
 use tonic::{Request, Response, Status};
 
@@ -32,6 +34,8 @@ const PROBE_MAX: Duration = Duration::from_secs(1);
 const LEADER_SEARCH_DELAY: Duration = Duration::from_millis(300);
 /// The interval at which a client checks that its server still leads.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The minimum time between two replacements of the connection to a single server, because many calls can fail together.
+const RECONNECT_PAUSE: Duration = Duration::from_secs(2);
 /// The limit on the number of servers.
 const SERVERS_MAX: usize = 64;
 
@@ -50,8 +54,17 @@ pub struct Servers<A: StubFactory> {
 #[derive(Debug)]
 struct Server<S> {
     name: String,
-    stub: S,
+    /// The stub, and the time at which it has replaced an earlier one.
+    stub: RwLock<(S, Option<Instant>)>,
+    endpoint: Endpoint,
+    connector: ServerConnector,
     mismatch: Mismatch,
+}
+
+impl<S: Clone> Server<S> {
+    fn stub(&self) -> S {
+        ignore_poison(self.stub.read()).0.clone()
+    }
 }
 
 impl<A: StubFactory + 'static> Servers<A> {
@@ -85,7 +98,7 @@ impl<A: StubFactory + 'static> Servers<A> {
     /// Returns the server in use and its index for [`Servers::mark_failed`].
     pub fn current(&self) -> (usize, A::Stub) {
         let index = self.current.load(Ordering::Relaxed) % self.servers.len();
-        (index, self.servers[index].stub.clone())
+        (index, self.servers[index].stub())
     }
 
     /// Returns the address of a server, for messages.
@@ -126,7 +139,17 @@ impl<A: StubFactory + 'static> Servers<A> {
             Code::OverQuota | Code::StorageFull | Code::ChangeInProgress => false,
             code => code.kind() != Kind::Rejected,
         };
-        if fault && self.servers.len() > 1 {
+        if let ([only], Kind::Unknown) = (&self.servers[..], code.kind()) {
+            // The address may be that of a load balancer, and the connection may lead to a dead host. Pings would notice that only
+            // when the request has failed. Calls in flight keep the old connection.
+            let mut stub = ignore_poison(only.stub.write());
+            if stub.1.is_none_or(|at| at.elapsed() >= RECONNECT_PAUSE) {
+                *stub = (
+                    new_stub::<A>(&only.endpoint, &only.connector),
+                    Some(Instant::now()),
+                );
+            }
+        } else if fault && self.servers.len() > 1 {
             let next = (index + 1) % self.servers.len();
             let changed =
                 self.current
@@ -196,7 +219,7 @@ impl<A: StubFactory + 'static> Servers<A> {
     /// Asks all servers, and returns the index of the one that is the leader in the highest term.
     async fn leader(&self) -> Option<usize> {
         let servers = self.servers.iter();
-        let probes = servers.map(|server| self.leader_term(server.stub.clone()));
+        let probes = servers.map(|server| self.leader_term(server.stub()));
         let terms = futures::future::join_all(probes).await;
         let led = terms.into_iter().enumerate();
         let led = led.filter_map(|(index, term)| Some((term?, index)));
@@ -281,16 +304,23 @@ fn connect<A: StubFactory>(
         .initial_connection_window_size(A::CONNECTION_WINDOW_BYTES);
     let mismatch = Mismatch::default();
     let connector = ServerConnector::new(endpoint.uri().clone(), tls.cloned(), mismatch.clone());
+    Ok(Server {
+        name: address.to_owned(),
+        stub: RwLock::new((new_stub::<A>(&endpoint, &connector), None)),
+        endpoint,
+        connector,
+        mismatch,
+    })
+}
+
+/// Returns a stub with its own connection, which is made when it is first used.
+fn new_stub<A: StubFactory>(endpoint: &Endpoint, connector: &ServerConnector) -> A::Stub {
     // The channel runs its connections on the runtime on which it is created.
     let runtime = background::handle();
     let _entered = runtime.enter();
+    let connector = connector.clone();
     let connect = tower::service_fn(move |server| connector.clone().connect(server));
-    let channel = endpoint.connect_with_connector_lazy(connect);
-    Ok(Server {
-        name: address.to_owned(),
-        stub: A::from_channel(checked(channel)),
-        mismatch,
-    })
+    A::from_channel(checked(endpoint.connect_with_connector_lazy(connect)))
 }
 
 /// Returns the message of a response.
