@@ -54,7 +54,7 @@ def until(what, condition):
 
 def send(connection, request, body=None, token=""):
     """Sends a request such as `GET /path`, and returns the status and the body."""
-    headers = {"Content-Type": "application/json", "Authorization": f"Bearer {token}"}
+    headers = {"Content-Type": "application/json"} | ({"Authorization": f"Bearer {token}"} if token else {})
     with closing(connection):
         connection.request(*request.split(), None if body is None else json.dumps(body), headers)
         response = connection.getresponse()
