@@ -46,6 +46,10 @@ class ChartTest(unittest.TestCase):
         self.assertIn("/v1/queues/w/scaling?slots=1", text)
         self.assertNotIn("kubernetes\n          - secrets", text)
 
+    def test_the_command_receives_the_variables_of_its_entry_but_no_settings(self):
+        env = [{"name": "MODEL", "value": "big"}, {"name": "QUORATE_LOG", "value": "debug"}]
+        self.assertIn('"/work/jobs","--env=MODEL","--","/w"', self.rendered({"workers": [WORKER | {"env": env}]}))
+
     def test_cert_manager_issues_each_certificate_that_a_pod_mounts(self):
         text = self.rendered({"tls": {"source": "cert-manager", "issuerRef": {"name": "a"}}, "workers": [WORKER]})
         mounted, issued = (set(re.findall(rf"{key}: ([\w-]+-tls)", text)) for key in (" name", "secretName"))
@@ -59,6 +63,13 @@ class ChartTest(unittest.TestCase):
             ({"workers": [{"name": "w"}]}, "command"),
             ({"workers": [WORKER | {"name": "work-queue"}]}, "another one"),
             ({"workers": [WORKER], "workQueue": {"enabled": False}}, "workQueue.enabled"),
+            ({"workers": [WORKER, WORKER]}, "two workers"),
+            ({"workers": [WORKER | {"env": [{"name": "N", "value": 4}]}]}, "string"),
+            ({"workers": [WORKER | {"resources": {"limit": {}}}]}, "limit"),
+            ({"workers": [WORKER | {"resources": {}, "autoscaling": {"by": "cpu"}}]}, "resources.requests.cpu"),
+            ({"workers": [WORKER | {"autoscaling": {"by": "keda", "min": 30}}]}, "above autoscaling.max"),
+            ({"workQueue": {"podAnnotations": {"scrape": True}}}, "string"),
+            ({"workQueue": {"storage": {"size": "10GB"}}}, "size"),
             ({"tls": {"source": "cert-manager"}}, "issuerRef"),
             ({"scatterGather": {"enabled": True}}, "at least one fan-out"),
             ({"blobs": {"url": "s3://a", "existingClaim": "b"}}, "not both"),

@@ -56,6 +56,7 @@ workQueue:
   raftTimeoutMs: 1000
   # A pod waits almost this long before it stops while the majority depends on it.
   terminationGracePeriodSeconds: 90
+  # Change the request and the limit of memory together.
   resources:
     requests: { cpu: 250m, memory: 1Gi }
     limits: { memory: 1Gi }
@@ -153,6 +154,7 @@ workerDefaults:
     cpuPercent: 70
   # Running jobs get almost this long to finish when a pod stops.
   terminationGracePeriodSeconds: 60
+  # The resources of an entry replace all of these.
   resources:
     requests: { cpu: 500m, memory: 128Mi, ephemeral-storage: 1Gi }
     limits: { memory: 512Mi, ephemeral-storage: 4Gi }
@@ -163,6 +165,7 @@ workerDefaults:
   tolerations: []
   priorityClassName: ""
   podAnnotations: {}
+  # The command receives these variables, except QUORATE_…. Name others in args, as in [--env, LD_LIBRARY_PATH].
   env: []
   envFrom: []
   volumes: []

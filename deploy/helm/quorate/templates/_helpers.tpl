@@ -35,6 +35,7 @@
 {{- $_ = set $worker "queue" ($worker.queue | default .name) }}
 {{- $_ = set $worker "name" (printf "%s-%s" $.Release.Name .name) }}
 {{- if has .name (list "work-queue" "leader-election" "scatter-gather" "fanouts") }}{{ fail (printf "the chart uses the name %s; give the worker another one" .name) }}{{ end }}
+{{- range $all }}{{ if eq .name $worker.name }}{{ fail (printf "two workers have the name %s; give each its own, and the same queue if you wish" .name) }}{{ end }}{{ end }}
 {{- $all = append $all $worker }}
 {{- end }}
 {{- toJson $all }}

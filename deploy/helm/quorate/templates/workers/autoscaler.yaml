@@ -1,6 +1,12 @@
 {{- $queue := printf "%s-work-queue" .Release.Name }}
 {{- range include "quorate.workers" . | fromJsonArray }}
+{{- if and (ne .autoscaling.by "none") (gt (int .autoscaling.min) (int .autoscaling.max)) }}
+{{- fail (printf "autoscaling.min of %s is above autoscaling.max, which is %v; raise that one" .name .autoscaling.max) }}
+{{- end }}
 {{- if eq .autoscaling.by "cpu" }}
+{{- if not (or (dig "requests" "cpu" "" .resources) (dig "limits" "cpu" "" .resources)) }}
+{{- fail (printf "autoscaling.by=cpu compares the usage with the request; set resources.requests.cpu of %s" .name) }}
+{{- end }}
 {{- if lt (int .autoscaling.min) 1 }}{{ fail "only autoscaling.by=keda can stop all workers; set autoscaling.min to 1 or more" }}{{ end }}
 ---
 apiVersion: autoscaling/v2

@@ -53,7 +53,12 @@ spec:
         - name: worker
           image: {{ .image }}
           command: [{{ ternary "/quorate" "/opt/quorate/quorate" .hasQuorate }}]
-          args: {{ concat (list "work" .queue "--slots" (toString .slots) "--work-dir" "/work/jobs") .args (list "--") .command | toJson }}
+          {{- /* The command receives only the variables that --env names. QUORATE_… are settings of the worker. */}}
+          {{- $passed := list }}
+          {{- range .env }}
+          {{- if not (hasPrefix "QUORATE_" .name) }}{{ $passed = append $passed (printf "--env=%s" .name) }}{{ end }}
+          {{- end }}
+          args: {{ concat (list "work" .queue "--slots" (toString .slots) "--work-dir" "/work/jobs") $passed .args (list "--") .command | toJson }}
           envFrom:
             - configMapRef:
                 name: {{ .name }}
