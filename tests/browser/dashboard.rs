@@ -210,18 +210,8 @@ async fn use_the_work_queue(browser: &Browser) {
     if browser.has_script {
         // The keys work only after the script has loaded.
         browser.sees("Live").await;
-        browser.enter("body", "j").await;
-        assert_eq!(
-            browser
-                .evaluate("document.activeElement.matches('tbody a')")
-                .await,
-            true
-        );
-        browser.enter("body", "/").await;
-        assert_eq!(
-            browser.evaluate("document.activeElement.type").await,
-            "search"
-        );
+        browser.focuses("j", "tbody a").await;
+        browser.focuses("/", "[type=search]").await;
         drop(server);
         browser.sees("The connection is lost.").await;
     }

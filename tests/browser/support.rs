@@ -373,6 +373,16 @@ impl Browser {
         self.until(selector, async || click().await.is_ok()).await;
     }
 
+    /// Presses a key until such an element has the focus. An update can remove the element that had just received it.
+    pub async fn focuses(&self, key: &str, selector: &str) {
+        let has_focus = format!("document.activeElement.matches('{selector}')");
+        let press = async || {
+            self.enter("body", key).await;
+            self.evaluate(&has_focus).await == true
+        };
+        self.until(selector, press).await;
+    }
+
     pub async fn enter(&self, selector: &str, text: &str) {
         let enter = async || {
             self.driver
