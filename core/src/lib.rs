@@ -43,6 +43,8 @@ use net::connections;
 #[cfg(feature = "kubernetes")]
 #[doc(hidden)]
 pub use net::kubernetes;
+#[doc(hidden)]
+pub use net::store;
 #[cfg(feature = "client")]
 use net::tcp;
 #[cfg(feature = "tls")]

@@ -12,6 +12,7 @@ pub mod grpc_status;
 pub mod grpc_timeout;
 #[cfg(feature = "kubernetes")]
 pub mod kubernetes;
+pub mod store;
 #[cfg(feature = "client")]
 pub(crate) mod tcp;
 #[cfg(feature = "tls")]

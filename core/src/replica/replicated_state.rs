@@ -12,7 +12,7 @@ use crate::error::{Code, Error};
 use crate::hash;
 use crate::machine::{ApplyContext, Op, OpKey, Origin, StateMachine, next_number};
 use crate::planted::{self, Bug};
-use crate::types::{FencingToken, LogIndex, LogTime, Principal, Slot, Term};
+use crate::types::{COUNTER_BEGIN_MAX, FencingToken, LogIndex, LogTime, Principal, Slot, Term};
 use crate::value::{Field, Value, Values};
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -20,19 +20,6 @@ use std::collections::VecDeque;
 /// The number of recent hashes that are kept for comparison. The leader regularly logs its own hash in a *check*, whose index
 /// is at most a few entries behind.
 const RECENT_HASHES_MAX: usize = 256;
-
-/// The counter of fencing tokens and IDs starts at 2^20 times the Unix time in seconds, including the fraction of a second. If
-/// a cluster is recreated, even immediately, its numbers are therefore higher than all numbers that the old one could have
-/// issued.
-const NUMBERS_PER_SECOND_BITS: u32 = 20;
-
-/// The highest value at which the counter starts or to which it can be raised. It leaves 2^44 numbers below 2^52.
-pub(super) const COUNTER_BEGIN_MAX: u64 = (1 << 52) - (1 << 44);
-
-/// Returns the upper bound on how many fencing tokens and IDs a cluster issues in `ms` milliseconds.
-pub(super) fn numbers_in(ms: u64) -> u64 {
-    u64::try_from((u128::from(ms) << NUMBERS_PER_SECOND_BITS) / 1000).unwrap_or(u64::MAX)
-}
 
 /// The outcome of one operation.
 #[derive(Debug)]
@@ -361,7 +348,7 @@ impl<M: StateMachine> ReplicatedState<M> {
 
     fn seed_tokens(&mut self) {
         if self.token_last == FencingToken::default() {
-            self.token_last = FencingToken(numbers_in(self.time.0).clamp(1, COUNTER_BEGIN_MAX));
+            self.token_last = FencingToken::at(self.time);
         }
     }
 }

@@ -3,11 +3,12 @@
 use super::entry;
 use super::members::{Member, Members};
 use super::output::{LogEntry, SnapshotMeta};
-use super::replicated_state::{COUNTER_BEGIN_MAX, ReplicatedState, numbers_in};
+use super::replicated_state::ReplicatedState;
 use super::snapshot::RestoredState;
 use super::wire;
 use crate::codec;
 use crate::machine::{ApplyContext, StateMachine};
+use crate::types::{COUNTER_BEGIN_MAX, numbers_in};
 use crate::types::{ClusterId, FencingToken, LogIndex, LogTime, Principal, Term};
 use crate::value::{Unwritten, Values};
 

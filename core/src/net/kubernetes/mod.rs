@@ -1,4 +1,4 @@
-//! The API of Kubernetes, as the service account of this pod may use it. No kubeconfig is read.
+//! The API of Kubernetes.
 //!
 //! Callers name paths and declare the few fields that they need, because the complete types would enlarge each image.
 
@@ -9,9 +9,11 @@ pub use slices::{Conditions, Endpoint, Metadata, Slice, SliceList, slices_path};
 use futures::{Stream, StreamExt as _};
 use http::Request;
 use kube::api::WatchEvent;
+use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use std::error::Error;
+use std::path::Path;
 use std::time::Duration;
 
 /// The limit on the duration of a request, except for the events of a watch.
@@ -102,7 +104,42 @@ impl Kubernetes {
         Ok(Self(config.try_into()?))
     }
 
-    /// Returns the namespace of this pod.
+    /// Returns a client with the current context of the kubeconfig, as `kubectl` finds it, or else with the credentials of this pod.
+    ///
+    /// # Errors
+    /// There is neither, or the kubeconfig cannot be used.
+    pub async fn of_environment() -> Result<Self, ApiError> {
+        let home = std::env::home_dir().map(|home| home.join(".kube/config"));
+        let is_named = std::env::var_os("KUBECONFIG").is_some_and(|it| !it.is_empty());
+        if !is_named && !home.is_some_and(|path| path.exists()) {
+            return Self::of_pod()
+                .map_err(|error| ApiError::new(format!("{}, or set KUBECONFIG", error.problem)));
+        }
+        Self::of_kubeconfig(None).await
+    }
+
+    /// Returns a client with the current context of this kubeconfig, or of the one that `kubectl` would use.
+    ///
+    /// # Errors
+    /// The file cannot be used.
+    pub async fn of_kubeconfig(path: Option<&Path>) -> Result<Self, ApiError> {
+        let unusable = |error| {
+            let problem = match error {
+                // The parser quotes the file, which contains credentials.
+                KubeconfigError::Parse(_) => "it is not valid YAML for a kubeconfig".to_owned(),
+                error => error.to_string(),
+            };
+            ApiError::new(format!(
+                "the kubeconfig cannot be used: {problem}; check it with `kubectl config view`"
+            ))
+        };
+        let file = path.map_or_else(Kubeconfig::read, Kubeconfig::read_from);
+        let options = KubeConfigOptions::default();
+        let config = kube::Config::from_custom_kubeconfig(file.map_err(unusable)?, &options);
+        Ok(Self(config.await.map_err(unusable)?.try_into()?))
+    }
+
+    /// Returns the namespace of this pod or of the context.
     pub fn namespace(&self) -> &str {
         self.0.default_namespace()
     }
@@ -133,6 +170,21 @@ impl Kubernetes {
             .header(http::header::CONTENT_TYPE, "application/apply-patch+yaml")
             .body(object.to_string().into_bytes())?;
         self.send::<IgnoredAny>(request).await.map(drop)
+    }
+
+    /// Replaces the object at a path, and returns it as it was stored.
+    ///
+    /// # Errors
+    /// The server does not respond, or rejects the request.
+    pub async fn put<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        object: &serde_json::Value,
+    ) -> Result<T, ApiError> {
+        let request = Request::put(format!("{path}?fieldManager=quorate"))
+            .header(http::header::CONTENT_TYPE, "application/json")
+            .body(object.to_string().into_bytes())?;
+        self.send(request).await
     }
 
     /// Returns the events of a path whose query has `watch=true`. After an error, the caller must list the objects again.

@@ -17,6 +17,8 @@
 
 mod client;
 mod clock;
+#[doc(hidden)]
+pub mod record;
 mod timers;
 
 pub use client::ClientLease;

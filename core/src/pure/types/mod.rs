@@ -1,11 +1,14 @@
 //! Basic data types: IDs, names and times.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
+mod counter;
 mod ids;
 mod names;
 mod slot;
 mod time;
 
+#[cfg(feature = "replica")]
+pub(crate) use counter::{COUNTER_BEGIN_MAX, numbers_in};
 pub use ids::{
     ClusterId, DiskId, FencingToken, GroupId, LogIndex, NodeId, Principal, Term, integer,
 };

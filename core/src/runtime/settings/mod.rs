@@ -21,7 +21,7 @@ pub use load::without_line_end;
 pub use table::{DEFINITIONS, Definition, Fallback, Settings};
 pub use values::{
     Address, AllowedHosts, BackupLocation, BlobsUrl, Endpoints, HttpUrl, JoinAddresses, LogFormat,
-    Millis, PeerAddresses, TraceUrl, Value,
+    Millis, PeerAddresses, StoreUrl, TraceUrl, Value,
 };
 
 /// The pattern that a container serves. It determines the default ports.

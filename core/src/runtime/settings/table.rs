@@ -8,7 +8,7 @@ use super::Pattern;
 use super::load::{self, Given};
 use super::values::{
     Address, AllowedHosts, BackupLocation, BlobsUrl, Endpoints, HttpUrl, JoinAddresses, LogFormat,
-    Millis, PeerAddresses, TraceUrl, Value,
+    Millis, PeerAddresses, StoreUrl, TraceUrl, Value,
 };
 use crate::types::NodeId;
 use std::path::PathBuf;
@@ -148,6 +148,10 @@ settings! {
     /// API addresses to which sidecars, workers and clients connect
     servers: Endpoints { "QUORATE_SERVERS" "URLS"
         Fallback::Of(|p| Some(format!("http://127.0.0.1:{}", p.api_port()))), ALL }
+    /// where elections are decided instead of on servers: kubernetes, kubernetes://NAMESPACE or postgres://USER@HOST/DATABASE
+    store: Option<StoreUrl> { "QUORATE_STORE" "URL" Fallback::None, SERVE | CLIENT }
+    /// file with the password of the store
+    store_password_file: Option<PathBuf> { "QUORATE_STORE_PASSWORD_FILE" "FILE" Fallback::None, SERVE | CLIENT }
     /// file with the bearer tokens that the API accepts, one per line, at most two
     token_file: Option<PathBuf> { "QUORATE_TOKEN_FILE" "FILE" Fallback::None, SERVE }
     /// file in TOML with the clients of the API, their tokens or certificates, and their roles
@@ -204,7 +208,7 @@ settings! {
     app_health_url: Option<HttpUrl> { "QUORATE_APP_HEALTH_URL" "URL" Fallback::None, SERVE }
     /// election in which the sidecar campaigns for the application, and whose leader / returns (election sidecar)
     election: Option<String> { "QUORATE_ELECTION" "NAME" Fallback::None, SERVE }
-    /// duration of the sidecar's session, after which another candidate takes over from a dead host (election sidecar)
+    /// duration of the sidecar's session, after which another candidate takes over from a dead host; 10000 with a store (election sidecar)
     session_ttl_ms: Millis { "QUORATE_SESSION_TTL_MS" "MS" Fallback::Text("2000"), SERVE }
     /// URL that receives a POST before a leadership transfer and returns 2xx when the application has stopped (election sidecar)
     app_drain_url: Option<HttpUrl> { "QUORATE_APP_DRAIN_URL" "URL" Fallback::None, SERVE }

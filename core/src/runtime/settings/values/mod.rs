@@ -9,7 +9,7 @@ mod urls;
 
 pub use network::{Address, AllowedHosts};
 pub use node::PeerAddresses;
-pub use urls::{BackupLocation, BlobsUrl, Endpoints, HttpUrl, JoinAddresses, TraceUrl};
+pub use urls::{BackupLocation, BlobsUrl, Endpoints, HttpUrl, JoinAddresses, StoreUrl, TraceUrl};
 
 use std::path::PathBuf;
 

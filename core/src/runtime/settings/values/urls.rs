@@ -1,4 +1,4 @@
-//! URLs. They must not contain credentials, and credentials are never displayed.
+//! URLs. Only that of a store may contain a credential, and credentials are never displayed.
 
 use super::{Address, Value};
 use crate::text::list_items;
@@ -93,6 +93,38 @@ impl Value for BlobsUrl {
                 redact(url) + "?…"
             }
             _ => redact(text),
+        }
+    }
+}
+
+/// The location of a store. It may contain a password, which `Debug` does not show.
+#[derive(Clone, PartialEq, Eq)]
+pub struct StoreUrl(pub String);
+
+impl std::fmt::Debug for StoreUrl {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&Self::show(&self.0))
+    }
+}
+
+impl Value for StoreUrl {
+    fn parse(text: &str) -> Result<Self, String> {
+        match text.split_once("://") {
+            Some(("kubernetes" | "postgres" | "postgresql", _)) => Ok(Self(text.to_owned())),
+            None if text == "kubernetes" => Ok(Self(text.to_owned())),
+            _ => Err("this is no store; write kubernetes, kubernetes://NAMESPACE or postgres://USER@HOST/DATABASE".into()),
+        }
+    }
+    fn show(text: &str) -> String {
+        let Some((scheme, rest)) = text.split_once("://") else {
+            // A connection string of libpq, which is a list of keys and values, can contain a password too.
+            return if text == "kubernetes" { text } else { "…" }.to_owned();
+        };
+        match rest.split_once('?') {
+            // Either the password of the user or that in the query contains a character that should have been encoded.
+            Some((_, query)) if query.contains('@') => format!("{scheme}://…"),
+            Some((url, _)) => redact(&format!("{scheme}://{url}")) + "?…",
+            None => redact(text),
         }
     }
 }
@@ -207,6 +239,22 @@ mod tests {
             let shown = BackupLocation::parse(url).unwrap_err() + &BackupLocation::show(url);
             assert!(!shown.contains("hunter2"), "{shown}");
         }
+    }
+
+    #[test]
+    fn a_store_displays_no_password() {
+        for url in [
+            "postgres://app:hunter2@db/app",
+            "postgres://app:hunter2?x@db/app",
+            "postgresql://db/app?password=hunter2",
+            "postgresql://db/app?password=x@hunter2",
+            "mysql://app:hunter2@db",
+            "host=db password=hunter2",
+        ] {
+            let shown = format!("{:?} {}", StoreUrl::parse(url), StoreUrl::show(url));
+            assert!(!shown.contains("hunter2"), "{shown}");
+        }
+        assert_eq!(StoreUrl::show("kubernetes://apps"), "kubernetes://apps");
     }
 
     #[test]

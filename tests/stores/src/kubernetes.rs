@@ -1,0 +1,1 @@
+//! An API server of Kubernetes with its etcd.

@@ -1,0 +1,7 @@
+//! Real servers for the tests of the stores. Each listens on loopback, and ends when its value is dropped.
+
+pub mod kubernetes;
+pub mod postgres;
+mod server;
+
+pub use server::Server;
