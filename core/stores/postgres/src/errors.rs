@@ -1,0 +1,167 @@
+//! Translates the errors of the driver. Each text names the server and the remedy.
+
+use crate::row::TABLE;
+use crate::url::Host;
+use quorate_core::error::{Code, Error, root_cause};
+use std::error::Error as _;
+use std::{fmt, io};
+use tokio_postgres::error::{DbError, SqlState};
+
+/// What a statement does with the table.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Verb {
+    Select,
+    Insert,
+    Update,
+    Create,
+}
+
+pub(crate) fn unavailable(host: &Host, cause: impl fmt::Display) -> Error {
+    Error::no_quorum(format!(
+        "PostgreSQL at {host} is unavailable: {cause}; check the server, and the host and port in the URL"
+    ))
+}
+
+pub(crate) fn standby(host: &Host) -> Error {
+    Error::no_quorum(format!(
+        "PostgreSQL at {host} is a standby, whose rows may be stale; name the primary in the URL, or all hosts with commas"
+    ))
+}
+
+pub(crate) fn no_schema(host: &Host, user: &str) -> Error {
+    Error::invalid(format!(
+        "PostgreSQL at {host} has no schema in the search_path that the role {user:?} can use; create the schema, and run: \
+         GRANT USAGE ON SCHEMA <schema> TO {user:?}"
+    ))
+}
+
+/// Translates a failure to connect or to log in.
+pub(crate) fn of_login(error: &tokio_postgres::Error, host: &Host, user: &str) -> Error {
+    const PASSWORD: &str =
+        "check the user, the password in the URL or in the password file, and pg_hba.conf";
+    let cause = cause(error);
+    let (code, remedy) = if let Some(error) = error.as_db_error() {
+        // PgBouncer has one code for all its errors.
+        let pooler_says =
+            |text| *error.code() == SqlState::PROTOCOL_VIOLATION && cause.contains(text);
+        if class(error) == "28"
+            || pooler_says("authentication failed")
+            || pooler_says("no such user")
+        {
+            (Code::Unauthenticated, PASSWORD.into())
+        } else if *error.code() == SqlState::INSUFFICIENT_PRIVILEGE {
+            (
+                Code::Forbidden,
+                format!("run: GRANT CONNECT ON DATABASE <database> TO {user:?}"),
+            )
+        } else if class(error) == "3D" || pooler_says("no such database") {
+            (
+                Code::InvalidArgument,
+                "create the database, or correct its name in the URL".into(),
+            )
+        } else if matches!(class(error), "22" | "42")
+            || pooler_says("unsupported startup parameter")
+        {
+            (
+                Code::InvalidArgument,
+                "correct or remove `options` in the URL".into(),
+            )
+        } else {
+            return unavailable(host, cause);
+        }
+    } else if tls_error(error).is_some() {
+        let remedy =
+            "check sslmode, sslrootcert and sslcert in the URL, and the certificate of the server";
+        (Code::Unauthenticated, remedy.into())
+    // The driver has only texts for the remaining cases.
+    } else if cause == "server does not support TLS" {
+        (
+            Code::InvalidArgument,
+            "enable TLS on the server, or change sslmode in the URL".into(),
+        )
+    } else if cause == "password missing" {
+        (Code::Unauthenticated, PASSWORD.into())
+    } else if error.to_string() == "authentication error" {
+        let remedy =
+            "use scram-sha-256 in pg_hba.conf, and TLS if the URL has channel_binding=require";
+        (Code::Unauthenticated, remedy.into())
+    } else {
+        return unavailable(host, cause);
+    };
+    Error::new(
+        code,
+        format!("cannot log in to PostgreSQL at {host} as {user:?}: {cause}; {remedy}"),
+    )
+}
+
+/// Translates the failure of a statement.
+pub(crate) fn of_statement(
+    error: &tokio_postgres::Error,
+    verb: Verb,
+    host: &Host,
+    user: &str,
+) -> Error {
+    let cause = cause(error);
+    let Some(error) = error.as_db_error() else {
+        return unavailable(host, cause);
+    };
+    let action = format!("{verb:?}").to_uppercase();
+    let (code, remedy) = match (error.code(), verb) {
+        (&SqlState::INSUFFICIENT_PRIVILEGE, Verb::Create) => (
+            Code::Forbidden,
+            format!(
+                "create the table as another role, or run: GRANT CREATE ON SCHEMA <schema> TO {user:?}"
+            ),
+        ),
+        (&SqlState::INSUFFICIENT_PRIVILEGE, Verb::Select) => (
+            Code::Forbidden,
+            format!("run: GRANT SELECT ON {TABLE} TO {user:?}"),
+        ),
+        (&SqlState::INSUFFICIENT_PRIVILEGE, _) => (
+            Code::Forbidden,
+            format!("run: GRANT SELECT, INSERT, UPDATE ON {TABLE} TO {user:?}"),
+        ),
+        (&SqlState::LOCK_NOT_AVAILABLE, _) => (
+            Code::NoQuorum,
+            "end the transaction that holds the lock, which pg_locks shows".into(),
+        ),
+        // A failover or a full disk can cause this for a while.
+        (&SqlState::READ_ONLY_SQL_TRANSACTION, _) => (
+            Code::NoQuorum,
+            "check default_transaction_read_only of the server and the role".into(),
+        ),
+        (&SqlState::UNTRANSLATABLE_CHARACTER, _) => (
+            Code::InvalidArgument,
+            "use a database with the encoding UTF8".into(),
+        ),
+        _ if matches!(class(error), "22" | "23" | "42") => (
+            Code::InvalidArgument,
+            "restore the definition of the table, or choose another schema with search_path".into(),
+        ),
+        _ => return unavailable(host, cause),
+    };
+    Error::new(
+        code,
+        format!(
+            "{action} on the table {TABLE} failed for the role {user:?} in PostgreSQL at {host}: {cause}; {remedy}"
+        ),
+    )
+}
+
+/// Returns the cause of a failed TLS handshake.
+pub(crate) fn tls_error(error: &tokio_postgres::Error) -> Option<&rustls::Error> {
+    error
+        .source()?
+        .downcast_ref::<io::Error>()?
+        .get_ref()?
+        .downcast_ref()
+}
+
+fn cause(error: &tokio_postgres::Error) -> String {
+    (error.as_db_error()).map_or_else(|| root_cause(error), |error| error.message().to_owned())
+}
+
+/// Returns the first two characters of the SQLSTATE.
+fn class(error: &DbError) -> &str {
+    error.code().code().get(..2).unwrap_or_default()
+}
