@@ -56,6 +56,7 @@ test-install:
 	{
 	    tools/install-chromium.sh
 	    tools/install-postgres.sh
+	    tests/kube/cluster tools
 	    tools/unpack-debian-program.sh nginx nginx
 	    tools/unpack-debian-program.sh promtool promtool prometheus
 	    command -v kubectl || test -x $(TOOLS)/kubectl/bin/kubectl \

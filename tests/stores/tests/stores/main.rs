@@ -1,1 +1,3 @@
 //! The tests of the stores.
+
+mod kubernetes;
