@@ -2,6 +2,7 @@
 //! (proc(5)).
 
 use crate::NodeReport;
+use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -115,6 +116,16 @@ impl Server {
         Ok(())
     }
 
+    /// Sends SIGTERM, and does not wait for the exit.
+    pub(crate) fn terminate(&mut self) -> io::Result<()> {
+        // The ID of a process that was already reaped may belong to another one.
+        self.check()?;
+        if let Some(child) = &self.child {
+            kill_process(Pid::from_child(child), Signal::TERM)?;
+        }
+        Ok(())
+    }
+
     /// Checks that the process has not exited by itself.
     ///
     /// # Errors
@@ -132,6 +143,11 @@ impl Server {
                 self.log_tail()
             ))),
         }
+    }
+
+    /// Returns the log.
+    pub(crate) fn log(&self) -> String {
+        fs::read_to_string(&self.log).unwrap_or_default()
     }
 
     /// Returns the end of the log.

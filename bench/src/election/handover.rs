@@ -10,6 +10,7 @@ use quorate_core::types::FencingToken;
 use quorate_leader_election::Election;
 use quorate_leader_election::machine::Leadership;
 use quorate_leader_election::service::{Observation, Observed};
+use std::ffi::OsString;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -171,7 +172,7 @@ async fn next_leader(observation: &mut Observation, token: FencingToken) -> Resu
 
 /// An idle application, and the sidecar that watches it.
 pub(super) struct WithSidecar {
-    application: Child,
+    pub(super) application: Child,
     pub(super) sidecar: Server,
     /// The address of the sidecar's API.
     pub(super) api: SocketAddr,
@@ -179,6 +180,18 @@ pub(super) struct WithSidecar {
 
 impl WithSidecar {
     pub(super) fn start(dir: &Path, servers: &str, election: &str, id: &str) -> Result<Self> {
+        let variables = [("QUORATE_SERVERS".into(), servers.into())];
+        Self::start_with(dir, &variables, SIDECAR_TTL, election, id)
+    }
+
+    /// Does the same with the variables that name a cluster or a store.
+    pub(super) fn start_with(
+        dir: &Path,
+        variables: &[(OsString, OsString)],
+        ttl: Duration,
+        election: &str,
+        id: &str,
+    ) -> Result<Self> {
         let application = Command::new("sleep")
             .arg("3600")
             .stdin(Stdio::null())
@@ -196,16 +209,13 @@ impl WithSidecar {
         let mut command = clean_command(&program);
         command
             .args(args)
-            .env("QUORATE_SERVERS", servers)
+            .envs(variables.iter().cloned())
             .env("QUORATE_LISTEN", local(ports[0]))
             .env("QUORATE_OPS_LISTEN", local(ports[1]))
             .env("QUORATE_ELECTION", election)
             .env("QUORATE_CANDIDATE_ID", id)
             .env("QUORATE_APP_PID", application.id().to_string())
-            .env(
-                "QUORATE_SESSION_TTL_MS",
-                SIDECAR_TTL.as_millis().to_string(),
-            )
+            .env("QUORATE_SESSION_TTL_MS", ttl.as_millis().to_string())
             .env("RUST_LOG", "warn");
         let log = dir.join(format!("sidecar-{id}.log"));
         Ok(Self {

@@ -11,6 +11,7 @@ mod kills;
 mod load;
 mod reassign;
 mod report;
+mod store;
 mod watchers;
 
 use crate::BrokenPromise;
@@ -45,6 +46,9 @@ const POLL: Duration = Duration::from_millis(2);
 #[command(after_help = "Examples:
   quorate bench election
   quorate bench election --transfers 500 --kills 10 -o json
+  quorate bench election --store kubernetes://default --client-go ./kube-scheduler
+
+With --store, the elections quorate-bench and quorate-bench-client-go remain in the store.
 
 Exits 1 if an application lost its leadership while the Raft leader was killed.")]
 pub(crate) struct Election {
@@ -57,7 +61,7 @@ pub(crate) struct Election {
     /// Leading applications to kill while their sidecars watch them
     #[arg(long, value_name = "N", default_value_t = 30, value_parser = clap::value_parser!(u32).range(0..=1_000))]
     exits: u32,
-    /// Leading processes to kill that have leases of 2 s, and as many with 500 ms
+    /// Leading processes to kill that have leases of 2 s, and as many with 500 ms; with --store, of --ttl-ms
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(0..=1_000))]
     deaths: u32,
     /// Kills of the Raft leader
@@ -81,6 +85,17 @@ pub(crate) struct Election {
     /// Elections at the same time, each led by one of --carried-sessions
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(0..=200_000))]
     carried_elections: u32,
+    /// Measure exits, deaths and writes of sidecars on this store, and start no nodes
+    #[arg(long, value_name = "URL", conflicts_with_all = [
+        "nodes", "transfers", "kills", "sessions", "seconds", "reassign", "watchers", "carried_sessions", "carried_elections",
+    ])]
+    store: Option<String>,
+    /// Duration of the leases in the store
+    #[arg(long, value_name = "MS", default_value_t = 10_000, requires = "store", value_parser = clap::value_parser!(u64).range(1_000..=20_000))]
+    ttl_ms: u64,
+    /// The program kube-scheduler, to measure client-go with its defaults too; it schedules no pods
+    #[arg(long, value_name = "PROGRAM", requires = "store")]
+    client_go: Option<PathBuf>,
     /// Directory for the data of the nodes; by default the system's directory for temporary files
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
@@ -91,6 +106,10 @@ pub(crate) struct Election {
 
 impl Election {
     pub(crate) fn run(self, format: Format) -> Result<()> {
+        if let Some(url) = &self.store {
+            let report = crate::block_on(store::measure(&self, url))?;
+            return format.print(&report, |report| store::table(report, self.aims));
+        }
         if self.kills > 0 && self.nodes == 1 {
             crate::usage_error("--kills needs a cluster that survives it: --nodes 3, or --kills 0");
         }
