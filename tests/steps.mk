@@ -58,6 +58,7 @@ test-install:
 	    tools/install-postgres.sh
 	    tests/kube/cluster tools
 	    tools/unpack-debian-program.sh nginx nginx
+	    tools/unpack-debian-program.sh pgbouncer libc-ares2 libcares2 libevent-2.1-7 libevent-2.1-7t64 pgbouncer
 	    tools/unpack-debian-program.sh promtool promtool prometheus
 	    command -v kubectl || test -x $(TOOLS)/kubectl/bin/kubectl \
 	        || micromamba create --quiet --yes --prefix $(TOOLS)/kubectl --channel conda-forge kubernetes-client

@@ -2,6 +2,8 @@
 
 pub mod kubernetes;
 pub mod postgres;
+mod proxy;
 mod server;
 
+pub use proxy::Proxy;
 pub use server::Server;

@@ -1,3 +1,5 @@
 //! The tests of the stores.
 
+mod contract;
 mod kubernetes;
+mod postgres;
