@@ -73,11 +73,17 @@ def write(directory, files):
             path.write_bytes(content)
 
 
-def patches(names):
-    """Replaces these crates and their dependencies in Quorate with the unpacked archives."""
+def patches(names, lines=""):
+    """Replaces these crates and their dependencies in Quorate with the unpacked archives. Cargo warns about an unused patch, so an
+    optional dependency counts only if the Cargo lines enable it."""
     names = list(names)
     for name in names:
-        names += {dependency["name"] for dependency in PUBLISHED[name]["dependencies"]} & PUBLISHED.keys() - set(names)
+        crate = PUBLISHED[name]
+        line = "".join(re.findall(rf"^{name} =.*", lines, re.M))
+        chosen = implied(crate, {"default", *re.findall(r'"([\w-]+)"', line)})
+        enabled = {item for feature in chosen for item in crate["features"][feature]}
+        used = {it["name"] for it in crate["dependencies"] if not it["optional"] or f"dep:{it['name']}" in enabled}
+        names += used & PUBLISHED.keys() - set(names)
     return "[patch.crates-io]\n" + "".join(f"{name}.path = '{UNPACKED / name}'\n" for name in names)
 
 
@@ -131,9 +137,12 @@ def readmes(crates):
         blocks = re.findall(r"^```(\w+)(.*?)\n(.*?)^```", (directory / "README.md").read_text(), re.M | re.S)
         lines = "".join(text for language, _, text in blocks if language == "toml")
         programs = [(flags, text) for language, flags, text in blocks if language == "rust"]
+        # Applications use a store only through quorate-leader-election.
+        if name.startswith("quorate-store-") and not programs:
+            continue
         assert lines and programs, f"{name}: the README needs Cargo lines and a program"
         used = [crate for crate in PUBLISHED if re.search(rf"^{crate} =", lines, re.M)]
-        manifest = f"[package]\nname = 'readme-{name}'\nedition = '2024'\n{lines}[workspace]\n{patches(used)}"
+        manifest = f"[package]\nname = 'readme-{name}'\nedition = '2024'\n{lines}[workspace]\n{patches(used, lines)}"
         files, runs = {"Cargo.toml": manifest.encode()}, []
         for number, (flags, text) in enumerate(programs, 1):
             program, is_test = f"{name}-{number}", "#[tokio::test" in text
