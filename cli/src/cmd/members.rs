@@ -6,7 +6,7 @@ use crate::output::Output;
 use crate::view::MembersDocument;
 use clap::{Args, Subcommand};
 use quorate_core::client::Cluster;
-use quorate_core::error::Error;
+use quorate_core::error::{Error, Kind};
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::service::ClusterService as _;
 use quorate_core::types::Principal;
@@ -15,6 +15,8 @@ use std::time::{Duration, Instant};
 
 /// The pause between two requests for the state of a change.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The limit on the time in which a change without a response is confirmed.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Members {
@@ -187,9 +189,12 @@ async fn change(
     output: Output,
 ) -> Outcome {
     let (begin, dry_run) = (Instant::now(), request.dry_run);
-    let mut state = cluster
-        .change(&Principal::anonymous(), request.clone())
-        .await?;
+    let send = async || {
+        let principal = Principal::anonymous();
+        cluster.change(&principal, request.clone()).await
+    };
+    let within = timeout.min(CONFIRM_TIMEOUT);
+    let mut state = confirm(before, within, send, async || cluster.describe().await).await?;
     if dry_run {
         output.note("Nothing was changed. These would be the members:");
     } else if state.changing {
@@ -214,6 +219,33 @@ async fn change(
     Ok(())
 }
 
+/// Sends a change until it is known whether it has begun, for example after a slow disk or a new leader has cost the response. A
+/// repetition is harmless, because the request names the nodes that it adds and removes.
+async fn confirm(
+    before: &GetResponse,
+    within: Duration,
+    send: impl AsyncFn() -> Result<GetResponse, Error>,
+    describe: impl AsyncFn() -> Result<GetResponse, Error>,
+) -> Result<GetResponse, Error> {
+    let unknown = match send().await {
+        Err(error) if error.outcome == Kind::Unknown => error,
+        known => return known,
+    };
+    let begin = Instant::now();
+    while begin.elapsed() < within {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let begun = match describe().await {
+            Ok(state) if state.config_index > before.config_index => Ok(state),
+            // A rejection may be caused by the first attempt, so it decides nothing.
+            _ => send().await,
+        };
+        if begun.is_ok() {
+            return begun;
+        }
+    }
+    Err(unknown)
+}
+
 /// Whether a change that has ended had the requested effect. A cancelled change has not.
 fn is_applied(request: &ChangeRequest, before: &GetResponse, after: &GetResponse) -> bool {
     let has = |cluster: &GetResponse, id| cluster.members.iter().any(|it| it.node_id == id);
@@ -227,6 +259,7 @@ fn is_applied(request: &ChangeRequest, before: &GetResponse, after: &GetResponse
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::cell::{Cell, RefCell};
 
     fn cluster(ids: &[u64]) -> GetResponse {
         let member = |id: &u64| Member {
@@ -237,6 +270,32 @@ mod tests {
             members: ids.iter().map(member).collect(),
             ..GetResponse::default()
         }
+    }
+
+    /// The first response is lost. The change has then begun, is still being logged, or has never arrived.
+    #[tokio::test]
+    async fn a_change_without_a_response_is_confirmed_or_repeated() {
+        use quorate_core::error::Code;
+        let at = |config_index| GetResponse {
+            config_index,
+            ..GetResponse::default()
+        };
+        let run = async |indexes: &[u64], second: Result<GetResponse, Error>, within| {
+            let lost = Error::new(Code::OutcomeUnknown, "no response");
+            let (lost, indexes) = (Cell::new(Some(lost)), RefCell::new(indexes.iter()));
+            let send = async || lost.take().map_or(second.clone(), Err);
+            let describe = async || Ok(at(*indexes.borrow_mut().next().unwrap_or(&1)));
+            let result = confirm(&at(1), within, send, describe).await;
+            result.map(|it| it.config_index).map_err(|it| it.code)
+        };
+        let busy = || Err(Error::new(Code::ChangeInProgress, "busy"));
+        assert_eq!(run(&[2], busy(), CONFIRM_TIMEOUT).await, Ok(2));
+        assert_eq!(run(&[1, 2], busy(), CONFIRM_TIMEOUT).await, Ok(2));
+        assert_eq!(run(&[], Ok(at(3)), CONFIRM_TIMEOUT).await, Ok(3));
+        assert_eq!(
+            run(&[], busy(), POLL_INTERVAL).await,
+            Err(Code::OutcomeUnknown)
+        );
     }
 
     #[test]
