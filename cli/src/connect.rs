@@ -6,6 +6,7 @@ use quorate_core::client::{self, Cluster};
 use quorate_core::runtime::settings::{ClientFlags, Flags};
 use quorate_core::runtime::{Pattern, Settings};
 use quorate_leader_election::Election;
+use quorate_leader_election::server::store_of;
 use quorate_proto::cluster::GetResponse;
 use quorate_work_queue::{Blobs, Queue};
 use std::time::Duration;
@@ -37,10 +38,19 @@ pub(crate) fn existing_blobs(settings: &Settings) -> Outcome<Option<Blobs>> {
     Ok(url.map(|url| Blobs::open_existing(&url.0)).transpose()?)
 }
 
+/// Whether elections are decided in a store.
+pub(crate) fn has_store(flags: &ClientFlags) -> bool {
+    let settings = Settings::load(Pattern::LeaderElection, &flags.values);
+    settings.is_ok_and(|settings| matches!(store_of(&settings), Ok(Some(_))))
+}
+
 /// Returns a client of leader election. It connects with the first request.
 pub(crate) fn election(flags: &ClientFlags) -> Outcome<Election> {
     let settings = Settings::load(Pattern::LeaderElection, &flags.values)?;
-    Election::connect_with(&settings.cluster()?).map_err(Failure::config)
+    match store_of(&settings)? {
+        Some(store) => Ok(Election::from_store(store)),
+        None => Election::connect_with(&settings.cluster()?).map_err(Failure::config),
+    }
 }
 
 /// Returns a client that administers the cluster that the settings name. It works for every pattern.

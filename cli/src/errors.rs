@@ -59,6 +59,14 @@ impl Failure {
     pub(crate) fn silent(exit: Exit) -> Self {
         Self::new(exit, "")
     }
+
+    /// Removes the advice that applies only to a cluster.
+    pub(crate) fn without_cluster(mut self) -> Self {
+        for code in [Code::Unauthenticated, Code::NoQuorum] {
+            self.message = self.message.replace(advice(code), "");
+        }
+        self
+    }
 }
 
 impl fmt::Display for Failure {

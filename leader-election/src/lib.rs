@@ -23,6 +23,8 @@ mod observe;
 pub mod server;
 #[doc(hidden)]
 pub mod service;
+#[doc(hidden)]
+pub mod store;
 #[cfg(feature = "testing")]
 pub mod testing;
 #[cfg(feature = "client")]

@@ -110,4 +110,9 @@ pub trait ElectionService: Send + Sync + 'static {
 
     /// Returns the state of this server in its cluster.
     async fn cluster(&self) -> Result<ClusterInfo, Error>;
+
+    /// Whether each renewal of a leader is a write to a store, so that holders must not send more of them than they need.
+    fn writes_renewals(&self) -> bool {
+        false
+    }
 }

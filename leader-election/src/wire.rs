@@ -152,6 +152,22 @@ values! {
         pb::observed::What::Change(change) => Observed::Change(Wire::from_pb(change)?),
         pb::observed::What::Unknown(pb::Unknown {}) => Observed::Unknown,
     })).transpose();
+    Leadership = pb::Leadership, |leader| pb::Leadership {
+        token: leader.token.0,
+        candidate: leader.candidate.into_pb(),
+        metadata: leader.metadata.into_pb(),
+        priority: leader.priority,
+        since_ms: leader.since.0,
+        phase: leader.phase.into_pb(),
+    }, |proto| Ok(Self {
+        // This token alone may be 0.
+        token: FencingToken(proto.token),
+        candidate: read("candidate", proto.candidate)?,
+        metadata: proto.metadata.into(),
+        priority: proto.priority,
+        since: LogTime(proto.since_ms),
+        phase: read("phase", proto.phase)?,
+    });
     bool = pb::CheckResponse, |current| pb::CheckResponse { current }, |proto| Ok(proto.current);
 }
 
@@ -219,7 +235,6 @@ macro_rules! structs {
 
 structs! {
     OperatorAction = Order { by, reason }
-    Leadership = Leadership { token, candidate, metadata, priority, since as since_ms, phase }
     Candidate = Candidate {
         candidate as id, priority, metadata, since as since_ms, passed_over, number as candidacy, own
     }

@@ -65,7 +65,8 @@ impl Render for Change {
         let cause = self.cause.unwrap_or_default();
         let leader = match (&self.lead.leader, self.lead.fencing_token) {
             (Some(leader), Some(token)) => format!("leader {} token {token}", leader.id),
-            _ => "vacant".to_owned(),
+            (Some(leader), None) => format!("leader {}", leader.id),
+            (None, _) => "vacant".to_owned(),
         };
         table.row([&self.time, &self.what, &candidate, &cause, &leader]);
         table

@@ -172,7 +172,7 @@ impl Api {
         };
         Named {
             name: known.map(|(name, _)| name.to_string()).unwrap_or_default(),
-            fencing_token: known.map(|(_, token)| token.0),
+            fencing_token: known.map(|(_, token)| token.0).filter(|token| *token != 0),
             valid_for_ms: millis(answer.valid_for.unwrap_or_default()),
         }
     }

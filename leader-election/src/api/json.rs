@@ -82,7 +82,7 @@ impl From<Option<&Leadership>> for Lead {
                 id: leader.candidate.to_string(),
                 metadata: leader.metadata.to_string(),
             }),
-            fencing_token: leader.map(|leader| leader.token.0),
+            fencing_token: leader.and_then(|leader| Some(leader.fencing_token()?.0)),
             phase,
             hand_over: hand_over.flatten(),
         }

@@ -1,4 +1,4 @@
-//! [`Election`], the Rust library. It works the same with a cluster, with a replica in this process, and in memory.
+//! [`Election`], the Rust library. It works the same with a cluster, with a store, with a replica in this process, and in memory.
 
 mod campaign;
 mod candidacy;
@@ -21,6 +21,7 @@ use crate::machine::{
 #[cfg(feature = "node")]
 use crate::node::ElectionNode;
 use crate::service::{ElectionService, Observation, RequestContext, with_timeout};
+use crate::store;
 #[cfg(feature = "client")]
 use crate::{ClientConfig, client::Client};
 #[cfg(feature = "node")]
@@ -28,6 +29,7 @@ use crate::{NodeConfig, StartError};
 use futures::{StreamExt as _, stream};
 use quorate_core::background::BLOCKED_MAX;
 use quorate_core::error::{Error, Kind};
+use quorate_core::store::LeaseStore;
 use quorate_core::types::{FencingToken, Name};
 use session_manager::OwnSession;
 use std::sync::Arc;
@@ -76,6 +78,33 @@ impl Election {
     #[cfg(feature = "client")]
     pub fn connect_with(config: &ClientConfig) -> Result<Self, Error> {
         Ok(Self::from_service(Arc::new(Client::new(config)?)))
+    }
+
+    /// Uses a store instead of a cluster. `url` is `kubernetes`, `kubernetes://NAMESPACE` or `postgres://USER@HOST/DATABASE`, and
+    /// needs the feature of the same name. Connects with the first call. The default [TTL](Election::ttl) is 10 s.
+    ///
+    /// A store supports no priorities, transfers or settings. These fail with `unimplemented`.
+    ///
+    /// # Errors
+    /// `invalid_argument` if the URL is not valid, or if its feature is missing.
+    #[cfg(any(feature = "kubernetes", feature = "postgres"))]
+    pub fn with_store(url: &str) -> Result<Self, Error> {
+        Ok(Self::from_store(store::open(url, None)?))
+    }
+
+    /// Works like [`Election::with_store`], with the password in a file. Each new connection reads the file again.
+    ///
+    /// # Errors
+    /// Those of [`Election::with_store`]; `invalid_argument` if the file cannot be read.
+    #[cfg(feature = "postgres")]
+    pub fn with_store_password(url: &str, file: &std::path::Path) -> Result<Self, Error> {
+        Ok(Self::from_store(store::open(url, Some(file))?))
+    }
+
+    /// Uses any store.
+    #[doc(hidden)]
+    pub fn from_store(store: Arc<dyn LeaseStore>) -> Self {
+        Self::from_service(Arc::new(store::StoreService::new(store))).ttl(store::TTL)
     }
 
     /// Starts a replica in this process, alone or as one of three or five that form a cluster. [`Election::shutdown`] stops it.
@@ -129,7 +158,7 @@ impl Election {
     }
 
     /// Sets the length of the session, from 500 ms to one hour. If this process dies, another candidate leads after this time.
-    /// Default: 2 s. The new handle and its clones share a separate session.
+    /// Default: 2 s, or 10 s with a store. The new handle and its clones share a separate session.
     #[must_use]
     pub fn ttl(self, ttl: Duration) -> Self {
         Self {

@@ -67,6 +67,8 @@ pub(crate) struct Session {
     released: Mutex<BTreeSet<FencingToken>>,
     /// See [`Session::rely_on`].
     relied_on_until: Mutex<MonoInstant>,
+    /// The end of the validity from the last renewal that the application of a sidecar has sent.
+    renewed_by_app_until: Mutex<MonoInstant>,
     nudge: Notify,
     ended: CancellationToken,
 }
@@ -108,6 +110,7 @@ impl Session {
             followed: Mutex::default(),
             released: Mutex::default(),
             relied_on_until: Mutex::default(),
+            renewed_by_app_until: Mutex::default(),
             nudge: Notify::new(),
             ended: CancellationToken::new(),
         }
@@ -216,6 +219,12 @@ impl Session {
     pub(crate) fn rely_on(&self, until: MonoInstant) {
         let mut relied_on_until = lock(&self.relied_on_until);
         *relied_on_until = until.max(*relied_on_until);
+    }
+
+    /// Records that the application of a sidecar has renewed the session, and may rely on it until this time.
+    pub(crate) fn renewed_by_app(&self, until: MonoInstant) {
+        self.rely_on(until);
+        *lock(&self.renewed_by_app_until) = until;
     }
 
     /// Returns the time until which the application of a sidecar may rely on the session or on one of its leases.
@@ -468,12 +477,24 @@ impl Session {
         runtime: Option<RuntimeMonitor>,
         probe: &ClusterProbe,
     ) -> bool {
-        let interval = renewal_interval(self.terms);
-        let caller = with_timeout(interval.min(RENEWAL_TIMEOUT));
+        let ttl = Duration::from_millis(self.terms.lease_ms);
+        let writes = self.service.writes_renewals();
+        let (interval, timeout) = match renewal_interval(self.terms) {
+            _ if writes => (ttl / 3, ttl / 3),
+            interval => (interval, interval.min(RENEWAL_TIMEOUT)),
+        };
+        let caller = with_timeout(timeout);
         let mut pause = interval;
         loop {
             tokio::select! {
-                () = sleep(pause) => {}
+                () = sleep(pause) => {
+                    // A sidecar adds no writes to the renewals that its application sends itself.
+                    let renewed_until = *lock(&self.renewed_by_app_until);
+                    pause = renewed_until.saturating_duration_since(clock::boottime() + ttl / 2);
+                    if writes && !pause.is_zero() {
+                        continue;
+                    }
+                }
                 () = self.nudge.notified() => {}
                 Ok(()) = is_active.changed() => {}
                 () = self.ended.cancelled() => return false,

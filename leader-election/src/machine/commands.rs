@@ -234,7 +234,7 @@ impl ElectionStateMachine {
 
     /// Executes `Leave`. If `candidacy` is the number of another candidacy than the current one, nothing changes. If it is
     /// `None`, the session also leaves for good: it can never campaign here again with this candidate ID.
-    fn leave(
+    pub(super) fn leave(
         &mut self,
         ctx: &mut Ctx<'_>,
         election: &Name,

@@ -5,6 +5,7 @@
 //! command. It elects a leader if there is none, begins a transfer to a better candidate, and revokes a leader that did not
 //! *drain* (finish its work) in time.
 
+use super::mirror::REMOTE;
 use super::store::Step;
 use super::types::{
     Campaign, Candidate, Cause, ChangeKind, Leadership, OperatorAction, Phase, SessionId, Settings,
@@ -192,7 +193,7 @@ impl Election {
         let revision = step.record(self, ChangeKind::Ended, Some(&leader.candidate), |change| {
             change.cause = Some(cause);
             change.operator = operator;
-            change.ended = Some(leader.token);
+            change.ended = leader.fencing_token();
             change.locked_until = locked_until;
         });
         if !cause.is_voluntary() {
@@ -293,7 +294,8 @@ impl Election {
                 self.set_phase(step, revoking(None, Some(to)));
             }
         }
-        if self.leader.is_none() && self.locked_until.is_none_or(|until| until <= now) {
+        let is_unlocked = self.locked_until.is_none_or(|until| until <= now);
+        if step.elects && self.leader.is_none() && is_unlocked {
             self.locked_until = None;
             self.elect(step);
         }
@@ -311,14 +313,20 @@ impl Election {
         let Some(next) = successor.or_else(|| self.best_candidate()).cloned() else {
             return;
         };
-        self.leader = Some(Arc::new(Leadership {
+        let leader = Leadership {
             token: step.next_token(),
             candidate: next.candidate,
             metadata: next.metadata,
             priority: next.priority,
             since: step.now(),
             phase: Phase::Leading,
-        }));
+        };
+        self.install(step, leader);
+    }
+
+    /// Begins a leadership.
+    pub(super) fn install(&mut self, step: &mut Step<'_, '_>, leader: Leadership) {
+        self.leader = Some(Arc::new(leader));
         self.successor = None;
         for entry in &mut self.candidates {
             entry.candidate.passed_over = false;
@@ -355,6 +363,8 @@ impl Election {
             None => (self.locked_until, None),
             Some((Phase::Leading, _)) => (self.preempting_candidate().map(|(_, due)| due), None),
             Some((Phase::Draining { until, .. }, _)) => (Some(*until), None),
+            // The lease of another process ends in its store.
+            Some(_) if self.holder() == Some(REMOTE) => (None, None),
             Some((Phase::Revoking { .. }, token)) => (None, Some(token)),
         };
         let metadata = self

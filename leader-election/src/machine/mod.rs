@@ -16,6 +16,7 @@ mod commands;
 mod election;
 mod leader_state;
 mod leaderships;
+mod mirror;
 #[cfg(feature = "next-level")]
 mod next_level;
 pub mod planted;

@@ -170,6 +170,16 @@ impl ElectionStateMachine {
         })
     }
 
+    /// Whether all changes after a revision are stored. If the history does not contain it, it is too old, belongs to another
+    /// cluster, or was undone by a restore. The exception is `header.start`, which precedes the first change. It counts as known
+    /// until the history is full and may have dropped that change.
+    pub(crate) fn has_history_after(&self, revision: u64) -> bool {
+        match revision == self.header.start {
+            true => self.history.len() < self.bounds.history,
+            false => self.history.get(&revision).is_some(),
+        }
+    }
+
     fn history_page(
         &self,
         election: &Name,
@@ -179,14 +189,7 @@ impl ElectionStateMachine {
         now: LogTime,
     ) -> History {
         let last = self.header.revision;
-        // If the history does not contain `after`, that revision is too old, belongs to another cluster, or was undone by a
-        // restore. The caller then receives the full state. The exception is `header.start`, which precedes the first change. It
-        // counts as known until the history is full and may have dropped that change.
-        let is_known = |after: &u64| match *after == self.header.start {
-            true => self.history.len() < self.bounds.history,
-            false => self.history.get(after).is_some(),
-        };
-        let Some(after) = after.filter(is_known) else {
+        let Some(after) = after.filter(|after| self.has_history_after(*after)) else {
             return History {
                 changes: Vec::new(),
                 through: last,

@@ -82,6 +82,8 @@ pub(super) struct Header {
 #[derive(Debug, Default)]
 pub struct ElectionStateMachine {
     pub(super) bounds: Bounds,
+    /// Whether a store elects the leaders. See `mirror`.
+    pub(super) is_mirror: bool,
 
     // Stored in snapshots.
     pub(super) header: Header,
@@ -187,6 +189,7 @@ impl ElectionStateMachine {
         let mut step = Step {
             ctx,
             name,
+            elects: !self.is_mirror,
             header: &mut self.header,
             history: &mut self.history,
             history_max: self.bounds.history,
@@ -261,6 +264,8 @@ impl ElectionStateMachine {
 pub(super) struct Step<'a, 'c> {
     ctx: &'a mut Ctx<'c>,
     name: &'a Name,
+    /// Whether a vacant election gets a leader.
+    pub(super) elects: bool,
     header: &'a mut Header,
     history: &'a mut Table<u64, Arc<Change>>,
     history_max: usize,

@@ -30,6 +30,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// Time between two probes of the cluster while at least one observer is active.
 const PROBE_EVERY: Duration = Duration::from_millis(500);
+/// The prefix in the query that probes the cluster.
+pub(crate) const PROBE_PREFIX: &str = "quorate.probe";
 /// The time after the last contact for which the last known state is valid. It spans three probe intervals, so a single lost
 /// probe does not make the state stale.
 const STALE_AFTER: Duration = Duration::from_millis(1_500);
@@ -115,7 +117,7 @@ impl ClusterProbe {
             // file would page through the elections until it finds one that this client may read.
             let query = Query::Elections {
                 page_token: None,
-                prefix: "quorate.probe".into(),
+                prefix: PROBE_PREFIX.into(),
                 page_size: 1,
             };
             if self.service.query(&caller, query).await.is_ok() {

@@ -12,10 +12,14 @@ pub use replica::replica;
 pub use sidecar::sidecar;
 
 use futures::future::BoxFuture;
+use quorate_core::error::Error;
+use quorate_core::runtime::settings::Origin;
 use quorate_core::runtime::{
-    Failure, Pattern, ProcessRole, Program, Role, StartContext, StartedService,
+    Failure, Pattern, ProcessRole, Program, Role, Settings, StartContext, StartedService,
 };
+use quorate_core::store::LeaseStore;
 use quorate_core::types::Name;
+use std::sync::Arc;
 
 /// The version of this build, which `/v1/info` returns.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -33,7 +37,7 @@ pub const PROGRAM: Program = Program {
     },
     sidecar: Role {
         name: ProcessRole::Sidecar.name(),
-        about: "The API beside an application, connected to the cluster in QUORATE_SERVERS",
+        about: "The API beside an application, connected to the cluster in QUORATE_SERVERS or the store in QUORATE_STORE",
         start: start_sidecar,
     },
     greeting,
@@ -64,6 +68,22 @@ Become the leader, and show the current leader:
   curl -s http://{api}/v1/elections/planner
   QUORATE_SERVERS=http://{api} quorate election exec planner -- sh -c 'echo leading with $ELECTION_FENCING_TOKEN; sleep 60'"
     )
+}
+
+/// Returns the store in the settings. It replaces the servers, unless only those are named by a flag.
+///
+/// # Errors
+/// The URL or the file with the password cannot be used.
+pub fn store_of(settings: &Settings) -> Result<Option<Arc<dyn LeaseStore>>, Failure> {
+    let is_flag = |name| {
+        let mut all = settings.show();
+        all.any(|(_, _, origin)| *origin == Origin::Flag(name))
+    };
+    let url = settings.store.as_ref();
+    let url = url.filter(|_| is_flag("store") || !is_flag("servers"));
+    let store = url.map(|url| crate::store::open(&url.0, settings.store_password_file.as_deref()));
+    let invalid = |error: Error| Failure::config(format!("store: {}", error.detail));
+    store.transpose().map_err(invalid)
 }
 
 /// Parses the value of a setting as a name.

@@ -35,7 +35,7 @@ enum Command {
 impl Election {
     pub(crate) fn run(self, output: Output) -> Outcome {
         let client = || connect::election(&self.client);
-        match self.command {
+        let outcome = match self.command {
             Command::Get(args) => block_on(async { args.run(&client()?, output).await }),
             Command::List(args) => block_on(async { args.run(&client()?, output).await }),
             Command::Watch(args) => block_on(async { args.run(&client()?, output).await }),
@@ -43,6 +43,10 @@ impl Election {
             Command::Revoke(args) => block_on(async { args.run(&client()?, output).await }),
             Command::Transfer(args) => block_on(async { args.run(&client()?, output).await }),
             Command::Exec(args) => args.run(&self.client),
-        }
+        };
+        outcome.map_err(|failure| match connect::has_store(&self.client) {
+            true => failure.without_cluster(),
+            false => failure,
+        })
     }
 }

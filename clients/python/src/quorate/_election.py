@@ -24,7 +24,7 @@ TRANSFERRED = "it is being transferred"
 
 @dataclass(frozen=True)
 class Leader:
-    """The leader of an election."""
+    """The leader of an election. Its token is 0 if it holds a Lease in Kubernetes without Quorate."""
 
     id: str
     metadata: str
@@ -164,7 +164,7 @@ class Election:
         if state["state"] == "unknown":
             raise Unavailable("the sidecar cannot reach the cluster; retry later", "unavailable")
         leader = state["leader"]
-        return Leader(leader["id"], leader["metadata"], state["fencing_token"]) if leader else None
+        return Leader(leader["id"], leader["metadata"], state["fencing_token"] or 0) if leader else None
 
     def campaign(
         self,

@@ -46,7 +46,7 @@ pub struct Change {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Leadership {
-    /// The fencing token.
+    /// The fencing token. It is 0 if a program that does not use Quorate holds the Lease in Kubernetes.
     pub token: FencingToken,
     /// The candidate that leads.
     pub candidate: Name,
@@ -58,6 +58,13 @@ pub struct Leadership {
     pub since: LogTime,
     /// The phase of the leadership.
     pub phase: Phase,
+}
+
+impl Leadership {
+    /// Returns the token, if the leader has one.
+    pub(crate) fn fencing_token(&self) -> Option<FencingToken> {
+        Some(self.token).filter(|token| token.0 != 0)
+    }
 }
 
 /// The phase of a leadership.

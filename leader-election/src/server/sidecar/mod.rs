@@ -1,4 +1,4 @@
-//! The role `sidecar`, which runs next to one application and serves it the API of a remote cluster.
+//! The role `sidecar`, which runs next to one application and serves it the API of a remote cluster or of a store.
 //!
 //! The application sees one server on localhost. The sidecar connects to an available server of the cluster and retries
 //! requests. While it has proof that the [application](app_monitor) is alive, it also renews the sessions that were opened
@@ -17,31 +17,40 @@ use crate::api::{Api, grpc};
 use crate::client::Client;
 use crate::election::{Election, SessionManager};
 use crate::service::ElectionService;
+use crate::store::{self, StoreService};
 use app_monitor::AppMonitor;
 use quorate_core::client::Cluster;
-use quorate_core::runtime::ProcessRole;
-use quorate_core::runtime::{Failure, StartContext, StartedService, remote};
+use quorate_core::error::{Code, Error};
+use quorate_core::runtime::{Failure, ProcessRole, Settings, StartContext, StartedService, remote};
 use service::SidecarService;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Starts a sidecar for the cluster in the settings.
+/// The time for which a starting sidecar waits for its store.
+const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Starts a sidecar for the cluster or the store in the settings.
 ///
 /// # Errors
-/// The server addresses are missing or not valid, the token file cannot be read, or the application is not running.
+/// The server addresses or the store are not valid, the token file cannot be read, or the application is not running.
 pub async fn sidecar(starting: StartContext) -> Result<StartedService, Failure> {
     let settings = &starting.settings;
-    let config = settings.cluster()?;
-    let client = Client::new(&config).map_err(|error| Failure::config(error.detail))?;
-    let nodes = Cluster::new(&config).map_err(|error| Failure::config(error.detail))?;
+    let (backend, nodes) = connect(settings).await?;
     let candidate = name("candidate_id", settings.candidate_id.as_ref())?;
     let election = name("election", settings.election.as_ref())?;
-    let status = remote::status(client.clone(), |it| it.cluster(), starting.drain.clone());
+    let status = remote::status(
+        Arc::clone(&backend),
+        |it| it.cluster(),
+        starting.drain.clone(),
+    );
 
     let app = AppMonitor::start(settings)?;
-    let ttl = Duration::from_millis(settings.session_ttl_ms.0);
-    let sessions = Arc::new(SessionManager::new(Arc::new(client), app.is_proven()));
+    let ttl = match nodes {
+        None if !settings.is_set("session_ttl_ms") => store::TTL,
+        _ => settings.session_ttl_ms.duration(),
+    };
+    let sessions = Arc::new(SessionManager::new(backend, app.is_proven()));
     let service = Arc::new(SidecarService { sessions, app });
     let api = Api::new(
         Arc::clone(&service) as Arc<dyn ElectionService>,
@@ -78,5 +87,29 @@ pub async fn sidecar(starting: StartContext) -> Result<StartedService, Failure> 
         service.stop().await;
         background.cancel();
     });
-    Ok(started.with_cluster(nodes))
+    Ok(match nodes {
+        Some(nodes) => started.with_cluster(nodes),
+        None => started,
+    })
+}
+
+/// Returns the service behind the sidecar, and the administration of its cluster unless it is a store.
+async fn connect(
+    settings: &Settings,
+) -> Result<(Arc<dyn ElectionService>, Option<Cluster>), Failure> {
+    let invalid = |error: Error| Failure::config(error.detail);
+    let Some(store) = super::store_of(settings)? else {
+        let config = settings.cluster()?;
+        let client = Client::new(&config).map_err(invalid)?;
+        return Ok((
+            Arc::new(client),
+            Some(Cluster::new(&config).map_err(invalid)?),
+        ));
+    };
+    let service = StoreService::new(store);
+    // Credentials that are missing do not appear by themselves. Any other failure only makes the sidecar unready.
+    match tokio::time::timeout(FIRST_CONTACT_TIMEOUT, service.cluster()).await {
+        Ok(Err(error)) if error.code == Code::InvalidArgument => Err(invalid(error)),
+        _ => Ok((Arc::new(service), None)),
+    }
 }

@@ -196,7 +196,7 @@ impl ElectionService for SidecarService {
         self.sessions.probe.record_contact(sent);
         for live in &renewed.live {
             if let Some(session) = self.sessions.get(live.session) {
-                session.rely_on(sent + live.terms.holder_validity());
+                session.renewed_by_app(sent + live.terms.holder_validity());
                 if session.apply_acknowledgement(sent, live, &renewed.elections) {
                     session.nudge();
                 }
