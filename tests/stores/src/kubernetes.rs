@@ -113,10 +113,10 @@ impl Kubernetes {
     }
 
     async fn start_api_server(&mut self) -> Result<()> {
-        // WatchList needs a newer etcd.
+        // WatchList needs a newer etcd. Without an identity, the server writes no Lease of its own.
         let arguments = format!(
             "--etcd-servers {} --bind-address 127.0.0.1 --advertise-address 127.0.0.1 --secure-port {} \
-             --endpoint-reconciler-type none --service-cluster-ip-range 10.96.0.0/24 --feature-gates WatchList=false \
+             --endpoint-reconciler-type none --service-cluster-ip-range 10.96.0.0/24 --feature-gates WatchList=false,APIServerIdentity=false \
              --tls-cert-file api.crt --tls-private-key-file api.key --token-auth-file tokens.csv --authorization-mode RBAC \
              --service-account-key-file api.crt --service-account-signing-key-file api.key --service-account-issuer test",
             loopback(self.etcd_port),
