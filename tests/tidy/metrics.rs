@@ -170,6 +170,8 @@ fn docs_dashboards_and_alerts_name_only_metrics_of_the_catalog() {
                 "leader_election",
                 "scatter_gather",
                 "proto",
+                // This is the table of elections in PostgreSQL.
+                "elections",
             ];
             if !stems
                 .into_iter()

@@ -1,4 +1,4 @@
-//! The state machine as the *mirror* of a store. It then contains the sessions and candidates of one process, and elects nobody
+//! The state machine as the *mirror* of a store. It then contains the sessions and candidates of one process, and elects no leader
 //! itself. `store/rules` enters the leaders that the store has decided on, so that commands, queries and events are the same as
 //! in a cluster.
 //!

@@ -1,4 +1,4 @@
-//! What the shared tests need from the server of a store.
+//! The operations that the shared tests need from the server of a store.
 
 use async_trait::async_trait;
 use quorate_core::store::LeaseStore;

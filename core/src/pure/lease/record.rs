@@ -9,14 +9,14 @@ use std::sync::Arc;
 pub struct Record {
     /// The latest fencing token, or 0 if none is known. It stays when its leadership ends.
     pub token: FencingToken,
-    /// Who may act as the leader.
+    /// The claim to the leadership.
     pub claim: Claim,
 }
 
-/// Who may act as the leader of an election.
+/// The claim to the leadership of an election.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Claim {
-    /// Nobody. A candidate can take over at once.
+    /// There is no leader. A candidate can take over at once.
     #[default]
     Vacant,
     /// The record is new. The holder of a deleted record may still act, so candidates wait for this time.
@@ -70,6 +70,6 @@ pub struct Stored {
     pub record: Record,
     /// Changes with each write, even if the record stays the same, and is not used again after a deletion. Versions have no order.
     pub version: Arc<str>,
-    /// What else the store needs to replace the record, such as the labels of a Lease.
+    /// Other data that the store needs to replace the record, such as the labels of a Lease.
     pub context: Arc<str>,
 }
