@@ -77,7 +77,8 @@ fuzz: ## pass changed inputs to each parser of outside bytes; SECONDS=10 for eac
 	$(CARGO) build -p quorate-tests --all-features --bin fuzz
 	$(BIN)/fuzz --seconds $(or $(SECONDS),10)
 
-soak: features package deny upgrade-test kube-test deep-test ## run everything with large counts for about three hours: 50,000 simulated clusters of each pattern, 200 faults on processes
+soak: features package deny upgrade-test deep-test ## run everything with large counts for about three hours: 50,000 simulated clusters of each pattern, 200 faults on processes
+	if tests/kube/cluster check; then $(MAKE) --no-print-directory kube-test; else echo 'not checked: the chart on a real Kubernetes' >&2; fi
 	tools/install-ffmpeg.sh
 	$(CARGO) build --release -p quorate -p quorate-tests
 	$(CARGO) test --release --workspace --all-features --no-fail-fast
