@@ -1,7 +1,7 @@
 //! The instance in Rust. It campaigns, and writes through a fence while it leads.
 
 use crate::journal;
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use quorate_leader_election::Election;
 use quorate_leader_election::FencingToken;
 use quorate_leader_election::guard::sql::{Fence, SqlError};
@@ -9,14 +9,35 @@ use rusqlite::Connection;
 use std::path::Path;
 use std::time::Duration;
 
-/// Runs until it is killed.
+/// Returns the value of a variable. An empty one counts as unset, as it does for Quorate.
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// Returns the elections in `QUORATE_STORE`, if it is set.
+pub(crate) fn store() -> Result<Option<Election>> {
+    let Some(url) = variable("QUORATE_STORE") else {
+        return Ok(None);
+    };
+    Ok(Some(match variable("QUORATE_STORE_PASSWORD_FILE") {
+        Some(file) => Election::with_store_password(&url, Path::new(&file))?,
+        None => Election::with_store(&url)?,
+    }))
+}
+
+/// Campaigns in `QUORATE_STORE` or at `QUORATE_SERVERS`, and runs until it is killed.
 ///
 /// # Errors
-/// The database cannot be opened, or a name is invalid.
-pub async fn run(server: &str, id: &str, db: &Path) -> Result<()> {
-    let election = Election::connect(server)?
-        .candidate(id)?
-        .ttl(Duration::from_secs(1));
+/// Neither variable is valid, the database cannot be opened, or a name is invalid.
+pub async fn run(id: &str, db: &Path) -> Result<()> {
+    let election = match store()? {
+        Some(election) => election,
+        None => {
+            let servers = variable("QUORATE_SERVERS");
+            Election::connect(&servers.context("set QUORATE_STORE or QUORATE_SERVERS")?)?
+        }
+    };
+    let election = election.candidate(id)?.ttl(Duration::from_secs(1));
     let mut connection = journal::open(db)?;
     let fence = Fence::install(&connection, journal::RESOURCE)?;
     loop {

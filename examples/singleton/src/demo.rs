@@ -1,10 +1,12 @@
-//! The demo: an election server, four instances, faults, and a check of the table.
+//! The demo: an election server or a store, four instances, faults, and a check of the table.
 
-use crate::journal;
 use crate::proxy::Link;
+use crate::{app, journal};
 use anyhow::{Context as _, Result, bail};
 use quorate_core::runtime::settings::FlagValues;
-use quorate_core::runtime::{ContainerSpec, Pattern, Settings, Shutdown, run as container};
+use quorate_core::runtime::{
+    ContainerSpec, Pattern, ProcessRole, Settings, Shutdown, run as container,
+};
 use quorate_leader_election::Election;
 use quorate_leader_election::server;
 use rustix::process::{Pid, Signal, kill_process};
@@ -81,14 +83,19 @@ impl Report {
 /// One instance of the application.
 struct Copy {
     id: String,
-    link: Link,
+    /// The network to its server or sidecar. An instance that uses a store directly has none.
+    link: Option<Link>,
     command: Box<dyn Fn() -> Command + Send>,
     child: Child,
     said: Arc<Mutex<Vec<String>>>,
 }
 
 impl Copy {
-    fn start(id: &str, link: Link, command: Box<dyn Fn() -> Command + Send>) -> Result<Self> {
+    fn start(
+        id: &str,
+        link: Option<Link>,
+        command: Box<dyn Fn() -> Command + Send>,
+    ) -> Result<Self> {
         let said = Arc::default();
         let child = spawn(&command, &said)?;
         Ok(Self {
@@ -145,7 +152,8 @@ fn spawn(command: &dyn Fn() -> Command, said: &Arc<Mutex<Vec<String>>>) -> Resul
     Ok(child)
 }
 
-/// Runs the demo for about this number of seconds. `program` is the path of this example.
+/// Runs the demo for about this number of seconds. `program` is the path of this example. The election is in `QUORATE_STORE`
+/// if that is set.
 ///
 /// # Errors
 /// A process cannot be started, or no instance becomes the leader.
@@ -153,25 +161,41 @@ pub async fn run(program: PathBuf, seconds: u64) -> Result<Report> {
     let dir = tempfile::tempdir()?;
     let db = dir.path().join("journal.sqlite");
     journal::create(&db)?;
-    let (server, shutdown) = elections().await?;
+    let (store, shutdown) = (app::store()?, Shutdown::manual());
+    let (watching, server) = match store {
+        Some(store) => {
+            // A wrong password or a missing permission is reported here.
+            store.get("singleton").await?;
+            (store, None)
+        }
+        None => {
+            let server = serve(false, &shutdown)?;
+            (Election::connect(&server.to_string())?, Some(server))
+        }
+    };
     let mut copies = Vec::new();
     for number in 1..=PYTHONS {
-        let link = Link::to(server).await?;
+        let api = server.map_or_else(|| serve(true, &shutdown), Ok)?;
+        let link = Link::to(api).await?;
         copies.push(python(&format!("python-{number}"), link, &db)?);
     }
-    let link = Link::to(server).await?;
+    let link = match server {
+        Some(server) => Some(Link::to(server).await?),
+        None => None,
+    };
     copies.push(rust(program, "rust-4", link, &db)?);
 
-    let watching = Election::connect(&server.to_string())?;
     let end = Instant::now() + Duration::from_secs(seconds);
     let mut faults = [0; 3];
     while Instant::now() < end || faults.contains(&0) {
         let leader = leader(&watching, &copies).await?;
         // The leader has written before the fault.
         tokio::time::sleep(Duration::from_millis(300)).await;
-        let kind = faults.iter().sum::<usize>() % 3;
-        faults[kind] += 1;
         let copy = &mut copies[leader];
+        // The rarest fault is next. An instance without a link cannot be disconnected.
+        let kinds = 0..if copy.link.is_some() { 3 } else { 2 };
+        let kind = kinds.min_by_key(|kind| faults[*kind]).unwrap_or(0);
+        faults[kind] += 1;
         match kind {
             0 => {
                 say(&format!("SIGKILL {}", copy.id));
@@ -184,14 +208,14 @@ pub async fn run(program: PathBuf, seconds: u64) -> Result<Report> {
             }
             _ => {
                 say(&format!("disconnected {}", copy.id));
-                copy.link.cut();
+                copy.link.iter().for_each(Link::cut);
             }
         }
         tokio::time::sleep(OUTAGE).await;
         match kind {
             0 => copy.restart()?,
             1 => copy.signal(Signal::CONT)?,
-            _ => copy.link.mend(),
+            _ => copy.link.iter().for_each(Link::mend),
         }
     }
     // Gives the last paused instance time to attempt its stale write.
@@ -219,8 +243,13 @@ fn report(db: &Path, refused: usize, faults: [usize; 3]) -> Result<Report> {
     })
 }
 
-/// An election server in this process, in memory.
-async fn elections() -> Result<(SocketAddr, Shutdown)> {
+/// Starts an election server in memory, or a sidecar for the store, in this process. Returns the address of its API.
+fn serve(is_sidecar: bool, shutdown: &Shutdown) -> Result<SocketAddr> {
+    let role = if is_sidecar {
+        ProcessRole::Sidecar.name()
+    } else {
+        "dev"
+    };
     let settings = Settings::load(Pattern::LeaderElection, &FlagValues::new())
         .map_err(|error| anyhow::anyhow!("{error}"))?;
     let api = TcpListener::bind("127.0.0.1:0")?;
@@ -228,11 +257,14 @@ async fn elections() -> Result<(SocketAddr, Shutdown)> {
     let spec = ContainerSpec {
         api: Some(api),
         ops: Some(TcpListener::bind("127.0.0.1:0")?),
-        ..ContainerSpec::new(Pattern::LeaderElection, "dev", server::VERSION)
+        ..ContainerSpec::new(Pattern::LeaderElection, role, server::VERSION)
     };
-    let shutdown = Shutdown::manual();
-    tokio::spawn(container(spec, settings, shutdown.clone(), server::replica));
-    Ok((address, shutdown))
+    if is_sidecar {
+        tokio::spawn(container(spec, settings, shutdown.clone(), server::sidecar));
+    } else {
+        tokio::spawn(container(spec, settings, shutdown.clone(), server::replica));
+    }
+    Ok(address)
 }
 
 fn python(id: &str, link: Link, db: &Path) -> Result<Copy> {
@@ -251,14 +283,16 @@ fn python(id: &str, link: Link, db: &Path) -> Result<Copy> {
             .arg(&db);
         command
     };
-    Copy::start(id, link, Box::new(command))
+    Copy::start(id, Some(link), Box::new(command))
 }
 
-fn rust(program: PathBuf, id: &str, link: Link, db: &Path) -> Result<Copy> {
-    let (server, db, name) = (link.address.to_string(), db.to_owned(), id.to_owned());
+fn rust(program: PathBuf, id: &str, link: Option<Link>, db: &Path) -> Result<Copy> {
+    let server = link.as_ref().map(|link| link.address.to_string());
+    let (db, name) = (db.to_owned(), id.to_owned());
     let command = move || {
         let mut command = Command::new(&program);
-        command.args(["app", &server, &name]).arg(&db);
+        command.args(["app", &name]).arg(&db);
+        command.envs(server.iter().map(|server| ("QUORATE_SERVERS", server)));
         command
     };
     Copy::start(id, link, Box::new(command))

@@ -15,9 +15,9 @@ fn main() -> anyhow::Result<()> {
                     .next()
                     .with_context(|| format!("app: {what} is missing"))
             };
-            let (server, id) = (next("the server")?, next("the id")?);
+            let id = next("the id")?;
             let db = PathBuf::from(next("the database")?);
-            runtime.block_on(app::run(&server, &id, &db))
+            runtime.block_on(app::run(&id, &db))
         }
         Some("demo") => {
             let seconds = words.next().map_or(Ok(30), |text| text.parse())?;
@@ -25,6 +25,6 @@ fn main() -> anyhow::Result<()> {
             demo::say(&report.to_string());
             report.verdict()
         }
-        _ => bail!("use: singleton demo [SECONDS], or singleton app SERVER ID DATABASE"),
+        _ => bail!("use: singleton demo [SECONDS], or singleton app ID DATABASE"),
     }
 }

@@ -1,4 +1,4 @@
-//! A TCP proxy that can be disconnected. It is the network between one instance and the election server.
+//! A TCP proxy that can be disconnected. It is the network between one instance and its server or sidecar.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
