@@ -4,6 +4,7 @@ import json
 import re
 import unittest
 
+from leases import MANIFEST
 from support import CHART, ROOT, VERSION, attempt, run
 
 WORKER = {"name": "w", "image": "example/w:1", "command": ["/w", "a b: {c}"]}
@@ -56,6 +57,14 @@ class ChartTest(unittest.TestCase):
         self.assertTrue(len(mounted) == 6 and mounted < issued, (mounted, issued))
         self.assertIn("quorate://quorate-work-queue/node/5", text)
 
+    def test_leases_need_only_the_role_of_the_manifest(self) -> None:
+        text = self.rendered({"workQueue": {"enabled": False}, "leases": {"app": ["app"]}})
+        self.assertEqual(re.findall(r"^kind: (\w+)$", text, re.MULTILINE), ["Role", "RoleBinding"])
+        self.assertIn('kind: ServiceAccount\n    name: "app"', text)
+        rules = re.compile(r"^rules:(?:\n .*)+", re.MULTILINE)
+        self.assertEqual(rules.findall(text), rules.findall(MANIFEST.read_text()))
+        self.assertIn(f"image: quorate/leader-election:{VERSION}\n", MANIFEST.read_text())
+
     def test_wrong_values_are_refused(self):
         for values, problem in [
             ({"workQueue": {"replicas": 4}}, "replicas"),
@@ -73,6 +82,9 @@ class ChartTest(unittest.TestCase):
             ({"tls": {"source": "cert-manager"}}, "issuerRef"),
             ({"scatterGather": {"enabled": True}}, "at least one fan-out"),
             ({"blobs": {"url": "s3://a", "existingClaim": "b"}}, "not both"),
+            # A rule without names would allow all Leases.
+            ({"leases": {"app": []}}, "/leases/app"),
+            ({"leases": {"app": ["a_b"]}}, "a_b"),
         ]:
             done = render(values)
             self.assertTrue(done.returncode and problem in done.stderr, (values, done.stderr))

@@ -10,13 +10,14 @@ import time
 from pathlib import Path
 
 import chart
+import leases
 import overlays
 from support import HERE, PERL, VERSION, attempt, cluster
 
 SHORT = ["install", "rolling_update", "lost_volume"]
 # The last one leaves no cluster.
 ALL = [
-    *("overlays", *SHORT, "scaling", "drain", "dead_node", "one_replica_down", "renewal"),
+    *("overlays", "leases", *SHORT, "scaling", "drain", "dead_node", "one_replica_down", "renewal"),
     *("other_patterns", "election", "leaves", "uninstall_beside_another_release", "backup_and_restore"),
 ]
 
@@ -39,6 +40,8 @@ def run_scenarios(options):
         try:
             if name == "overlays":
                 overlays.upgrade(options.released.resolve())
+            elif name == "leases":
+                leases.elect()
             else:
                 release = release or chart.release_in("quorate")
                 getattr(chart, name)(release, *[options.moto.resolve()] if name == "backup_and_restore" else [])

@@ -82,6 +82,10 @@ workQueue:
   # More variables, as in a container.
   env: []
 
+# Elections on Leases, which need no servers. Each of your service accounts in this namespace gets a Role for the named elections.
+#   my-account: [planner]
+leases: {}
+
 # The keys are those of workQueue.
 leaderElection:
   enabled: false
