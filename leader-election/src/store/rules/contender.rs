@@ -1,4 +1,4 @@
-//! What one process knows of the record of one election, and which operation it sends next.
+//! The record of one election as one process knows it, and the choice of its next operation.
 //!
 //! A contender has at most one operation in flight, so it sees the versions of a record in their order. Requests and operations
 //! get their *numbers* from one counter. An operation with a higher number than a request has begun after that request arrived.
@@ -18,7 +18,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The time by which a poll may be late before the known record counts as stale.
 const POLL_SLACK: Duration = Duration::from_secs(1);
 
-/// What the sessions and the requests of this process want in an election.
+/// The needs of the sessions and the requests of this process in an election.
 pub(super) struct Wishes {
     /// The number by which this process recognizes its own writes.
     pub(super) process: u64,
@@ -166,7 +166,9 @@ impl Contender {
             };
         };
         if let Claim::Held(holder) = &record.claim {
-            if is_own(holder, wishes) {
+            let has_own_id =
+                now < self.id_wanted_until && planted::is_active(Bug::OwnByCandidateId);
+            if holder.process == wishes.process || has_own_id {
                 return self.as_holder(record.token, holder, wishes);
             }
             let revocation = self.revocation.as_ref().filter(|it| it.0 == record.token);
@@ -204,7 +206,8 @@ impl Contender {
 
     /// Renews a lease of this process, or releases it if its leadership has ended here or has never begun.
     fn as_holder(&self, token: FencingToken, holder: &Holder, wishes: &Wishes) -> Plan {
-        if wishes.held != Some(token) {
+        let is_early = holder.revoked.is_some() && planted::is_active(Bug::RevokedIsReleased);
+        if wishes.held != Some(token) || is_early {
             let claim = Claim::Vacant;
             return Plan::Write(Purpose::Release, Record { token, claim });
         }
@@ -223,7 +226,7 @@ impl Contender {
         Plan::Write(Purpose::Other, Record { token, claim })
     }
 
-    /// Returns the time from which nobody relies on the known version of the record.
+    /// Returns the time from which no holder relies on the known version of the record.
     pub(super) fn free_at(&self, own_ttl_ms: u64) -> MonoInstant {
         let ttl_ms = match self.record().map(|record| &record.claim) {
             None | Some(Claim::Vacant) => 0,
@@ -232,6 +235,7 @@ impl Contender {
             Some(Claim::Held(Holder {
                 revoked: Some(_), ..
             })) if planted::is_active(Bug::RevokedIsVacant) => 0,
+            Some(Claim::Foreign { .. }) if planted::is_active(Bug::ForeignIsVacant) => 0,
             Some(Claim::Held(Holder { ttl_ms, .. }) | Claim::Foreign { ttl_ms, .. }) => *ttl_ms,
         };
         let terms = LeaseParams::new(ttl_ms);
@@ -259,6 +263,9 @@ impl Contender {
     ) -> bool {
         let stored = match result {
             Ok(None) if operation.write.is_some() => {
+                if planted::is_active(Bug::AckOfConflict) {
+                    self.written_by = operation.number;
+                }
                 self.must_read = true;
                 return false;
             }
@@ -303,11 +310,4 @@ impl Contender {
         let (number, error) = self.failure.as_ref()?;
         (*number > after && error.outcome == Kind::Rejected).then_some(error)
     }
-}
-
-fn is_own(holder: &Holder, wishes: &Wishes) -> bool {
-    let has_own_id = |next: &Holder| next.candidate == holder.candidate;
-    holder.process == wishes.process
-        || (planted::is_active(Bug::OwnByCandidateId)
-            && wishes.candidate.as_ref().is_none_or(has_own_id))
 }

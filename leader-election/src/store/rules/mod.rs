@@ -44,7 +44,7 @@ pub const FOLLOWED_FOR: Duration = Duration::from_secs(15);
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
-/// What happens to a process.
+/// An event in a process.
 #[derive(Clone, Debug)]
 pub enum Input {
     /// A request, which gets one [`Output::Respond`].
@@ -74,7 +74,7 @@ pub enum Input {
     Tick,
 }
 
-/// What a process must do.
+/// An action that a process must take.
 #[derive(Clone, Debug)]
 pub enum Output {
     /// Starts an operation, which ends with one [`Input::Finished`].
@@ -293,7 +293,7 @@ impl Elections {
         if let (Some(Purpose::Acquire), Claim::Held(holder)) = (operation.write, &record.claim) {
             // A late acquisition is released again. Its token may be older than those that a restore has lost meanwhile.
             let validity = LeaseParams::new(holder.ttl_ms).holder_validity();
-            if now < operation.began + validity {
+            if now < operation.began + validity || planted::is_active(Bug::LateAcquisitionLeads) {
                 self.mirror.begin_own(election, &record, holder);
             }
         }
