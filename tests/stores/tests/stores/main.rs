@@ -1,4 +1,5 @@
 //! The tests of the stores.
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test")]
 
 mod contract;
 mod elections;
