@@ -16,6 +16,9 @@ use quorate_core::node::backup::BucketLocation;
 use quorate_core::runtime::Settings;
 use quorate_core::runtime::settings::{Origin, ServeFlags};
 use quorate_core::service::ClusterService as _;
+use quorate_leader_election::server::store_of;
+use quorate_leader_election::service::ElectionService as _;
+use quorate_leader_election::store::StoreService;
 use quorate_work_queue::Blobs;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,6 +29,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The subject of the findings about the settings and the host of this process.
 const HERE: &str = "this host";
+
+const STORE_REMEDY: &str = "start the store, or correct `QUORATE_STORE` and its credentials";
 
 /// Find the problems of a node, a cluster or a client, and show how to fix them; exits 1 if there are any
 #[derive(Debug, Args)]
@@ -94,7 +99,8 @@ async fn examine(settings: &Settings, report: &mut Report) {
         examine_backups(settings, report).await;
         examine_peers(settings, report).await;
     }
-    if !is_node
+    let has_store = examine_store(settings, report).await;
+    if !(is_node || has_store)
         || settings
             .show()
             .any(|(row, _, origin)| row.name == "servers" && *origin != Origin::Default)
@@ -108,6 +114,39 @@ async fn examine(settings: &Settings, report: &mut Report) {
             }
             Err(failure) => wrong_settings(&failure.message, report),
         }
+    }
+}
+
+/// Checks that the store of elections responds. Returns whether the settings name one.
+async fn examine_store(settings: &Settings, report: &mut Report) -> bool {
+    let problem = match store_of(settings) {
+        Ok(None) => return false,
+        Ok(Some(store)) => {
+            let checked = StoreService::new(store).cluster().await;
+            checked.err().map(|error| error.detail)
+        }
+        Err(failure) => Some(failure.message),
+    };
+    report.examined.push("the store of elections".to_owned());
+    if let Some(problem) = problem {
+        report.add("store", HERE, &problem, STORE_REMEDY);
+    }
+    true
+}
+
+/// Checks whether a server without a cluster is a sidecar that cannot use its store.
+async fn examine_sidecar(settings: &Settings, server: &str, report: &mut Report) {
+    // Observers probe with this query. Other patterns do not have the route.
+    let probe = rest::get(
+        settings,
+        server,
+        "/v1/elections?prefix=quorate.probe&page_size=1",
+    );
+    if let Err(failure) = probe.await
+        && failure.exit == Exit::Unavailable
+    {
+        let problem = failure.without_cluster().message;
+        report.add("store", server, &problem, STORE_REMEDY);
     }
 }
 
@@ -208,8 +247,10 @@ async fn examine_servers(
                 clusters.insert(cluster.cluster_id, (server, client));
             }
             Ok(_) => {}
-            // A root of scatter/gather has hints, but no cluster.
-            Err(error) if error.code == Code::Unimplemented => {}
+            // A root of scatter/gather and a sidecar with a store have hints, but no cluster.
+            Err(error) if error.code == Code::Unimplemented => {
+                examine_sidecar(settings, server, report).await;
+            }
             Err(error) => unusable(server, &error, report),
         }
     }

@@ -125,7 +125,7 @@ impl Run {
             let address = (&mut sidecar.started).await.ok()?;
             let ready = sidecar.serving.cancelled();
             if tokio::time::timeout(self.wait, ready).await.is_err() {
-                tracing::warn!("the cluster does not respond; starting the application without it");
+                tracing::warn!("the sidecar is not ready; starting the application without waiting for it");
             }
             Some(address)
         };

@@ -177,6 +177,33 @@ impl Api {
         }
     }
 
+    /// Answers a renewal with a read, if a renewal would be a write to a store and the last one is less than a third of the TTL ago.
+    /// The validity is then the remaining one.
+    pub(super) async fn recently_renewed(
+        &self,
+        caller: &RequestContext,
+        session: SessionId,
+        election: &Name,
+        candidate: &Name,
+    ) -> Option<ElectionAnswer> {
+        let sessions = self.sessions.as_ref()?;
+        // Only the service checks whether a client with roles may use a session.
+        if !sessions.service.writes_renewals() || caller.permissions.is_some() {
+            return None;
+        }
+        let (session, key) = (
+            sessions.get(session)?,
+            (election.clone(), candidate.clone()),
+        );
+        let lease = session.lease(&key)?;
+        let left = lease.until().saturating_duration_since(clock::boottime());
+        if millis(left) * 3 <= session.terms.lease_ms * 2 {
+            return None;
+        }
+        let answer = self.read_election(caller, key.0, Some(key.1)).await.ok()?;
+        (answer.view.is_some() && answer.token == Some(lease.token)).then_some(answer)
+    }
+
     /// Renews a session and returns the state of its candidate as of the same instant. `received` is when the caller's
     /// request arrived here.
     pub(super) async fn renew(

@@ -21,8 +21,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 const WARN_AFTER: Duration = Duration::from_secs(10);
 
 /// The candidacies of one session. Each `CancellationToken` is cancelled when its candidacy has been given up and the next one
-/// may begin.
-pub(super) type Candidacies = Mutex<HashMap<Key, CancellationToken>>;
+/// may begin. The flag is set while only the confirmation of its end is missing.
+pub(super) type Candidacies = Mutex<HashMap<Key, (CancellationToken, bool)>>;
 
 /// The known state of a candidacy in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ impl Candidacy {
             let given_up = {
                 let mut all = lock(&session.candidacies);
                 match all.get(key) {
-                    Some(given_up) => given_up.clone(),
+                    Some((given_up, _)) => given_up.clone(),
                     None => {
                         let given_up = CancellationToken::new();
                         let new = Arc::new(Self {
@@ -62,7 +62,7 @@ impl Candidacy {
                             runtime: quorate_core::background::handle(),
                             given_up: Some(given_up.clone().drop_guard()),
                         });
-                        all.insert(key.clone(), given_up);
+                        all.insert(key.clone(), (given_up, false));
                         return new;
                     }
                 }
@@ -71,7 +71,9 @@ impl Candidacy {
                 .await
                 .is_err()
             {
-                tracing::warn!(election = %key.0, "this campaign waits for an earlier one of the same handle; drop its guard, even if it no longer leads");
+                if let Some((_, false)) = lock(&session.candidacies).get(key) {
+                    tracing::warn!(election = %key.0, "this campaign waits for an earlier one of the same handle; drop its guard, even if it no longer leads");
+                }
                 given_up.cancelled().await;
             }
         }
@@ -124,6 +126,9 @@ impl Candidacy {
     pub(super) fn give_up(&mut self) -> Option<JoinHandle<Result<(), Error>>> {
         let given_up = self.given_up.take()?;
         self.session.end_candidacy(&self.key);
+        if let Some((_, is_ending)) = lock(&self.session.candidacies).get_mut(&self.key) {
+            *is_ending = true;
+        }
         let status = *lock(&self.status);
         let ending = EndingCandidacy {
             session: Arc::clone(&self.session),
@@ -203,11 +208,11 @@ impl EndingCandidacy {
                     };
                 }
                 Err(error) => {
-                    tracing::debug!(%error, election = %self.key.0, "a candidacy has not ended yet; retrying");
                     if self.session.has_ended() {
                         return Ok(());
                     }
-                    tokio::time::sleep(backoff.next(error.retry_after_ms)).await;
+                    let what = format!("the candidacy in {} has not ended yet", self.key.0);
+                    tokio::time::sleep(backoff.failed(&error, &what)).await;
                 }
             }
         }

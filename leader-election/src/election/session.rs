@@ -194,7 +194,7 @@ impl Session {
         }
     }
 
-    pub(super) fn lease(&self, key: &Key) -> Option<Arc<LeadershipLease>> {
+    pub(crate) fn lease(&self, key: &Key) -> Option<Arc<LeadershipLease>> {
         let followed = lock(&self.followed);
         followed.get(key)?.lease()
     }

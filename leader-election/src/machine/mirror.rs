@@ -78,6 +78,9 @@ impl ElectionStateMachine {
         let campaign = campaign_of(election, &leader);
         self.update_election(ctx, election, |row, step| {
             row.campaign(step, &campaign, REMOTE);
+            if let Some(joined) = row.candidates.last_mut() {
+                joined.candidate.since = leader.since;
+            }
             row.install(step, leader);
         });
     }

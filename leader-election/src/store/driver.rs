@@ -99,6 +99,11 @@ impl Driver {
         lock(&self.state).rules.contact(clock::monotonic())
     }
 
+    /// See [`Elections::rejection`].
+    pub(super) fn rejection(&self, election: &Name) -> Option<Error> {
+        lock(&self.state).rules.rejection(election)
+    }
+
     fn step(self: &Arc<Self>, input: Input) {
         let mut state = lock(&self.state);
         // The clock is read under the lock, so that the time of the rules never goes back.

@@ -32,6 +32,7 @@ pub struct StoreService {
     driver: Arc<Driver>,
     /// Until then, the last response to a ping counts.
     reachable_until: Arc<Mutex<MonoInstant>>,
+    needed: Option<Name>,
 }
 
 impl std::fmt::Debug for StoreService {
@@ -50,7 +51,15 @@ impl StoreService {
         Self {
             driver: Driver::start(store),
             reachable_until: Arc::default(),
+            needed: None,
         }
+    }
+
+    /// Makes the service unready while the store rejects this election, for example without a permission.
+    #[must_use]
+    pub fn needing(mut self, election: Option<Name>) -> Self {
+        self.needed = election;
+        self
     }
 
     /// Calls the store on the background runtime. Its connections belong to the runtime on which they were opened, and the
@@ -192,6 +201,11 @@ impl ElectionService for StoreService {
     }
 
     async fn cluster(&self) -> Result<ClusterInfo, Error> {
+        if let Some(election) = self.needed.clone()
+            && self.driver.rejection(&election).is_some()
+        {
+            self.ask(Query::Election { election }, PING_TIMEOUT).await?;
+        }
         self.check_contact(PING_TIMEOUT).await?;
         Ok(ClusterInfo::ready())
     }

@@ -81,7 +81,7 @@ fn decide(content: Content, record: Record, others: Others) -> Decision {
         (Content::Empty, _, Others::Member) => Decision::Skip,
         (_, Record::Used, _) => Decision::Wait(
             "this backup was used before, so this pod waits for a member of that cluster; to create another cluster from it, \
-             delete the ConfigMap whose name ends in -restores",
+             delete the ConfigMap {records}",
         ),
         (_, _, Others::Empty) => Decision::Restore,
         _ => Decision::Wait("the restore waits until all other pods run with empty volumes"),
@@ -151,7 +151,7 @@ async fn should_restore(
         let hosts = api.pods_of(name).await?.ok_or_else(missing)?;
         match decide(content, record, others(settings, &hosts).await) {
             Decision::Wait(reason) if std::mem::replace(&mut logged, reason) != reason => {
-                report(reason);
+                report(reason.replace("{records}", &records.name));
             }
             Decision::Wait(_) => {}
             decision => return Ok(decision == Decision::Restore),

@@ -162,7 +162,7 @@ class Election:
         """Returns the leader, or None if there is none. Only a `Guard` gives the right to act as leader."""
         state = self._client.call("GET", f"elections/{segment(self.name)}").body
         if state["state"] == "unknown":
-            raise Unavailable("the sidecar cannot reach the cluster; retry later", "unavailable")
+            raise Unavailable("the sidecar cannot reach its cluster or store; its log has the reason", "unavailable")
         leader = state["leader"]
         return Leader(leader["id"], leader["metadata"], state["fencing_token"] or 0) if leader else None
 

@@ -9,6 +9,7 @@ pub use slices::{Conditions, Endpoint, Metadata, Slice, SliceList, slices_path};
 use futures::{Stream, StreamExt as _};
 use http::Request;
 use kube::api::WatchEvent;
+use kube::client::AuthError;
 use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -45,8 +46,20 @@ impl From<kube::Error> for ApiError {
                 problem: status.message,
             },
             error => {
-                // The outer errors of a failed connection say only that it has failed.
                 let causes = std::iter::successors(Some(&error as &dyn Error), |it| (*it).source());
+                // These errors quote the arguments, the variables and the output of the plugin.
+                let is_of_plugin = |cause: &(dyn Error + 'static)| {
+                    let failure = cause.downcast_ref();
+                    matches!(
+                        failure,
+                        Some(AuthError::AuthExecRun { .. } | AuthError::AuthExecParse(_))
+                    )
+                };
+                if causes.clone().any(is_of_plugin) {
+                    let problem = "the command that the kubeconfig names for credentials has failed; `kubectl version` shows why";
+                    return Self::new(problem.to_owned());
+                }
+                // The outer errors of a failed connection say only that it has failed.
                 Self::new(causes.last().map(ToString::to_string).unwrap_or_default())
             }
         }
@@ -136,7 +149,10 @@ impl Kubernetes {
         let file = path.map_or_else(Kubeconfig::read, Kubeconfig::read_from);
         let options = KubeConfigOptions::default();
         let config = kube::Config::from_custom_kubeconfig(file.map_err(unusable)?, &options);
-        Ok(Self(config.await.map_err(unusable)?.try_into()?))
+        let mut config = config.await.map_err(unusable)?;
+        // kube takes this from HTTPS_PROXY, whatever NO_PROXY says, and then fails without its feature for proxies.
+        config.proxy_url = None;
+        Ok(Self(config.try_into()?))
     }
 
     /// Returns the namespace of this pod or of the context.

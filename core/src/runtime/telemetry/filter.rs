@@ -57,7 +57,10 @@ fn parse(text: &str, has_access_log: bool) -> Result<Targets, String> {
         true => LevelFilter::INFO,
         false => LevelFilter::OFF,
     };
-    let mut targets = Targets::new().with_target("access", access);
+    // The client for Kubernetes logs each failed attempt, whose error its caller logs once.
+    let mut targets = Targets::new()
+        .with_target("access", access)
+        .with_target("kube_client", LevelFilter::OFF);
     let is_target = |target: &str| {
         let is_valid = |c: char| c.is_ascii_alphanumeric() || "_-:.".contains(c);
         !target.is_empty() && target.chars().all(is_valid)

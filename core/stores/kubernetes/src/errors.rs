@@ -3,6 +3,7 @@
 use quorate_core::kubernetes::ApiError;
 use quorate_core::types::Name;
 use quorate_core::{Code, Error};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -10,7 +11,7 @@ use tokio::time::Instant;
 /// An API server that starts can reject valid requests until it has loaded its roles. It gets this time after an outage.
 const STARTUP: Duration = Duration::from_secs(15);
 
-/// What a request has tried, in the terms of a Role.
+/// A request in the terms of a Role.
 #[derive(Clone, Copy)]
 pub(crate) struct Attempt<'a> {
     pub(crate) verb: &'static str,
@@ -22,12 +23,20 @@ pub(crate) struct Attempt<'a> {
 #[derive(Debug, Default)]
 pub(crate) struct Errors {
     outage: Mutex<Option<Instant>>,
+    is_unauthenticated: AtomicBool,
 }
 
 impl Errors {
+    /// Returns whether credentials were rejected since the last call.
+    pub(crate) fn take_unauthenticated(&self) -> bool {
+        self.is_unauthenticated.swap(false, Ordering::Relaxed)
+    }
+
     /// Returns the error for a failed request. It has no `attempt` if it needs no permission.
     pub(crate) fn explain(&self, error: &ApiError, attempt: Option<Attempt<'_>>) -> Error {
         let mut outage = self.outage.lock().unwrap_or_else(PoisonError::into_inner);
+        self.is_unauthenticated
+            .fetch_or(error.status == Some(401), Ordering::Relaxed);
         let (code, detail) = match (error.status, attempt) {
             (Some(401), _) => (
                 Code::Unauthenticated,

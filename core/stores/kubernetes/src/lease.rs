@@ -102,6 +102,10 @@ pub(crate) fn record(lease: &Value) -> Record {
 
 fn claim(lease: &Value, annotation: Option<Annotation>) -> Claim {
     let stamp = Stamp::of(lease);
+    if annotation.is_none() && stamp.holder_identity.is_empty() {
+        // Another program has created the Lease, perhaps just after the deletion of one whose holder still acts.
+        return Claim::Unknown { ttl_ms: 0 };
+    }
     // A candidate that has waited for the expiry raises `leaseTransitions`. After any other change, our holder may still act.
     let annotation = annotation.filter(|it| it.spec.lease_transitions == stamp.lease_transitions);
     let our_ttl_ms = annotation.as_ref().and_then(|it| it.ttl_ms);
@@ -336,7 +340,7 @@ mod tests {
     #[test]
     fn a_foreign_lease_needs_no_field() {
         let mut lease = json!({ "metadata": { "uid": "u" } });
-        assert_eq!(record(&lease), Record::default());
+        assert_eq!(record(&lease).claim, Claim::Unknown { ttl_ms: 0 });
         assert_eq!(record(&write(Some(&lease), &held(7, 1000))), held(7, 1000));
         lease["spec"] = json!({ "holderIdentity": "x", "leaseTransitions": i32::MAX });
         assert_eq!(record(&lease).claim, foreign("x", 15_000, LogTime(0)));

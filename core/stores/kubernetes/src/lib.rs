@@ -14,8 +14,9 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::OnceLock;
 use std::time::Duration;
-use tokio::sync::OnceCell;
+use tokio::sync::Mutex;
 
 /// The default of client-go.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -29,9 +30,10 @@ const PAGE: usize = 500;
 /// The Leases of one namespace.
 #[derive(Debug)]
 pub struct KubernetesStore {
-    namespace: Option<String>,
+    /// The namespace in the URL, or else that of the first client.
+    namespace: OnceLock<String>,
     kubeconfig: Option<PathBuf>,
-    client: OnceCell<Kubernetes>,
+    client: Mutex<Option<Kubernetes>>,
     errors: Errors,
 }
 
@@ -54,9 +56,9 @@ impl KubernetesStore {
             }
         };
         Ok(Self {
-            namespace,
+            namespace: namespace.map(OnceLock::from).unwrap_or_default(),
             kubeconfig: None,
-            client: OnceCell::new(),
+            client: Mutex::default(),
             errors: Errors::default(),
         })
     }
@@ -69,15 +71,19 @@ impl KubernetesStore {
         self
     }
 
-    async fn client(&self) -> Result<&Kubernetes, Error> {
-        let create = || async {
-            match &self.kubeconfig {
-                Some(path) => Kubernetes::of_kubeconfig(Some(path)).await,
-                None => Kubernetes::of_environment().await,
-            }
+    /// Returns the client. It is replaced after its credentials were rejected, because kube renews only some kinds of them.
+    async fn client(&self) -> Result<Kubernetes, Error> {
+        let mut current = self.client.lock().await;
+        current.take_if(|_| self.errors.take_unauthenticated());
+        if let Some(client) = &*current {
+            return Ok(client.clone());
+        }
+        let client = match &self.kubeconfig {
+            Some(path) => Box::pin(Kubernetes::of_kubeconfig(Some(path))).await,
+            None => Box::pin(Kubernetes::of_environment()).await,
         };
-        let client = self.client.get_or_try_init(|| Box::pin(create())).await;
-        client.map_err(|error| Error::invalid(error.to_string()))
+        let client = client.map_err(|error| Error::invalid(error.to_string()))?;
+        Ok(current.insert(client).clone())
     }
 
     /// Returns the client, the path of the namespace's Leases, and the description of a request for its errors.
@@ -85,10 +91,10 @@ impl KubernetesStore {
         &'a self,
         verb: &'static str,
         election: Option<&'a Name>,
-    ) -> Result<(&'a Kubernetes, String, Attempt<'a>), Error> {
+    ) -> Result<(Kubernetes, String, Attempt<'a>), Error> {
         election.map_or(Ok(()), check_name)?;
         let client = self.client().await?;
-        let namespace = self.namespace.as_deref().unwrap_or(client.namespace());
+        let namespace = self.namespace.get_or_init(|| client.namespace().to_owned());
         let path = format!("/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases");
         let attempt = Attempt {
             verb,
@@ -224,7 +230,7 @@ mod tests {
     fn a_url_has_at_most_a_namespace() {
         for (url, namespace) in [("kubernetes", None), ("kubernetes://a-1", Some("a-1"))] {
             let store = KubernetesStore::open(url).unwrap();
-            assert_eq!(store.namespace.as_deref(), namespace);
+            assert_eq!(store.namespace.get().map(String::as_str), namespace);
         }
         let long = format!("://{}", "a".repeat(64));
         for rest in [

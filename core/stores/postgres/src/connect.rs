@@ -152,10 +152,12 @@ impl Connector {
             host: host.clone(),
             _task: AbortOnDropHandle::new(task),
         };
-        let row = connection
-            .client
-            .query_typed_one("SELECT pg_is_in_recovery()", &[])
-            .await;
+        // A former primary may only be set to read-only. With a single host, that setting may be the one of a role that observes.
+        let is_standby = match self.url.hosts.len() {
+            1 => "SELECT pg_is_in_recovery()",
+            _ => "SELECT current_setting('transaction_read_only') = 'on'",
+        };
+        let row = connection.client.query_typed_one(is_standby, &[]).await;
         if row.and_then(|row| row.try_get(0)).map_err(failed)? {
             return Err(errors::standby(host));
         }

@@ -7,7 +7,7 @@ use std::error::Error as _;
 use std::{fmt, io};
 use tokio_postgres::error::{DbError, SqlState};
 
-/// What a statement does with the table.
+/// The use of the table by a statement.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Verb {
     Select,

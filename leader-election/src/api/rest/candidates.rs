@@ -198,6 +198,10 @@ async fn renew(
         body,
     }: Mutation<RenewIn>,
 ) -> Result<Json<Election>, Error> {
+    let recent = api.recently_renewed(&caller, body.session, &election, &candidate);
+    if let Some(answer) = recent.await {
+        return Ok(Json(answer.into()));
+    }
     let answer = api.renew(&caller, body.session, &election, &candidate, received);
     Ok(Json(answer.await?.into()))
 }

@@ -150,7 +150,13 @@ impl AppMonitor {
             if is_final || *liveness == next {
                 return false;
             }
-            tracing::info!(application = ?next, "the liveness of the application changed");
+            // An application that waits with long polls changes between these two with each request.
+            let is_routine = |it| matches!(it, AppLiveness::Proven | AppLiveness::Unproven);
+            if is_routine(*liveness) && is_routine(next) {
+                tracing::debug!(application = ?next, "the liveness of the application changed");
+            } else {
+                tracing::info!(application = ?next, "the liveness of the application changed");
+            }
             *liveness = next;
             self.is_proven.send_replace(next == AppLiveness::Proven);
             true

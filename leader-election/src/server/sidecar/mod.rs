@@ -16,12 +16,14 @@ use super::name;
 use crate::api::{Api, grpc};
 use crate::client::Client;
 use crate::election::{Election, SessionManager};
-use crate::service::ElectionService;
+use crate::machine::Query;
+use crate::service::{ElectionService, with_timeout};
 use crate::store::{self, StoreService};
 use app_monitor::AppMonitor;
 use quorate_core::client::Cluster;
 use quorate_core::error::{Code, Error};
 use quorate_core::runtime::{Failure, ProcessRole, Settings, StartContext, StartedService, remote};
+use quorate_core::types::Name;
 use service::SidecarService;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,9 +38,9 @@ const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The server addresses or the store are not valid, the token file cannot be read, or the application is not running.
 pub async fn sidecar(starting: StartContext) -> Result<StartedService, Failure> {
     let settings = &starting.settings;
-    let (backend, nodes) = connect(settings).await?;
     let candidate = name("candidate_id", settings.candidate_id.as_ref())?;
     let election = name("election", settings.election.as_ref())?;
+    let (backend, nodes) = connect(settings, election.as_ref()).await?;
     let status = remote::status(
         Arc::clone(&backend),
         |it| it.cluster(),
@@ -96,6 +98,7 @@ pub async fn sidecar(starting: StartContext) -> Result<StartedService, Failure> 
 /// Returns the service behind the sidecar, and the administration of its cluster unless it is a store.
 async fn connect(
     settings: &Settings,
+    election: Option<&Name>,
 ) -> Result<(Arc<dyn ElectionService>, Option<Cluster>), Failure> {
     let invalid = |error: Error| Failure::config(error.detail);
     let Some(store) = super::store_of(settings)? else {
@@ -106,9 +109,19 @@ async fn connect(
             Some(Cluster::new(&config).map_err(invalid)?),
         ));
     };
-    let service = StoreService::new(store);
-    // Credentials that are missing do not appear by themselves. Any other failure only makes the sidecar unready.
-    match tokio::time::timeout(FIRST_CONTACT_TIMEOUT, service.cluster()).await {
+    let service = StoreService::new(store).needing(election.cloned());
+    let first_contact = async {
+        let Some(election) = election.cloned() else {
+            return service.cluster().await.map(drop);
+        };
+        let (caller, query) = (
+            with_timeout(FIRST_CONTACT_TIMEOUT),
+            Query::Election { election },
+        );
+        service.query(&caller, query).await.map(drop)
+    };
+    // A missing kubeconfig or an invalid name stays so. Any other failure only makes the sidecar unready.
+    match tokio::time::timeout(FIRST_CONTACT_TIMEOUT, first_contact).await {
         Ok(Err(error)) if error.code == Code::InvalidArgument => Err(invalid(error)),
         _ => Ok((Arc::new(service), None)),
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// The time for which a candidate leaves a lease that it has released to the others. It would otherwise always be the first.
 const YIELD: Duration = Duration::from_millis(600);
-/// The pause after a failed operation. It doubles up to the interval of polls.
+/// The pause after a failed operation. It doubles with each further one.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The time by which a poll may be late before the known record counts as stale.
 const POLL_SLACK: Duration = Duration::from_secs(1);
@@ -139,6 +139,7 @@ impl Contender {
         // A write comes first. If the record has changed, it only fails.
         let due = match self.next_write(now, wishes) {
             Plan::Wait(due) => due,
+            _ if self.has_expired_unread(now) => return Plan::Read,
             write => return write,
         };
         let version = self.stored.as_ref().map_or("", |stored| &stored.version);
@@ -148,6 +149,14 @@ impl Contender {
             return Plan::Read;
         }
         Plan::Wait(Some(due.map_or(next_poll, |due| due.min(next_poll))))
+    }
+
+    /// Whether the known lease has expired since the last read. Its renewals may only have been missed, because announcements can
+    /// be lost and a lease can be shorter than the interval of polls. Each follower would then send a write that fails.
+    fn has_expired_unread(&self, now: MonoInstant) -> bool {
+        let is_claimed = self.record().is_some_and(|it| it.claim != Claim::Vacant);
+        let expiry = self.free_at(0);
+        is_claimed && self.read_at < expiry && expiry <= now
     }
 
     /// The rules of the election.
@@ -231,6 +240,12 @@ impl Contender {
         let ttl_ms = match self.record().map(|record| &record.claim) {
             None | Some(Claim::Vacant) => 0,
             Some(Claim::Unknown { ttl_ms }) => own_ttl_ms.max(*ttl_ms),
+            // Without a token, the other program has created the record, perhaps just after a deletion.
+            Some(Claim::Foreign { ttl_ms, .. })
+                if self.record().is_some_and(|it| it.token.0 == 0) =>
+            {
+                own_ttl_ms.max(*ttl_ms)
+            }
             Some(Claim::Held(_)) if planted::is_active(Bug::WaitsOwnTtl) => own_ttl_ms,
             Some(Claim::Held(Holder {
                 revoked: Some(_), ..
@@ -257,7 +272,7 @@ impl Contender {
     pub(super) fn finish(
         &mut self,
         now: MonoInstant,
-        poll: Duration,
+        pause_max: Duration,
         operation: Operation,
         result: Result<Option<Stored>, Error>,
     ) -> bool {
@@ -275,7 +290,7 @@ impl Contender {
                     self.written_by = operation.number;
                 }
                 self.must_read |= operation.write.is_some();
-                self.retry_at = now + (RETRY_PAUSE * (1 << self.failures.min(5))).min(poll);
+                self.retry_at = now + (RETRY_PAUSE * (1 << self.failures.min(5))).min(pause_max);
                 self.failures += 1;
                 self.failure = Some((operation.number, error));
                 return false;

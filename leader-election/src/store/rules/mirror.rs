@@ -113,6 +113,18 @@ impl Mirror {
         principal: &Principal,
         change: impl FnOnce(&mut ElectionStateMachine, &mut ApplyContext<'_, Event>) -> T,
     ) -> T {
+        let (result, events) = self.apply_without_timers(principal, change);
+        for event in &events {
+            self.timers.event_applied(&self.machine, event, self.now);
+        }
+        result
+    }
+
+    fn apply_without_timers<T>(
+        &mut self,
+        principal: &Principal,
+        change: impl FnOnce(&mut ElectionStateMachine, &mut ApplyContext<'_, Event>) -> T,
+    ) -> (T, Vec<Event>) {
         let mut events = Vec::new();
         let mut ctx = ApplyContext {
             time: self.time,
@@ -122,13 +134,12 @@ impl Mirror {
             events: &mut events,
         };
         let result = change(&mut self.machine, &mut ctx);
-        for event in events {
-            self.timers.event_applied(&self.machine, &event, self.now);
+        for event in &events {
             if let Event::Change(change) = event {
-                self.changes.push(change);
+                self.changes.push(Arc::clone(change));
             }
         }
-        result
+        (result, events)
     }
 
     pub(super) fn execute(&mut self, by: &Principal, command: Command) -> Result<Reply, Error> {
@@ -201,9 +212,14 @@ impl Mirror {
                 (_, Claim::Vacant) if !was_own => Cause::Left,
                 _ => Cause::Expired,
             };
-            self.apply(&anonymous, |machine, ctx| {
+            let end = |machine: &mut ElectionStateMachine, ctx: &mut ApplyContext<'_, Event>| {
                 machine.end_leadership(ctx, election, cause);
-            });
+            };
+            match was_own {
+                true => self.apply(&anonymous, end),
+                // Its token may equal that of an own leadership in another election, whose timer must not stop.
+                false => drop(self.apply_without_timers(&anonymous, end)),
+            }
         }
         if let Some(leader) = shown.filter(|_| !is_own) {
             self.apply(&anonymous, |machine, ctx| {

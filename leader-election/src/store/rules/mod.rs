@@ -18,6 +18,8 @@ mod mirror;
 pub mod planted;
 mod replies;
 mod requests;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use mirror::leadership;
 pub use requests::{Request, Response};
@@ -169,6 +171,11 @@ impl Elections {
         failure.map(|(_, error)| Err(error))
     }
 
+    /// Returns the error with which the store has rejected the last operation of an election, if it has.
+    pub fn rejection(&self, election: &Name) -> Option<Error> {
+        self.contenders.get(election)?.rejection(0).cloned()
+    }
+
     fn next_number(&mut self) -> u64 {
         self.number += 1;
         self.number
@@ -280,7 +287,10 @@ impl Elections {
             return;
         };
         let is_rejected = matches!(&result, Err(error) if error.outcome == Kind::Rejected);
-        if !contender.finish(now, self.poll, operation, result) {
+        // A holder must not miss the end of an outage that its lease could survive.
+        let own = self.mirror.own_leadership(election);
+        let pause_max = own.map_or(self.poll, |(_, terms)| terms.holder_validity() / 20);
+        if !contender.finish(now, pause_max.min(self.poll), operation, result) {
             if is_rejected && operation.write.is_some() {
                 // The candidates campaign again, and so receive the error. They would otherwise wait forever.
                 contender.revocation = None;

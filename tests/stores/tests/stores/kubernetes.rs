@@ -1,4 +1,4 @@
-//! What only the store of Kubernetes has: permissions, and Leases that are shared with client-go.
+//! Proves the behavior that only the store of Kubernetes has: permissions, and Leases that are shared with client-go.
 
 use quorate_core::store::{Claim, Holder, LeaseStore, Record};
 use quorate_core::types::{FencingToken, LogTime, Name};

@@ -100,7 +100,7 @@ async fn failed_logins_are_explained(server: &Postgres) {
         .await;
     let address = format!("127.0.0.1:{port}");
     for (role, rest, code, text) in [
-        ("nobody", "app", Code::Unauthenticated, "password"),
+        ("stranger", "app", Code::Unauthenticated, "password"),
         (
             "app",
             "missing",
@@ -285,7 +285,7 @@ async fn only_an_asynchronous_commit_is_changed(server: &Postgres) {
     server.sql("ALTER TABLE quorate_elections ADD used text DEFAULT current_setting('synchronous_commit')").await;
     for (set, used) in [
         ("off", "on"),
-        ("local", "local"),
+        ("local", "on"),
         ("remote_apply", "remote_apply"),
     ] {
         let store = login(
@@ -431,7 +431,7 @@ async fn only_the_primary_is_used_and_pgbouncer_may_be_in_front_of_it() {
         "standby",
     );
 
-    // The caller gives up long before the silent host's time is over.
+    // The caller gives up long before the timeout of the silent host.
     let written = put(&*primary.store(primary.port()), "a", &held(2))
         .await
         .unwrap();

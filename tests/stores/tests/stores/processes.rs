@@ -1,7 +1,8 @@
 //! Proves that real processes elect one leader at a time with nothing but a store, through failures of the processes and of the store.
 
-use crate::contract::{STEP_TIMEOUT, bounded};
+use crate::contract::{STEP_TIMEOUT, bounded, name, put};
 use quorate_core::lock;
+use quorate_core::store::Record;
 use quorate_store_tests::kubernetes::Kubernetes;
 use quorate_store_tests::postgres::{PASSWORD, Postgres};
 use quorate_store_tests::{Proxy, Server};
@@ -48,6 +49,8 @@ async fn check(mut server: impl Server) {
         group.survives_failures_of_candidates(&server),
         the_commands_work(&host, &variables),
         run_starts_an_application_with_a_sidecar(&host, &variables),
+        bounded(an_early_renewal_is_no_write(&host, &server)),
+        bounded(the_doctor_examines_the_store(&host, &server)),
     );
     group.survives_failures_of_the_store(&mut server).await;
     group.assert_one_leader_at_a_time();
@@ -248,7 +251,7 @@ impl<'a> Group<'a> {
                 );
                 return leader;
             }
-            assert!(begin.elapsed() < STEP_TIMEOUT, "{what}: nobody leads");
+            assert!(begin.elapsed() < STEP_TIMEOUT, "{what}: there is no leader");
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -415,4 +418,59 @@ async fn the_commands_work(host: &Host, variables: &[(String, String)]) {
     election("revoke job", 0).await;
     assert_eq!(bounded(exec.wait()).await.unwrap().code(), Some(75));
     election(&format!("check job {token}"), 1).await;
+}
+
+/// The Python package renews each second, whatever its TTL is.
+async fn an_early_renewal_is_no_write(host: &Host, server: &impl Server) {
+    let (arguments, port) = sidecar_arguments();
+    let variables = server.variables(server.port());
+    let mut sidecar = host.quorate(&variables, &format!("sidecar {arguments}"));
+    let _sidecar = host.spawn(&mut sidecar, "early");
+    // The record is created as vacant, because a missing one would be waited for.
+    let store = server.store(server.port());
+    put(&*store, "early", &Record::default()).await.unwrap();
+    let path = "/v1/elections/early/candidates/a";
+    let mut body = r#"{"ttl_ms":600000,"wait_ms":30000}"#.to_owned();
+    let session = loop {
+        match call(port, &format!("PUT {path}"), &body).await {
+            Some(state) if state["self"] == "leader" => break state["session"].clone(),
+            Some(state) if state["session"].is_string() => {
+                body = format!(r#"{{"session":{},"wait_ms":30000}}"#, state["session"]);
+            }
+            _ => sleep(POLL_INTERVAL).await,
+        }
+    };
+    let (renew, body) = (
+        format!("POST {path}/renew"),
+        format!(r#"{{"session":{session}}}"#),
+    );
+    let version = async || store.get(&name("early")).await.unwrap().unwrap().version;
+    // On a busy host, a read that takes too long is followed by a write.
+    loop {
+        let before = version().await;
+        let state = call(port, &renew, &body).await.unwrap();
+        assert_eq!(state["self"], "leader");
+        if version().await == before {
+            let valid_for_ms = state["valid_for_ms"].as_u64().unwrap();
+            return assert!((400_000..594_000).contains(&valid_for_ms), "{state}");
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn the_doctor_examines_the_store(host: &Host, server: &impl Server) {
+    let closed = server.variables(quorate_bench::free_ports(1).unwrap()[0]);
+    let checks = async |variables: &[(String, String)], arguments: &str| {
+        let mut doctor = host.quorate(variables, &format!("doctor -o json{arguments}"));
+        let report = doctor.output().await.unwrap().stdout;
+        let report: Value = serde_json::from_slice(&report).unwrap();
+        let findings = report["findings"].as_array().unwrap().iter();
+        let checks = findings.map(|it| it["check"].as_str().unwrap().to_owned());
+        Vec::from_iter(checks.filter(|it| it == "store" || it == "servers"))
+    };
+    assert_eq!(checks(&closed, "").await, ["store"]);
+    while !checks(&server.variables(server.port()), "")
+        .await
+        .is_empty()
+    {}
 }
