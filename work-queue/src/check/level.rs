@@ -12,6 +12,7 @@ use quorate_core::error::Error;
 pub fn depends_on_level(command: &Command) -> bool {
     let is_large = |value: &Bytes| value.len() > limits::PAYLOAD_BYTES_MAX;
     match command {
+        _ if command.level_2_feature().is_some() => true,
         Command::Configure { settings, .. } => settings.max_bytes == Settings::MAX_BYTES_UNSET,
         Command::Checkpoint { data, .. } => is_large(data),
         _ => {
@@ -24,8 +25,15 @@ pub fn depends_on_level(command: &Command) -> bool {
 /// Gives a command the defaults of a machine level.
 ///
 /// # Errors
-/// Fails if a value is too large for this level.
+/// Fails if a value is too large for this level, or if the command needs a higher one.
 pub fn at_level(command: &mut Command, level: u16) -> Result<(), Error> {
+    if let Some(feature) = command.level_2_feature() {
+        ensure!(
+            level >= limits::DISK_LEVEL,
+            LevelNotActive,
+            "{feature} needs machine level 2; update all nodes, and then run `quorate cluster upgrade`"
+        );
+    }
     let payload = |value: &Bytes| bytes("payload", value.len(), level);
     match command {
         Command::Configure { settings, .. } => {

@@ -102,9 +102,11 @@ impl StateMachine for QueueStateMachine {
     const LEVEL: u16 = 2;
     const VALUES_LEVEL: Option<u16> = Some(limits::DISK_LEVEL);
 
-    #[cfg(feature = "next-level")]
     fn command_level(command: &Command) -> u16 {
-        next_level::command_level(command)
+        let level = command.level_2_feature().map_or(1, |_| limits::DISK_LEVEL);
+        #[cfg(feature = "next-level")]
+        let level = level.max(next_level::command_level(command));
+        level
     }
 
     /// A worker that has received the response to a numbered heartbeat relies on no copy of it arriving later (see

@@ -14,6 +14,7 @@ mod event;
 mod history;
 mod ids;
 mod job;
+mod level;
 pub mod limits;
 mod pipeline;
 mod query;

@@ -1,0 +1,10 @@
+//! The commands and fields that machine level 2 adds. A node of version 0.1.0 cannot decode them.
+
+use super::Command;
+
+impl Command {
+    /// Returns the name of a field or an operation that needs machine level 2, if the command uses one.
+    pub(crate) fn level_2_feature(&self) -> Option<&'static str> {
+        None
+    }
+}
