@@ -1,0 +1,155 @@
+//! Cases with a fixed schedule. `simulate --pattern stores` tests the rules with random ones.
+
+use super::*;
+use crate::machine::{Campaign, ChangeKind, Command, Renewal, Reply, SessionId};
+use quorate_core::types::Principal;
+
+/// A process with one session of a second, and a store that responds at once and announces nothing.
+struct Bench {
+    rules: Elections,
+    now_ms: u64,
+    records: BTreeMap<Name, Stored>,
+    versions: u64,
+    writes: u64,
+    session: Option<SessionId>,
+    changes: Vec<Arc<Change>>,
+}
+
+fn name(text: &str) -> Name {
+    Name::new(text).unwrap()
+}
+
+fn reading(ms: u64) -> ClockReading {
+    ClockReading {
+        mono: MonoInstant(ms * 1_000_000),
+        wall_ms: 1_800_000_000_000 + ms,
+    }
+}
+
+fn held_by_other(token: FencingToken) -> Record {
+    let claim = Claim::Held(Holder {
+        candidate: name("other"),
+        process: 2,
+        ttl_ms: 1_000,
+        metadata: "".into(),
+        since: LogTime(0),
+        revoked: None,
+    });
+    Record { token, claim }
+}
+
+impl Bench {
+    fn new() -> Self {
+        Self {
+            rules: Elections::new(reading(0), 1, Duration::from_secs(2)),
+            now_ms: 0,
+            records: BTreeMap::new(),
+            versions: 0,
+            writes: 0,
+            session: None,
+            changes: Vec::new(),
+        }
+    }
+
+    fn put(&mut self, election: &Name, record: Record) -> Stored {
+        self.versions += 1;
+        let stored = Stored {
+            record,
+            version: self.versions.to_string().into(),
+            context: "".into(),
+        };
+        self.records.insert(election.clone(), stored.clone());
+        stored
+    }
+
+    fn step(&mut self, input: Input) {
+        for output in self.rules.step(reading(self.now_ms), input).0 {
+            match output {
+                Output::Send { election, swap, .. } => {
+                    let mut stored = self.records.get(&election).cloned();
+                    if let Some((expected, record)) = swap {
+                        self.writes += 1;
+                        stored = (expected == stored).then(|| self.put(&election, record));
+                    }
+                    let result = Ok(stored);
+                    self.step(Input::Finished { election, result });
+                }
+                Output::Respond(_, Ok(Response::Executed(executed))) => {
+                    if let Reply::Campaigned(campaigned) = executed.reply {
+                        self.session = Some(campaigned.session);
+                    }
+                }
+                Output::Change(change) => self.changes.push(change),
+                Output::Respond(..) | Output::Watch(..) => {}
+            }
+        }
+    }
+
+    fn request(&mut self, request: Request) {
+        let (id, timeout) = (0, Duration::from_secs(5));
+        self.step(Input::Request {
+            id,
+            request,
+            timeout,
+        });
+    }
+
+    fn execute(&mut self, command: Command) {
+        self.request(Request::Execute(Principal::anonymous(), None, command));
+    }
+
+    fn campaign(&mut self, election: &Name) {
+        self.execute(Command::Campaign(Campaign {
+            election: election.clone(),
+            candidate: name("own"),
+            session: self.session,
+            ttl_ms: 1_000,
+            priority: 0,
+            metadata: "".into(),
+        }));
+    }
+
+    fn wait_and_renew(&mut self) {
+        self.now_ms += 300;
+        self.request(Request::Renew(Renewal {
+            sessions: Vec::from_iter(self.session),
+            elections: Vec::new(),
+        }));
+    }
+}
+
+#[test]
+fn a_follower_does_not_write_if_the_lease_is_shorter_than_the_interval_of_polls() {
+    let (mut bench, election) = (Bench::new(), name("a"));
+    bench.put(&election, held_by_other(FencingToken(7)));
+    bench.campaign(&election);
+    for _ in 0..20 {
+        bench.put(&election, held_by_other(FencingToken(7)));
+        bench.wait_and_renew();
+    }
+    assert_eq!(bench.writes, 0);
+    (0..8).for_each(|_| bench.wait_and_renew());
+    assert!(bench.records[&election].record.token > FencingToken(7));
+}
+
+/// Two processes that acquire different elections in the same millisecond get the same token.
+#[test]
+fn a_revoked_leadership_ends_although_its_token_has_ended_in_another_election() {
+    let (mut bench, own, other) = (Bench::new(), name("a"), name("b"));
+    bench.put(&own, Record::default());
+    bench.campaign(&own);
+    let token = bench.records[&own].record.token;
+    bench.put(&other, held_by_other(token));
+    bench.campaign(&other);
+    bench.execute(Command::Revoke {
+        election: own.clone(),
+        token: Some(token),
+        reason: "".into(),
+    });
+    let claim = Claim::Vacant;
+    bench.put(&other, Record { token, claim });
+    bench.campaign(&other);
+    (0..4).for_each(|_| bench.wait_and_renew());
+    let mut changes = bench.changes.iter();
+    assert!(changes.any(|it| it.election == own && it.what == ChangeKind::Ended));
+}
