@@ -88,6 +88,7 @@ soak: features package deny upgrade-test deep-test ## run everything with large 
 	examples/transcode/check-playback.py target/demo-ladder/film $(TARGET)/playback
 	$(TARGET)/release/simulate --from 100000 --seeds 50000
 	$(TARGET)/release/simulate --pattern election --from 100000 --seeds 50000
+	$(TARGET)/release/simulate --pattern stores --from 100000 --seeds 50000
 	$(TARGET)/release/chaos --seed 7 --seconds 900 --kills 100 --pauses 40 --partitions 60
 	$(TARGET)/release/chaos --pattern pipeline --seed 7 --hundreds 100
 	$(TARGET)/release/chaos --pattern election --seed 7 --faults 200

@@ -84,6 +84,8 @@ test-simulations: test-build
 	$(LAST) $(BIN)/simulate --pattern election --seeds 300
 	$(LAST) $(BIN)/simulate --planted --seeds 500
 	$(LAST) $(BIN)/simulate --pattern election --planted --seeds 2000
+	$(LAST) $(BIN)/simulate --pattern stores --seeds 250
+	$(LAST) $(BIN)/simulate --pattern stores --planted --seeds 1000
 
 test-chaos: test-build
 	$(BIN)/chaos --seed 1 --seconds 45 --kills 8 --pauses 3 --partitions 4

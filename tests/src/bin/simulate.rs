@@ -5,7 +5,7 @@ use clap::Parser;
 #[cfg(feature = "planted-bugs")]
 use quorate_core::replica::{MembersBug, PodsBug};
 use quorate_core::{ignore_poison, lock};
-use quorate_tests::sim::{Options, Report, Run, corpus, run, run_election};
+use quorate_tests::sim::{Options, Report, Run, corpus, run, run_election, store_election};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -52,6 +52,8 @@ enum Pattern {
     Queue,
     /// Leader election
     Election,
+    /// Leader election in a store, without a cluster
+    Stores,
 }
 
 impl Pattern {
@@ -59,6 +61,7 @@ impl Pattern {
         match self {
             Self::Queue => run,
             Self::Election => run_election,
+            Self::Stores => store_election::run,
         }
     }
 }
@@ -175,6 +178,7 @@ fn missing(pattern: Pattern, sum: &Sum, seeds: u64) -> Vec<&'static str> {
     ];
     match pattern {
         Pattern::Election => faults.push("actor pauses"),
+        Pattern::Stores => faults = store_election::FAULT_NAMES.to_vec(),
         Pattern::Queue => faults.extend([
             "compactions",
             "interrupted reclamations",
@@ -214,6 +218,7 @@ type Known = (String, &'static (dyn std::any::Any + Sync));
 fn known(pattern: Pattern) -> Vec<Known> {
     use quorate_core::{next_level, planted as core, value};
     use quorate_leader_election::machine::planted as election;
+    use quorate_leader_election::store::rules::planted as stores;
     use quorate_tests::sim::election::planted as client;
     use quorate_work_queue::machine::planted as queue;
     fn except<B: std::fmt::Debug + PartialEq + Sync>(
@@ -242,6 +247,7 @@ fn known(pattern: Pattern) -> Vec<Known> {
             ))
             .chain(except(&[], client::Bug::ALL))
             .collect(),
+        Pattern::Stores => except(&[], stores::Bug::ALL).collect(),
     }
 }
 

@@ -22,6 +22,7 @@ mod quorums;
 mod report;
 mod rng;
 pub(crate) mod store;
+pub mod store_election;
 mod workload;
 mod world;
 

@@ -1,6 +1,5 @@
 //! The result of a run.
 
-use super::faults::Faults;
 use super::ledger::Violation;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,7 +12,7 @@ pub struct Report {
     /// Further arguments that `simulate` needs to replay the run.
     pub replay: &'static str,
     /// The faults that the seed determines.
-    pub faults: Faults,
+    pub faults: String,
     /// Hash over every input and output, if requested.
     pub trace: Option<u64>,
     /// Number of simulated events.
@@ -40,7 +39,7 @@ impl fmt::Display for Report {
             write!(f, ", {count} {what}")?;
         }
         writeln!(f)?;
-        writeln!(f, "  faults: {:?}", self.faults)?;
+        writeln!(f, "  faults: {}", self.faults)?;
         writeln!(f, "  counts: {:?}", self.counts)?;
         for violation in &self.violations {
             writeln!(f, "  {} broken: {}", violation.promise, violation.what)?;

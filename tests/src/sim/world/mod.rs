@@ -568,7 +568,7 @@ impl<P: Workload> World<P> {
         Report {
             seed: self.seed,
             replay: P::REPLAY,
-            faults: self.drawn,
+            faults: format!("{:?}", self.drawn),
             trace: self.trace,
             steps: self.steps,
             summary: ledger.summary(),
