@@ -131,8 +131,10 @@ impl Driver {
                 }
                 Output::Watch(election, false) => drop(state.followed.remove(&election)),
                 Output::Respond(id, result) => {
-                    // The caller may be gone.
-                    drop(state.callers.remove(&id).map(|it| it.send(result)));
+                    if let Some(caller) = state.callers.remove(&id) {
+                        // The caller may be gone.
+                        let _ = caller.send(result);
+                    }
                 }
                 Output::Change(change) => {
                     if let Some(followed) = state.followed.get(&change.election) {

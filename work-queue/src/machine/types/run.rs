@@ -28,6 +28,9 @@ pub struct Item {
 }
 
 impl Item {
+    /// The label with the path of the input file from which an item comes. Like all labels, it is inherited.
+    pub const INPUT: &str = "input";
+
     /// Returns the size of the payload and of all texts.
     pub fn bytes(&self) -> usize {
         self.payload.len() + blobs_bytes(&self.inputs) + labels_bytes(&self.labels)
