@@ -279,7 +279,7 @@ impl World {
                     }
                 }
                 None if application.session == renewed.ended.first().copied() => {
-                    application.begin_session(None)
+                    application.begin_session(None);
                 }
                 _ => {}
             },
