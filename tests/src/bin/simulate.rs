@@ -254,7 +254,7 @@ fn known(pattern: Pattern) -> Vec<Known> {
 /// Seeds that detect the bugs for which a search from seed 1 takes long. They are tried first, so a seed that no longer
 /// detects its bug only costs time. The output then shows the seed to enter here.
 #[cfg(feature = "planted-bugs")]
-const DETECTING_SEEDS: [(Pattern, &str, u64); 19] = [
+const DETECTING_SEEDS: [(Pattern, &str, u64); 21] = [
     (Pattern::Queue, "CommandNotGated", 9),
     (Pattern::Queue, "CompactionNotSynced", 39),
     (Pattern::Queue, "DeadlineOrderIgnored", 16),
@@ -274,6 +274,8 @@ const DETECTING_SEEDS: [(Pattern, &str, u64); 19] = [
     (Pattern::Election, "LossUntold", 65),
     (Pattern::Election, "NoSeal", 11),
     (Pattern::Election, "TimeReadAfterAck", 289),
+    (Pattern::Stores, "AckOfConflict", 62),
+    (Pattern::Stores, "MissingRecordIsVacant", 68),
 ];
 
 /// Runs seeds with each bug until a promise is broken. A bug is active in one thread, so `jobs` of them run in
