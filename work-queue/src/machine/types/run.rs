@@ -29,7 +29,7 @@ pub struct Item {
 
 impl Item {
     /// The label with the path of the input file from which an item comes. Like all labels, it is inherited.
-    pub const INPUT: &str = "input";
+    pub const INPUT: &str = "quorate.input";
 
     /// Returns the size of the payload and of all texts.
     pub fn bytes(&self) -> usize {
