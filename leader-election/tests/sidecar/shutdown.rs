@@ -230,3 +230,26 @@ async fn a_leadership_that_has_ended_is_not_drained() {
     ended.unwrap().unwrap();
     assert_eq!(hooks.drained.load(Ordering::SeqCst), 0);
 }
+
+/// The lease is longer than the test, so only a release lets the second candidate lead.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_native_sidecar_hands_over_at_once_if_the_port_of_its_application_is_closed() {
+    let server = Container::start().await;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    let routes = axum::Router::new().fallback(async || "");
+    let application = tokio::spawn(axum::serve(listener, routes).into_future());
+    let settings = [
+        ("QUORATE_APP_HEALTH_URL", &*url),
+        ("QUORATE_APP_EXITS_FIRST", "1"),
+        ("QUORATE_SESSION_TTL_MS", "600000"),
+        GRACE,
+    ];
+    let sidecar = first(server.address, &settings).await;
+    believed_until(true, &sidecar, "/v1/elections/e").await;
+    second(&server).await;
+    application.abort();
+    application.await.unwrap_err();
+    sidecar.shutdown.trigger();
+    until_second_leads(&server, "e").await;
+}

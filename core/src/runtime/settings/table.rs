@@ -206,6 +206,8 @@ settings! {
     app_pid: Option<u32> { "QUORATE_APP_PID" "PID" Fallback::None, SERVE }
     /// URL that returns 2xx while the application is alive (election sidecar)
     app_health_url: Option<HttpUrl> { "QUORATE_APP_HEALTH_URL" "URL" Fallback::None, SERVE }
+    /// the application exits before the sidecar stops, so a closed app_health_url then ends its leadership at once (election sidecar)
+    app_exits_first: bool { "QUORATE_APP_EXITS_FIRST" "BOOL" Fallback::Text("0"), SERVE }
     /// election in which the sidecar campaigns for the application, and whose leader / returns (election sidecar)
     election: Option<String> { "QUORATE_ELECTION" "NAME" Fallback::None, SERVE }
     /// duration of the sidecar's session, after which another candidate takes over from a dead host; 10000 with a store (election sidecar)

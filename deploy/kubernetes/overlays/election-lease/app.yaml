@@ -56,6 +56,8 @@ spec:
             - { name: QUORATE_CANDIDATE_ID, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             # The sidecar campaigns while this URL returns 2xx.
             - { name: QUORATE_APP_HEALTH_URL, value: "http://127.0.0.1:8080/healthz" }
+            # If that port is closed when the sidecar stops, the next leader follows at once, and not after the TTL.
+            - { name: QUORATE_APP_EXITS_FIRST, value: "1" }
           # These probes do not depend on the API server, so its outage restarts no pod.
           startupProbe:
             httpGet: { path: /startupz, port: 7171 }

@@ -34,6 +34,7 @@ use std::fmt::Display;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -73,6 +74,8 @@ pub(super) struct AppMonitor {
     /// The number of event streams that the application has open. `None` if streams are no proof.
     streams: Option<Mutex<usize>>,
     drain: Option<DrainMethod>,
+    /// The health URL, if the application exits before the sidecar shuts down.
+    closed_at_exit: Option<Uri>,
     http: Client<HttpConnector, Full<VecDeque<u8>>>,
 }
 
@@ -91,11 +94,17 @@ impl AppMonitor {
                 "with a roles file, the sidecar campaigns only for an application that it watches: set QUORATE_APP_PID (--app-pid) or QUORATE_APP_HEALTH_URL (--app-health-url)",
             ));
         }
+        if settings.app_exits_first && health.is_none() {
+            return Err(Failure::config(
+                "app_exits_first needs app_health_url, whose closed port confirms the exit",
+            ));
+        }
         let app = Arc::new(Self {
             liveness: watch::Sender::new(AppLiveness::Unproven),
             is_proven: watch::Sender::new(false),
             streams: (!is_watched && !has_roles).then(Mutex::default),
             drain: drain_method(settings)?,
+            closed_at_exit: health.clone().filter(|_| settings.app_exits_first),
             http: Client::builder(TokioExecutor::new()).build_http(),
         });
         if process.is_some() && health.is_none() {
@@ -214,6 +223,22 @@ impl AppMonitor {
                     self.set(AppLiveness::Failing);
                 }
             }
+        }
+    }
+
+    /// Begins the shutdown of the sidecar. Kubernetes stops a native sidecar after the application, but also when its own liveness
+    /// probe fails. The closed port tells the two apart.
+    pub(super) async fn begin_stop(&self) {
+        self.set(AppLiveness::Stopping);
+        let Some(health) = &self.closed_at_exit else {
+            return;
+        };
+        let host = health.host().unwrap_or_default().trim_matches(['[', ']']);
+        let connect = TcpStream::connect((host, health.port_u16().unwrap_or(80)));
+        if let Ok(Err(error)) = timeout(CHECK_EVERY, connect).await
+            && error.kind() == std::io::ErrorKind::ConnectionRefused
+        {
+            self.set(AppLiveness::Gone);
         }
     }
 

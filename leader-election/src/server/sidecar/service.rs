@@ -88,7 +88,7 @@ impl SidecarService {
 
     /// Asks the application to drain, and ends each session when the application no longer relies on it.
     pub(super) async fn stop(&self) {
-        self.app.set(AppLiveness::Stopping);
+        self.app.begin_stop().await;
         let mut ends = Vec::new();
         for session in self.sessions.all() {
             for lease in session.leases() {
