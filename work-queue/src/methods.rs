@@ -70,6 +70,8 @@ macro_rules! methods {
                     [check: Ok(()), apply: cancel_run(&pipeline, run)];
                 retry_run RetryRunRequest Done = RetryRun { pipeline, run }
                     [check: Ok(()), apply: retry_run(&pipeline, run)];
+                resume_run ResumeRunRequest Done = ResumeRun { pipeline, run, from, key }
+                    [check: key.as_ref().map_or(Ok(()), |key| text("key", key)), apply: resume_run((&pipeline, run), from.as_ref(), key)];
                 emit EmitRequest CountResponse = Emit { lease, session, first, items }
                     [check: pipeline::items(items), apply: emit((lease, session), first, items)];
                 configure_blobs ConfigureBlobsRequest Done = ConfigureBlobs { settings }

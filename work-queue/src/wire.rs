@@ -375,14 +375,17 @@ messages! {
     } + fencing_token |lease| { lease.id.token().0 }
     Completion = Complete { result result_is_json outputs log handover }
     PipelineSpec = PipelineSpec { name stages retention_ms }
-    Stage = Stage { name kind from queue command http label values drop_exit_code routes shards group job }
+    Stage = Stage { name kind from queue command http label values drop_exit_code routes shards group job emits }
     StageJob = StageJob { priority max_attempts concurrency_key fairness_key weight requires idempotent }
     PipelineView = Pipeline { name version spec, created = created_ms }
     Item = Item { payload payload_is_json inputs labels }
     NewRun = NewRun { key items open fingerprint key_window_ms traceparent }
     Handover = Handover { drop routes }
     StageInfo = StageInfo { pipeline version run name kind path emitted drop_exit_code }
-    RunView = Run { id pipeline version key state items open stages eta_ms revision, created = created_ms, finished = finished_ms }
+    RunView = Run {
+        id pipeline version key state items open stages eta_ms revision fingerprint,
+        created = created_ms, finished = finished_ms, requested = requested_ms
+    }
     StageView = StageStatus { name kind queue state items_in items_out dropped counts skipped dead_jobs per_second eta_ms }
     ItemView = RunItem { stage path item }
     Settle = Settlement { lease session, settlement = outcome }

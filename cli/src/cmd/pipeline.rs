@@ -8,6 +8,7 @@ use crate::output::Output;
 use crate::pipeline::definition::{self, Definition};
 use crate::pipeline::input::Start;
 use crate::pipeline::results::Results;
+use crate::pipeline::resume::Resume;
 use crate::pipeline::{graph, watch::watch_run};
 use crate::runtime::block_on;
 use crate::view::{List, nodes};
@@ -81,8 +82,15 @@ A filter keeps its item with exit code 0, and drops it with 1 or its drop_exit_c
         results: Results,
     },
     /// Run the dead jobs of a run again
-    #[command(after_help = "Example:\n  quorate pipeline retry words r10000000000000003")]
-    Retry(WithClient<RunArgs>),
+    #[command(
+        after_help = "Examples:\n  quorate pipeline retry words r10000000000000003\n  quorate pipeline retry words.toml --resume"
+    )]
+    Retry {
+        #[command(flatten)]
+        run: WithClient<RunArgs>,
+        #[command(flatten)]
+        resume: Resume,
+    },
     /// Cancel a run and its jobs
     #[command(
         after_help = "Example:\n  quorate pipeline cancel words r10000000000000003",
@@ -156,7 +164,7 @@ struct RunArgs {
     /// The pipeline
     #[arg(value_name = "FILE|NAME")]
     pipeline: String,
-    /// The run; by default the newest
+    /// The run; by default the one that was last started or asked for
     run: Option<RunId>,
 }
 
@@ -169,7 +177,8 @@ impl WithClient<RunArgs> {
             None => queue
                 .runs(name.as_str(), usize::MAX)
                 .await?
-                .pop()
+                .into_iter()
+                .max_by_key(|run| run.requested.unwrap_or(run.created))
                 .map(|run| run.id),
         };
         let none = format!("pipeline {name} has no run; start one with `quorate pipeline run`");
@@ -235,9 +244,10 @@ impl Pipeline {
                 let settings = connect::settings(&run.client)?;
                 results.run(&opened, &settings, output).await
             }),
-            Command::Retry(run) => block_on(async {
-                let (_, run) = run.open().await?;
-                run.retry().await?;
+            Command::Retry { run, resume } => block_on(async {
+                let definition = Definition::of(&run.args.pipeline)?;
+                let (queue, run) = run.open().await?;
+                resume.retry(&queue, &definition, &run, false).await?;
                 output.print(&run.view().await.map_err(Error::after_execution)?)
             }),
             Command::Cancel(run) => block_on(async {

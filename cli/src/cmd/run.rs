@@ -125,7 +125,9 @@ impl Run {
             let address = (&mut sidecar.started).await.ok()?;
             let ready = sidecar.serving.cancelled();
             if tokio::time::timeout(self.wait, ready).await.is_err() {
-                tracing::warn!("the sidecar is not ready; starting the application without waiting for it");
+                tracing::warn!(
+                    "the sidecar is not ready; starting the application without waiting for it"
+                );
             }
             Some(address)
         };

@@ -3,7 +3,7 @@
 use crate::errors::{Failure, Outcome};
 use quorate_core::files;
 use quorate_work_queue::{Code, Error, Name, PipelineSpec, PipelineView, Queue};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The limit on the size of a file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -14,6 +14,8 @@ pub(crate) struct Definition {
     pub(crate) name: Name,
     /// The checked content of the file.
     pub(crate) spec: Option<PipelineSpec>,
+    /// The directory of the file, or the current one.
+    pub(crate) dir: PathBuf,
 }
 
 impl Definition {
@@ -25,13 +27,14 @@ impl Definition {
             return Self::from_file(Path::new(argument));
         }
         let name = Name::new(argument).map_err(Error::from)?;
-        Ok(Self { name, spec: None })
+        let (spec, dir) = Default::default();
+        Ok(Self { name, spec, dir })
     }
 
     pub(crate) fn from_file(path: &Path) -> Outcome<Self> {
         let (name, spec) = read(path)?;
-        let spec = Some(spec);
-        Ok(Self { name, spec })
+        let (spec, dir) = (Some(spec), path.parent().unwrap_or(path).to_owned());
+        Ok(Self { name, spec, dir })
     }
 
     /// Stores the definition from the file, and returns the current version. An unchanged definition is not stored again, so that

@@ -2,6 +2,7 @@
 //! of a run from the definition and the input, so that the same command continues the same run.
 
 use super::definition::Definition;
+use super::resume::Resume;
 use super::watch::watch_run;
 use crate::connect;
 use crate::errors::{Failure, Outcome};
@@ -15,7 +16,7 @@ use quorate_core::output::Destination;
 use quorate_core::retry::{Backoff, lacks_room};
 use quorate_core::runtime::Settings;
 use quorate_core::text::hex;
-use quorate_work_queue::{Code, Item, NewRun, Queue, Run};
+use quorate_work_queue::{Item, Queue, Run};
 use sha2::{Digest as _, Sha256};
 use std::path::Path;
 use std::sync::Arc;
@@ -99,6 +100,8 @@ pub(crate) struct Start {
     /// If a run with this key exists, continue it; by default a hash of the pipeline and the input
     #[arg(long, value_name = "KEY")]
     key: Option<String>,
+    #[command(flatten)]
+    resume: Resume,
     /// Show the stages until the run is final; exits 0 only if it was completed
     #[arg(long)]
     watch: bool,
@@ -139,31 +142,8 @@ impl Start {
             false => None,
         };
         let fingerprint = fingerprint(&inputs, &items)?;
-        let before = match queue.pipeline(definition.name.as_str(), None).await {
-            Err(error) if error.code == Code::NotFound => None,
-            before => Some(before?.version),
-        };
-        let stored = definition.apply(queue).await?;
-        if before.is_some_and(|version| version != stored.version) {
-            Destination::Stderr.line(format_args!(
-                "the pipeline is now version {}; restart the workers of the stages whose commands have changed",
-                stored.version
-            ));
-        }
-        let spec = serde_json::to_vec(&stored.spec).unwrap_or_default();
-        let derived = || key("input", &[&spec, &fingerprint.to_le_bytes()]);
-        let mut new = NewRun::default();
-        new.key = Some(self.key.unwrap_or_else(derived).into());
-        (new.open, new.fingerprint) = (true, Some(fingerprint));
-        let run = queue.start_run(stored.name.as_str(), new).await?;
-        let view = run.view().await?;
-        if run.is_existing() {
-            // This is printed even without a terminal, because a script may expect a new run.
-            Destination::Stderr.line(format_args!(
-                "run {} has the same key and is {}; to start another run, pass another --key",
-                view.id, view.state
-            ));
-        }
+        let input = (self.key.as_deref(), fingerprint);
+        let (run, view) = self.resume.open(queue, &definition, input, false).await?;
         let feeding = async {
             if !view.open || view.state.is_final() {
                 return Ok(());

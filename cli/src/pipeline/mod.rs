@@ -4,6 +4,8 @@
 pub(crate) mod definition;
 pub(crate) mod graph;
 pub(crate) mod input;
+mod keys;
 pub(crate) mod results;
+pub(crate) mod resume;
 pub(crate) mod watch;
 pub(crate) mod watcher;

@@ -24,7 +24,8 @@ impl Render for Election {
             .field_if("token", self.lead.fencing_token)
             .field_if("locked until", self.locked_until.as_ref());
         let (Some(revision), Some(as_of)) = (&self.revision, &self.as_of) else {
-            let reason = "no response from the cluster or the store; the last known state may be stale";
+            let reason =
+                "no response from the cluster or the store; the last known state may be stale";
             return table.field("reason", reason);
         };
         let candidates = Table::of(&self.candidates)

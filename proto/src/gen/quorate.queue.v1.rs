@@ -1485,6 +1485,9 @@ pub struct Stage {
     pub group: ::core::option::Option<u32>,
     #[prost(message, optional, tag = "13")]
     pub job: ::core::option::Option<StageJob>,
+    /// Whether the stage passes on only the items that its jobs emit.
+    #[prost(bool, tag = "14")]
+    pub emits: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Route {
@@ -1683,6 +1686,19 @@ pub struct RetryRunRequest {
     pub run: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResumeRunRequest {
+    #[prost(string, tag = "1")]
+    pub pipeline: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "2")]
+    pub run: u64,
+    /// This stage and the later ones are repeated.
+    #[prost(string, optional, tag = "3")]
+    pub from: ::core::option::Option<::prost::alloc::string::String>,
+    /// Replaces the key of the run.
+    #[prost(string, optional, tag = "4")]
+    pub key: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetRunRequest {
     #[prost(string, tag = "1")]
     pub pipeline: ::prost::alloc::string::String,
@@ -1725,6 +1741,12 @@ pub struct Run {
     /// Increases with each change of the run.
     #[prost(uint64, tag = "12")]
     pub revision: u64,
+    /// When a client last resumed it, or asked for it again by its key.
+    #[prost(uint64, optional, tag = "13")]
+    pub requested_ms: ::core::option::Option<u64>,
+    /// The hash of its input. It is absent at machine level 1.
+    #[prost(fixed64, optional, tag = "14")]
+    pub fingerprint: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StageStatus {
@@ -3761,6 +3783,28 @@ pub mod queues_client {
                 .insert(GrpcMethod::new("quorate.queue.v1.Queues", "RetryRun"));
             self.inner.unary(req, path, codec).await
         }
+        /// Continues an unfinished run with the current version of its pipeline, and makes its dead jobs ready again.
+        pub async fn resume_run(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ResumeRunRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.queue.v1.Queues/ResumeRun",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.queue.v1.Queues", "ResumeRun"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Returns a run, and waits for its end or its next change if `wait_ms` is set.
         pub async fn get_run(
             &mut self,
@@ -4286,6 +4330,11 @@ pub mod queues_server {
         async fn retry_run(
             &self,
             request: tonic::Request<super::RetryRunRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
+        /// Continues an unfinished run with the current version of its pipeline, and makes its dead jobs ready again.
+        async fn resume_run(
+            &self,
+            request: tonic::Request<super::ResumeRunRequest>,
         ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
         /// Returns a run, and waits for its end or its next change if `wait_ms` is set.
         async fn get_run(
@@ -6730,6 +6779,49 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RetryRunSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.queue.v1.Queues/ResumeRun" => {
+                    #[allow(non_camel_case_types)]
+                    struct ResumeRunSvc<T: Queues>(pub Arc<T>);
+                    impl<T: Queues> tonic::server::UnaryService<super::ResumeRunRequest>
+                    for ResumeRunSvc<T> {
+                        type Response = super::Done;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ResumeRunRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::resume_run(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ResumeRunSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

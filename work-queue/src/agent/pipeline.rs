@@ -4,19 +4,19 @@
 use super::display::ProgressDisplay;
 use super::{Config, JobExecutor, JobHandler, StartError, serve};
 use crate::machine::{
-    Failure, Lease, PipelineSpec, PipelineView, Resources, Settlement, Stage, limits,
+    Failure, Lease, PipelineSpec, PipelineView, Resources, RunId, Settlement, Stage, limits,
 };
 use crate::pipeline::{Dispatcher, provides};
 use crate::queue::Queue;
 use crate::worker::{Context, Handler, WorkerReport};
 use async_trait::async_trait;
 use quorate_core::error::{Code, Error, Kind};
+use quorate_core::lock;
 use quorate_core::types::Name;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use tokio_util::sync::CancellationToken;
 
 /// Runs the stages `names` of a checked definition, or all that have a command or an endpoint, like [`run`](super::run). Each
@@ -52,7 +52,7 @@ pub async fn run_stages(
         let handler = VersionCheck {
             handler,
             stage: stage.clone(),
-            run: AtomicU64::new(0),
+            checked: Mutex::default(),
         };
         dispatcher.add(stage, Arc::new(handler));
     }
@@ -191,24 +191,25 @@ fn compare(
 struct VersionCheck {
     handler: JobHandler,
     stage: Stage,
-    /// The last run whose version has passed the comparison. The number of the version would not identify a definition, because
-    /// the numbers can start again after a pipeline is deleted.
-    run: AtomicU64,
+    /// The last run and version that have passed the comparison. The version alone would not identify a definition, because the
+    /// numbers can start again after a pipeline is deleted.
+    checked: Mutex<(RunId, u64)>,
 }
 
 impl VersionCheck {
     async fn check(&self, lease: &Lease) -> Result<(), Error> {
-        let checked = self.run.load(Ordering::Relaxed);
-        let Some(info) = lease.stage.as_ref().filter(|info| info.run.0 != checked) else {
+        let checked = *lock(&self.checked);
+        let info = lease.stage.as_ref();
+        let Some(info) = info.filter(|info| (info.run, info.version) != checked) else {
             return Ok(());
         };
         let (queue, name) = (&self.handler.queue, &info.pipeline);
         let stored = queue.pipeline(name.as_str(), Some(info.version)).await?;
         if let Some(stage) = stored.spec.stages.iter().find(|it| it.name == info.name) {
-            let remedy = "start a worker with the file of that version, or end the run with `quorate pipeline cancel` and start a new one";
+            let remedy = "start a worker with the file of that version, or move the run to the stored version with `quorate pipeline retry --resume`";
             compare(name, stage, Some(&self.stage), info.version, remedy)?;
         }
-        self.run.store(info.run.0, Ordering::Relaxed);
+        *lock(&self.checked) = (info.run, info.version);
         Ok(())
     }
 }
@@ -265,7 +266,7 @@ mod tests {
         let own = VersionCheck {
             handler: handler.unwrap(),
             stage: stage("old"),
-            run: AtomicU64::new(0),
+            checked: Mutex::default(),
         };
         for program in ["old", "new"] {
             let mut spec = PipelineSpec::new(vec![stage(program)]);

@@ -155,6 +155,7 @@ fn objects(command: &Command) -> String {
             Some(&**worker)
         }
         Command::FeedRun { pipeline, run, .. }
+        | Command::ResumeRun { pipeline, run, .. }
         | Command::CancelRun { pipeline, run }
         | Command::RetryRun { pipeline, run } => return format!("{pipeline}, run {run}"),
         Command::Settle { settle, .. } if !settle.is_empty() => {

@@ -188,6 +188,7 @@ fn options(pipeline: &Name, stage: &mut Stage) -> Result<(), Error> {
         ("command", !stage.command.is_empty(), has_jobs, with_jobs),
         ("http", stage.http.is_some(), has_jobs, with_jobs),
         ("http", stage.http.is_some(), stage.command.is_empty(), "a stage without a command"),
+        ("emits", stage.emits, has_jobs && kind.emits(), "a stage with jobs that is no filter, splitter or reduce stage"),
         ("job", stage.job != StageJob::default(), has_jobs, "a stage with jobs"),
     ];
     for (field, is_set, fits, stages) in fields {

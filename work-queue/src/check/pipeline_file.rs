@@ -88,6 +88,8 @@ struct StageFields {
     group: Option<u32>,
     #[serde(default)]
     job: StageJob,
+    #[serde(default)]
+    emits: bool,
 }
 
 fn one_or_more<'de, D: Deserializer<'de>, T: Deserialize<'de>>(

@@ -67,6 +67,15 @@ impl StageLink {
 }
 
 impl Job {
+    /// Returns the item as its stage has received it, if the job belongs to a run.
+    pub(super) fn item_in_transit(&self) -> Option<ItemInTransit> {
+        let shards = self.sharing().requires.labels_of(Stage::SHARD);
+        Some(ItemInTransit {
+            shard: shards.and_then(|it| it.first().cloned()),
+            ..ItemInTransit::new(self.stage()?.path.clone(), self.item())
+        })
+    }
+
     fn item(&self) -> ItemRow {
         let job = self.as_enqueued();
         ItemRow {
@@ -340,6 +349,12 @@ impl QueueStateMachine {
             InvalidArgument,
             "stage {name} is a {kind} stage, whose jobs cannot emit items; use a stage of kind `map`"
         );
+        ensure!(
+            items.is_empty()
+                || lease.token().0 > self.pipelines.run(run).stages[link.stage].changed,
+            InvalidArgument,
+            "the command of stage {name} has changed since this attempt began; fail the attempt, so that the next one runs the new command"
+        );
         let forgets = planted::is_active(Bug::EmittedAgain) && job.attempts() > 1 && first == 0;
         let first = if forgets { link.emitted } else { first };
         let (duplicates, emitted) = count_duplicates(link.emitted, first, items.len())?;
@@ -411,7 +426,7 @@ impl QueueStateMachine {
         }
         let mut plan = Plan::new(&spec, run.traceparent.clone());
         match stage.kind {
-            _ if handover.drop => plan.effects.push((index, Effect::Dropped)),
+            _ if handover.drop || stage.emits => plan.effects.push((index, Effect::Dropped)),
             StageKind::Reduce => {
                 let purpose = Purpose::Round(run.stages[index].round);
                 plan.effects

@@ -50,6 +50,7 @@ mod quota;
 mod redrive;
 mod requester;
 mod restore;
+mod resume;
 mod retry;
 mod retry_policy;
 mod rows;

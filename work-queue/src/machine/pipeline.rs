@@ -75,6 +75,8 @@ pub(super) struct RunRow {
     pub(super) next_job: Option<RunJob>,
     /// Increases with each change of the run. It is unrelated to the revisions in `history`.
     pub(super) revision: u64,
+    /// When a client last resumed it, or asked for it by its key.
+    pub(super) requested: Option<LogTime>,
 }
 
 /// A stage in a run.
@@ -93,6 +95,10 @@ pub(super) struct StageRow {
     pub(super) started: Option<LogTime>,
     /// When it passed on its last item.
     pub(super) finished: Option<LogTime>,
+    /// The counter of IDs when its command was last replaced. Leases up to this number run an older one.
+    pub(super) changed: u64,
+    /// The counter of IDs when it was last repeated. Jobs up to this number no longer count.
+    pub(super) repeated: u64,
 }
 
 /// The place of a job in its run.

@@ -61,6 +61,10 @@ impl QueueStateMachine {
                     IdempotencyMismatch,
                     "key: run {id} has the same key and another input; use another key, or cancel that run"
                 );
+                // A key with a window is that of a watcher, which asks for all of its runs again at each start.
+                if ctx.level >= limits::DISK_LEVEL && new.key_window_ms.is_none() {
+                    self.run_mut(id).requested = Some(ctx.time);
+                }
                 return Ok(Reply::Run(id, true));
             }
             if let Some(id) = self.windows.get(&window(name, key), ctx.time) {
@@ -123,6 +127,7 @@ impl QueueStateMachine {
             needs_sweep: false,
             next_job: None,
             revision: 0,
+            requested: None,
         };
         assert!(self.link_run(id, run), "a new run has a new ID: {id}");
         self.execute_plan(ctx, id, plan);

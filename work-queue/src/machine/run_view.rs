@@ -155,6 +155,8 @@ impl QueueStateMachine {
             finished: run.finished,
             eta_ms: eta_ms.filter(|_| state == RunState::Running),
             revision: run.revision,
+            requested: run.requested,
+            fingerprint: self.values.is_active().then_some(run.fingerprint),
         }
     }
 

@@ -308,6 +308,22 @@ impl Run {
         self.queue.done(Command::RetryRun { pipeline, run }).await
     }
 
+    /// Continues an unfinished run with the current version of its pipeline, and makes its dead jobs ready again. Completed jobs are
+    /// kept, except those of the stage `from` and the later ones. `key` replaces the key of the run.
+    ///
+    /// # Errors
+    /// `invalid_argument` if the version has another [graph](crate::PipelineSpec::has_graph_of), or if an unfinished job has emitted
+    /// items with a command that has changed, and its stage is not repeated.
+    pub async fn resume(&self, from: Option<&str>, key: Option<&str>) -> Result<(), Error> {
+        let resume = Command::ResumeRun {
+            pipeline: self.pipeline.clone(),
+            run: self.id,
+            from: from.map(Name::new).transpose()?,
+            key: key.map(Into::into),
+        };
+        self.queue.done(resume).await
+    }
+
     fn query(&self, revision: Option<u64>, wait_ms: u64) -> Query {
         Query::Run {
             pipeline: self.pipeline.clone(),

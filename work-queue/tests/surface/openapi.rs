@@ -47,6 +47,7 @@ const ROUTES: &[&str] = &[
     "GET /v1/pipelines/{pipeline}/runs/{run}",
     "POST /v1/pipelines/{pipeline}/runs/{run}/items",
     "POST /v1/pipelines/{pipeline}/runs/{run}/cancel",
+    "POST /v1/pipelines/{pipeline}/runs/{run}/resume",
     "POST /v1/pipelines/{pipeline}/runs/{run}/retry",
     "GET /v1/pipelines/{pipeline}/runs/{run}/results",
     "GET /v1/jobs/{job}/items",

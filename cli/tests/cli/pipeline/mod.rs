@@ -3,6 +3,7 @@
 mod docs;
 mod emit;
 mod files;
+mod resume;
 mod runs;
 mod stages;
 mod watch_dir;

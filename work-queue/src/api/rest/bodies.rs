@@ -383,6 +383,15 @@ bodies! {
         #[serde(default)] close: bool,
     }
 
+    /// The options with which a run continues.
+    #[derive(Default)]
+    ResumeRun {
+        /// This stage and the later ones are repeated.
+        from: Option<Name>,
+        /// Replaces the key of the run.
+        #[schema(value_type = Option<String>)] key: Option<Arc<str>>,
+    }
+
     /// Items that a running job passes to the next stages.
     Emit {
         /// The index of the first item. Items at indexes that any attempt has emitted are ignored, and a gap is rejected.

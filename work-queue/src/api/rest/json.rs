@@ -406,7 +406,7 @@ shows! {
     pub Run of RunView: |run| {
         id: RunId,
         pipeline: Name,
-        /// The version of the pipeline that was current when the run started.
+        /// The version of the pipeline that was current when the run started or was last resumed.
         version: u64,
         #[schema(value_type = Option<String>)] key: Option<Arc<str>>,
         state: RunState,

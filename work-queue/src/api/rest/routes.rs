@@ -274,6 +274,11 @@ routes! {
         /// Makes the dead jobs of a run ready again.
         post "/v1/pipelines/{pipeline}/runs/{run}/retry" retry_run (pipeline: Name, run: RunId) -> 200 Run: |call|
             call.change(Command::RetryRun { pipeline: pipeline.clone(), run }, Query::run(pipeline, run), Answer::run).await;
+        /// Continues an unfinished run with the current version of its pipeline, and makes its dead jobs ready again.
+        post "/v1/pipelines/{pipeline}/runs/{run}/resume" resume_run (pipeline: Name, run: RunId) {body: OptionalJson<ResumeRun>} -> 200 Run: |call| {
+            let resume = Command::ResumeRun { pipeline: pipeline.clone(), run, from: body.from, key: body.key };
+            call.change(resume, Query::run(pipeline, run), Answer::run).await
+        };
         /// Lists the items that have left the last stages of a run, by stage and in order.
         get "/v1/pipelines/{pipeline}/runs/{run}/results" run_results (pipeline: Name, run: RunId) [page: PageQuery] -> 200 Page<RunItem>: |call|
             call.show(Query::RunResults { pipeline, run, from: page_start(page.page_token)?, limit: page.page_size }, Answer::items).await;

@@ -536,3 +536,44 @@ fn a_run_shows_its_rate_and_its_remaining_time_and_wakes_waiting_queries() {
     let view = rig.run_view(run);
     assert_eq!((view.stages[0].per_second, view.eta_ms), (0.5, Some(6_000)));
 }
+
+fn resume(rig: &mut Rig, run: RunId, from: Option<&str>) -> Result<Reply, Error> {
+    rig.run(Command::ResumeRun {
+        pipeline: name(PIPELINE),
+        run,
+        from: from.map(name),
+        key: None,
+    })
+}
+
+#[test]
+fn an_attempt_with_a_replaced_command_cannot_emit_and_another_graph_is_refused() {
+    let (mut rig, run) = started("map", "x");
+    let old = rig.lease_one();
+    let version = |kind| {
+        let next = json!({"name": "next", "kind": kind, "from": ["first"]});
+        spec(json!([{"name": "first", "queue": "q", "command": ["new"]}, next]))
+    };
+    rig.put_pipeline(version("join"));
+    assert_eq!(code(resume(&mut rig, run, None)), Code::InvalidArgument);
+    rig.put_pipeline(version("map"));
+    resume(&mut rig, run, None).unwrap();
+    assert_eq!(code(rig.emit(old.id, 0, items("a"))), Code::InvalidArgument);
+    rig.settle(old.id, fail("stopped")).unwrap();
+    let new = rig.lease_one();
+    assert_eq!(new.stage.as_ref().unwrap().version, 3);
+    assert_eq!(rig.emit(new.id, 0, items("b")), Ok(1));
+}
+
+#[test]
+fn a_stage_whose_jobs_are_no_longer_stored_is_not_repeated() {
+    let (mut rig, run) = started("map", "x y");
+    let lease = rig.lease_one();
+    rig.settle(lease.id, complete("r")).unwrap();
+    rig.pass(2 * 86_400_000);
+    rig.drain();
+    let error = resume(&mut rig, run, Some("first")).unwrap_err();
+    assert!(error.detail.contains("no longer stored"), "{error}");
+    resume(&mut rig, run, Some("next")).unwrap();
+    assert_eq!(rig.run_view(run).stages[1].counts.ready, 1);
+}

@@ -301,6 +301,14 @@ pub enum Command {
         names: Vec<Arc<str>>,
         usage: Option<BlobUsage>,
     },
+    /// Moves an unfinished run to the current version of its pipeline, and makes its dead jobs ready again. With `from`, that stage and
+    /// the later ones are repeated. `key` replaces the key of the run.
+    ResumeRun {
+        pipeline: Name,
+        run: RunId,
+        from: Option<Name>,
+        key: Option<Arc<str>>,
+    },
     /// Stores a number and returns the previous one.
     #[cfg(feature = "next-level")]
     Mark {
@@ -378,6 +386,7 @@ impl Command {
             Self::Configure { .. }
             | Self::PutSchedule { .. }
             | Self::PutPipeline { .. }
+            | Self::ResumeRun { .. }
             | Self::Checkpoint { .. }
             | Self::QuarantineWorker { .. }
             | Self::OpenSession { .. } => Growth::Continues,
@@ -427,6 +436,7 @@ impl Command {
             }
             Self::StartRun { pipeline, .. } => (Role::Producer, Target::Named(pipeline)),
             Self::FeedRun { pipeline, run, .. }
+            | Self::ResumeRun { pipeline, run, .. }
             | Self::CancelRun { pipeline, run }
             | Self::RetryRun { pipeline, run } => (Role::Producer, Target::Run(pipeline, *run)),
             Self::Settle {
@@ -521,6 +531,7 @@ impl Command {
             | Self::FeedRun { .. }
             | Self::CancelRun { .. }
             | Self::RetryRun { .. }
+            | Self::ResumeRun { .. }
             | Self::DeleteQueue { .. }
             | Self::ExpireLeases { .. }
             | Self::RevokeLeases { .. }

@@ -5,6 +5,12 @@ use super::Command;
 impl Command {
     /// Returns the name of a field or an operation that needs machine level 2, if the command uses one.
     pub(crate) fn level_2_feature(&self) -> Option<&'static str> {
-        None
+        match self {
+            Self::ResumeRun { .. } => Some("resuming a run"),
+            Self::PutPipeline { spec, .. } if spec.stages.iter().any(|it| it.emits) => {
+                Some("emits")
+            }
+            _ => None,
+        }
     }
 }

@@ -88,6 +88,8 @@ pub const EVENTS_KEPT_MAX: usize = 32_768;
 /// length of a name or label.
 pub const RESOURCES_MAX: usize = 16;
 pub const RESOURCE_LABELS_MAX: usize = 32;
+/// The jobs and items that the repetition of stages replaces. One log entry does all of that work.
+pub const REPEATED_MAX: usize = 20_000;
 pub const RESOURCE_NAME_BYTES_MAX: usize = 128;
 /// Maximum number of resources and labels in all distinct sets of requirements in a queue. Jobs that wait, run or are dead count.
 /// The limit exists because the choice of each job compares all of these sets with the resources of the worker.

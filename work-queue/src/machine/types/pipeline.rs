@@ -73,6 +73,9 @@ pub struct Stage {
     pub group: Option<u32>,
     #[serde(default)]
     pub job: StageJob,
+    /// Whether the stage passes on only the items that its jobs emit. Otherwise, the result of a job that emits nothing is an item.
+    #[serde(default)]
+    pub emits: bool,
 }
 
 /// The function of a stage.
@@ -146,6 +149,23 @@ impl PipelineSpec {
         }
     }
 
+    /// Whether two checked definitions have the same stages, queues and rules, so that a run can move from one to the other. Their
+    /// commands and the options of their jobs may differ.
+    pub fn has_graph_of(&self, other: &Self) -> bool {
+        let node = |stage: &Stage| Stage {
+            command: Vec::new(),
+            http: None,
+            drop_exit_code: None,
+            job: StageJob::default(),
+            emits: false,
+            ..stage.clone()
+        };
+        self.stages
+            .iter()
+            .map(node)
+            .eq(other.stages.iter().map(node))
+    }
+
     /// Returns the index of each stage that receives the items of `source`, with the position of `source` in its `from`.
     pub(crate) fn consumers(&self, source: usize) -> impl Iterator<Item = (usize, u32)> {
         let name = &self.stages[source].name;
@@ -187,6 +207,7 @@ impl Stage {
             shards: None,
             group: None,
             job: StageJob::default(),
+            emits: false,
         }
     }
 
@@ -199,6 +220,11 @@ impl Stage {
                 self.queue.is_some() || self.is_runnable()
             }
         }
+    }
+
+    /// Whether two stages have the same command and URL.
+    pub fn has_work_of(&self, other: &Self) -> bool {
+        (&self.command, &self.http) == (&other.command, &other.http)
     }
 
     /// Whether the stage has a command or a URL.

@@ -177,7 +177,7 @@ pub enum StageState {
 pub struct RunView {
     pub id: RunId,
     pub pipeline: Name,
-    /// The version of the pipeline that was current when the run started.
+    /// The version of the pipeline that was current when the run started or was last resumed.
     pub version: u64,
     pub key: Option<Arc<str>>,
     pub state: RunState,
@@ -192,6 +192,10 @@ pub struct RunView {
     pub eta_ms: Option<u64>,
     /// Increases with each change of the run.
     pub revision: u64,
+    /// When a client last resumed it, or asked for it again by its key.
+    pub requested: Option<LogTime>,
+    /// The hash of its input, see [`NewRun::fingerprint`]. It is absent at machine level 1.
+    pub fingerprint: Option<u64>,
 }
 
 /// A stage in a run.

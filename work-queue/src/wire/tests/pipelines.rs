@@ -29,7 +29,7 @@ proptest! {
         let stage = Stage {
             from: vec![name()], queue: Some(name()), command: vec![word.to_string()], http: Some("h".into()),
             label: Some("l".into()), values: vec!["v".into()], drop_exit_code: Some(1), shards: Some(2), group: Some(3),
-            routes: [(word.to_string(), name())].into(), job: options, ..Stage::new(other.clone(), kind)
+            routes: [(word.to_string(), name())].into(), job: options, emits: flag, ..Stage::new(other.clone(), kind)
         };
         let spec = PipelineSpec { name: Some(name()), stages: vec![stage], retention_ms: Some(a) };
         let item = Item { payload, payload_is_json: flag, inputs, labels };
@@ -40,6 +40,7 @@ proptest! {
         check_method::<_, pb::PutPipelineRequest>(Command::PutPipeline { pipeline: name(), spec: spec.clone().into() });
         check_method::<_, pb::StartRunRequest>(Command::StartRun { pipeline: name(), run: new.into() });
         check_method::<_, pb::FeedRunRequest>(Command::FeedRun { pipeline: name(), run, first, items: items(), close: flag });
+        check_method::<_, pb::ResumeRunRequest>(Command::ResumeRun { pipeline: name(), run, from: Some(other.clone()), key: key.clone() });
         check_method::<_, pb::EmitRequest>(Command::Emit { lease, session: Some(SessionId(a)), first, items: items() });
         check_method::<_, pb::StartRunResponse>(Reply::Run(run, flag));
         let from = Some(ItemPosition(first, vec![limit, 0]));
@@ -56,7 +57,7 @@ proptest! {
         }];
         let view = RunView {
             id: run, pipeline: name(), version: a, key, state: RunState::Held, items: first, open: flag, stages, created,
-            finished: None, eta_ms: Some(b), revision: c,
+            finished: None, eta_ms: Some(b), revision: c, requested: Some(created), fingerprint: Some(d),
         };
         check_method::<_, pb::ListRunsResponse>(Answer::Runs(vec![view], Some(run)));
     }

@@ -26,6 +26,8 @@ pub(super) enum Step {
     Expire(usize),
     Skip(usize),
     Retry,
+    /// Resumes the run with another version, from the stage with this index if there is one.
+    Resume(usize),
     Cancel,
     Restore,
 }
@@ -43,6 +45,7 @@ pub(super) fn case() -> impl Strategy<Value = Case> {
         10 => lease().prop_map(Step::Expire),
         10 => lease().prop_map(Step::Skip),
         5 => Just(Step::Retry),
+        6 => (0..8_usize).prop_map(Step::Resume),
         1 => Just(Step::Cancel),
         5 => Just(Step::Restore),
     ];
@@ -269,8 +272,40 @@ impl Driver {
                 }
             }
             Step::Retry => drop(self.rig.run(Command::RetryRun { pipeline, run })),
+            Step::Resume(from) => self.resume(from),
             Step::Cancel => drop(self.rig.run(Command::CancelRun { pipeline, run })),
             Step::Restore => self.restore(),
+        }
+    }
+
+    fn resume(&mut self, from: usize) {
+        let (pipeline, run) = (name(PIPELINE), self.run);
+        let rows = |rig: &Rig| rig.machine.pipelines.run(run).stages.clone();
+        let mut next = self.spec.clone();
+        next.retention_ms = Some(limits::RUN_RETENTION_MS - self.leases.len() as u64);
+        self.rig.put_pipeline(next);
+        let before = rows(&self.rig);
+        let resumed = self.rig.run(Command::ResumeRun {
+            pipeline,
+            run,
+            from: self.spec.stages.get(from).map(|it| it.name.clone()),
+            key: Some(text(&format!("key-{from}"))),
+        });
+        let after = rows(&self.rig);
+        let is_kept = |place: &Place| before[place.0].repeated == after[place.0].repeated;
+        self.jobs.retain(|place, _| is_kept(place));
+        self.skipped.retain(|place, _| is_kept(place));
+        match resumed {
+            // A repeated stage has no completed job.
+            Ok(_) => assert!(after.get(from).is_none_or(|it| it.counts.completed == 0)),
+            Err(error) if error.code == Code::AlreadySettled => {}
+            Err(error) => {
+                let first = &self.spec.stages[0];
+                assert!(
+                    first.kind == StageKind::Reduce || !first.has_jobs(),
+                    "{error}"
+                );
+            }
         }
     }
 

@@ -1,0 +1,215 @@
+//! Chooses the run that a command continues, and moves it to corrected commands.
+
+use super::definition::Definition;
+use super::keys::{RunKey, scripts};
+use crate::errors::{Failure, Outcome};
+use clap::Args;
+use quorate_core::output::Destination;
+use quorate_core::text::count;
+use quorate_work_queue::{Code, Name, NewRun, PipelineView, Queue, Run, RunState, RunView};
+
+/// The options that continue a run with the current commands.
+#[derive(Debug, Args)]
+#[group(skip)]
+pub(crate) struct Resume {
+    /// Continue an unfinished run with the current commands, and retry its dead jobs; completed jobs are kept
+    #[arg(long)]
+    resume: bool,
+    /// Like --resume, but also repeat this stage and the later ones
+    #[arg(long, value_name = "STAGE")]
+    from: Option<Name>,
+}
+
+fn say(text: impl std::fmt::Display) {
+    // This is printed even without a terminal, because a script may expect a new run.
+    Destination::Stderr.line(text);
+}
+
+impl Resume {
+    fn is_requested(&self) -> bool {
+        self.resume || self.from.is_some()
+    }
+
+    /// Stores the definition, and returns the run for an input. That is a new one, unless a run has the same key or can be resumed.
+    /// A local run is resumed without a request, and has no workers that its user must restart.
+    pub(super) async fn open(
+        &self,
+        queue: &Queue,
+        definition: &Definition,
+        (own_key, fingerprint): (Option<&str>, u64),
+        is_local: bool,
+    ) -> Outcome<(Run, RunView)> {
+        let stored = store(queue, definition, is_local).await?;
+        let derived = RunKey::new(&stored.spec, &definition.dir, fingerprint);
+        let runs = match queue.runs(stored.name.as_str(), usize::MAX).await {
+            Err(error) if error.code == Code::Forbidden => Vec::new(),
+            runs => runs?,
+        };
+        let find = |matches: &dyn Fn(&RunView, &str) -> bool| {
+            let mut runs = runs.iter().filter(|it| it.state != RunState::Cancelled);
+            runs.rfind(|run| run.key.as_ref().is_some_and(|key| matches(run, key)))
+        };
+        let same = find(&|_, key| own_key.map_or(derived.matches(key), |own| own == key));
+        let similar = find(&|run, key| {
+            let has_input = RunKey::is_derived(key) && run.fingerprint == Some(fingerprint);
+            own_key.is_none()
+                && !run.state.is_final()
+                && (has_input || derived.has_commands_of(key))
+        });
+        let key_of = |run: &RunView| run.key.as_deref().map(str::to_owned);
+        let mut key = (own_key.map(str::to_owned).or(same.and_then(key_of)))
+            .unwrap_or_else(|| derived.text());
+        let mut is_resumed = false;
+        let unfinished = same.or(similar).filter(|run| {
+            !run.state.is_final() && run.fingerprint.is_none_or(|it| it == fingerprint)
+        });
+        if let Some(run) = unfinished {
+            let is_corrected = same.is_none() || run.version != stored.version;
+            if self.is_requested() || is_local || (run.state == RunState::Held && is_corrected) {
+                let resumed = self.resume(queue, (definition, &stored), run, Some(&key));
+                is_resumed = resumed.await?;
+            }
+            // A script can be corrected during a run.
+            let own = key_of(run).filter(|it| derived.has_commands_of(it));
+            key = own.filter(|_| !is_resumed).unwrap_or(key);
+        } else if let (Some(from), Some(run)) = (&self.from, same) {
+            return Err(Failure::refused(format!(
+                "--from {from}: run {} is completed, and only an unfinished run can repeat stages; pass another --key for a new run",
+                run.id
+            )));
+        }
+        let mut new = NewRun::default();
+        new.key = Some(key.into());
+        (new.open, new.fingerprint) = (true, Some(fingerprint));
+        let run = queue.start_run(stored.name.as_str(), new).await?;
+        let view = run.view().await?;
+        if run.is_existing() && !is_resumed {
+            say(format_args!(
+                "run {} has the same key and is {}; to start another run, pass another --key",
+                view.id, view.state
+            ));
+        } else if self.is_requested() && !is_resumed {
+            say("no unfinished run has this input, so a new one has started");
+        }
+        Ok((run, view))
+    }
+
+    /// Runs the dead jobs of a run again, with the current commands if that is requested.
+    pub(crate) async fn retry(
+        &self,
+        queue: &Queue,
+        definition: &Definition,
+        run: &Run,
+        is_local: bool,
+    ) -> Outcome {
+        let view = run.view().await?;
+        if !self.is_requested() {
+            run.retry().await?;
+            let current = queue.pipeline(definition.name.as_str(), None).await;
+            let is_outdated = |it: &PipelineView| {
+                it.version != view.version || definition.spec.iter().any(|own| *own != it.spec)
+            };
+            if current.is_ok_and(|it| is_outdated(&it)) {
+                say("the run keeps its old commands; --resume continues it with the current ones");
+            }
+            return Ok(());
+        }
+        let stored = store(queue, definition, is_local).await?;
+        let is_derived = view.key.as_deref().is_some_and(RunKey::is_derived);
+        let key = view.fingerprint.filter(|_| is_derived);
+        let key = key.map(|it| RunKey::new(&stored.spec, &definition.dir, it).text());
+        let resumed = self.resume(queue, (definition, &stored), &view, key.as_deref());
+        resumed.await.map(drop)
+    }
+
+    /// Moves a run to the stored version. Returns false if that is impossible and was not requested.
+    async fn resume(
+        &self,
+        queue: &Queue,
+        (definition, stored): (&Definition, &PipelineView),
+        before: &RunView,
+        key: Option<&str>,
+    ) -> Outcome<bool> {
+        let (name, id) = (stored.name.as_str(), before.id);
+        let old = queue.pipeline(name, Some(before.version)).await?.spec;
+        if !self.is_requested() && !stored.spec.has_graph_of(&old) {
+            say(format_args!(
+                "run {id} has other stages, so it is not continued; `quorate pipeline cancel {name} {id}` ends it"
+            ));
+            return Ok(false);
+        }
+        let run = queue.open_run(name, id)?;
+        match run.resume(self.from.as_ref().map(Name::as_str), key).await {
+            Err(error) if error.code == Code::LevelNotActive && !self.is_requested() => {
+                say(format_args!("run {id} is not resumed: {}", error.detail));
+                return Ok(false);
+            }
+            // It has ended meanwhile, with the old commands.
+            Err(error) if error.code == Code::AlreadySettled && !self.is_requested() => {
+                return Ok(false);
+            }
+            resumed => resumed?,
+        }
+        let has_new_scripts = key.is_some()
+            && before
+                .fingerprint
+                .zip(before.key.as_deref())
+                .is_some_and(|(input, key)| {
+                    RunKey::is_derived(key)
+                        && !RunKey::new(&old, &definition.dir, input).matches(key)
+                });
+        let is_changed = stored
+            .spec
+            .stages
+            .iter()
+            .zip(&old.stages)
+            .map(|(new, old)| {
+                !new.has_work_of(old)
+                    || (has_new_scripts && !scripts(new, &definition.dir).is_empty())
+            });
+        let after = run.view().await?;
+        say(summary(before, &after, &Vec::from_iter(is_changed)));
+        Ok(true)
+    }
+}
+
+/// Stores the definition, and returns the current version.
+async fn store(queue: &Queue, definition: &Definition, is_local: bool) -> Outcome<PipelineView> {
+    let before = match queue.pipeline(definition.name.as_str(), None).await {
+        Err(error) if error.code == Code::NotFound => None,
+        before => Some(before?.version),
+    };
+    let stored = definition.apply(queue).await?;
+    if before.is_some_and(|version| version != stored.version) && !is_local {
+        say(format_args!(
+            "the pipeline is now version {}; restart the workers of the stages whose commands have changed",
+            stored.version
+        ));
+    }
+    Ok(stored)
+}
+
+/// Says which jobs a resumed run has kept. `is_changed` is true for each stage with another command or script.
+fn summary(before: &RunView, after: &RunView, is_changed: &[bool]) -> String {
+    let mut text = format!("run {} continues with version {}", after.id, after.version);
+    for ((old, new), is_changed) in before.stages.iter().zip(&after.stages).zip(is_changed) {
+        let (name, completed) = (&old.name, old.counts.completed);
+        let kept = count(completed, "completed job");
+        let mut parts = Vec::new();
+        if new.counts.completed < completed {
+            parts.push(format!("repeats {kept}"));
+        } else if completed > 0 && *is_changed {
+            parts.push(format!(
+                "keeps {kept} from the old command, which `--from {name}` would repeat"
+            ));
+        } else if completed > 0 {
+            parts.push(format!("keeps {kept}"));
+        }
+        let dead = old.counts.dead - old.skipped;
+        parts.extend((dead > 0).then(|| format!("retries {}", count(dead, "dead job"))));
+        if !parts.is_empty() {
+            text += &format!("\n  stage {name} {}", parts.join(", and "));
+        }
+    }
+    text
+}
