@@ -5,6 +5,7 @@
 //! however the agent is scheduled. First come the lines, or the entries that were renamed into the directory, in the order in
 //! which the command produced them. The other entries follow by name after exit code 0. They are not emitted as soon as they are
 //! closed, because a command that crashes closes its incomplete files too, and the next attempt could not replace the item.
+//! An entry that was written in place stays one of the others if a rename replaces it.
 
 use super::attempt::Attempt;
 use super::files::{self, io_failure};

@@ -33,6 +33,24 @@ fn items_start_while_their_command_runs_and_a_second_attempt_does_not_repeat_the
     assert_eq!(bench.results(), expected);
 }
 
+/// `sed -i` replaces a file by a rename.
+#[test]
+fn items_that_are_edited_in_place_keep_their_order_and_have_their_last_content() {
+    let emit = r#"cd "$out/items"; for name in a b c; do echo 1 > $name; done
+        sed -i s/1/3/ c; sed -i s/1/0/ b; sed -i s/0/2/ b"#;
+    let read = r#"cat "$WORK_INPUT_DIR"/* > "$result""#;
+    let bench = Bench::new(
+        Dev::start(),
+        &[
+            stage("emit", "map", &[], emit),
+            stage("read", "map", &["emit"], read),
+        ],
+    );
+    let _worker = bench.work(&[]);
+    bench.start_run(&["1"]);
+    assert_eq!(bench.results(), ["1", "2", "3"]);
+}
+
 /// The first attempt signals its supervisor, as a service manager does, and then closes an incomplete item.
 #[test]
 fn an_item_that_is_closed_after_a_signal_to_all_processes_is_not_emitted() {
