@@ -374,7 +374,7 @@ messages! {
         id job queue attempt lease_ms payload payload_is_json inputs labels checkpoint traceparent joins batch stage
     } + fencing_token |lease| { lease.id.token().0 }
     Completion = Complete { result result_is_json outputs log handover }
-    PipelineSpec = PipelineSpec { name stages retention_ms }
+    PipelineSpec = PipelineSpec { name stages retention_ms free_intermediate_files }
     Stage = Stage { name kind from queue command http label values drop_exit_code routes shards group job emits }
     StageJob = StageJob { priority max_attempts concurrency_key fairness_key weight requires idempotent }
     PipelineView = Pipeline { name version spec, created = created_ms }

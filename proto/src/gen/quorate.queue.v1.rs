@@ -1447,6 +1447,10 @@ pub struct PipelineSpec {
     /// How long a final run and its results are stored. Absent is one day.
     #[prost(uint64, optional, tag = "3")]
     pub retention_ms: ::core::option::Option<u64>,
+    /// When a run completes, its jobs give up their files, and the next cleanup deletes those that only passed from one stage to
+    /// another. Needs machine level 2.
+    #[prost(bool, tag = "4")]
+    pub free_intermediate_files: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Stage {

@@ -46,6 +46,8 @@ struct File {
     stages: Vec<FileStage>,
     #[serde(default, deserialize_with = "integer")]
     retention_ms: Option<u64>,
+    #[serde(default)]
+    free_intermediate_files: bool,
 }
 
 impl File {
@@ -54,6 +56,7 @@ impl File {
             name: self.name,
             stages: self.stages.into_iter().map(|stage| stage.0).collect(),
             retention_ms: self.retention_ms,
+            free_intermediate_files: self.free_intermediate_files,
         }
     }
 }

@@ -22,6 +22,11 @@
 //! removes that row, however soon it ends. A new upload that waits for its enqueue is therefore safe for the keep time. So are the
 //! files of a backup, because they were used when it was taken.
 //!
+//! The only exception are the intermediate files of a pipeline with `free_intermediate_files` (see `intermediate`). Their folders
+//! get a row whose keep time is waived, at a point of the log at which they are unused. The three steps above apply to them
+//! unchanged, and a new reference removes this row like any other. No upload returns such a file, because it belongs to an attempt.
+//! A backup from before the completion of the run can refer to it.
+//!
 //! A [`Folder`] omits the ID of the cluster. A reference to the files of another cluster, such as the one before a restore,
 //! is counted but has no effect. The node accepts only names below its own ID in `CollectBlobs`.
 
@@ -126,6 +131,8 @@ pub(super) struct FolderRow {
     unused_since: Option<LogTime>,
     /// When the row is removed.
     expires: LogTime,
+    /// Whether it may be deleted without a keep time. Always false at machine level 1.
+    is_freed: bool,
 }
 
 /// The part of the header that concerns files.
@@ -276,7 +283,8 @@ impl QueueStateMachine {
             return FolderState::Used;
         };
         let keep_ms = self.header.blobs.settings.keep_ms;
-        match self.folders.rows.get(&folder).map(|row| row.unused_since) {
+        let row = self.folders.rows.get(&folder);
+        match row.map(|row| row.unused_since.filter(|_| !row.is_freed)) {
             None if keep_ms > 0 => FolderState::Unused,
             Some(Some(since)) if now.saturating_ms_since(since) < keep_ms => FolderState::Kept,
             _ => FolderState::Due,
@@ -325,6 +333,23 @@ impl QueueStateMachine {
         Ok(Reply::Folders(states))
     }
 
+    /// Lets the next cleanup delete a folder, if it is unused. Without room for its row, the folder gets the usual keep time.
+    pub(super) fn waive_keep_time(&mut self, folder: Folder, now: LogTime) {
+        let rows = &self.folders.rows;
+        if self.is_used(folder)
+            || rows.contains_key(&folder)
+            || rows.len() >= self.capacity.unused_folders
+        {
+            return;
+        }
+        let row = FolderRow {
+            unused_since: Some(now),
+            expires: now.saturating_add_ms(ABANDONED_MS),
+            is_freed: true,
+        };
+        assert!(self.folders.link(folder, row), "{folder:?} is unused");
+    }
+
     /// Starts the keep time of the folder of a file, or marks it as deleted, if its state allows that. Returns its new state.
     fn collect_folder(&mut self, name: &str, now: LogTime) -> FolderState {
         let keep_ms = self.header.blobs.settings.keep_ms;
@@ -342,6 +367,7 @@ impl QueueStateMachine {
         let row = FolderRow {
             unused_since,
             expires: now.saturating_add_ms(expires_ms),
+            is_freed: false,
         };
         assert!(self.folders.link(folder, row), "{name} is unused");
         state

@@ -31,6 +31,7 @@ mod evict;
 mod handover;
 mod history;
 mod index;
+mod intermediate;
 mod item;
 mod keys;
 mod lanes;

@@ -15,6 +15,8 @@ pub(super) struct CompletionRow {
     pub(super) outputs: Vec<Blob>,
     pub(super) log: Option<Box<Blob>>,
     pub(super) handover: Option<Box<Handover>>,
+    /// Whether the job has given up its files, see `intermediate`. Always false at machine level 1.
+    pub(super) is_freed: bool,
 }
 
 /// See [`Failure`].
@@ -54,6 +56,7 @@ impl CompletionRow {
             outputs,
             log,
             handover,
+            is_freed: false,
         })
     }
 
@@ -66,12 +69,8 @@ impl CompletionRow {
             log,
             handover,
         } = done;
-        (
-            &self.result_is_json,
-            &self.outputs,
-            &self.log,
-            &self.handover,
-        ) == (result_is_json, outputs, log, handover)
+        (&self.result_is_json, &self.handover) == (result_is_json, handover)
+            && (self.is_freed || (&self.outputs, &self.log) == (outputs, log))
             && self.result.matches(result)
     }
 
@@ -108,8 +107,8 @@ impl FailureRow {
         })
     }
 
-    /// Whether the row was made from this failure.
-    pub(super) fn matches(&self, failure: &Failure) -> bool {
+    /// Whether the row was made from this failure. The logs are not compared if the job `is_freed`.
+    pub(super) fn matches(&self, failure: &Failure, is_freed: bool) -> bool {
         let Failure {
             error,
             retry,
@@ -122,7 +121,8 @@ impl FailureRow {
         } = failure;
         (&self.error, &self.retry, &self.delay_ms, &self.uncounted)
             == (error, retry, delay_ms, uncounted)
-            && (&self.exit_code, &self.signal, &self.log) == (exit_code, signal, log)
+            && (&self.exit_code, &self.signal) == (exit_code, signal)
+            && (is_freed || self.log == *log)
             && self.log_tail.matches(log_tail.as_bytes())
     }
 

@@ -38,6 +38,8 @@ pub(super) struct Pipelines {
     pub(super) keys: BTreeMap<(Name, Arc<str>), RunId>,
     /// The jobs that runs still need: those that wait or run, and the dead ones that were not skipped.
     pub(super) jobs: BTreeSet<RunJob>,
+    /// The completed jobs of each run that refer to files. They can outlive their run.
+    pub(super) jobs_with_files: BTreeSet<(RunId, JobId)>,
 }
 
 /// A version of a pipeline. It is stored while it is current or has runs.

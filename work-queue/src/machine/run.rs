@@ -1,7 +1,7 @@
 //! Starts, feeds, retries and ends the runs of pipelines.
 //!
 //! The *sweep* of a run does the work that can be too large for one log entry: it retries or cancels jobs, creates the jobs of a
-//! reduce stage, and removes items.
+//! reduce stage, removes items, and frees intermediate files.
 
 use super::advance::Alarm;
 use super::dedupe::WindowKey;
@@ -359,7 +359,7 @@ impl QueueStateMachine {
         while taken < steps {
             let is_final = self.pipelines.run(id).finished.is_some();
             let work = match self.sweep_job(ctx, id) {
-                0 if is_final => self.sweep_item(id),
+                0 if is_final => self.sweep_item(ctx, id),
                 0 => self.create_reduce_job(ctx, id),
                 work => work,
             };
@@ -391,18 +391,24 @@ impl QueueStateMachine {
         1
     }
 
-    /// Removes an item of a final run. The results stay until its retention ends. Returns the number of steps.
-    fn sweep_item(&mut self, id: RunId) -> usize {
-        let is_expired = self.pipelines.run(id).is_expired;
+    /// Removes an item of a final run, or frees the files of a job. The results come last, and stay until the retention of the run
+    /// ends. Returns the number of steps.
+    fn sweep_item(&mut self, ctx: &mut Ctx<'_>, id: RunId) -> usize {
         let from = ItemKey::first(id, Purpose::Round(0), 0);
         let first = self.pipelines.items.range(from..).next();
-        match first.map(|(key, _)| key.clone()) {
-            Some(key) if key.run == id && (is_expired || key.purpose != Purpose::Result) => {
-                self.remove_item(&key);
-                1
-            }
-            _ => 0,
+        let first = first
+            .map(|(key, _)| key.clone())
+            .filter(|key| key.run == id);
+        if let Some(key) = first.as_ref().filter(|key| key.purpose != Purpose::Result) {
+            let item = self.remove_item(key);
+            self.free_files(ctx, id, &item.inputs);
+        } else if !self.free_next_job(ctx, id) {
+            let Some(result) = first.filter(|_| self.pipelines.run(id).is_expired) else {
+                return 0;
+            };
+            self.remove_item(&result);
         }
+        1
     }
 
     /// Ends the sweep. Removes an expired run, unless one of its jobs still has a revoked lease.

@@ -249,10 +249,11 @@ fn is_recorded(
         (Settlement::Complete(done), AttemptOutcome::Completed) => {
             job.completion().is_some_and(|it| it.matches(done))
         }
-        (Settlement::Fail(failure), AttemptOutcome::Failed | AttemptOutcome::Released) => attempt
-            .failure
-            .as_ref()
-            .is_some_and(|it| it.matches(failure)),
+        (Settlement::Fail(failure), AttemptOutcome::Failed | AttemptOutcome::Released) => {
+            attempt.failure.as_ref().is_some_and(|it| {
+                it.matches(failure, job.completion().is_some_and(|done| done.is_freed))
+            })
+        }
         (Settlement::Release, AttemptOutcome::Released) => attempt.failure.is_none(),
         (Settlement::Fail(_) | Settlement::Release, AttemptOutcome::Cancelled) => true,
         _ => false,

@@ -343,6 +343,9 @@ impl QueueStateMachine {
             self.leases.insert(attempt.lease, id);
         }
         self.folders.count_job(&job, true);
+        if let Some(run) = job.run_with_files() {
+            self.pipelines.jobs_with_files.insert((run, id));
+        }
         let place = job.batch();
         self.jobs.insert(id, job);
         place.is_none_or(|place| self.add_child(place, id).is_none())
@@ -356,8 +359,14 @@ impl QueueStateMachine {
             .expect("a job is looked up before it is changed");
         let (before, in_run) = (IndexedFields::of(id, job), job.run_key(id));
         self.folders.count_job(job, false);
+        if let Some(run) = job.run_with_files() {
+            self.pipelines.jobs_with_files.remove(&(run, id));
+        }
         edit(job);
         self.folders.count_job(job, true);
+        if let Some(run) = job.run_with_files() {
+            self.pipelines.jobs_with_files.insert((run, id));
+        }
         let queue = job.queue;
         if job.is_waiting() && !before.state.is_waiting() {
             let epoch = self.queues.get(&queue).is_some_and(|queue| queue.epoch);
@@ -449,6 +458,9 @@ impl QueueStateMachine {
             "a leased job is not removed: {id}"
         );
         self.folders.count_job(&job, false);
+        if let Some(run) = job.run_with_files() {
+            self.pipelines.jobs_with_files.remove(&(run, id));
+        }
         let fields = IndexedFields::of(id, &job);
         self.reindex(job.queue, keyed(&job), Some(&fields), None);
         for attempt in job.stored_attempts() {

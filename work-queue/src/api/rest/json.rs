@@ -398,6 +398,8 @@ shows! {
         stages: Vec<Stage> = view.spec.stages,
         /// How long a final run and its results are stored.
         retention_ms: Option<u64> = view.spec.retention_ms,
+        /// Whether a completed run frees the files that only passed from one stage to another.
+        free_intermediate_files: bool = view.spec.free_intermediate_files,
         /// When this version was stored.
         created_at: Instant = Instant(view.created),
     }

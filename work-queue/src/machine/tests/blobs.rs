@@ -15,6 +15,8 @@ struct File {
     /// The last time at which it was written or used.
     used: LogTime,
     is_deleted: bool,
+    /// Whether a job of a pipeline that frees its intermediate files has written it.
+    may_be_freed: bool,
 }
 
 struct World {
@@ -69,7 +71,13 @@ impl World {
             text(&name),
             if is_stale { LogTime(0) } else { self.rig.now },
         );
+        let writer = self.leases.iter().find(|it| Some(it.id) == lease);
+        let run =
+            writer.and_then(|it| self.rig.machine.pipelines.runs.get(&it.stage.as_ref()?.run));
+        let version = run.and_then(|run| self.rig.machine.pipelines.versions.get(&run.pipeline));
+        let may_be_freed = version.is_some_and(|it| it.spec.free_intermediate_files);
         self.files.entry(name).or_insert(File {
+            may_be_freed,
             lease,
             used,
             is_deleted: false,
@@ -273,7 +281,7 @@ impl World {
         for ((name, file), state) in self.files.iter_mut().zip(states) {
             if state == FolderState::Due {
                 assert!(
-                    self.rig.now.saturating_ms_since(file.used) >= KEEP_MS,
+                    file.may_be_freed || self.rig.now.saturating_ms_since(file.used) >= KEEP_MS,
                     "{name} is deleted early"
                 );
                 file.is_deleted = true;
@@ -300,6 +308,12 @@ impl World {
 
 fn check(steps: &[(u8, u16)]) {
     let mut world = World::new();
+    if steps.len().is_multiple_of(2) {
+        let current = world.rig.machine.pipelines.current(&name("p")).unwrap().1;
+        let mut spec = PipelineSpec::clone(&current.spec);
+        spec.free_intermediate_files = true;
+        world.rig.put_pipeline(spec);
+    }
     for step in steps {
         world.step(*step);
     }
@@ -433,4 +447,147 @@ fn the_limit_on_unused_folders_only_delays_their_deletion() {
         // A collector deletes the files of a marked folder, so later listings lack them.
         world.files.retain(|_, file| !file.is_deleted);
     }
+}
+
+/// Runs one item through a map and a filter, whose kept item is a result, and through another map into a join. Returns the world
+/// before the join completes, with the lease of the join and its run.
+fn run_until_join(free_intermediate_files: bool) -> (World, Lease, RunId) {
+    let mut world = World::new();
+    world.rig.put_pipeline(PipelineSpec {
+        free_intermediate_files,
+        retention_ms: Some(60_000),
+        ..pipelines::spec(serde_json::json!([
+            {"name": "first", "queue": "first", "job": {"fairness_key": "k"}},
+            {"name": "passed", "queue": "passed", "from": ["first"]},
+            {"name": "filter", "queue": "filter", "kind": "filter", "from": ["passed"]},
+            {"name": "joined", "queue": "joined", "from": ["first"]},
+            {"name": "join", "queue": "join", "kind": "join", "from": ["joined"]},
+        ]))
+    });
+    let item = Item {
+        inputs: world.input(0),
+        ..Item::default()
+    };
+    let (run, _) = world.rig.start(NewRun::new(vec![item])).unwrap();
+    for queue in ["first", "passed", "filter", "joined"] {
+        let lease = world.lease(queue);
+        world.complete(&lease);
+    }
+    let join = world.lease("join");
+    (world, join, run)
+}
+
+impl World {
+    fn lease(&mut self, queue: &str) -> Lease {
+        let request = LeaseRequest {
+            queue: name(queue),
+            ..request(None, 1)
+        };
+        let reply = self.rig.run(Command::lease(request)).unwrap();
+        let lease = reply.leased().unwrap().1.remove(0);
+        self.leases.push(lease.clone());
+        lease
+    }
+
+    /// Completes a job with an output and a log.
+    fn complete(&mut self, lease: &Lease) {
+        let done = Completion {
+            outputs: vec![self.output(lease, "")],
+            log: Some(self.output(lease, ".log").into()),
+            ..Completion::default()
+        };
+        let settle = vec![Settle {
+            lease: lease.id,
+            session: None,
+            settlement: Settlement::Complete(done),
+        }];
+        let reply = self.rig.run(Command::Settle { settle, then: None });
+        assert_eq!(reply.unwrap().settled().unwrap().0, [Ok(())]);
+        self.rig.tick();
+    }
+
+    /// Runs a cleanup on a restored snapshot, and returns the queues of the jobs whose files are deleted.
+    fn deleted(&mut self) -> String {
+        self.rig.machine = self.rig.restored(200);
+        self.collect();
+        let deleted = Vec::from_iter(self.files.values().filter(|file| file.is_deleted));
+        assert!(
+            deleted.iter().all(|file| file.lease.is_some()),
+            "the input has its keep time"
+        );
+        let is_deleted = |lease: &&Lease| deleted.iter().any(|file| file.lease == Some(lease.id));
+        Vec::from_iter(
+            self.leases
+                .iter()
+                .filter(is_deleted)
+                .map(|it| it.queue.as_str()),
+        )
+        .join(" ")
+    }
+}
+
+#[test]
+fn a_completed_run_frees_its_intermediate_files_only_on_request_and_keeps_its_results() {
+    for (frees, deleted) in [(true, "first filter joined"), (false, "")] {
+        let (mut world, join, run) = run_until_join(frees);
+        assert_eq!(world.deleted(), "");
+        world.complete(&join);
+        assert_eq!(world.deleted(), deleted);
+        assert_eq!(world.rig.results(run).len(), 2);
+        // A worker repeats its settlement if the response is lost.
+        world.complete(&join);
+        // The results have their keep time after the retention of the run.
+        world.rig.pass(60_000);
+        world.rig.tick();
+        assert!(world.rig.machine.pipelines.runs.is_empty());
+        assert_eq!(world.deleted(), deleted);
+    }
+}
+
+#[test]
+fn a_cancelled_run_frees_nothing() {
+    let (mut world, _, run) = run_until_join(true);
+    let pipeline = name("p");
+    world.rig.run(Command::CancelRun { pipeline, run }).unwrap();
+    world.rig.tick();
+    assert_eq!(world.deleted(), "");
+}
+
+#[test]
+fn a_reference_from_outside_the_run_keeps_an_intermediate_file() {
+    for is_early in [true, false] {
+        let (mut world, join, _) = run_until_join(true);
+        let first = world.leases[0].clone();
+        let jobs = vec![NewJob {
+            inputs: vec![world.output(&first, "")],
+            ..job("j")
+        }];
+        if is_early {
+            world.rig.enqueue(jobs.clone());
+        }
+        world.complete(&join);
+        if !is_early {
+            world.rig.enqueue(jobs);
+        }
+        assert_eq!(world.deleted(), "filter joined");
+    }
+}
+
+#[test]
+fn freeing_intermediate_files_needs_machine_level_2() {
+    let spec = PipelineSpec {
+        free_intermediate_files: true,
+        ..PipelineSpec::default()
+    };
+    let mut command = Command::PutPipeline {
+        pipeline: name("p"),
+        spec: spec.into(),
+    };
+    let error = crate::check::at_level(&mut command, 1).unwrap_err();
+    assert!(
+        error
+            .detail
+            .contains("free_intermediate_files needs machine level 2")
+    );
+    crate::check::at_level(&mut command, 2).unwrap();
 }

@@ -10,6 +10,9 @@ impl Command {
             Self::PutPipeline { spec, .. } if spec.stages.iter().any(|it| it.emits) => {
                 Some("emits")
             }
+            Self::PutPipeline { spec, .. } if spec.free_intermediate_files => {
+                Some("free_intermediate_files")
+            }
             _ => None,
         }
     }

@@ -25,6 +25,10 @@ pub struct PipelineSpec {
         schema(minimum = 10_000, maximum = 31_622_400_000_u64)
     )]
     pub retention_ms: Option<u64>,
+    /// When a run completes, its jobs give up their files, and the next cleanup deletes those that only passed from one stage to
+    /// another, without a keep time. Needs machine level 2.
+    #[serde(default)]
+    pub free_intermediate_files: bool,
 }
 
 /// A stage of a pipeline.

@@ -31,7 +31,7 @@ proptest! {
             label: Some("l".into()), values: vec!["v".into()], drop_exit_code: Some(1), shards: Some(2), group: Some(3),
             routes: [(word.to_string(), name())].into(), job: options, emits: flag, ..Stage::new(other.clone(), kind)
         };
-        let spec = PipelineSpec { name: Some(name()), stages: vec![stage], retention_ms: Some(a) };
+        let spec = PipelineSpec { name: Some(name()), stages: vec![stage], retention_ms: Some(a), free_intermediate_files: flag };
         let item = Item { payload, payload_is_json: flag, inputs, labels };
         let items = || vec![item.clone()];
         let new = NewRun {
