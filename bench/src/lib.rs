@@ -8,6 +8,7 @@ mod nodes;
 mod output;
 #[cfg(feature = "peers")]
 mod peers;
+mod pipeline;
 mod plot;
 mod process;
 mod queue;
@@ -51,6 +52,7 @@ struct Args {
 #[derive(Debug, Subcommand)]
 enum Command {
     WorkQueue(queue::Experiment),
+    Pipeline(pipeline::Pipeline),
     Election(election::Election),
     Scatter(scatter::Scatter),
     #[cfg(feature = "peers")]
@@ -75,6 +77,7 @@ pub fn main() -> ExitCode {
     };
     let done = match args.command {
         Command::WorkQueue(command) => command.run(format),
+        Command::Pipeline(command) => command.run(format),
         Command::Election(command) => command.run(format),
         Command::Scatter(command) => command.run(format),
         #[cfg(feature = "peers")]

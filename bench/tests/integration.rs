@@ -283,3 +283,21 @@ fn a_pipeline_returns_each_item_once() {
     let report = json(&[&["work-queue", "--pipeline"], &small[..]].concat());
     assert_eq!(report["items"], 100);
 }
+
+#[test]
+fn a_pipeline_of_commands_has_the_results_of_xargs_and_frees_its_intermediate_files() {
+    let sizes = [
+        "--small-files=5",
+        "--large-files=1",
+        "--large-bytes=1500000",
+    ];
+    let report = json(&[&["pipeline"], &sizes[..]].concat());
+    for (index, input_bytes) in [5_000, 1_500_000].into_iter().enumerate() {
+        let bytes = |field: &str| report[index][field].as_u64().unwrap();
+        assert!(bytes("stored_bytes") > 3 * input_bytes, "{report}");
+        assert!(
+            (input_bytes..2 * input_bytes).contains(&bytes("kept_bytes")),
+            "{report}"
+        );
+    }
+}
