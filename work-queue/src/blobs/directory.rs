@@ -13,7 +13,6 @@ use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
-use tokio::io::AsyncWriteExt as _;
 
 /// Number of entries that a listing reads at a time.
 const LISTED_AT_ONCE: usize = 1_000;
@@ -115,14 +114,9 @@ impl Store for Directory {
             })
         });
         let (replacement, file) = created.await.map_err(named)?;
-        let mut file = tokio::fs::File::from_std(file);
-        while let Some(chunk) = source.next().await? {
-            file.write_all(&chunk).await.map_err(failed)?;
-        }
-        // Tokio writes in the background. Without a flush, an error of the last write would be lost.
-        file.flush().await.map_err(failed)?;
+        let file = source.write_to(file, failed).await?;
         // The file and its name are synced before its reference is returned.
-        file.sync_all().await.map_err(failed)?;
+        blocking(move || file.sync_all()).await.map_err(failed)?;
         let is_once = name.starts_with(OWN);
         let finished = blocking(move || {
             if is_once {

@@ -20,7 +20,7 @@ pub use error::BlobError;
 pub(crate) use error::disk_hint;
 pub(crate) use source::Source;
 
-use crate::dir::temporary_name;
+use crate::dir::{blocking, temporary_name};
 use crate::machine::Blob;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -30,12 +30,11 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use percent_encoding::percent_decode_str;
 use std::ffi::OsString;
 use std::fmt;
+use std::io::Read as _;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
-use tokio::io::AsyncWriteExt as _;
-use tokio_util::io::ReaderStream;
 
 /// Number of bytes that are read, hashed and written at a time.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -368,11 +367,7 @@ impl Blobs {
     ) -> Result<Blob, BlobError> {
         let mut source = Source::new(content, None).expecting(blob.clone());
         let failed = |error| BlobError::failed(format!("copying {}", blob.uri), error);
-        let mut to = tokio::fs::File::from_std(to);
-        while let Some(chunk) = source.next().await? {
-            to.write_all(&chunk).await.map_err(failed)?;
-        }
-        to.flush().await.map_err(failed)?;
+        source.write_to(to, failed).await?;
         Ok(source.blob(&blob.uri))
     }
 
@@ -459,7 +454,20 @@ impl Blobs {
 
 /// Returns the content of a file. `what` names the operation in errors.
 fn chunks_of(file: std::fs::File, what: String) -> Chunks {
-    let chunks = ReaderStream::with_capacity(tokio::fs::File::from_std(file), CHUNK_BYTES);
+    // A file of tokio would copy each chunk again, and need a buffer of the full size for the smallest file.
+    let read = |file: std::fs::File| {
+        let size = file.metadata()?.len().min(CHUNK_BYTES as u64);
+        let mut chunk = Vec::with_capacity(size as usize);
+        (&file).take(CHUNK_BYTES as u64).read_to_end(&mut chunk)?;
+        let rest = (chunk.len() == CHUNK_BYTES).then_some(file);
+        Ok((!chunk.is_empty()).then(|| (Bytes::from(chunk), rest)))
+    };
+    let chunks = stream::try_unfold(Some(file), move |rest| async move {
+        match rest {
+            Some(file) => blocking(move || read(file)).await,
+            None => Ok(None),
+        }
+    });
     let failed = move |error| BlobError::failed(&what, error);
     chunks.map_err(failed).boxed()
 }
@@ -540,6 +548,19 @@ mod tests {
         let error = blobs.fetch(&stored, &to).await.unwrap_err();
         assert!(matches!(error, BlobError::Damaged { .. }), "{error}");
         assert!(!to.exists() && !dir.path().join("to.part").exists());
+    }
+
+    #[tokio::test]
+    async fn files_that_end_near_the_end_of_a_chunk_are_copied_completely() {
+        let dir = tempfile::tempdir().unwrap();
+        let blobs = Blobs::open(&format!("file://{}/store", dir.path().display())).unwrap();
+        let (from, to) = (dir.path().join("from"), dir.path().join("to"));
+        for size in [0, 1, CHUNK_BYTES - 1, CHUNK_BYTES, CHUNK_BYTES + 1] {
+            std::fs::write(&from, vec![7; size]).unwrap();
+            let stored = blobs.store(&from, "file").await.unwrap();
+            blobs.fetch(&stored, &to).await.unwrap();
+            assert!(std::fs::read(&to).unwrap() == vec![7; size], "{size}");
+        }
     }
 
     #[tokio::test]

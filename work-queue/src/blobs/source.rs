@@ -1,12 +1,14 @@
 //! The content that is copied to or from the store, and the size and hash by which content is verified.
 
 use super::{BlobError, Chunks, chunks_of};
-use crate::dir::Dir;
+use crate::dir::{Dir, blocking};
 use crate::machine::Blob;
 use bytes::Bytes;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 use quorate_core::text::hex;
 use sha2::{Digest as _, Sha256};
+use std::fs::File;
+use std::io::{self, Write as _};
 use std::path::Path;
 
 /// The content of a file, which is hashed while it is read.
@@ -48,7 +50,7 @@ impl Source {
 
     pub(crate) fn open(path: &Path) -> Result<Self, BlobError> {
         let what = path.display().to_string();
-        let file = std::fs::File::open(path).map_err(|error| BlobError::failed(&what, error))?;
+        let file = File::open(path).map_err(|error| BlobError::failed(&what, error))?;
         Ok(Self::file(file, what))
     }
 
@@ -61,7 +63,7 @@ impl Source {
         }
     }
 
-    pub(super) fn file(file: std::fs::File, what: String) -> Self {
+    pub(super) fn file(file: File, what: String) -> Self {
         let size = file.metadata().ok().map(|metadata| metadata.len());
         Self::new(chunks_of(file, what), size)
     }
@@ -81,6 +83,20 @@ impl Source {
             self.check(expected)?;
         }
         Ok(chunk)
+    }
+
+    /// Writes the rest to a file. Each chunk is written while the next one is read and hashed.
+    pub(super) async fn write_to(
+        &mut self,
+        mut file: File,
+        failed: impl Fn(io::Error) -> BlobError,
+    ) -> Result<File, BlobError> {
+        let mut next = self.next().await?;
+        while let Some(chunk) = next {
+            let written = blocking(move || file.write_all(&chunk).map(|()| file));
+            (file, next) = futures::future::try_join(written.map_err(&failed), self.next()).await?;
+        }
+        Ok(file)
     }
 
     /// Returns the content one chunk late, so that a reader never receives all of it unless it is as expected.
