@@ -299,6 +299,12 @@ impl Dir {
         Ok(())
     }
 
+    /// Removes a directory below this one. Fails unless it is empty.
+    pub(crate) fn remove_empty_dir(&self, path: &str) -> io::Result<()> {
+        let (parent, name) = self.parent(path, Self::dir)?;
+        Ok(fs::unlinkat(&parent.handle, name, AtFlags::REMOVEDIR)?)
+    }
+
     /// Removes a directory with all its content. Unless `last` is empty, it names a file that is removed after all others, such
     /// as a lock file. The tree can have any size and depth, so this does not recurse. It moves each nested directory to the top
     /// level, and empties it there.
@@ -321,6 +327,9 @@ impl Dir {
                     if entry.name != last.as_bytes() {
                         remove(&top, &entry.name, AtFlags::empty())?;
                     }
+                    continue;
+                }
+                if remove(&top, &entry.name, AtFlags::REMOVEDIR).is_ok() {
                     continue;
                 }
                 let dir = fs::openat(&top.handle, &*entry.name, OPEN_DIR, Mode::empty())?;

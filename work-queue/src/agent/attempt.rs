@@ -38,6 +38,8 @@ const EXIT_DEAD: i32 = 65;
 const PROGRESS_EVERY: Duration = Duration::from_millis(250);
 /// Interval at which the checkpoint directory is examined. Each checkpoint is a write to the replicated log.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(2);
+/// Time for which a successful check of the blob store is valid. A check creates a file, which short jobs would notice.
+const STORE_CHECK_EVERY: Duration = Duration::from_millis(250);
 
 /// One attempt to run a job with the configured command.
 pub(super) struct Attempt<'a> {
@@ -78,7 +80,10 @@ impl Attempt<'_> {
             prepared = self.transfer(self.prepare(dir)) => prepared?,
             () = self.context.cancelled() => return Ok(Settlement::Release),
         };
-        let mut checkpoints = Checkpoints::new(&dir.dir, &prefix).await;
+        let mut checkpoints = match self.lease.checkpoint {
+            Some(_) => Checkpoints::new(&dir.dir, &prefix).await,
+            None => Checkpoints::empty(&dir.dir, &prefix),
+        };
         let emitter =
             Emitter::new(self, dir, &prefix).map_err(cannot_start("cannot watch for items"))?;
         let mut process = Process::start(self.setup, dir, self.lease, self.context.run_until())
@@ -212,8 +217,11 @@ impl Attempt<'_> {
             let folder = async {
                 // Checks the store before the command runs, because the outputs would be lost if they cannot be stored. A bucket
                 // is checked only if it is known to be down, because the upload of the outputs is retried during an outage.
-                if blobs.root().is_some() || blobs.is_down() {
+                let checked = *lock(&self.setup.blobs_checked);
+                let is_recent = checked.is_some_and(|at| at.elapsed() < STORE_CHECK_EVERY);
+                if (blobs.root().is_some() && !is_recent) || blobs.is_down() {
                     blobs.check().await?;
+                    *lock(&self.setup.blobs_checked) = Some(Instant::now());
                 }
                 self.queue.blob_folder().await.map_err(BlobError::Request)
             };
@@ -257,8 +265,9 @@ impl Attempt<'_> {
         let tail = Tail::new(&dir.dir, Parser::with_total(total));
         let tail = Arc::new(Mutex::new(tail));
         let deadline = || self.context.run_until();
-        let mut poll = tokio::time::interval(PROGRESS_EVERY);
-        let mut save = tokio::time::interval(CHECKPOINT_EVERY);
+        // A command that has just started has written nothing, and a short one ends before the first tick.
+        let every = |period| tokio::time::interval_at(Instant::now() + period, period);
+        let (mut poll, mut save) = (every(PROGRESS_EVERY), every(CHECKPOINT_EVERY));
         loop {
             tokio::select! {
                 exit = process.wait(deadline) => {

@@ -68,10 +68,19 @@ impl Checkpoints {
     pub(crate) async fn new(dir: &Dir, prefix: &str) -> Self {
         let saved = finished_files(dir).await.unwrap_or_default();
         Self {
-            dir: dir.clone(),
-            prefix: format!("{prefix}.checkpoint"),
             seen: saved.clone(),
             saved,
+            ..Self::empty(dir, prefix)
+        }
+    }
+
+    /// Like [`Checkpoints::new`], for an attempt that had no checkpoint to restore.
+    pub(crate) fn empty(dir: &Dir, prefix: &str) -> Self {
+        Self {
+            dir: dir.clone(),
+            prefix: format!("{prefix}.checkpoint"),
+            seen: Vec::new(),
+            saved: Vec::new(),
             unconfirmed: None,
             number: 0,
         }

@@ -170,21 +170,28 @@ impl<'a> Emitter<'a> {
                 "the command writes to WORK_EMIT_FILE and renames files into WORK_OUTPUT_DIR/items; use only one of the two",
             ));
         }
+        // The items are not outputs of the job, so their directory is removed. Usually it is empty.
         let dir = self.dir.clone();
-        let listed = blocking(move || dir.dir(ITEMS)?.entries(ENTRIES_MAX + 1)).await;
-        let listed = listed.map_err(io_failure(ITEMS))?.into_iter();
+        let listed = blocking(move || match dir.remove_empty_dir(ITEMS) {
+            Ok(()) => Ok(None),
+            Err(_) => dir.dir(ITEMS)?.entries(ENTRIES_MAX + 1).map(Some),
+        });
+        let listed = listed.await.map_err(io_failure(ITEMS))?;
+        let is_removed = listed.is_none();
+        let listed = listed.into_iter().flatten();
         let mut rest = Vec::from_iter(listed.map(|entry| entry.name));
         rest.retain(|name| !self.names.contains(name));
         rest.sort();
         self.entries(rest).await?;
         self.outbox.finish()?;
-        // The items are not outputs of the job.
-        let dir = self.dir.clone();
-        let removed = blocking(move || {
-            let (parent, name) = ITEMS.split_once('/').unwrap_or_default();
-            dir.dir(parent)?.remove_dir(name, "")
-        });
-        removed.await.map_err(io_failure(ITEMS))?;
+        if !is_removed {
+            let dir = self.dir.clone();
+            let removed = blocking(move || {
+                let (parent, name) = ITEMS.split_once('/').unwrap_or_default();
+                dir.dir(parent)?.remove_dir(name, "")
+            });
+            removed.await.map_err(io_failure(ITEMS))?;
+        }
         Ok(self.offset.is_some() || !self.names.is_empty())
     }
 

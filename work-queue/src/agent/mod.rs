@@ -44,6 +44,7 @@ mod emit;
 mod error;
 mod files;
 mod handler;
+mod helper;
 mod http;
 mod manifest;
 mod output;

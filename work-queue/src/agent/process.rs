@@ -72,6 +72,10 @@ impl Process {
             .then(|| Log::new(super::files::CAPTURED_BYTES_MAX + 1));
         let stderr = pipe(&log, copy(stdout.map_or("output", |_| "stderr")))?;
         let mut command = setup.helper.command(&setup.argv, deadline, isolation);
+        // The standard library needs this function to start a process in another directory without a fork, which copies the page
+        // tables of the worker. It refers to the function weakly, so a static program contains it only with this reference.
+        #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
+        std::hint::black_box(nix::libc::posix_spawn_file_actions_addchdir_np as *const ());
         command.current_dir(dir.path());
         command.envs(setup.env.iter().cloned()).envs(dir.env(lease));
         match (stdout, &result) {

@@ -6,6 +6,7 @@ mod files;
 mod resume;
 mod runs;
 mod stages;
+mod supervisor;
 mod watch_dir;
 
 use crate::chain::wait;
