@@ -341,7 +341,7 @@ messages! {
     Counts = Counts { ready delayed leased completed dead cancelled blocked }
     QueueView = Queue { name settings paused counts bytes oldest_age_ms waiting draining held_dead }
     Waiting = Waiting { rule detail jobs, since = since_ms }
-    JobRules = JobRules { dedupe depends_on, deadline = deadline_ms }
+    JobRules = JobRules { dedupe depends_on timeout_ms, deadline = deadline_ms }
     Sharing = Sharing { concurrency_key fairness_key weight requires idempotent }
     WorkerView = Worker { name provides used sessions jobs queues, started = started_ms, seen = seen_ms }
     WorkerJob = WorkerJob { job lease queue, started = started_ms }
@@ -371,12 +371,12 @@ messages! {
     ChildView = Child { index job state attempts result result_is_json outputs }
     LeaseRequest = LeaseRequest { queue worker session max lease_ms heartbeat provides } + wait_ms |_request| { 0 }
     Lease = Lease {
-        id job queue attempt lease_ms payload payload_is_json inputs labels checkpoint traceparent joins batch stage
+        id job queue attempt lease_ms payload payload_is_json inputs labels checkpoint traceparent joins batch stage timeout_ms
     } + fencing_token |lease| { lease.id.token().0 }
     Completion = Complete { result result_is_json outputs log handover }
     PipelineSpec = PipelineSpec { name stages retention_ms free_intermediate_files }
     Stage = Stage { name kind from queue command http label values drop_exit_code routes shards group job emits }
-    StageJob = StageJob { priority max_attempts concurrency_key fairness_key weight requires idempotent }
+    StageJob = StageJob { priority max_attempts concurrency_key fairness_key weight requires idempotent timeout_ms }
     PipelineView = Pipeline { name version spec, created = created_ms }
     Item = Item { payload payload_is_json inputs labels }
     NewRun = NewRun { key items open fingerprint key_window_ms traceparent }
@@ -447,6 +447,7 @@ settings! {
     retention_dead_ms = retention_ms.dead;
     retention_cancelled_ms = retention_ms.cancelled;
     ageing_ms = ageing_ms;
+    timeout_ms = timeout_ms;
     + with
     order = order;
     dead_letter = dead_letter;

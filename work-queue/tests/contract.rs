@@ -616,6 +616,7 @@ scenarios! {
             let (mut job, mut rules) = (job("2"), JobRules::default());
             rules.depends_on = vec![Dependency { id: first.into(), on_dead }];
             (rules.deadline, rules.dedupe) = (Some(LogTime(4_000_000_000_000)), Some(dedupe));
+            rules.timeout_ms = Some(500_000);
             (job.rules, job.dedupe_key) = (rules.boxed(), Some(key.into()));
             job
         };
@@ -647,6 +648,7 @@ scenarios! {
         let settings = literal!(Settings {
             lease_ms: 1234,
             stall_ms: 5,
+            timeout_ms: 600_000,
             max_attempts: 7,
             backoff: literal!(BackoffSettings { initial_ms: 8, max_ms: 9 }),
             max_jobs: 3,
@@ -669,7 +671,8 @@ scenarios! {
         assert_eq!(wire.run(Command::Pause { queue: queue() }).await, Ok(Reply::Done));
         assert!(wire.lease(request(None, 1), Duration::ZERO).await.1.is_empty());
         assert_eq!(wire.run(Command::Resume { queue: queue() }).await, Ok(Reply::Done));
-        assert_eq!(wire.one().await.lease_ms, 1234);
+        let lease = wire.one().await;
+        assert_eq!((lease.lease_ms, lease.timeout_ms), (1234, Some(600_000)));
         let Answer::Queue(view) = wire.ask(Query::Queue { queue: queue() }).await.unwrap() else {
             panic!()
         };

@@ -7,8 +7,9 @@ use quorate_work_queue::api::Api;
 use quorate_work_queue::limits::{INLINE_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use quorate_work_queue::{
     Bytes, CancellationToken, Code, Context, Error, Item, Job, JobError, Name, NewJob, NewRun,
-    NodeConfig, Principal, Queue, Schedule, Settings, Worker,
+    NodeConfig, PipelineSpec, Principal, Queue, Schedule, Settings, Worker,
 };
+use std::time::Duration;
 
 /// Serves the API of a replica, and returns its URL.
 async fn serve(node: &Queue) -> String {
@@ -80,6 +81,34 @@ async fn only_queues_that_are_new_at_level_2_have_no_default_quota() {
         node.enqueue(old, &1).await.unwrap();
         assert_eq!(node.inspect(old).await.unwrap().settings.max_bytes, small);
     }
+    node.shutdown().await;
+}
+
+/// Sets a time limit in each kind of request, and returns the codes of the errors.
+async fn set_timeouts(queue: &Queue) -> [Option<Code>; 4] {
+    let job = queue.job("limited", &1).timeout(Duration::from_secs(1));
+    let name = Name::new("limited").unwrap();
+    let schedule = Schedule::new("0 0 1 1 *", name, job.clone().build().unwrap());
+    let mut settings = Settings::default();
+    settings.timeout_ms = 1_000;
+    let spec = PipelineSpec::from_yaml("stages: [{name: a, job: {timeout_ms: 1000}}]").unwrap();
+    let errors = [
+        job.enqueue().await.err(),
+        queue.set_schedule("limited", schedule).await.err(),
+        queue.configure("limited", settings).await.err(),
+        queue.put_pipeline("limited", spec).await.err(),
+    ];
+    errors.map(|error| Some(error?.code))
+}
+
+#[tokio::test]
+async fn a_time_limit_needs_level_2() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = at_level_1(&dir).await;
+    let remote = Queue::connect(&serve(&node).await).unwrap();
+    assert_eq!(set_timeouts(&remote).await, [Some(Code::LevelNotActive); 4]);
+    upgrade(&node).await;
+    assert_eq!(set_timeouts(&remote).await, [None; 4]);
     node.shutdown().await;
 }
 

@@ -160,6 +160,9 @@ struct Set {
     /// Revoke a lease if its progress does not change for this long; 0 disables the check
     #[arg(long, value_name = "TIME", value_parser = parse::millis)]
     stall: Option<u64>,
+    /// Stop and fail an attempt after this time, unless its job or stage has another limit; 0 for no limit
+    #[arg(long, value_name = "TIME", value_parser = parse::millis)]
+    timeout: Option<u64>,
     /// Failed attempts before a job is dead
     #[arg(long, value_name = "N")]
     max_attempts: Option<u32>,
@@ -333,6 +336,7 @@ impl Set {
         };
         set(&mut settings.lease_ms, self.lease);
         set(&mut settings.stall_ms, self.stall);
+        set(&mut settings.timeout_ms, self.timeout);
         set(&mut settings.max_attempts, self.max_attempts);
         set(&mut settings.backoff.initial_ms, self.backoff_initial);
         set(&mut settings.backoff.max_ms, self.backoff_max);

@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use quorate_core::error::Error;
 use quorate_core::runtime::settings::ClientFlags;
 use quorate_core::types::Name;
-use quorate_work_queue::{Missed, NewJob, Overlap, Schedule};
+use quorate_work_queue::{JobRules, Missed, NewJob, Overlap, Schedule};
 use std::sync::Arc;
 
 /// Enqueue jobs at the ticks of a cron expression
@@ -81,6 +81,9 @@ struct Set {
     /// Failed attempts before a job is dead; by default the setting of the queue
     #[arg(long, value_name = "N")]
     max_attempts: Option<u32>,
+    /// Time limit of each attempt, or 0 for none; by default the setting of the queue
+    #[arg(long, value_name = "TIME", value_parser = parse::millis)]
+    timeout: Option<u64>,
     /// Label of each job; can be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::label)]
     label: Vec<(Arc<str>, Arc<str>)>,
@@ -115,6 +118,9 @@ impl Schedules {
                 let mut job = job_of(&set.payload);
                 job.priority = set.priority;
                 job.max_attempts = set.max_attempts;
+                let mut rules = JobRules::default();
+                rules.timeout_ms = set.timeout;
+                job.rules = rules.boxed();
                 set.sharing.apply(&mut job)?;
                 job.labels = set.label;
                 let mut schedule = Schedule::new(&set.cron, set.queue, job);

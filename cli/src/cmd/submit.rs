@@ -88,6 +88,9 @@ pub(crate) struct Submit {
     /// Failed attempts before a job is dead; by default the setting of the queue
     #[arg(long, value_name = "N")]
     max_attempts: Option<u32>,
+    /// Time limit of each attempt, or 0 for none; by default the setting of the queue
+    #[arg(long, value_name = "TIME", value_parser = parse::millis)]
+    timeout: Option<u64>,
     /// If a job with this key exists, use it instead of creating another; with placeholders
     #[arg(long, value_name = "TEMPLATE")]
     dedupe: Option<String>,
@@ -193,6 +196,7 @@ impl Submit {
             .iter()
             .map(|&id| Dependency { id, on_dead })
             .collect();
+        rules.timeout_ms = self.timeout;
         common.rules = rules.boxed();
         common.max_attempts = self.max_attempts;
         common.labels = labels;

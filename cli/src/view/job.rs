@@ -1,6 +1,6 @@
 //! Jobs and their attempts.
 
-use super::text::{age, blob, duration, excerpt, file_name, instant, or_dash, word};
+use super::text::{age, blob, duration, excerpt, file_name, instant, or_dash, or_off, word};
 use super::{Item, details};
 use crate::output::Render;
 use crate::table::Table;
@@ -34,6 +34,7 @@ impl Render for JobView {
             .field_if("ready at", self.ready_at.map(instant))
             .field_if("finished", self.finished.map(instant))
             .field_if("deadline", rules.deadline.map(instant))
+            .field_if("timeout", rules.timeout_ms.map(|ms| or_off(ms, duration)))
             .field_each("waiting", self.waiting.iter().map(|it| &it.detail))
             .field_each("depends on", rules.depends_on.iter().map(dependency))
             .field_if(

@@ -64,6 +64,7 @@ impl Render for QueueView {
             .field("oldest ready", oldest(self))
             .field("lease", duration(settings.lease_ms))
             .field("stall", or_off(settings.stall_ms, duration))
+            .field("timeout", or_off(settings.timeout_ms, duration))
             .field("attempts", settings.max_attempts)
             .field("backoff", backoff)
             .field("job limit", settings.max_jobs)

@@ -1,7 +1,7 @@
 //! The tables and documents of schedules.
 
 use super::Item;
-use super::text::{excerpt, or_dash, word};
+use super::text::{duration, excerpt, or_dash, or_off, word};
 use crate::output::Render;
 use crate::table::Table;
 use quorate_work_queue::{LogTime, ScheduleView};
@@ -13,6 +13,7 @@ fn tick(at: LogTime) -> String {
 impl Render for ScheduleView {
     fn table(&self) -> Table {
         let schedule = &self.schedule;
+        let timeout_ms = schedule.job.rules().timeout_ms;
         let last = self.last.iter().map(|last| match last.job {
             Some(job) => format!("{} {job}", tick(last.at)),
             None => format!("{} skipped", tick(last.at)),
@@ -23,6 +24,7 @@ impl Render for ScheduleView {
             .field("time zone", &schedule.timezone)
             .field("queue", &schedule.queue)
             .field("payload", excerpt(&schedule.job.payload))
+            .field_if("timeout", timeout_ms.map(|ms| or_off(ms, duration)))
             .field("missed", word(schedule.missed))
             .field("overlap", word(schedule.overlap))
             .field_each("waiting", self.waiting.iter().map(|it| &it.detail))

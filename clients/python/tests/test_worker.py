@@ -164,6 +164,24 @@ class WorkerTest(Test):
         with self.queue.worker()(lambda job: job.sleep(TIMEOUT)), self.assertRaises(quorate.JobFailed):
             self.queue.wait(self.queue.enqueue(1), TIMEOUT)
 
+    def test_an_attempt_fails_at_its_time_limit_and_frees_its_slot(self) -> None:
+        @self.queue.worker()
+        def work(job: quorate.Job) -> str:
+            if job.payload == "hangs":
+                job.sleep(10 * TIMEOUT)
+            if job.payload == "returns late":
+                try:
+                    job.sleep(10 * TIMEOUT)
+                except quorate.Cancelled as cancelled:
+                    return cancelled.reason
+            return "done"
+
+        with work:
+            for payload in ("hangs", "returns late"):
+                job_id = self.queue.enqueue(payload, timeout=0.2, max_attempts=1)
+                self.assertRaisesRegex(quorate.JobFailed, "is dead: timeout$", self.queue.wait, job_id, TIMEOUT)
+            self.assertEqual(self.queue.wait(self.queue.enqueue("quick"), TIMEOUT), "done")
+
     def test_a_shutdown_keeps_the_lease_of_a_handler_that_still_runs(self) -> None:
         job_id, may_end = self.queue.enqueue(1), threading.Event()
         with self.queue.worker(grace=0)(lambda job: may_end.wait()):

@@ -131,6 +131,9 @@ pub struct Settings {
     /// If absent, no job gets a copy.
     #[prost(message, optional, tag = "24")]
     pub speculation: ::core::option::Option<Speculation>,
+    /// The time limit of an attempt, unless its job or stage has one. 0 means no limit. A limit needs machine level 2.
+    #[prost(uint64, optional, tag = "25")]
+    pub timeout_ms: ::core::option::Option<u64>,
 }
 /// The rule by which a worker that fails jobs receives no more of them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -409,6 +412,10 @@ pub struct JobRules {
     /// The job is blocked until all of these are completed.
     #[prost(message, repeated, tag = "4")]
     pub depends_on: ::prost::alloc::vec::Vec<Dependency>,
+    /// An attempt that takes this long fails with the error `timeout`. 0 means no limit. The queue's setting when absent.
+    /// Needs machine level 2.
+    #[prost(uint64, optional, tag = "5")]
+    pub timeout_ms: ::core::option::Option<u64>,
     /// How long `dedupe_key` applies. If absent, it applies while the job is stored.
     #[prost(oneof = "job_rules::Dedupe", tags = "2, 3")]
     pub dedupe: ::core::option::Option<job_rules::Dedupe>,
@@ -761,6 +768,9 @@ pub struct Lease {
     /// Set for a job of a run.
     #[prost(message, optional, boxed, tag = "15")]
     pub stage: ::core::option::Option<::prost::alloc::boxed::Box<StageInfo>>,
+    /// The time limit of this attempt, counted from the grant. The lease is then revoked.
+    #[prost(uint64, optional, tag = "16")]
+    pub timeout_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LeaseResponse {
@@ -1501,7 +1511,7 @@ pub struct Route {
     #[prost(string, tag = "2")]
     pub stage: ::prost::alloc::string::String,
 }
-/// The options of the jobs of a stage, as in `NewJob` and `Sharing`.
+/// The options of the jobs of a stage, as in `NewJob`, `JobRules` and `Sharing`.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StageJob {
     #[prost(uint32, optional, tag = "1")]
@@ -1518,6 +1528,8 @@ pub struct StageJob {
     pub requires: ::prost::alloc::vec::Vec<Resource>,
     #[prost(bool, tag = "7")]
     pub idempotent: bool,
+    #[prost(uint64, optional, tag = "8")]
+    pub timeout_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Pipeline {

@@ -162,6 +162,22 @@ impl Audit {
         }
     }
 
+    /// Checks that exactly the attempts that reached the time limit of their job have failed because of it. Returns their number.
+    pub(crate) fn timeouts(&mut self, jobs: &[JobView]) -> u64 {
+        let mut timeouts = 0;
+        for (job, attempt) in attempts(jobs) {
+            let limit = job.job.rules().timeout_ms;
+            let limit = limit.map(|ms| attempt.started.saturating_add_ms(ms));
+            let is_late = limit.is_some() && attempt.ended >= limit;
+            let has_timed_out =
+                attempt.outcome == Some(AttemptOutcome::Failed) && &*attempt.error == "timeout";
+            let what = "the outcome of an attempt contradicts its time limit";
+            self.check("P27", is_late == has_timed_out, job.id, what);
+            timeouts += u64::from(has_timed_out);
+        }
+        timeouts
+    }
+
     /// Checks the rates and the quota of a queue.
     pub(crate) fn limits(&mut self, jobs: &[JobView], settings: &Settings) {
         let (rate, all) = (settings.rate, attempts(jobs));

@@ -78,6 +78,8 @@ pub(crate) struct Ledger {
     pub(crate) cancelled: BTreeSet<JobId>,
     /// Number of attempts that were copies.
     pub(crate) copies: u64,
+    /// Number of attempts that reached their time limit.
+    pub(crate) timeouts: u64,
     /// Number of acknowledged deletions of a queue.
     pub(crate) deletions: u64,
     /// The acknowledged runs of the pipeline, by their keys.
@@ -117,6 +119,7 @@ impl Record for Ledger {
         vec![
             ("quarantines", self.quarantines.len() as u64),
             ("copies", self.copies),
+            ("timeouts", self.timeouts),
             ("deletions", self.deletions),
             ("runs", self.runs.len() as u64),
             ("enqueued", self.enqueued),

@@ -141,6 +141,7 @@ impl Workload for Queue {
             audit.starts(&planned, &plans.settings);
             audit.ends(&kept, &brief, &ledger.overdue);
         }
+        ledger.timeouts = audit.timeouts(&jobs(&ask, &actors::queue()));
         audit.turns(&read(tenant::FAIR).1);
         if let (Some(queue), jobs) = read(tenant::LIMITED) {
             audit.reasons(&jobs);

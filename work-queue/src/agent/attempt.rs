@@ -130,6 +130,13 @@ impl Attempt<'_> {
             // finishing.
             self.transfer(self.save_checkpoint(&mut checkpoints, true))
                 .await;
+            if self.context.stop_reason() == Some(StopReason::LeaseEnded) {
+                // The output shows at which point the command hung. After a timeout, the queue replaces the error.
+                return Err(Failure {
+                    log_tail: process.log_tail().into(),
+                    ..Failure::new(crate::machine::STALLED)
+                });
+            }
             if !self.context.is_cancelled() {
                 // Until the signal reaches this worker, it would lease the job again.
                 self.context.drains_soon().await;

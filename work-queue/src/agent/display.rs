@@ -156,6 +156,7 @@ impl Entry<'_> {
             (Settlement::Complete(done), _) => {
                 format!("done, {}", count(done.outputs.len() as u64, "file"))
             }
+            (_, Some(StopReason::LeaseEnded)) => "stopped: the lease ended".to_owned(),
             (Settlement::Fail(failure), _) => {
                 let outcome = match (failure.retry, failure.is_release()) {
                     (false, _) => "dead",
@@ -165,9 +166,6 @@ impl Entry<'_> {
                 format!("{outcome} ({})", failure.error)
             }
             (Settlement::Release, Some(StopReason::Cancelled)) => "cancelled".to_owned(),
-            (Settlement::Release, Some(StopReason::LeaseEnded)) => {
-                "stopped: the lease ended".to_owned()
-            }
             (Settlement::Release, Some(StopReason::Unreachable)) => {
                 "stopped: the queue cannot be reached".to_owned()
             }

@@ -46,6 +46,7 @@ fn rules(job: &NewJob) -> Result<(), Error> {
     if let Some(Dedupe::WindowMs(ms)) = rules.dedupe {
         range("dedupe.window_ms", ms, 1..=limits::DELAY_MS_MAX)?;
     }
+    timeout_ms(rules.timeout_ms)?;
     let all = &rules.depends_on;
     at_most("depends_on", all.len(), limits::DEPENDENCIES_MAX)?;
     for (index, dependency) in all.iter().enumerate() {
@@ -57,6 +58,10 @@ fn rules(job: &NewJob) -> Result<(), Error> {
         );
     }
     Ok(())
+}
+
+pub(super) fn timeout_ms(ms: Option<u64>) -> Result<(), Error> {
+    range("timeout_ms", ms.unwrap_or(0), 0..=limits::DELAY_MS_MAX)
 }
 
 pub(super) fn sharing(sharing: &Sharing) -> Result<(), Error> {
@@ -101,7 +106,7 @@ pub(super) fn schedule(schedule: &mut Schedule) -> Result<(), Error> {
         job.batch.is_none()
             && job.dedupe_key.is_none()
             && job.not_before.is_none()
-            && job.rules.is_none(),
+            && job.rules == job.rules().for_copies(),
         InvalidArgument,
         "job: leave out batch, dedupe_key, not_before, deadline and depends_on, because all ticks would have the same"
     );

@@ -236,6 +236,7 @@ fn job(job: &StageJob) -> Result<(), Error> {
     let priority = job.priority.unwrap_or(0);
     range("priority", priority, 0..=NewJob::PRIORITY_MAX.into())?;
     positive("max_attempts", job.max_attempts, limits::ATTEMPTS_MAX)?;
+    super::job::timeout_ms(job.timeout_ms)?;
     for name in [Stage::SHARD, Stage::COMMANDS] {
         ensure!(
             job.requires.labels_of(name).is_none(),

@@ -12,6 +12,7 @@ pub(super) fn settings(settings: &Settings) -> Result<(), Error> {
     range("max_attempts", settings.max_attempts, 1..=ATTEMPTS_MAX)?;
     for (field, ms) in [
         ("stall_ms", settings.stall_ms),
+        ("timeout_ms", settings.timeout_ms),
         ("ageing_ms", settings.ageing_ms),
         ("backoff.initial_ms", backoff.initial_ms),
         ("backoff.max_ms", backoff.max_ms),

@@ -7,12 +7,12 @@
 use super::limit::BucketKey;
 use super::rows::QueueId;
 use super::store::{Ctx, QueueStateMachine, Sweep};
-use super::types::{RunId, State};
+use super::types::{LeaseId, RunId, State};
 use quorate_core::types::LogTime;
 use std::sync::Arc;
 
-/// An object that must be updated at a certain log time: a token bucket, a worker, a run, or the slow attempts of a queue, which
-/// may get speculative copies.
+/// An object that must be updated at a certain log time: a token bucket, a worker, a run, a lease, or the slow attempts of a queue,
+/// which may get speculative copies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Alarm {
     Bucket(BucketKey),
@@ -20,6 +20,8 @@ pub(super) enum Alarm {
     Stragglers(QueueId),
     /// The retention of a run ends.
     Run(RunId),
+    /// An attempt reaches its time limit.
+    Timeout(LeaseId),
 }
 
 impl QueueStateMachine {
@@ -50,6 +52,7 @@ impl QueueStateMachine {
                 Some((_, Alarm::Worker(name))) => self.handle_worker_alarm(ctx, &name),
                 Some((_, Alarm::Stragglers(queue))) => self.mark_stragglers(ctx, queue),
                 Some((_, Alarm::Run(run))) => self.expire_run(run),
+                Some((_, Alarm::Timeout(lease))) => self.time_out(ctx, lease),
                 None => break,
             }
         }

@@ -62,8 +62,19 @@ impl QueueStateMachine {
     }
 }
 
+/// Returns the error for operations on a lease whose attempt has failed at its time limit.
+pub(super) fn timed_out(lease: LeaseId) -> Error {
+    let detail = format!(
+        "lease {lease} has ended (timeout), and its result does not count; stop its work, and raise timeout_ms if the job needs more time"
+    );
+    Error::new(Code::LeaseExpired, detail)
+}
+
 /// Returns the error for operations on a lease that ended with this outcome.
 pub(super) fn ended(job: &Job, lease: LeaseId, outcome: AttemptOutcome) -> Error {
+    if job.attempt(lease).is_some_and(|attempt| attempt.timed_out) {
+        return timed_out(lease);
+    }
     let last = job.stored_attempts().last();
     let is_last = last.is_some_and(|attempt| attempt.lease == lease);
     let reason = match outcome {

@@ -18,6 +18,7 @@ use super::worker::IDLE;
 use bytes::Bytes;
 use quorate_core::error::Error;
 use quorate_core::table::SortedSet;
+use quorate_core::types::LogTime;
 use std::sync::Arc;
 
 /// Each log entry has a budget of *steps*, which limits the time to apply it. Choosing a job costs one step, plus one for every
@@ -100,6 +101,7 @@ impl QueueStateMachine {
                 continue;
             }
             bytes += job_bytes;
+            let timeout_ms = self.timeout_ms(self.job(id));
             let grant = Grant {
                 lease: LeaseId(ctx.next_id(hash_slot)),
                 session,
@@ -108,6 +110,7 @@ impl QueueStateMachine {
                 heartbeat: request.heartbeat,
                 revoking: None,
                 checkpoint_number: 0,
+                limit: timeout_ms.map_or(LogTime(0), |ms| ctx.time.saturating_add_ms(ms)),
             };
             if leases.is_empty() {
                 let ready = usize::try_from(self.index(queue).counts.ready).unwrap_or(max);
@@ -155,6 +158,7 @@ impl QueueStateMachine {
                 started: now,
                 ended: None,
                 failure: None,
+                timed_out: false,
             });
         });
         if let Some(lease) = forgotten {
@@ -197,6 +201,7 @@ impl QueueStateMachine {
             joins: job.joins(),
             batch: job.batch(),
             stage: self.stage_info(job),
+            timeout_ms: self.timeout_ms(job),
         }
     }
 
@@ -216,7 +221,7 @@ impl QueueStateMachine {
     /// The response states the requested `lease_ms`, even if the stored duration is longer.
     ///
     /// If the job was cancelled, or completed by another attempt, replies with `cancel_requested` and extends nothing. Fails with
-    /// `LeaseExpired` if the lease was revoked for lack of progress.
+    /// `LeaseExpired` if the lease was revoked for lack of progress or at its time limit.
     pub(super) fn extend(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -232,6 +237,11 @@ impl QueueStateMachine {
                 lease_ms: 0,
             });
         }
+        ensure!(
+            !job.grant(lease).is_some_and(Grant::has_timed_out),
+            LeaseExpired,
+            "lease {lease} has reached its timeout_ms and is being revoked; stop its work, and fail or release it"
+        );
         ensure!(
             job.grant(lease)
                 .is_none_or(|grant| grant.revoking.is_none()),
@@ -301,6 +311,7 @@ impl QueueStateMachine {
             }
             let outcome = match (grant.revoking, cause) {
                 (Some(RevokeCause::Stalled), _) => AttemptOutcome::Stalled,
+                (Some(RevokeCause::TimedOut), _) => AttemptOutcome::Failed,
                 (Some(RevokeCause::Cancelled), _) => AttemptOutcome::Cancelled,
                 (None, ExpireCause::Silent) => AttemptOutcome::Lost,
                 // The worker's heartbeats omit the lease, so the worker has never received it.
@@ -341,7 +352,10 @@ impl QueueStateMachine {
         }
     }
 
-    fn revoke(&mut self, ctx: &mut Ctx<'_>, lease: LeaseId, cause: RevokeCause) {
+    pub(super) fn revoke(&mut self, ctx: &mut Ctx<'_>, lease: LeaseId, cause: RevokeCause) {
+        if let Some(alarm) = self.live_grant(lease).and_then(Grant::alarm) {
+            self.alarms.remove(&alarm);
+        }
         self.change_grant(ctx, lease, |grant| grant.revoking = Some(cause));
         ctx.events.push(Event::Lease(lease));
     }

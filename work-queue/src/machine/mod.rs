@@ -67,6 +67,7 @@ mod statistics;
 mod store;
 #[cfg(test)]
 mod tests;
+mod timeout;
 pub mod types;
 mod values;
 mod waiting;

@@ -1,6 +1,6 @@
 //! Planted bugs, which the simulator and the model tests must detect. See [`quorate_core::planted`].
 //!
-//! P1 to P25 refer to the table of promises in docs/promises.md.
+//! P1 to P27 refer to the table of promises in docs/promises.md.
 
 pub(super) use quorate_core::planted::is_active;
 
@@ -115,5 +115,9 @@ quorate_core::planted_bugs! {
         RunJoinedTwice,
         /// P25: an item that the first round of a reduce stage leaves over moves to the front.
         ReduceOutOfOrder,
+        /// P27: an attempt has no time limit.
+        TimeoutIgnored,
+        /// P4: a lease ends at its time limit, although its holder may still trust it.
+        TimeoutEndsLease,
     }
 }

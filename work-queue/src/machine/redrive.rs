@@ -21,7 +21,7 @@ fn copy_of(job: &Job) -> NewJob {
     NewJob {
         not_before: None,
         dedupe_key: None,
-        rules: None,
+        rules: job.rules().for_copies(),
         ..job.as_enqueued()
     }
 }

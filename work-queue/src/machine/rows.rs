@@ -221,6 +221,8 @@ pub(super) struct Grant {
     pub(super) revoking: Option<RevokeCause>,
     /// Number of the last checkpoint.
     pub(super) checkpoint_number: u64,
+    /// When the attempt reaches its time limit, or 0 if it has none.
+    pub(super) limit: LogTime,
 }
 
 /// An attempt. It is stored so that a retried settlement gets the original response.
@@ -233,6 +235,8 @@ pub(super) struct AttemptRow {
     pub(super) started: LogTime,
     pub(super) ended: Option<(LogTime, AttemptOutcome)>,
     pub(super) failure: Option<Box<FailureRow>>,
+    /// Whether it has failed because of its time limit. `failure` is then not the one that its worker has reported.
+    pub(super) timed_out: bool,
 }
 
 /// A batch.

@@ -133,6 +133,7 @@ impl QueueStateMachine {
 
     /// Adds a lease of a job with these requirements to its session and its worker.
     pub(super) fn link_lease(&mut self, grant: &Grant, queue: QueueId, requires: &Resources) {
+        self.alarms.extend(grant.alarm());
         let session = grant.session;
         let row = self
             .sessions
@@ -155,6 +156,9 @@ impl QueueStateMachine {
 
     /// Removes a lease that has ended from its session and its worker.
     pub(super) fn unlink_lease(&mut self, grant: &Grant, queue: QueueId, requires: &Resources) {
+        if let Some(alarm) = grant.alarm() {
+            self.alarms.remove(&alarm);
+        }
         let session = grant.session;
         let row = self
             .sessions

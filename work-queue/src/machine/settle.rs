@@ -4,6 +4,7 @@
 //!
 //! - A repeated settlement returns the original response. A different one is rejected with `already_settled`.
 //! - The queue revokes a lease whose holder reports no progress for `stall_ms`. The holder may still settle it until it expires.
+//! - An attempt that has reached its time limit fails, however it is settled. A completion is rejected with `lease_expired`.
 //! - A job that is cancelled while it runs ends as cancelled. A completion is rejected with `already_settled` and its result is
 //!   dropped. A failure or a release is accepted. All three confirm that the holder has stopped, and end the lease immediately.
 //! - A completion that is invalid for the job's pipeline stage, such as one with an unknown route, is rejected and fails the
@@ -15,7 +16,7 @@ use super::check::{self, LeaseStatus};
 use super::outcome::{CompletionRow, FailureRow};
 use super::planted::{self, Bug};
 use super::retry_policy::RetryPolicy;
-use super::rows::{AttemptRow, Job};
+use super::rows::{AttemptRow, Grant, Job};
 use super::store::{Ctx, QueueStateMachine};
 use super::types::{
     AttemptOutcome, Event, Failure, JobId, LeaseId, LeaseRequest, Reply, Settle, Settled,
@@ -34,7 +35,7 @@ pub(super) enum LeaseEnd {
     /// Its holder settled it.
     Settled(Settlement),
     /// The queue ended it: heartbeats stopped (`Lost`), it never reached the worker (`Unclaimed`), progress stopped (`Stalled`),
-    /// or its job was cancelled.
+    /// it reached its time limit (`Failed`), or its job was cancelled.
     Expired(AttemptOutcome),
 }
 
@@ -128,6 +129,12 @@ impl QueueStateMachine {
             }
             LeaseStatus::Live(id) => {
                 self.folders.check(settlement.blobs())?;
+                if matches!(settlement, Settlement::Complete(_))
+                    && self.live_grant(lease).is_some_and(Grant::has_timed_out)
+                {
+                    self.end_lease(ctx, lease, LeaseEnd::Expired(AttemptOutcome::Failed));
+                    return Err(check::timed_out(lease));
+                }
                 if let Settlement::Complete(done) = &settlement
                     && let Some(error) = self.invalid_handover(self.job(id), done)
                 {
@@ -178,9 +185,14 @@ impl QueueStateMachine {
     /// Ends a live lease: records the outcome, counts the attempt, and sets the next state of the job.
     pub(super) fn end_lease(&mut self, ctx: &mut Ctx<'_>, lease: LeaseId, end: LeaseEnd) {
         let (now, id) = (ctx.time, self.leases[&lease]);
+        let grant = *self.job(id).grant(lease).expect("the lease is live");
+        let end = if grant.has_timed_out() {
+            end.after_timeout()
+        } else {
+            end
+        };
         let (outcome, done, failure) = end.into_parts(&mut self.values);
         let job = self.job(id);
-        let grant = *job.grant(lease).expect("the lease is live");
         let (queue, keys, is_cancelled) = (job.queue, job.keys().cloned(), self.is_cancelled(job));
         let sharing = keys.as_ref().map_or(Sharing::NONE, |keys| &keys.sharing);
         let has_other_attempt = job.grants().count() > 1;
@@ -225,6 +237,7 @@ impl QueueStateMachine {
             let execution = job.execution_mut();
             let attempt = execution.remove_grant(lease);
             (attempt.ended, attempt.failure) = (Some((now, outcome)), failure);
+            attempt.timed_out = grant.has_timed_out() && outcome == AttemptOutcome::Failed;
             if done.is_some() {
                 (execution.outcome, execution.checkpoint) = (done, None);
             }
@@ -246,6 +259,7 @@ fn is_recorded(
     outcome: AttemptOutcome,
 ) -> bool {
     match (settlement, outcome) {
+        (Settlement::Fail(_) | Settlement::Release, _) if attempt.timed_out => true,
         (Settlement::Complete(done), AttemptOutcome::Completed) => {
             job.completion().is_some_and(|it| it.matches(done))
         }

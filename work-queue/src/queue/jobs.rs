@@ -126,6 +126,14 @@ impl JobBuilder {
         self.with(|job| job.dedupe_key = Some(Arc::from(key)))
     }
 
+    /// Limits the time of each attempt, instead of the queue's `timeout_ms`. At the limit, the handler is asked to stop, and the
+    /// attempt fails with the error `timeout`. Zero means no limit. Needs machine level 2.
+    pub fn timeout(self, limit: Duration) -> Self {
+        // A fraction of a millisecond must not turn the limit off.
+        let ms = crate::millis(limit).max(u64::from(!limit.is_zero()));
+        self.with(|job| job.rules.get_or_insert_default().timeout_ms = Some(ms))
+    }
+
     /// Sets the number of failed attempts after which the job is dead. Defaults to the queue's setting.
     pub fn max_attempts(self, attempts: u32) -> Self {
         self.with(|job| job.max_attempts = Some(attempts))

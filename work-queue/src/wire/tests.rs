@@ -82,13 +82,19 @@ fn rules() -> impl Strategy<Value = Box<JobRules>> {
         OnDeadDependency::Run,
     ]);
     let dependency = (id, on_dead).prop_map(|(id, on_dead)| Dependency { id, on_dead });
-    let rules = (of(time()), of(dedupe), vec(dependency, 0..3));
+    let rules = (
+        of(time()),
+        of(dedupe),
+        vec(dependency, 0..3),
+        of(any::<u64>()),
+    );
     rules
-        .prop_map(|(deadline, dedupe, depends_on)| {
+        .prop_map(|(deadline, dedupe, depends_on, timeout_ms)| {
             Box::new(JobRules {
                 deadline,
                 dedupe,
                 depends_on,
+                timeout_ms,
             })
         })
         .boxed()
@@ -184,13 +190,13 @@ prop_compose! {
 
 prop_compose! {
     fn settings()(
-        (lease_ms, stall_ms, max_attempts) in any::<(u64, u64, u32)>(),
+        (lease_ms, stall_ms, timeout_ms, max_attempts) in any::<(u64, u64, u64, u32)>(),
         (initial_ms, max_ms) in any::<(u64, u64)>(),
         (max_jobs, max_bytes, ageing_ms, completed, dead, cancelled) in any::<(u64, u64, u64, u64, u64, u64)>(),
         order in select(vec![Order::Fifo, Order::Deadline]), dead_letter in of(name()), limited in limited().boxed(),
     ) -> Settings {
         Settings {
-            lease_ms, stall_ms, max_attempts, backoff: BackoffSettings { initial_ms, max_ms }, max_jobs,
+            lease_ms, stall_ms, timeout_ms, max_attempts, backoff: BackoffSettings { initial_ms, max_ms }, max_jobs,
             max_bytes, retention_ms: Retention { completed, dead, cancelled }, order, ageing_ms, dead_letter,
             ..limited
         }
@@ -396,11 +402,11 @@ prop_compose! {
         (id, job, queue, attempt) in (lease_id(), job_id(), name(), any::<u32>()),
         (lease_ms, payload, payload_is_json, inputs) in (any::<u64>(), data(), any::<bool>(), blobs()),
         (labels, checkpoint, traceparent) in (labels(), of(data()), of(text())),
-        (joins, batch) in (of(batch_id()), of(place())), stage in of(pipelines::stage_info()),
+        (joins, batch) in (of(batch_id()), of(place())), stage in of(pipelines::stage_info()), timeout_ms in of(any::<u64>()),
     ) -> Lease {
         Lease {
             id, job, queue, attempt, lease_ms, payload, payload_is_json, inputs, labels, checkpoint,
-            traceparent, joins, batch, stage,
+            traceparent, joins, batch, stage, timeout_ms,
         }
     }
 }

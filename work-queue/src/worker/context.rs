@@ -25,7 +25,7 @@ const RETURN_PAUSE: Duration = Duration::from_secs(1);
 pub enum StopReason {
     /// The job was cancelled.
     Cancelled,
-    /// The queue ended the lease: the job stalled, or the lease or its session expired.
+    /// The queue ended the lease: the job stalled or reached its time limit, or the lease or its session expired.
     LeaseEnded,
     /// The lease is about to expire, because the queue has not acknowledged any heartbeat.
     Unreachable,

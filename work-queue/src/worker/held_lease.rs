@@ -10,6 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::task::AbortOnDropHandle;
 
+/// The shortest time between the heartbeats that look for a revocation at the time limit.
+const LIMIT_POLL: Duration = Duration::from_millis(250);
+
 /// The state of the job of a lease.
 #[derive(Debug)]
 pub(crate) enum Phase {
@@ -34,6 +37,8 @@ pub(crate) struct HeldLease {
     /// When the handler was asked to stop.
     stopped_at: Option<MonoInstant>,
     length: Duration,
+    /// When the attempt reaches its time limit, as far as this worker can know.
+    limit: Option<MonoInstant>,
     /// The last progress report until it is acknowledged, with the number of the first heartbeat that contained it.
     pub(crate) progress: Option<(u64, Progress)>,
     /// The task of the handler, until it is aborted.
@@ -60,6 +65,7 @@ impl HeldLease {
             shared,
             run_until: holder.trusted_until().unwrap_or(now),
             holder,
+            limit: lease.timeout_ms.map(|ms| now + Duration::from_millis(ms)),
             phase: Phase::Unconfirmed(Box::new(lease)),
             stopped_at: None,
             length: Duration::from_millis(params.lease_ms),
@@ -101,6 +107,13 @@ impl HeldLease {
             self.stopped_at = Some(now);
             self.shared.stop(reason);
         }
+    }
+
+    /// Returns the latest time for the next heartbeat because of the time limit. Only the queue enforces the limit, but without
+    /// such a heartbeat the handler would continue for up to a quarter of the lease.
+    pub(crate) fn limit_heartbeat_at(&self, now: MonoInstant) -> Option<MonoInstant> {
+        let may_run = self.stopped_at.is_none() && !matches!(self.phase, Phase::Settling(_));
+        Some(self.limit.filter(|_| may_run)?.max(now + LIMIT_POLL))
     }
 
     /// Returns the duration of the lease.
@@ -163,6 +176,7 @@ mod tests {
             Arc::default(),
         ));
         let lease = Lease {
+            timeout_ms: None,
             id: LeaseId(1),
             job: JobId(2),
             queue: Name::new("q").unwrap(),

@@ -251,6 +251,7 @@ impl State {
             self.next += 1;
             let id = LeaseId(self.next);
             leases.push(Lease {
+                timeout_ms: None,
                 id,
                 job: JobId(job.id),
                 queue: Name::new("q").unwrap(),

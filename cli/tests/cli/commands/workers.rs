@@ -46,6 +46,38 @@ fn a_command_ends_with_its_lease_when_its_worker_is_paused() {
 }
 
 #[test]
+fn a_command_that_hangs_is_stopped_at_its_time_limit_and_its_slot_runs_the_next_job() {
+    let dev = Dev::start();
+    // With this lease, neither an ordinary heartbeat nor an expiry occurs during the test.
+    let set = ["--lease", "1h", "--timeout", "1s", "--max-attempts", "1"];
+    dev.json(&[&["queue", "set", "q"], &set[..]].concat());
+    let submit = |args: &[&str]| {
+        let submitted = dev.json(&[&["submit", "q"], args].concat());
+        format!("/v1/jobs/{}", submitted["jobs"][0]["id"].as_str().unwrap())
+    };
+    let (hangs, next) = (submit(&["hangs"]), submit(&["next", "--timeout", "0"]));
+    let script =
+        r#"if grep -q next "$WORK_ITEM_FILE"; then exec sleep 1.5; fi; echo $$; exec sleep 1000"#;
+    let _worker = dev.worker("worker", &["q", "--slots", "1", "--", "sh", "-c", script]);
+    until("the next job is completed", || {
+        dev.get(&next)["state"] == "completed"
+    });
+    let job = dev.get(&hangs);
+    let attempt = &job["attempts"][0];
+    assert_eq!(
+        json!([job["state"], attempt["outcome"], attempt["error"]]),
+        json!(["dead", "failed", "timeout"])
+    );
+    let pid = attempt["log_tail"]
+        .as_str()
+        .unwrap()
+        .trim()
+        .parse()
+        .unwrap();
+    assert!(test_kill_process(Pid::from_raw(pid).unwrap()).is_err());
+}
+
+#[test]
 fn a_command_that_kills_its_supervisor_ends_with_its_daemons() {
     let dev = Dev::start();
     dev.json(&["queue", "set", "q", "--max-attempts", "1"]);

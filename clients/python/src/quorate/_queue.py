@@ -87,6 +87,7 @@ class Queue:
         priority: int | None = None,
         delay: float | None = None,
         max_attempts: int | None = None,
+        timeout: float | None = None,
         depends_on: Sequence[str] | None = None,
         labels: Mapping[str, str] | None = None,
         concurrency_key: str | None = None,
@@ -95,13 +96,15 @@ class Queue:
     ) -> str:
         """Stores a job and returns its ID. The payload is a JSON value or bytes, and `delay` is in seconds.
 
-        If a stored job has the same `dedupe_key`, this returns its ID instead.
+        If a stored job has the same `dedupe_key`, this returns its ID instead. An attempt that takes `timeout` seconds
+        fails with the error "timeout". The default is the setting of the queue, and 0 means no limit.
         """
         options = {
             "dedupe_key": dedupe_key,
             "priority": priority,
             "not_before": (datetime.now(timezone.utc) + timedelta(seconds=delay)).isoformat() if delay else None,
             "max_attempts": max_attempts,
+            "timeout_ms": None if timeout is None else math.ceil(timeout * 1000),
             "depends_on": depends_on,
             "labels": labels and dict(labels),
             "concurrency_key": concurrency_key,

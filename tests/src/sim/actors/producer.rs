@@ -2,6 +2,11 @@
 
 use super::*;
 
+/// The jobs of one in this number of requests have a time limit. A cluster at machine level 1 rejects them.
+const LIMITED_EVERY: u64 = 5;
+/// Their limit, which about half of the attempts reach.
+const TIMEOUT_MS: u64 = 250;
+
 /// Enqueues jobs one by one, each with a key, until the run winds down.
 #[derive(Debug)]
 pub(crate) struct Producer {
@@ -58,6 +63,10 @@ impl Producer {
             job.priority = u8::try_from(effects.rng.below(3)).unwrap_or(0);
             job.dedupe_key = deduped.then(|| format!("{}-{number}-{place}", self.actor).into());
             job.max_attempts = poison.then_some(POISON_ATTEMPTS);
+            if number.is_multiple_of(LIMITED_EVERY) {
+                job.rules.get_or_insert_default().timeout_ms = Some(TIMEOUT_MS);
+                job.max_attempts = Some(POISON_ATTEMPTS);
+            }
             job
         });
         let command = Command::Enqueue {

@@ -120,6 +120,10 @@ macro_rules! jobs {
             /// Number of failed attempts after which the job is dead. Defaults to the queue's setting.
             #[serde(default, deserialize_with = "integer")] #[schema(minimum = 1, maximum = 1000)]
             max_attempts: Option<u32>,
+            /// An attempt that takes this long fails with the error `timeout`; 0 means no limit. Defaults to the queue's setting.
+            /// Needs machine level 2.
+            #[serde(default, deserialize_with = "integer")] #[schema(maximum = 31_622_400_000_u64)]
+            timeout_ms: Option<u64>,
             /// The batch of the job. Requires `index`.
             batch: Option<BatchId>,
             /// Index in the batch, from 0. Enqueuing another job at the same index returns the first one.
@@ -153,6 +157,7 @@ macro_rules! jobs {
                 let rules = JobRules {
                     deadline: self.deadline.map(|instant| instant.0),
                     dedupe: self.dedupe,
+                    timeout_ms: self.timeout_ms,
                     depends_on: self.depends_on.into_iter().map(DependencyIn::read).collect::<Result<_, _>>()?,
                 };
                 Ok(NewJob {
@@ -215,6 +220,7 @@ impl From<NewJob> for JobIn {
             deadline: rules.deadline.map(Instant),
             depends_on: rules.depends_on.into_iter().map(show).collect(),
             dedupe: rules.dedupe,
+            timeout_ms: rules.timeout_ms,
             payload,
             payload_base64,
             inputs: job.inputs,

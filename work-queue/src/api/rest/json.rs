@@ -314,6 +314,8 @@ shows! {
         /// wait for a job, so after a long wait, send a heartbeat first and count from before that. 0 in a stored
         /// response to a retry with the same key: the lease may have expired, and a heartbeat returns its state.
         deadline_ms: u64 = lease.lease_ms,
+        /// The time limit of this attempt, counted from the grant. The lease is then revoked, and the attempt fails.
+        #[serde(skip_serializing_if = "Option::is_none")] timeout_ms: Option<u64>,
         #[schema(value_type = BTreeMap<String, String>)] labels: BTreeMap<Arc<str>, Arc<str>> = lease.labels.into_iter().collect(),
         #[serde(flatten)] checkpoint: LastCheckpoint = to_fields(lease.checkpoint, true).into(),
         #[schema(value_type = Option<String>)] traceparent: Option<Arc<str>>,

@@ -404,6 +404,7 @@ fn pipeline_commands() -> Vec<(&'static str, Command)> {
 
 fn replies() -> Vec<(&'static str, Reply)> {
     let lease = Lease {
+        timeout_ms: None,
         id: LeaseId(300),
         job: JobId(6),
         queue: name("q"),
@@ -507,6 +508,7 @@ fn inhabited() -> Rig {
             id: batch.into(),
             on_dead: OnDeadDependency::Run,
         }],
+        timeout_ms: None,
     };
     rig.enqueue(vec![NewJob {
         dedupe_key: Some(text("w")),

@@ -20,6 +20,7 @@ mod rules;
 mod schedules;
 mod sharing;
 mod snapshots;
+mod timeouts;
 
 use super::*;
 use bytes::Bytes;

@@ -603,4 +603,6 @@ pub enum RevokeCause {
     Stalled,
     /// The job was cancelled, or a concurrent attempt has completed it (see `Speculation`).
     Cancelled,
+    /// The attempt has reached its time limit. The state machine finds this itself, so no command has this cause.
+    TimedOut,
 }

@@ -55,7 +55,7 @@ pub struct NewJob {
     pub labels: Vec<(Arc<str>, Arc<str>)>,
     /// W3C trace context of the enqueuer.
     pub traceparent: Option<Arc<str>>,
-    /// The deadline, the duration of the dedupe key, and the dependencies.
+    /// The deadline, the duration of the dedupe key, the dependencies, and the time limit.
     pub rules: Option<Box<JobRules>>,
     /// The keys for limits and fairness, and the required resources.
     #[serde(default, deserialize_with = "super::sharing::decode")]
@@ -250,6 +250,11 @@ pub struct Settings {
     pub quarantine: Option<Quarantine>,
     /// If absent, no job gets a copy.
     pub speculation: Option<Speculation>,
+    /// An attempt that takes this long fails with the error `timeout`, unless its job or stage has another limit; 0, the default,
+    /// means no limit. A limit needs machine level 2.
+    #[serde(deserialize_with = "integer")]
+    #[cfg_attr(feature = "server", schema(maximum = 31_622_400_000_u64))]
+    pub timeout_ms: u64,
     /// A setting that exists only at the next machine level.
     #[cfg(feature = "next-level")]
     #[cfg_attr(feature = "server", schema(ignore))]
@@ -316,6 +321,7 @@ impl Default for Settings {
             max_bytes_per_key: None,
             quarantine: None,
             speculation: None,
+            timeout_ms: 0,
             #[cfg(feature = "next-level")]
             added: Default::default(),
         }

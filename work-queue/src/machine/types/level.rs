@@ -13,7 +13,21 @@ impl Command {
             Self::PutPipeline { spec, .. } if spec.free_intermediate_files => {
                 Some("free_intermediate_files")
             }
-            _ => None,
+            _ => self.sets_timeout().then_some("timeout_ms"),
+        }
+    }
+
+    fn sets_timeout(&self) -> bool {
+        match self {
+            Self::Configure { settings, .. } => settings.timeout_ms != 0,
+            Self::PutPipeline { spec, .. } => {
+                let mut stages = spec.stages.iter();
+                stages.any(|stage| stage.job.timeout_ms.is_some())
+            }
+            _ => {
+                let mut jobs = self.new_jobs().iter();
+                jobs.any(|job| job.rules().timeout_ms.is_some())
+            }
         }
     }
 }

@@ -130,6 +130,10 @@ pub struct StageJob {
     #[cfg_attr(feature = "server", schema(value_type = resources::ResourcesIn))]
     pub requires: Resources,
     pub idempotent: bool,
+    /// The time limit of an attempt; 0 means no limit. Defaults to the queue's setting. Needs machine level 2.
+    #[serde(deserialize_with = "integer")]
+    #[cfg_attr(feature = "server", schema(maximum = 31_622_400_000_u64))]
+    pub timeout_ms: Option<u64>,
 }
 
 /// A stored version of a pipeline.

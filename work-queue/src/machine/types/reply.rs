@@ -41,6 +41,8 @@ pub struct Lease {
     pub batch: Option<(BatchId, u32)>,
     /// For a job of a run: its stage.
     pub stage: Option<Box<StageInfo>>,
+    /// The time limit of the attempt, counted from the grant.
+    pub timeout_ms: Option<u64>,
 }
 
 /// The result of one settlement in a request.

@@ -1,4 +1,4 @@
-//! The options that few jobs have: deadlines, the duration of a dedupe key, and dependencies.
+//! The options that few jobs have: deadlines, the duration of a dedupe key, dependencies, and time limits.
 
 use super::ids::{BatchId, JobId};
 use quorate_core::error::Error;
@@ -17,6 +17,9 @@ pub struct JobRules {
     pub dedupe: Option<Dedupe>,
     /// The job is blocked until all of these are completed.
     pub depends_on: Vec<Dependency>,
+    /// An attempt that takes this long fails with the error `timeout`; 0 means no limit. Defaults to the queue's setting. Needs
+    /// machine level 2.
+    pub timeout_ms: Option<u64>,
 }
 
 impl JobRules {
@@ -24,11 +27,21 @@ impl JobRules {
         deadline: None,
         dedupe: None,
         depends_on: Vec::new(),
+        timeout_ms: None,
     };
 
     /// Returns the value of [`NewJob::rules`](super::NewJob::rules) for these rules.
     pub fn boxed(self) -> Option<Box<Self>> {
         (self != *Self::NONE).then(|| Box::new(self))
+    }
+
+    /// Returns the rules that also suit a copy of the job, in another queue or at a tick of a schedule.
+    pub(crate) fn for_copies(&self) -> Option<Box<Self>> {
+        let rules = Self {
+            timeout_ms: self.timeout_ms,
+            ..Self::default()
+        };
+        rules.boxed()
     }
 }
 

@@ -154,7 +154,7 @@ pub struct Attempt {
 pub enum AttemptOutcome {
     /// The worker completed the job.
     Completed,
-    /// The worker reported a failure.
+    /// The worker reported a failure, or the attempt reached its time limit. The error is then `timeout`.
     Failed,
     /// The lease expired because the worker sent no heartbeats.
     Lost,

@@ -24,7 +24,7 @@ proptest! {
         let (name, key, kind) = (|| pipeline.clone(), Some(word.clone()), StageKind::Reduce);
         let options = StageJob {
             priority: Some(first), max_attempts: Some(limit), concurrency_key: key.clone(), fairness_key: None,
-            weight: None, requires, idempotent: flag,
+            weight: None, requires, idempotent: flag, timeout_ms: Some(b),
         };
         let stage = Stage {
             from: vec![name()], queue: Some(name()), command: vec![word.to_string()], http: Some("h".into()),

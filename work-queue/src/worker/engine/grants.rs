@@ -97,6 +97,9 @@ impl Engine {
         let mut held = HeldLease::granted(lease, shared, arrival.sent, now, arrival.is_timely);
         self.heartbeats
             .send_next_by(now + held.length() / super::heartbeats::PER_LEASE);
+        if let Some(at) = held.limit_heartbeat_at(now) {
+            self.heartbeats.send_next_by(at);
+        }
         if slot.is_none() {
             // The worker cannot run the job now, so it releases the lease. This does not count as a failed attempt.
             held.invalidate();

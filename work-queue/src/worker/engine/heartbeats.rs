@@ -208,6 +208,11 @@ impl Engine {
         if is_complete {
             let is_sweeping = std::mem::take(&mut heartbeats.is_sweeping);
             heartbeats.next = now + if is_sweeping { SWEEP_PAUSE } else { interval };
+            let limits = self
+                .held
+                .values()
+                .filter_map(|held| held.limit_heartbeat_at(now));
+            heartbeats.next = limits.fold(heartbeats.next, MonoInstant::min);
         }
         let sent = SentHeartbeat {
             at: now,

@@ -31,7 +31,7 @@ impl Engine {
                 held.invalidate();
                 // The queue may have revoked the lease because the job stalled. A release does not count as a failed attempt, so
                 // a job that always stalls would run again and again. If the lease has ended instead, the queue rejects either
-                // outcome.
+                // outcome. If the attempt has reached its time limit, the queue replaces the error.
                 if held.shared.reason.get() == Some(&StopReason::LeaseEnded) {
                     settlement = Settlement::Fail(Failure::new(STALLED));
                 }

@@ -117,6 +117,7 @@ pub(super) struct LeaseIn {
     payload_base64: Option<String>,
     pub(super) inputs: Vec<BlobIn>,
     pub(super) deadline_ms: u64,
+    timeout_ms: Option<u64>,
     pub(super) labels: BTreeMap<String, String>,
     pub(super) checkpoint: Option<Box<RawValue>>,
     checkpoint_base64: Option<String>,
@@ -155,6 +156,7 @@ impl LeaseIn {
             joins: self.joins.map(|batch| batch.parse().unwrap()),
             batch: batch.zip(self.index),
             stage: None,
+            timeout_ms: self.timeout_ms,
         }
     }
 }

@@ -146,6 +146,7 @@ impl Rest {
         let body = json!({
             "lease_ms": settings.lease_ms,
             "stall_ms": settings.stall_ms,
+            "timeout_ms": settings.timeout_ms,
             "max_attempts": settings.max_attempts,
             "backoff": {
                 "initial_ms": settings.backoff.initial_ms, "max_ms": settings.backoff.max_ms,

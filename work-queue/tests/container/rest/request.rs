@@ -74,6 +74,7 @@ pub(super) fn job_json(job: &NewJob) -> Object {
         "labels": labels,
         "deadline": job.rules().deadline.map(rfc_3339),
         "dedupe": job.rules().dedupe,
+        "timeout_ms": job.rules().timeout_ms,
         "depends_on": depends_on,
     }));
     put_bytes(

@@ -48,6 +48,7 @@ pub(super) struct QueueIn {
     pub(super) paused: bool,
     pub(super) lease_ms: u64,
     pub(super) stall_ms: u64,
+    timeout_ms: u64,
     pub(super) max_attempts: u32,
     pub(super) backoff: BackoffIn,
     pub(super) max_jobs: u64,
@@ -80,6 +81,7 @@ impl From<QueueIn> for QueueView {
             settings: literal!(Settings {
                 lease_ms: queue.lease_ms,
                 stall_ms: queue.stall_ms,
+                timeout_ms: queue.timeout_ms,
                 max_attempts: queue.max_attempts,
                 backoff: literal!(BackoffSettings {
                     initial_ms: queue.backoff.initial_ms,
@@ -249,6 +251,7 @@ pub(super) struct JobIn {
     pub(super) not_before: Option<String>,
     pub(super) dedupe_key: Option<String>,
     pub(super) max_attempts: Option<u32>,
+    timeout_ms: Option<u64>,
     pub(super) batch: Option<String>,
     pub(super) index: Option<u32>,
     pub(super) labels: BTreeMap<String, String>,
@@ -287,6 +290,7 @@ impl From<JobIn> for JobView {
         let mut rules = JobRules::default();
         rules.deadline = job.deadline.as_deref().map(instant);
         rules.dedupe = job.dedupe;
+        rules.timeout_ms = job.timeout_ms;
         let dependency = |DependencyIn { id, on_dead }| Dependency {
             id: id.parse().unwrap(),
             on_dead,

@@ -24,6 +24,9 @@ pub(super) struct Try {
     /// The number of its last checkpoint.
     checkpoint: u64,
     pub(super) is_straggler: bool,
+    timeout_ms: Option<u64>,
+    /// Whether it has ended as a failure because of its time limit.
+    timed_out: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -263,6 +266,8 @@ impl Naive {
     pub(super) fn grant(&mut self, lease: &Lease, session: SessionId) {
         let (now, worker) = (self.now, self.workers[&session]);
         self.start(lease.job, worker);
+        let queue = self.job(lease.job).unwrap().queue;
+        let queue_timeout_ms = self.queues[&queue].settings.timeout_ms;
         let job = self.job(lease.job).unwrap();
         match job.state {
             State::Leased => job.is_copied = true,
@@ -278,6 +283,9 @@ impl Naive {
             job.tries.iter().all(|other| other.lease < lease.id),
             "tokens increase"
         );
+        let timeout_ms =
+            Some(job.new.rules().timeout_ms.unwrap_or(queue_timeout_ms)).filter(|ms| *ms > 0);
+        assert_eq!(lease.timeout_ms, timeout_ms);
         job.tries.push(Try {
             lease: lease.id,
             session,
@@ -290,6 +298,8 @@ impl Naive {
             extensions: 0,
             checkpoint: 0,
             is_straggler: false,
+            timeout_ms,
+            timed_out: false,
         });
     }
 
@@ -312,7 +322,9 @@ impl Naive {
     /// Returns the error code for new operations on a lease that has ended.
     fn ended(job: &ModelJob, n: usize, outcome: AttemptOutcome) -> Code {
         use AttemptOutcome::{Cancelled, Completed, Failed, Released};
-        if matches!(outcome, Completed | Failed | Released | Cancelled) {
+        if job.tries[n].timed_out {
+            Code::LeaseExpired
+        } else if matches!(outcome, Completed | Failed | Released | Cancelled) {
             Code::AlreadySettled
         } else if n + 1 == job.tries.len() {
             Code::LeaseExpired
@@ -340,8 +352,8 @@ impl Naive {
         let said = settle.settlement.clone();
         let job = self.job(id).unwrap();
         if let Some(outcome) = job.tries[n].outcome {
-            let harmless =
-                outcome == AttemptOutcome::Cancelled && !matches!(said, Settlement::Complete(_));
+            let harmless = (outcome == AttemptOutcome::Cancelled || job.tries[n].timed_out)
+                && !matches!(said, Settlement::Complete(_));
             return if harmless || job.tries[n].said.as_ref() == Some(&said) {
                 Ok(())
             } else {
@@ -356,6 +368,10 @@ impl Naive {
             } else {
                 Ok(())
             };
+        }
+        if is_complete && job.tries[n].revoking == Some(RevokeCause::TimedOut) {
+            self.end(settle.lease, AttemptOutcome::Failed, None, delay);
+            return Err(Code::LeaseExpired);
         }
         let outcome = match &said {
             Settlement::Complete(Completion { result, .. }) => {
@@ -385,6 +401,15 @@ impl Naive {
         let job = self.job(id).unwrap();
         let max = job.new.max_attempts.unwrap_or(settings.max_attempts);
         let attempt = &mut job.tries[n];
+        attempt.timed_out =
+            attempt.revoking == Some(RevokeCause::TimedOut) && outcome != AttemptOutcome::Cancelled;
+        let (outcome, said) = match attempt.timed_out {
+            true => (
+                AttemptOutcome::Failed,
+                Some(Settlement::Fail(Failure::new("timeout"))),
+            ),
+            false => (outcome, said),
+        };
         (attempt.outcome, attempt.ended) = (Some(outcome), now);
         attempt.said.clone_from(&said);
         // The last attempt that has an error counts, which need not be the last one to end.
@@ -574,7 +599,7 @@ impl Naive {
         let (job, n) = self.live(lease)?;
         match job.tries[n].revoking {
             Some(RevokeCause::Cancelled) => Ok(true),
-            Some(RevokeCause::Stalled) => Err(Code::LeaseExpired),
+            Some(RevokeCause::Stalled | RevokeCause::TimedOut) => Err(Code::LeaseExpired),
             None => {
                 job.tries[n].extensions += 1;
                 Ok(false)
@@ -612,6 +637,7 @@ impl Naive {
         let outcome = match (job.tries[n].revoking, cause) {
             _ if job.tries[n].extensions != extensions => return 0,
             (Some(RevokeCause::Stalled), _) => AttemptOutcome::Stalled,
+            (Some(RevokeCause::TimedOut), _) => AttemptOutcome::Failed,
             (Some(RevokeCause::Cancelled), _) => AttemptOutcome::Cancelled,
             (None, ExpireCause::Silent) => AttemptOutcome::Lost,
             (None, ExpireCause::Unlisted) => AttemptOutcome::Unclaimed,
@@ -874,6 +900,11 @@ impl Naive {
         let now = self.now;
         self.expire_overdue();
         for job in &mut self.jobs {
+            for one in job.tries.iter_mut().filter(|one| one.outcome.is_none()) {
+                if one.timeout_ms.is_some_and(|ms| one.started + ms <= now) {
+                    one.revoking.get_or_insert(RevokeCause::TimedOut);
+                }
+            }
             if job.state == State::Delayed && job.at <= now {
                 job.state = State::Ready;
                 job.at = now;

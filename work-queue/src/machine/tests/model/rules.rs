@@ -182,7 +182,11 @@ impl Naive {
             let new = NewJob {
                 not_before: from.map(LogTime),
                 dedupe_key: None,
-                rules: None,
+                rules: JobRules {
+                    timeout_ms: job.new.rules().timeout_ms,
+                    ..JobRules::default()
+                }
+                .boxed(),
                 ..job.new
             };
             self.queue(queue);

@@ -59,6 +59,7 @@ pub(super) struct Spec {
     pub(super) key: Option<u8>,
     pub(super) place: Option<(usize, u32)>,
     pub(super) max_attempts: Option<u32>,
+    pub(super) timeout_ms: Option<u64>,
     pub(super) deadline: Option<u64>,
     pub(super) dedupe: Option<Dedupe>,
     pub(super) depends_on: Vec<(usize, OnDeadDependency)>,
@@ -171,6 +172,11 @@ pub(super) fn spec() -> impl Strategy<Value = Spec> {
                     key: key.filter(|_| place.is_none()),
                     place,
                     max_attempts,
+                    timeout_ms: match max_attempts {
+                        Some(2) => Some(0),
+                        Some(3) => Some(400),
+                        _ => None,
+                    },
                 }
             },
         )
@@ -180,7 +186,7 @@ fn settings() -> impl Strategy<Value = Settings> {
     let retention = || select(vec![3_000, 60_000, 60_000]);
     let order = select(vec![Order::Fifo, Order::Deadline]);
     (
-        select(vec![5, 1_000, 1_000]),
+        select(vec![(5, 0), (1_000, 0), (1_000, 5_000)]),
         [retention(), retention(), retention()],
         order,
         select(vec![0, 300]),
@@ -189,7 +195,7 @@ fn settings() -> impl Strategy<Value = Settings> {
     )
         .prop_map(
             |(
-                max_jobs,
+                (max_jobs, timeout_ms),
                 [completed, dead, cancelled],
                 order,
                 ageing_ms,
@@ -198,6 +204,7 @@ fn settings() -> impl Strategy<Value = Settings> {
             )| {
                 Settings {
                     max_jobs,
+                    timeout_ms,
                     retention_ms: Retention {
                         completed,
                         dead,

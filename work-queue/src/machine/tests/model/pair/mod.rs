@@ -126,6 +126,7 @@ impl Pair {
             .and_then(|(n, index)| Some((pick(&self.batches, n)?, index)));
         let mut rules = JobRules {
             dedupe: spec.dedupe.filter(|_| spec.key.is_some()),
+            timeout_ms: spec.timeout_ms,
             ..JobRules::default()
         };
         // If several jobs of such a batch die at the same time, any of them may be the one that cancels the others.
