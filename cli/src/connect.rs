@@ -1,15 +1,62 @@
 //! Connects commands to the cluster that the settings name.
 
 use crate::errors::{Failure, Outcome};
+use crate::local;
+use clap::Args;
 use quorate_core::Error;
 use quorate_core::client::{self, Cluster};
-use quorate_core::runtime::settings::{ClientFlags, Flags};
+use quorate_core::runtime::settings::{BlobsUrl, ClientFlags, Flags};
 use quorate_core::runtime::{Pattern, Settings};
 use quorate_leader_election::Election;
 use quorate_leader_election::server::store_of;
 use quorate_proto::cluster::GetResponse;
 use quorate_work_queue::{Blobs, Queue};
 use std::time::Duration;
+
+// The options of a command that works on a cluster or on the local state.
+#[derive(Debug, Args)]
+pub(crate) struct Target {
+    /// Use the state in .quorate/ of this directory instead of a cluster and a blob store
+    #[arg(long, global = true, conflicts_with_all = ["servers", "blobs"])]
+    pub(crate) local: bool,
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+/// The work queue of a [`Target`], and the settings that name its blob store.
+pub(crate) struct Connection {
+    pub(crate) queue: Queue,
+    pub(crate) settings: Settings,
+}
+
+impl Target {
+    pub(crate) async fn connect(&self) -> Outcome<Connection> {
+        let mut settings = settings(&self.client)?;
+        if !self.local {
+            let queue = queue_of(&settings)?;
+            return Ok(Connection { queue, settings });
+        }
+        let queue = Box::pin(local::open()).await?;
+        settings.blobs = Some(BlobsUrl(local::file_url(&local::path("blobs")?)));
+        // This creates the store, which commands that only read expect to exist.
+        blobs(&settings)?;
+        Ok(Connection { queue, settings })
+    }
+
+    pub(crate) async fn queue(&self) -> Outcome<Queue> {
+        Ok(self.connect().await?.queue)
+    }
+
+    /// Fails for the local state, which cannot change while this process waits.
+    pub(crate) fn check_watchable(&self) -> Outcome {
+        match self.local {
+            true => Err(Failure::usage(
+                "local jobs run only within `quorate pipeline run --local`; repeat that command to continue and watch them",
+            )),
+            false => Ok(()),
+        }
+    }
+}
 
 /// Loads the settings, with the defaults of the work queue.
 pub(crate) fn settings<const ROLES: u8>(flags: &Flags<ROLES>) -> Outcome<Settings> {

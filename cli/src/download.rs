@@ -54,13 +54,17 @@ pub(crate) async fn write<'a>(
     writes.buffered(DOWNLOADS_MAX).try_collect().await
 }
 
+/// Returns the failure for a path that is not free.
+pub(crate) fn exists(path: &Path) -> Failure {
+    let path = path.display();
+    Failure::config(format!("{path} exists already; choose an empty directory"))
+}
+
 impl Content<'_> {
     async fn write(self, dir: &Path, name: String, store: Outcome<&Blobs>) -> Outcome {
         let path = dir.join(name);
         if path.symlink_metadata().is_ok() {
-            let path = path.display();
-            let text = format!("{path} exists already; choose an empty directory");
-            return Err(Failure::config(text));
+            return Err(exists(&path));
         }
         match self {
             Self::Result(bytes) => {

@@ -12,6 +12,7 @@ mod connect;
 mod doctor;
 mod download;
 mod errors;
+mod local;
 mod output;
 mod parse;
 mod pid1;

@@ -4,6 +4,8 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use quorate_work_queue::machine::State;
 use serde::de::DeserializeOwned;
 use serde::de::value::{Error, StringDeserializer};
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -105,6 +107,18 @@ pub(crate) fn state() -> impl TypedValueParser<Value = State> {
         "dead",
         "cancelled",
     ])
+}
+
+/// Returns the variable that `NAME=VALUE` or `NAME` describes. For `NAME` alone, the value comes from the environment of this
+/// process, and the result is `None` if it is not set there.
+pub(crate) fn variable(text: &OsStr) -> Option<(OsString, OsString)> {
+    let mut parts = text.as_bytes().splitn(2, |byte| *byte == b'=');
+    let name = OsStr::from_bytes(parts.next()?);
+    let value = match parts.next() {
+        Some(value) => OsStr::from_bytes(value).to_owned(),
+        None => std::env::var_os(name)?,
+    };
+    Some((name.to_owned(), value))
 }
 
 #[cfg(test)]

@@ -47,6 +47,18 @@ impl<'a, T> Columns<'a, T> {
         self
     }
 
+    /// Adds a column unless no item has a value for it.
+    pub(crate) fn column_if_any(
+        self,
+        head: &'static str,
+        cell: impl Fn(&'a T) -> Option<&'a str>,
+    ) -> Self {
+        if self.items.iter().all(|item| cell(item).is_none()) {
+            return self;
+        }
+        self.column(head, |item| cell(item).unwrap_or("-"))
+    }
+
     pub(crate) fn build(self) -> Table {
         self.table
     }

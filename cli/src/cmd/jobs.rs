@@ -1,14 +1,13 @@
 //! `quorate jobs`: jobs and their outcomes.
 
 use super::outputs::Outputs;
-use crate::connect;
+use crate::connect::{Connection, Target};
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
 use crate::parse;
 use crate::progress::{print_events, watch_job};
 use crate::view::List;
 use clap::{Args, Subcommand};
-use quorate_core::runtime::settings::ClientFlags;
 use quorate_work_queue::JobFilter;
 use quorate_work_queue::machine::{JobId, Position, State};
 use std::sync::Arc;
@@ -19,7 +18,7 @@ pub(crate) struct Jobs {
     #[command(subcommand)]
     command: Command,
     #[command(flatten)]
-    client: ClientFlags,
+    target: Target,
 }
 
 #[derive(Debug, Subcommand)]
@@ -50,7 +49,7 @@ enum Command {
     /// Make dead or delayed jobs ready now, and count their attempts from 0
     #[command(after_help = "Example:\n  quorate jobs retry j10000000000000007")]
     Retry(JobIds),
-    /// Let the join of a batch continue without these dead jobs
+    /// Let a run or the join of a batch continue without these dead jobs
     #[command(after_help = "Example:\n  quorate jobs skip j10000000000000007")]
     Skip(JobIds),
     /// Copy the files and results of a job, or of all jobs of a batch, to a directory
@@ -86,8 +85,11 @@ struct JobIds {
 
 impl Jobs {
     pub(crate) async fn run(self, output: Output) -> Outcome {
-        let settings = connect::settings(&self.client)?;
-        let client = &connect::queue_of(&settings)?;
+        if matches!(self.command, Command::Watch { .. } | Command::Events { .. }) {
+            self.target.check_watchable()?;
+        }
+        let Connection { queue, settings } = self.target.connect().await?;
+        let client = &queue;
         let jobs = match &self.command {
             Command::Get(args)
             | Command::Cancel(args)

@@ -2,20 +2,20 @@
 
 use super::work::WorkerOptions;
 use crate::confirm::confirm;
-use crate::connect;
+use crate::connect::{Connection, Target};
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
 use crate::pipeline::definition::{self, Definition};
 use crate::pipeline::input::Start;
 use crate::pipeline::results::Results;
 use crate::pipeline::resume::Resume;
-use crate::pipeline::{graph, watch::watch_run};
+use crate::pipeline::watch::{Mode, WatchOptions};
+use crate::pipeline::{graph, workers};
 use crate::runtime::block_on;
-use crate::view::{List, nodes};
+use crate::view::{List, RunReport, nodes};
 use clap::{Args, Subcommand};
-use quorate_core::runtime::settings::ClientFlags;
 use quorate_work_queue::agent::{self, JobExecutor};
-use quorate_work_queue::{Error, Name, Queue, Run, RunId, Stage};
+use quorate_work_queue::{Error, Name, Run, RunId, Stage};
 use std::path::PathBuf;
 
 /// Define pipelines, run their stages, and start and watch their runs
@@ -44,6 +44,7 @@ A filter keeps its item with exit code 0, and drops it with 1 or its drop_exit_c
     Work(Box<Work>),
     /// Start a run, or continue the one that the same command has started
     #[command(after_help = "Examples:
+  quorate pipeline run words.toml books/*.txt --local --to out
   quorate pipeline run words.toml books/*.txt --watch
   quorate pipeline run greet '{\"to\":\"ada\"}' --key monday
   seq 1000 | quorate pipeline run numbers.toml --json-lines")]
@@ -58,7 +59,7 @@ A filter keeps its item with exit code 0, and drops it with 1 or its drop_exit_c
     Apply(WithClient<Apply>),
     /// List the stored pipelines
     #[command(after_help = "Example:\n  quorate pipeline list")]
-    List(ClientFlags),
+    List(Target),
     /// Delete a pipeline whose runs are all final; its queues remain
     #[command(after_help = "Example:\n  quorate pipeline delete words")]
     Delete(WithClient<Delete>),
@@ -70,7 +71,12 @@ A filter keeps its item with exit code 0, and drops it with 1 or its drop_exit_c
     Get(WithClient<RunArgs>),
     /// Watch a run until it is final; exits 0 only if it was completed
     #[command(after_help = "Example:\n  quorate pipeline watch words && echo done")]
-    Watch(WithClient<RunArgs>),
+    Watch {
+        #[command(flatten)]
+        run: WithClient<RunArgs>,
+        #[command(flatten)]
+        options: WatchOptions,
+    },
     /// Show or copy the items that have left the last stages of a run; exits 0 only if it was completed
     #[command(
         after_help = "Examples:\n  quorate pipeline results words --lines\n  quorate pipeline results film r10000000000000003 --to out"
@@ -106,7 +112,7 @@ struct WithClient<T: Args> {
     #[command(flatten)]
     args: T,
     #[command(flatten)]
-    client: ClientFlags,
+    client: Target,
 }
 
 #[derive(Debug, Args)]
@@ -169,9 +175,10 @@ struct RunArgs {
 }
 
 impl WithClient<RunArgs> {
-    async fn open(&self) -> Outcome<(Queue, Run)> {
+    async fn open(&self) -> Outcome<(Connection, Run)> {
         let name = Definition::of(&self.args.pipeline)?.name;
-        let queue = connect::queue(&self.client)?;
+        let to = self.client.connect().await?;
+        let queue = &to.queue;
         let id = match self.args.run {
             Some(id) => Some(id),
             None => queue
@@ -183,7 +190,7 @@ impl WithClient<RunArgs> {
         };
         let none = format!("pipeline {name} has no run; start one with `quorate pipeline run`");
         let run = queue.open_run(name.as_str(), id.ok_or(Failure::refused(none))?)?;
-        Ok((queue, run))
+        Ok((to, run))
     }
 }
 
@@ -191,16 +198,21 @@ impl Pipeline {
     pub(crate) fn run(self, output: Output) -> Outcome {
         match self.command {
             Command::Work(work) => work.run(output),
-            Command::Run(WithClient { args, client }) => block_on(async {
-                let settings = connect::settings(&client)?;
-                Box::pin(args.run(&connect::queue_of(&settings)?, &settings, output)).await
-            }),
+            Command::Run(WithClient { args, client }) => {
+                let run = Box::pin(args.run(&client, output));
+                match client.local {
+                    true => workers::block_on(run),
+                    false => block_on(run),
+                }
+            }
             Command::Show(WithClient { args, client }) => block_on(async {
                 let Definition { name, spec } = Definition::of(&args.pipeline)?;
                 let spec = match spec {
                     Some(spec) => spec,
                     None => {
-                        connect::queue(&client)?
+                        client
+                            .queue()
+                            .await?
                             .pipeline(name.as_str(), None)
                             .await?
                             .spec
@@ -214,40 +226,42 @@ impl Pipeline {
             }),
             Command::Apply(WithClient { args, client }) => block_on(async {
                 let definition = Definition::from_file(&args.file)?;
-                output.print(&definition.apply(&connect::queue(&client)?).await?)
+                output.print(&definition.apply(&client.queue().await?).await?)
             }),
             Command::List(client) => {
-                block_on(async { output.print(&List(connect::queue(&client)?.pipelines().await?)) })
+                block_on(async { output.print(&List(client.queue().await?.pipelines().await?)) })
             }
             Command::Delete(WithClient { args, client }) => block_on(async {
                 let name = Definition::of(&args.pipeline)?.name;
                 confirm(output, args.yes, &format!("Delete the pipeline {name}?"))?;
-                let queue = connect::queue(&client)?;
+                let queue = client.queue().await?;
                 queue.delete_pipeline(name.as_str()).await?;
                 output.deleted(name.as_str())
             }),
             Command::Runs(WithClient { args, client }) => block_on(async {
                 let name = Definition::of(&args.pipeline)?.name;
-                let queue = connect::queue(&client)?;
+                let queue = client.queue().await?;
                 output.print(&List(queue.runs(name.as_str(), args.limit as usize).await?))
             }),
-            Command::Get(run) => {
-                block_on(async { output.print(&run.open().await?.1.view().await?) })
-            }
-            Command::Watch(run) => block_on(async {
-                let (queue, run) = run.open().await?;
-                let resume_hint = "`quorate pipeline watch` shows it again";
-                watch_run(&queue, &run, &run.view().await?, resume_hint, output).await
+            Command::Get(run) => block_on(async {
+                let (to, run) = run.open().await?;
+                output.print(&RunReport::read(&to.queue, run.view().await?, None).await)
+            }),
+            Command::Watch { run, options } => block_on(async {
+                run.client.check_watchable()?;
+                let (to, run) = run.open().await?;
+                let view = run.view().await?;
+                let mode = Mode::Cluster("`quorate pipeline watch` shows it again");
+                options.watch(&to.queue, (&run, &view), mode, output).await
             }),
             Command::Results { run, results } => block_on(async {
-                let (_, opened) = run.open().await?;
-                let settings = connect::settings(&run.client)?;
-                results.run(&opened, &settings, output).await
+                let (to, run) = run.open().await?;
+                results.run(&run, &to.settings, output).await
             }),
             Command::Retry { run, resume } => block_on(async {
                 let definition = Definition::of(&run.args.pipeline)?;
-                let (queue, run) = run.open().await?;
-                resume.retry(&queue, &definition, &run, false).await?;
+                let (is_local, (to, run)) = (run.client.local, run.open().await?);
+                resume.retry(&to.queue, &definition, &run, is_local).await?;
                 output.print(&run.view().await.map_err(Error::after_execution)?)
             }),
             Command::Cancel(run) => block_on(async {

@@ -2,6 +2,7 @@
 
 use crate::connect;
 use crate::errors::{Failure, Outcome};
+use crate::local;
 use crate::parse;
 use crate::pipeline::definition::Definition;
 use crate::pipeline::input::ItemOptions;
@@ -10,7 +11,6 @@ use crate::runtime::{Readiness, until_signal};
 use crate::submit::files::require_store;
 use crate::submit::pattern::PathFilter;
 use clap::Args;
-use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use quorate_core::output::Destination;
 use quorate_core::retry::Backoff;
 use quorate_core::runtime::settings::WorkFlags;
@@ -69,10 +69,7 @@ impl WatchDir {
         let store = require_store(connect::blobs(&settings)?)?;
         let queue = connect::queue_of(&settings)?.blobs(store.clone());
         let url = match std::path::absolute(&self.dir) {
-            Ok(path) if !self.dir.contains("://") => {
-                let path = percent_encode(path.as_os_str().as_encoded_bytes(), NON_ALPHANUMERIC);
-                format!("file://{path}").replace("%2F", "/")
-            }
+            Ok(path) if !self.dir.contains("://") => local::file_url(&path),
             _ => self.dir.clone(),
         };
         // A URL that is invalid can contain a secret.

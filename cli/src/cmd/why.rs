@@ -1,38 +1,44 @@
 //! `quorate why`: the rules that hold work back.
 
-use crate::connect;
-use crate::errors::Outcome;
+use crate::connect::Target;
+use crate::errors::{Failure, Outcome};
 use crate::output::Output;
+use crate::pipeline::definition::Definition;
 use crate::progress::{CHILDREN_MAX, DEAD_MAX};
 use crate::view::{List, Reason};
 use clap::Args;
-use quorate_core::runtime::settings::ClientFlags;
-use quorate_work_queue::{BatchId, JobId, Queue, State};
+use quorate_work_queue::{BatchId, Code, JobId, Queue, RunId, RunView, State};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Interval between two requests with `--watch`. The command polls, because reasons also change as time passes, without any
 /// event.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of runs of a pipeline to describe.
+const RUNS_MAX: usize = 10;
 
-/// Explain why nothing is happening: for all queues and schedules, or for one queue, job or batch
+/// Explain why nothing is happening: for all queues and schedules, or for one queue, job, batch, pipeline or run
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   quorate why
   quorate why transcode --watch
   quorate why j10000000000000007 -o json")]
 pub(crate) struct Diagnosis {
-    /// A queue, a job or a batch
+    /// A queue, a job, a batch, a pipeline or a run
     subject: Option<String>,
     /// Print the reasons again whenever other rules apply, until Ctrl-C
     #[arg(long)]
     watch: bool,
     #[command(flatten)]
-    client: ClientFlags,
+    target: Target,
 }
 
 impl Diagnosis {
     pub(crate) async fn run(self, output: Output) -> Outcome {
-        let client = connect::queue(&self.client)?;
+        if self.watch {
+            self.target.check_watchable()?;
+        }
+        let client = self.target.queue().await?;
         let mut printed = None;
         loop {
             let mut reasons = reasons(&client, self.subject.as_deref()).await?;
@@ -61,7 +67,13 @@ async fn reasons(client: &Queue, subject: Option<&str>) -> Outcome<Vec<Reason>> 
         Some(text) => match (text.parse::<JobId>(), text.parse::<BatchId>()) {
             (Ok(job), _) => return Ok(Reason::of_job(client.get(job).await?)),
             (_, Ok(batch)) => return of_batch(client, batch).await,
-            _ => vec![client.inspect(text).await?],
+            _ => match client.inspect(text).await {
+                Err(error) if matches!(error.code, Code::NotFound | Code::InvalidArgument) => {
+                    let found = of_pipeline_or_run(client, text).await?;
+                    return found.ok_or_else(|| error.into());
+                }
+                queue => vec![queue?],
+            },
         },
         None => client.queues().await?,
     };
@@ -91,6 +103,53 @@ async fn of_batch(client: &Queue, id: BatchId) -> Outcome<Vec<Reason>> {
     }
     for job in jobs {
         reasons.extend(Reason::of_job(client.get(job).await?));
+    }
+    Ok(reasons)
+}
+
+/// Returns `None` if the subject is neither a run, nor the name or the file of a stored pipeline.
+async fn of_pipeline_or_run(client: &Queue, subject: &str) -> Outcome<Option<Vec<Reason>>> {
+    if let Ok(id) = subject.parse::<RunId>() {
+        // The ID of a run does not reveal its pipeline.
+        for pipeline in client.pipelines().await? {
+            match client.open_run(pipeline.name.as_str(), id)?.view().await {
+                Err(error) if error.code == Code::NotFound => {}
+                view => return Ok(Some(of_runs(client, &[view?]).await?)),
+            }
+        }
+        return Err(Failure::refused(format!(
+            "there is no run {id}; `quorate pipeline runs` lists those of a pipeline"
+        )));
+    }
+    let Ok(Definition { name, .. }) = Definition::of(subject) else {
+        return Ok(None);
+    };
+    let mut runs = match client.runs(name.as_str(), usize::MAX).await {
+        // A client with roles for some queues may have none for a pipeline with this name.
+        Err(error) if matches!(error.code, Code::NotFound | Code::Forbidden) => return Ok(None),
+        runs => runs?,
+    };
+    runs.retain(|run| !run.state.is_final());
+    let mut reasons = vec![Reason::of_pipeline(&name, runs.len())];
+    runs.truncate(RUNS_MAX);
+    reasons.extend(of_runs(client, &runs).await?);
+    Ok(Some(reasons))
+}
+
+/// Returns the state and the first dead jobs of each run, and the reasons of the queues in which their jobs wait.
+async fn of_runs(client: &Queue, runs: &[RunView]) -> Outcome<Vec<Reason>> {
+    let (mut reasons, mut queues) = (Vec::new(), BTreeSet::new());
+    for run in runs {
+        reasons.push(Reason::of_run(run));
+        let dead = run.stages.iter().flat_map(|stage| &stage.dead_jobs);
+        for &job in dead.take(DEAD_MAX) {
+            reasons.extend(Reason::of_job(client.get(job).await?));
+        }
+        let waiting = run.stages.iter().filter(|it| it.counts.waiting() > 0);
+        queues.extend(waiting.filter_map(|stage| stage.queue.as_ref()));
+    }
+    for queue in queues {
+        reasons.extend(Reason::of_queue(client.inspect(queue.as_str()).await?));
     }
     Ok(reasons)
 }

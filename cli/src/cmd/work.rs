@@ -17,8 +17,7 @@ use quorate_work_queue::agent::{
 };
 use quorate_work_queue::server::VERSION;
 use quorate_work_queue::{CancellationToken, Queue, WorkerReport};
-use std::ffi::{OsStr, OsString};
-use std::os::unix::ffi::OsStrExt as _;
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -237,7 +236,11 @@ impl WorkerOptions {
         if let Some(name) = self.name {
             config.worker = name;
         }
-        config.env = self.env.iter().filter_map(|env| variable(env)).collect();
+        config.env = self
+            .env
+            .iter()
+            .filter_map(|env| crate::parse::variable(env))
+            .collect();
         config.user = self.user;
         if let Some(dir) = self.work_dir {
             config.work_dir = dir;
@@ -265,16 +268,4 @@ async fn start_adapters(
         config.display = DisplayMode::Lines;
     }
     Ok(adapters)
-}
-
-/// Returns the variable that `NAME=VALUE` or `NAME` describes. For `NAME` alone, the value comes from the environment of this
-/// process, and the result is `None` if it is not set there.
-fn variable(text: &OsStr) -> Option<(OsString, OsString)> {
-    let mut parts = text.as_bytes().splitn(2, |byte| *byte == b'=');
-    let name = OsStr::from_bytes(parts.next()?);
-    let value = match parts.next() {
-        Some(value) => OsStr::from_bytes(value).to_owned(),
-        None => std::env::var_os(name)?,
-    };
-    Some((name.to_owned(), value))
 }

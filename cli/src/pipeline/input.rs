@@ -1,22 +1,25 @@
 //! Makes the items of a run from *inputs*, which are arguments, lines of stdin, or files. `quorate pipeline run` derives the key
 //! of a run from the definition and the input, so that the same command continues the same run.
 
+use super::copy::CopyOptions;
 use super::definition::Definition;
+use super::origin::Origins;
 use super::resume::Resume;
-use super::watch::watch_run;
-use crate::connect;
+use super::watch::{Mode, WatchOptions};
+use super::workers::LocalOptions;
+use crate::connect::{self, Target};
 use crate::errors::{Failure, Outcome};
 use crate::output::Output;
 use crate::parse;
 use crate::submit::files::{require_store, upload_files};
 use crate::submit::template::Text;
 use crate::submit::{Item as Input, Jobs, Selection, Source, Template, is_json};
-use clap::Args;
+use clap::{ArgGroup, Args};
+use futures::TryStreamExt as _;
 use quorate_core::output::Destination;
 use quorate_core::retry::{Backoff, lacks_room};
-use quorate_core::runtime::Settings;
 use quorate_core::text::hex;
-use quorate_work_queue::{Item, Queue, Run};
+use quorate_work_queue::{Item, Run};
 use sha2::{Digest as _, Sha256};
 use std::path::Path;
 use std::sync::Arc;
@@ -82,6 +85,11 @@ impl Items {
 
 /// The arguments of `quorate pipeline run`.
 #[derive(Debug, Args)]
+#[command(
+    group(ArgGroup::new("waiting").args(["watch", "to", "local"]).multiple(true)),
+    mut_arg("exit_when_held", |arg| arg.requires("waiting")),
+    mut_arg("to", |arg| arg.help("Watch the run, and copy its results to this directory if it is completed, as INDEX-NAME")),
+)]
 pub(crate) struct Start {
     /// The file of the pipeline, which is stored in the cluster, or the name of a stored pipeline
     #[arg(value_name = "FILE|NAME")]
@@ -105,6 +113,12 @@ pub(crate) struct Start {
     /// Show the stages until the run is final; exits 0 only if it was completed
     #[arg(long)]
     watch: bool,
+    #[command(flatten)]
+    watching: WatchOptions,
+    #[command(flatten)]
+    copy: CopyOptions,
+    #[command(flatten)]
+    workers: LocalOptions,
 }
 
 impl Start {
@@ -133,9 +147,15 @@ impl Start {
         Ok(inputs)
     }
 
-    pub(crate) async fn run(self, queue: &Queue, settings: &Settings, output: Output) -> Outcome {
+    pub(crate) async fn run(self, target: &Target, output: Output) -> Outcome {
         let (definition, items) = (Definition::of(&self.pipeline)?, self.items.parse()?);
         let mut inputs = self.inputs().map_err(Failure::usage)?;
+        let workers = target
+            .local
+            .then(|| self.workers.prepare(&self.pipeline, &definition));
+        let (workers, origins) = (workers.transpose()?, Origins::of(&inputs));
+        let to = target.connect().await?;
+        let (queue, settings) = (&to.queue, &to.settings);
         let has_files = inputs.iter().any(|input| input.file.is_some());
         let blobs = match has_files {
             true => Some(require_store(connect::blobs(settings)?)?),
@@ -143,7 +163,7 @@ impl Start {
         };
         let fingerprint = fingerprint(&inputs, &items)?;
         let input = (self.key.as_deref(), fingerprint);
-        let (run, view) = self.resume.open(queue, &definition, input, false).await?;
+        let (run, view) = self.resume.open(queue, &definition, input, target.local).await?;
         let feeding = async {
             if !view.open || view.state.is_final() {
                 return Ok(());
@@ -158,7 +178,8 @@ impl Start {
                 let end = total.min(first as usize + at_once);
                 let chunk = inputs.get_mut(first as usize..end).unwrap_or_default();
                 upload_files(queue, blobs.as_ref(), chunk).await?;
-                feed(&run, first, items.make(chunk)?, end == total).await?;
+                let items = origins.label(items.make(chunk)?, chunk);
+                feed(&run, first, items, end == total).await?;
                 match chunk.last() {
                     Some(last) if end < total => first = last.index + 1,
                     _ => return Ok(()),
@@ -172,13 +193,25 @@ impl Start {
                 Failure::new(failure.exit, format!("{failure}\nRun {} {next}", view.id))
             })
         };
-        if self.watch {
-            let resume_hint = "the same command continues it";
-            return tokio::try_join!(feeding, watch_run(queue, &run, &view, resume_hint, output))
-                .map(drop);
+        if !self.watch && !target.local && self.copy.to.is_none() {
+            feeding.await?;
+            return output.print(&run.view().await?);
         }
-        feeding.await?;
-        output.print(&run.view().await?)
+        let mode = match target.local {
+            true => Mode::Local,
+            false => Mode::Cluster("the same command continues it"),
+        };
+        let watching = self.watching.watch(queue, (&run, &view), mode, output);
+        let waiting = Box::pin(async { tokio::try_join!(feeding, watching).map(drop) });
+        match workers {
+            Some(workers) => workers.run_during(&to, (&run, &view), waiting).await?,
+            None => waiting.await?,
+        }
+        if self.copy.to.is_some() {
+            let results: Vec<_> = run.results().try_collect().await?;
+            self.copy.copy(&results, settings, output).await?;
+        }
+        Ok(())
     }
 }
 

@@ -1,71 +1,139 @@
 //! Shows all stages of a run on one screen.
 
+use super::origin::input_of;
 use crate::errors::{Failure, Outcome};
 use crate::output::{Output, terminal_width};
 use crate::progress::{DEAD_MAX, Progress, Snapshot, watch};
-use crate::view::{details, run_line, stage_table};
+use crate::view::{RunReport, details, log_line, run_line, stage_table};
+use clap::Args;
 use quorate_core::text::on_one_line;
 use quorate_work_queue::{
-    AttemptOutcome, JobFilter, JobId, Queue, Run, RunId, RunState, RunView, StageInfo, StageView,
-    State,
+    AttemptOutcome, JobFilter, JobId, JobView, Queue, Run, RunId, RunState, RunView, StageInfo,
+    StageView, State,
 };
-use std::time::Duration;
+use std::io::Write as _;
+use std::time::{Duration, Instant};
 
 /// The time between two screens.
 const REFRESH: Duration = Duration::from_millis(300);
-/// How many of the oldest jobs of a queue are searched for a job that a worker has returned.
+/// The minimum time between two lines that replace the screen in a log.
+const LINE_EVERY: Duration = Duration::from_secs(10);
+/// How many of the oldest jobs of a queue are searched for a job that has failed or was returned.
 const JOBS_EXAMINED_MAX: usize = 10;
 
-/// Watches a run, of which `first` is a recent state. A run that is held by a dead job waits for an operator, so the command
-/// continues to watch it. After Ctrl-C, the message contains `resume_hint`.
-pub(crate) async fn watch_run(
-    queue: &Queue,
-    run: &Run,
-    first: &RunView,
-    resume_hint: &str,
-    output: Output,
-) -> Outcome {
-    let (pipeline, id) = (&first.pipeline, first.id);
-    // Caches the description of the dead jobs.
-    let (mut described, mut notice) = (Vec::<JobId>::new(), String::new());
-    let get = async |previous: Option<&RunView>| {
-        if previous.is_some() {
-            // The next request reports any error.
-            let _ = tokio::time::timeout(REFRESH, run.wait()).await;
+#[derive(Debug, Args)]
+pub(crate) struct WatchOptions {
+    /// Exit with 1 once only dead jobs are left, instead of waiting for their retry
+    #[arg(long)]
+    exit_when_held: bool,
+}
+
+/// The place in which a watched run executes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// In a cluster. The text says how to return to the run after Ctrl-C.
+    Cluster(&'static str),
+    /// In this process. No other command can retry or skip a job until it ends.
+    Local,
+}
+
+impl Mode {
+    /// Returns the failure after Ctrl-C.
+    pub(super) fn interrupted(self, RunView { id, pipeline, .. }: &RunView) -> Failure {
+        let (hint, flag) = match self {
+            Self::Cluster(hint) => (hint, ""),
+            Self::Local => ("the same command continues it", " --local"),
+        };
+        Failure::temporary(format!(
+            "{id} is not cancelled; {hint}, and `quorate pipeline cancel {pipeline} {id}{flag}` ends it"
+        ))
+    }
+}
+
+impl WatchOptions {
+    /// Watches a run, of which `first` is a recent state. By default, a run in a cluster that is held by a dead job waits for an
+    /// operator, so the command continues to watch it.
+    pub(crate) async fn watch(
+        &self,
+        queue: &Queue,
+        (run, first): (&Run, &RunView),
+        mode: Mode,
+        output: Output,
+    ) -> Outcome {
+        let is_local = mode == Mode::Local;
+        let (mut log, mut notice, mut holder) = (Log::default(), String::new(), None);
+        let mut described = Vec::<JobId>::new();
+        let get = async |previous: Option<&RunReport>| {
+            if previous.is_some() {
+                // The next request reports any error.
+                let _ = tokio::time::timeout(REFRESH, run.wait()).await;
+            }
+            let report = RunReport::read(queue, run.view().await?, previous).await;
+            let view = &report.view;
+            if !output.interactive() && !output.streams() {
+                log.print(view);
+            }
+            let dead = Vec::from_iter(report.dead.iter().take(DEAD_MAX));
+            if !described.iter().eq(dead.iter().map(|job| &job.id)) {
+                // Only new dead jobs are described, because the earlier text stays on the screen.
+                let new = dead.iter().filter(|job| !described.contains(&job.id));
+                notice = new.map(|job| describe(job)).collect();
+                if !notice.is_empty() && !is_local {
+                    notice += &remedy(view);
+                }
+                described = dead.iter().map(|job| job.id).collect();
+            }
+            // The cluster creates the jobs of a reduce stage and of a retry in steps, so a single view proves nothing.
+            let is_unchanged = previous.is_some_and(|it| it.view.revision == view.revision);
+            let gives_up = (self.exit_when_held || is_local) && is_unchanged && is_stuck(view);
+            holder = described.first().copied().filter(|_| gives_up);
+            let waiting = waiting(queue, view).await;
+            let stages = stage_table(view).to_text(false, terminal_width(std::io::stderr()));
+            let screen = format!("{}\n\n{stages}\n{}", run_line(view), waiting.join("\n"));
+            Ok(Snapshot {
+                progress: Progress::Screen(screen),
+                waiting: waiting.join("; "),
+                notice: notice.clone(),
+                succeeded: (view.state.is_final() || gives_up)
+                    .then_some(view.state == RunState::Completed),
+                view: report,
+            })
+        };
+        let change = |report: &RunReport| report.view.revision;
+        let outcome = tokio::select! {
+            outcome = watch(output, format!("run {}", first.id), get, change) => outcome,
+            // The workers of a local run handle the signals.
+            Ok(()) = tokio::signal::ctrl_c(), if !is_local => Err(mode.interrupted(first)),
+        };
+        match holder {
+            Some(job) => Err(held(first, job, mode)),
+            None => outcome,
         }
-        let view = run.view().await?;
-        let dead = view
-            .stages
-            .iter()
-            .flat_map(|stage| stage.dead_jobs.iter().copied());
-        let dead = Vec::from_iter(dead.take(DEAD_MAX));
-        if described != dead {
-            // Only new dead jobs are described, because the earlier text stays on the screen.
-            let mut new = dead.clone();
-            new.retain(|id| !described.contains(id));
-            notice = describe(queue, &view, &new).await;
-            described = dead;
+    }
+}
+
+/// Whether only dead jobs are left.
+fn is_stuck(view: &RunView) -> bool {
+    let is_idle = view.stages.iter().all(|it| it.counts.unfinished() == 0);
+    view.state == RunState::Held && !view.open && is_idle
+}
+
+/// The lines that show a run in a log.
+#[derive(Default)]
+struct Log {
+    /// The last line, and when it was printed.
+    last: Option<(String, Instant)>,
+}
+
+impl Log {
+    fn print(&mut self, view: &RunView) {
+        let line = log_line(view);
+        let is_due = |(last, at): &(String, Instant)| *last != line && at.elapsed() >= LINE_EVERY;
+        if self.last.as_ref().is_none_or(is_due) {
+            // A closed log is no reason to fail.
+            let _ = writeln!(std::io::stderr(), "{line}");
+            self.last = Some((line, Instant::now()));
         }
-        let waiting = waiting(queue, &view).await;
-        let stages = stage_table(&view).to_text(false, terminal_width(std::io::stderr()));
-        let screen = format!("{}\n\n{stages}\n{}", run_line(&view), waiting.join("\n"));
-        Ok(Snapshot {
-            progress: Progress::Screen(screen),
-            waiting: waiting.join("; "),
-            notice: notice.clone(),
-            succeeded: view
-                .state
-                .is_final()
-                .then_some(view.state == RunState::Completed),
-            view,
-        })
-    };
-    let change = |view: &RunView| view.revision;
-    tokio::select! {
-        outcome = watch(output, format!("run {id}"), get, change) => outcome,
-        Ok(()) = tokio::signal::ctrl_c() => Err(Failure::temporary(
-            format!("{id} is not cancelled; {resume_hint}, and `quorate pipeline cancel {pipeline} {id}` ends it"),
-        )),
     }
 }
 
@@ -92,7 +160,8 @@ async fn idle(queue: &Queue, stage: &StageView) -> Option<String> {
 }
 
 /// Returns the reason that a worker gave when it returned a job of a stage to the queue. This is not a failed attempt, so a job
-/// that is returned again and again would otherwise appear neither as dead nor as waiting.
+/// that is returned again and again would otherwise appear neither as dead nor as waiting. Also returns the error of a job that
+/// waits for its next attempt.
 async fn returned(queue: &Queue, run: RunId, stage: &StageView) -> Option<String> {
     let counts = &stage.counts;
     let states = [
@@ -112,6 +181,10 @@ async fn returned(queue: &Queue, run: RunId, stage: &StageView) -> Option<String
         .iter()
         .find(|job| job.stage.as_deref().is_some_and(is_own))?;
     let ended = job.attempts.iter().rfind(|it| it.outcome.is_some())?;
+    if job.state == State::Delayed && ended.outcome == Some(AttemptOutcome::Failed) {
+        let (job, attempt, error) = (name(job), ended.number, &ended.error);
+        return Some(format!("attempt {attempt} of {job} failed: {error}"));
+    }
     let is_returned = ended.outcome == Some(AttemptOutcome::Released) && !ended.error.is_empty();
     // The reason is outdated if another worker has leased the job since.
     (is_returned && job.attempts.last()?.worker == ended.worker).then(|| {
@@ -122,21 +195,41 @@ async fn returned(queue: &Queue, run: RunId, stage: &StageView) -> Option<String
     })
 }
 
-/// Describes dead jobs, and skips those that cannot be read.
-async fn describe(queue: &Queue, view: &RunView, dead: &[JobId]) -> String {
-    let mut lines = String::new();
-    for &id in dead {
-        if let Ok(job) = queue.get(id).await {
-            let stage = job.stage.as_ref().map_or("", |stage| stage.name.as_str());
-            lines += &format!("{id} of stage {stage} is dead: {}\n", job.dead_reason);
-        }
+/// Returns the ID of a job, and the path of its input if that is known.
+fn name(job: &JobView) -> String {
+    match input_of(&job.job.labels) {
+        Some(input) => format!("{} for {}", job.id, on_one_line(input)),
+        None => job.id.to_string(),
     }
-    if !dead.is_empty() {
-        lines += &format!(
-            "`quorate jobs get JOB` shows the output of a dead job, `quorate jobs skip JOB` continues without it, and \
-             `quorate pipeline retry {} {}` runs all of them again\n",
-            view.pipeline, view.id
-        );
+}
+
+/// Describes a dead job, with the last line of its output.
+fn describe(job: &JobView) -> String {
+    let stage = job.stage.as_ref().map_or("", |stage| stage.name.as_str());
+    let last = job.attempts.last();
+    let last = last.and_then(|it| it.log_tail.trim_end().lines().next_back());
+    let last = last.filter(|line| !job.dead_reason.contains(line));
+    let last = last.map(|line| format!("  {line}\n")).unwrap_or_default();
+    let (name, reason) = (name(job), &job.dead_reason);
+    format!("{name} of stage {stage} is dead: {reason}\n{last}")
+}
+
+fn remedy(RunView { id, pipeline, .. }: &RunView) -> String {
+    format!(
+        "`quorate jobs get JOB` shows the output of a dead job, `quorate jobs skip JOB` continues without it, and \
+         `quorate pipeline retry {pipeline} {id}` runs all of them again\n"
+    )
+}
+
+/// Returns the failure of a command that ends because only dead jobs are left, such as `job`.
+fn held(RunView { id, pipeline, .. }: &RunView, job: JobId, mode: Mode) -> Failure {
+    let problem = format!("run {id} is held, and only dead jobs are left");
+    if mode != Mode::Local {
+        return Failure::refused(problem);
     }
-    lines
+    Failure::refused(format!(
+        "{problem}. `quorate jobs get {job} --local` shows the output of one.\n\
+         Repeat this command after you have corrected the pipeline, after `quorate jobs skip {job} --local`, or after \
+         `quorate pipeline retry {pipeline} {id} --local`."
+    ))
 }

@@ -5,6 +5,7 @@
 //! key has expired.
 
 use super::input::{Items, key};
+use super::origin::Origins;
 use crate::errors::{Failure, Outcome};
 use crate::runtime::Readiness;
 use crate::submit::Item as Input;
@@ -221,7 +222,8 @@ impl Watcher {
         }
         let (size, blob) = (entry.size, Some(blob));
         let input = [Input::of_file(0, File { path, size, blob })];
-        Ok(run.feed(0, self.items.make(&input)?, true).await?)
+        let items = Origins::of(&input).label(self.items.make(&input)?, &input);
+        Ok(run.feed(0, items, true).await?)
     }
 }
 

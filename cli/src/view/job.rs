@@ -3,6 +3,7 @@
 use super::text::{age, blob, duration, excerpt, file_name, instant, or_dash, or_off, word};
 use super::{Item, details};
 use crate::output::Render;
+use crate::pipeline::origin::input_of;
 use crate::table::Table;
 use quorate_work_queue::machine::{
     Attempt, AttemptOutcome, Dependency, EventKind, JobView, Progress, QueueEvent,
@@ -28,6 +29,7 @@ impl Render for JobView {
             .field("job", self.id)
             .field("queue", &self.queue)
             .field("state", word(self.state))
+            .field_if("input path", input_of(&self.job.labels))
             .field("payload", excerpt(&self.job.payload))
             .field("priority", self.job.priority)
             .field("enqueued", instant(self.enqueued))
@@ -91,6 +93,7 @@ impl Item for JobView {
                 None => "-".to_owned(),
             })
             .column("PAYLOAD", |job| excerpt(&job.job.payload))
+            .column_if_any("INPUT", |job| input_of(&job.job.labels))
             .build()
     }
 }

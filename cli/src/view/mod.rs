@@ -19,7 +19,7 @@ pub(crate) use batch::{bar_line, total};
 pub(crate) use blobs::{Cleanup, QUOTA_PROBLEM, QUOTA_REMEDY};
 pub(crate) use cluster::{ClusterDocument, DiskRow, LevelDocument, MembersDocument, NodeRow};
 pub(crate) use job::title;
-pub(crate) use pipeline::{nodes, run_line, stage_table};
+pub(crate) use pipeline::{RunReport, log_line, nodes, run_line, stage_table};
 pub(crate) use queue::AffectedJobs;
 pub(crate) use reason::{Reason, details};
 pub(crate) use text::or_dash;

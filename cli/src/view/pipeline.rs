@@ -4,11 +4,14 @@ use super::Item;
 use super::text::{age, duration, excerpt, file_names, instant, joined, or_dash};
 use crate::output::{Document, Render};
 use crate::pipeline::graph::{self, Node};
+use crate::pipeline::origin::input_of;
 use crate::table::Table;
 use quorate_core::text::count;
 use quorate_work_queue::{
-    ItemView, PipelineSpec, PipelineView, RunView, Stage, StageKind, StageState, StageView,
+    ItemView, JobId, JobView, PipelineSpec, PipelineView, Queue, RunView, Stage, StageKind,
+    StageState, StageView,
 };
+use serde::Serialize;
 
 /// Width of a progress bar in characters.
 const BAR: u64 = 12;
@@ -96,6 +99,21 @@ pub(crate) fn run_line(run: &RunView) -> String {
     )
 }
 
+/// Returns the progress of a run in one line.
+pub(crate) fn log_line(run: &RunView) -> String {
+    let stages = run.stages.iter().filter(|stage| stage.queue.is_some());
+    let stages = stages.map(|stage| match stage.counts.dead {
+        0 => format!(", {} {}", stage.name, progress(stage).1),
+        dead => format!(", {} {} ({dead} dead)", stage.name, progress(stage).1),
+    });
+    let left = run.eta_ms.map(|eta| format!(", {} left", duration(eta)));
+    let (stages, left) = (String::from_iter(stages), left.unwrap_or_default());
+    format!(
+        "{} of {}: {}{stages}{left}",
+        run.id, run.pipeline, run.state
+    )
+}
+
 /// Returns a progress bar and the numbers of finished and of all jobs. Earlier stages can still add jobs.
 fn progress(stage: &StageView) -> (String, String) {
     if stage.queue.is_none() {
@@ -133,28 +151,76 @@ pub(crate) fn stage_table(run: &RunView) -> Table {
         .build()
 }
 
+/// A run with the dead jobs that its view names.
+#[derive(Serialize)]
+pub(crate) struct RunReport {
+    pub(crate) view: RunView,
+    pub(crate) dead: Vec<JobView>,
+}
+
+impl RunReport {
+    /// Reads the dead jobs that `previous` does not have, and skips those that cannot be read.
+    pub(crate) async fn read(queue: &Queue, view: RunView, previous: Option<&Self>) -> Self {
+        let mut dead = Vec::new();
+        for &id in view.stages.iter().flat_map(|stage| &stage.dead_jobs) {
+            match previous.and_then(|it| it.dead.iter().find(|job| job.id == id)) {
+                Some(job) => dead.push(job.clone()),
+                None => dead.extend(queue.get(id).await),
+            }
+        }
+        Self { view, dead }
+    }
+
+    fn inputs(&self) -> Vec<(JobId, &str)> {
+        let jobs = self.dead.iter();
+        Vec::from_iter(jobs.filter_map(|job| Some((job.id, input_of(&job.job.labels)?))))
+    }
+}
+
+impl Document for RunReport {
+    fn document(&self) -> impl Serialize {
+        let mut document = super::rest::to_value(self.view.document());
+        for (job, input) in self.inputs() {
+            document["dead_inputs"][job.to_string()] = input.into();
+        }
+        document
+    }
+}
+
+impl Render for RunReport {
+    fn table(&self) -> Table {
+        let inputs = self.inputs().into_iter();
+        let inputs = inputs.map(|(job, input)| format!("{input} ({job})"));
+        let fields = run_fields(&self.view).field_each("dead input", inputs);
+        fields.then(stage_table(&self.view))
+    }
+}
+
 impl Render for RunView {
     fn table(&self) -> Table {
-        let dead = self.stages.iter().flat_map(|stage| &stage.dead_jobs);
-        let dead = joined(dead, " ");
-        let took = self
-            .finished
-            .map(|end| duration(end.saturating_ms_since(self.created)));
-        Table::fields()
-            .field("run", self.id)
-            .field_if("key", self.key.as_ref())
-            .field(
-                "pipeline",
-                format!("{}, version {}", self.pipeline, self.version),
-            )
-            .field("state", self.state)
-            .field("items", self.items)
-            .field("created", instant(self.created))
-            .field_if("took", took)
-            .field_if("time left", self.eta_ms.map(duration))
-            .field_if("dead jobs", Some(dead).filter(|dead| !dead.is_empty()))
-            .then(stage_table(self))
+        run_fields(self).then(stage_table(self))
     }
+}
+
+fn run_fields(run: &RunView) -> Table {
+    let dead = run.stages.iter().flat_map(|stage| &stage.dead_jobs);
+    let dead = joined(dead, " ");
+    let took = run
+        .finished
+        .map(|end| duration(end.saturating_ms_since(run.created)));
+    Table::fields()
+        .field("run", run.id)
+        .field_if("key", run.key.as_ref())
+        .field(
+            "pipeline",
+            format!("{}, version {}", run.pipeline, run.version),
+        )
+        .field("state", run.state)
+        .field("items", run.items)
+        .field("created", instant(run.created))
+        .field_if("took", took)
+        .field_if("time left", run.eta_ms.map(duration))
+        .field_if("dead jobs", Some(dead).filter(|dead| !dead.is_empty()))
 }
 
 impl Item for RunView {
@@ -179,6 +245,7 @@ impl Item for ItemView {
             .column("PATH", |view| joined(view.path.iter(), "."))
             .column("PAYLOAD", |view| excerpt(&view.item.payload))
             .column("FILES", |view| file_names(&view.item.inputs))
+            .column_if_any("INPUT", |view| input_of(&view.item.labels))
             .build()
     }
 }

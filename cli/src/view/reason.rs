@@ -3,16 +3,18 @@
 use super::text::{age, instant, joined, or_dash, word};
 use super::{Item, QUOTA_PROBLEM, QUOTA_REMEDY, bar_line};
 use crate::output::Document;
+use crate::pipeline::origin::input_of;
 use crate::table::Table;
 use quorate_core::text::count;
 use quorate_work_queue::api::rest as api;
 use quorate_work_queue::{
-    BatchState, BatchView, BlobStoreView, JobView, QueueView, Rule, ScheduleView, Waiting,
+    BatchState, BatchView, BlobStoreView, JobView, Name, QueueView, Rule, RunState, RunView,
+    ScheduleView, Waiting,
 };
 use serde::{Serialize, Serializer};
 use std::fmt::Display;
 
-/// A rule that holds back a queue, a job, a batch or a schedule. If no rule applies, `waiting` is an `Err` with a description
+/// A rule that holds back a queue, a job, a batch, a run or a schedule. If no rule applies, `waiting` is an `Err` with a description
 /// of the current state.
 pub(crate) struct Reason {
     kind: &'static str,
@@ -82,6 +84,7 @@ impl Reason {
             job.moved_to
                 .map(|moved| format!("; moved to another queue as {moved}")),
         );
+        state.extend(input_of(&job.job.labels).map(|input| format!("; its input is {input}")));
         Self::all("job", &job.id, job.waiting, state)
     }
 
@@ -99,6 +102,38 @@ impl Reason {
             kind: "batch",
             name: batch.id.to_string(),
             waiting: Err(state),
+        }
+    }
+
+    pub(crate) fn of_run(run: &RunView) -> Self {
+        let stages = || run.stages.iter();
+        let running: u64 = stages().map(|it| it.counts.leased).sum();
+        let waiting: u64 = stages().map(|it| it.counts.waiting()).sum();
+        let dead: u64 = stages()
+            .map(|it| it.counts.dead.saturating_sub(it.skipped))
+            .sum();
+        let jobs = format!("{running} running, {waiting} waiting");
+        let state = match run.state {
+            RunState::Open => format!("waits for the rest of its input; {jobs}"),
+            RunState::Running => jobs,
+            RunState::Held => format!(
+                "held by {} to retry or skip; {jobs}",
+                count(dead, "dead job")
+            ),
+            state => state.to_string(),
+        };
+        Self {
+            kind: "run",
+            name: run.id.to_string(),
+            waiting: Err(state),
+        }
+    }
+
+    pub(crate) fn of_pipeline(name: &Name, unfinished: usize) -> Self {
+        Self {
+            kind: "pipeline",
+            name: name.to_string(),
+            waiting: Err(count(unfinished as u64, "unfinished run")),
         }
     }
 

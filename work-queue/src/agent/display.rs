@@ -1,7 +1,7 @@
 //! The display of a running agent on standard error. On a terminal it shows a live bar for each busy slot. Otherwise it
 //! logs a line when a job starts and ends, and regularly in between.
 
-use crate::machine::{Lease, Progress, Settlement};
+use crate::machine::{Item, Lease, Progress, Settlement};
 use crate::worker::{Context, StopReason};
 use console::Term;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -44,9 +44,9 @@ pub(crate) struct Entry<'a> {
     display: &'a ProgressDisplay,
     /// The fields that identify the job in log lines.
     span: tracing::Span,
-    /// The text that identifies the job above the bars: its ID, its place in a batch, and the name of its first input file.
+    /// The text that identifies the job above the bars: its ID, its place in a batch, and its input.
     name: String,
-    /// The text next to the bar: the name of the first input file, or else the job ID.
+    /// The text next to the bar: the path of the input of its item, the name of its first input file, or else the job ID.
     title: String,
     bar: Option<ProgressBar>,
     began: Instant,
@@ -75,8 +75,14 @@ impl ProgressDisplay {
             None => lease.job.to_string(),
         };
         let mut title = lease.job.to_string();
-        if let Some(file) = lease.inputs.first() {
-            title = on_one_line(file.uri.rsplit('/').next().unwrap_or_default());
+        let path = lease.labels.iter().find(|(key, _)| &**key == Item::INPUT);
+        let path = path.map(|(_, path)| &**path);
+        let file = lease
+            .inputs
+            .first()
+            .and_then(|file| file.uri.rsplit('/').next());
+        if let Some(input) = path.or(file) {
+            title = on_one_line(input);
             name = format!("{name} {title}");
         }
         if let Some(stage) = &lease.stage {
@@ -106,7 +112,8 @@ impl ProgressDisplay {
             index = lease.batch.map(|(_, index)| index),
             run = lease.stage.as_ref().map(|stage| tracing::field::display(stage.run)),
             stage = lease.stage.as_ref().map(|stage| stage.name.as_str()),
-            input = lease.inputs.first().and_then(|file| file.uri.rsplit('/').next()),
+            input = file,
+            input_path = path,
         );
         if self.lines {
             tracing::info!(target: JOBS, parent: &span, slot, "job begins");

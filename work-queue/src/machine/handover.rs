@@ -358,7 +358,11 @@ impl QueueStateMachine {
         let forgets = planted::is_active(Bug::EmittedAgain) && job.attempts() > 1 && first == 0;
         let first = if forgets { link.emitted } else { first };
         let (duplicates, emitted) = count_duplicates(link.emitted, first, items.len())?;
-        let inherited = job.item().labels;
+        let (inherited, level) = (job.item().labels, ctx.level);
+        let counted = |labels: &[(Arc<str>, Arc<str>)]| {
+            let keys = labels.iter().map(|(key, _)| key);
+            keys.filter(|key| !Item::is_origin(key, level)).count()
+        };
         let mut plan = Plan::new(&spec, self.pipelines.run(run).traceparent.clone());
         let (link, queue) = (link.clone(), job.queue);
         for (item, index) in items
@@ -369,7 +373,7 @@ impl QueueStateMachine {
             let mut item = ItemRow::new(item, &mut self.values);
             add_labels(&mut item, &inherited);
             ensure!(
-                item.labels.len() <= limits::LABELS_MAX.max(inherited.len()),
+                counted(&item.labels) <= limits::LABELS_MAX.max(counted(&inherited)),
                 InvalidArgument,
                 "labels: item {index} would have more than {} labels with those that it inherits; set fewer",
                 limits::LABELS_MAX

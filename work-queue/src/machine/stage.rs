@@ -15,7 +15,7 @@ use super::pipeline::{ItemKey, Purpose, RunJob};
 use super::planted::{self, Bug};
 use super::rows::{Job, JobFlags, count_mut};
 use super::store::{Ctx, QueueStateMachine};
-use super::types::{JobId, RunId, StageKind, State};
+use super::types::{Item, JobId, RunId, StageKind, State};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -151,7 +151,11 @@ impl QueueStateMachine {
         let mut items = self.take_items(from, group as usize);
         let moved = items.len();
         let purpose = if let [(path, first), _, ..] = &items[..] {
-            let job = self.add_combining_job(ctx, (id, index), path.clone(), first.labels.clone());
+            let input = first.label(Item::INPUT);
+            let is_one_input = items.iter().all(|(_, it)| it.label(Item::INPUT) == input);
+            let mut labels = first.labels.clone();
+            labels.retain(|(key, _)| is_one_input || !Item::is_origin(key, ctx.level));
+            let job = self.add_combining_job(ctx, (id, index), path.clone(), labels);
             Purpose::Group(job)
         } else {
             let round = self.pipelines.run(id).stages[index].round;

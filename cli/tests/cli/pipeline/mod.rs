@@ -4,6 +4,8 @@ mod docs;
 mod emit;
 mod files;
 mod resume;
+mod local;
+mod origin;
 mod runs;
 mod stages;
 mod supervisor;

@@ -14,6 +14,7 @@ mod handovers;
 mod leader_state;
 mod leases;
 mod model;
+mod origin;
 mod pipelines;
 mod restore;
 mod rules;

@@ -30,6 +30,14 @@ pub struct Item {
 impl Item {
     /// The label with the path of the input file from which an item comes. Like all labels, it is inherited.
     pub const INPUT: &str = "quorate.input";
+    /// The label with the common directory of the input files of a run, if they are in several directories.
+    pub const INPUT_ROOT: &str = "quorate.input_root";
+
+    /// Whether a label describes the input file, and has the special rules for that at this machine level. Users do not set such
+    /// a label, so it does not count toward the limit of an emitted item. A job that combines several inputs does not inherit it.
+    pub(crate) fn is_origin(key: &str, level: u16) -> bool {
+        level >= 2 && [Self::INPUT, Self::INPUT_ROOT].contains(&key)
+    }
 
     /// Returns the size of the payload and of all texts.
     pub fn bytes(&self) -> usize {
