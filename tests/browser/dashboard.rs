@@ -88,11 +88,30 @@ async fn use_the_work_queue(browser: &Browser) {
     server.call("PUT /v1/pipelines/film", json!({"stages": stages}));
     server.call(
         "POST /v1/pipelines/film/runs",
-        json!({"key": HOSTILE, "items": [{"payload": 1}]}),
+        json!({"key": HOSTILE, "items": [{"payload": 1, "labels": {"quorate.input": HOSTILE}}]}),
+    );
+
+    server.call(
+        "PUT /v1/schedules/nightly",
+        json!({"cron": "0 3 * * *", "queue": "mail", "job": {"payload": HOSTILE}, "paused": true}),
     );
 
     browser.open(&server, "/ui").await;
     check(browser, "overview", "1 of 1 voter in contact").await;
+    browser.click("#dead a", "mail (3)").await;
+    check(browser, "dead", HOSTILE).await;
+    browser
+        .submit("#filter [name=search]", "<IMG", "and found 3.")
+        .await;
+    if browser.has_script {
+        browser.sees("Live").await;
+    }
+    // An update has left the results in place.
+    check(browser, "search", "and found 3.").await;
+    browser
+        .click("nav a[href='/ui/schedules']", "Next tick")
+        .await;
+    check(browser, "schedules", "onerror").await;
     browser
         .click("nav a[href='/ui/cluster']", "Snapshots")
         .await;
@@ -199,6 +218,18 @@ async fn use_the_work_queue(browser: &Browser) {
     browser
         .click("#cancel button", "The run is cancelled.")
         .await;
+
+    let items = json!({"items": [{"payload": 1}]});
+    server.call("POST /v1/pipelines/film/runs", items);
+    let split = server.call("POST /v1/queues/film--split/leases", json!({"worker": "w"}));
+    let lease = id(&split["leases"][0]["lease_id"]);
+    let failure = json!({"error": "e", "retry": false});
+    server.call(&format!("POST /v1/leases/{lease}/fail"), failure);
+    browser.open(&server, "/ui").await;
+    check(browser, "attention", "is held by 1 dead job").await;
+    browser.click("#dead a", "Items in").await;
+    browser.click("#errors button", "The job is skipped.").await;
+    browser.sees("Items in").await;
 
     browser.open(&server, "/ui/queues/mail").await;
     browser

@@ -163,7 +163,10 @@ impl Start {
         };
         let fingerprint = fingerprint(&inputs, &items)?;
         let input = (self.key.as_deref(), fingerprint);
-        let (run, view) = self.resume.open(queue, &definition, input, target.local).await?;
+        let (run, view) = self
+            .resume
+            .open(queue, &definition, input, target.local)
+            .await?;
         let feeding = async {
             if !view.open || view.state.is_final() {
                 return Ok(());

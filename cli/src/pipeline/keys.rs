@@ -10,7 +10,11 @@ use std::path::Path;
 const KIND: &str = "input";
 
 /// The fields that version 0.1.0 lacks, with their defaults. Without them, the keys of its runs stay the same.
-const ADDED_FIELDS: &[&str] = &[r#","emits":false"#, r#","timeout_ms":null"#, r#","free_intermediate_files":false"#];
+const ADDED_FIELDS: &[&str] = &[
+    r#","emits":false"#,
+    r#","timeout_ms":null"#,
+    r#","free_intermediate_files":false"#,
+];
 
 /// A file that is not executable is a script if it has one of these extensions. Other files in a command are data or logs.
 const EXTENSIONS: &[&str] = &[

@@ -3,9 +3,9 @@
 mod docs;
 mod emit;
 mod files;
-mod resume;
 mod local;
 mod origin;
+mod resume;
 mod runs;
 mod stages;
 mod supervisor;

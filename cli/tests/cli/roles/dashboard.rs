@@ -6,7 +6,7 @@ use super::*;
 const FORM: (&str, &str) = ("content-type", "application/x-www-form-urlencoded");
 
 /// A user who has signed in.
-struct Browser<'a> {
+pub(super) struct Browser<'a> {
     api: &'a Api,
     cookie: String,
     csrf: String,
@@ -24,7 +24,7 @@ async fn submit(
 }
 
 impl<'a> Browser<'a> {
-    async fn sign_in(api: &'a Api, client: &str) -> Self {
+    pub(super) async fn sign_in(api: &'a Api, client: &str) -> Self {
         let response = submit(api, "/ui/sign-in", &[], &format!("token={}", token(client))).await;
         let cookie = response.headers()["set-cookie"].to_str().unwrap();
         let cookie = cookie.split(';').next().unwrap().to_owned();
@@ -39,14 +39,14 @@ impl<'a> Browser<'a> {
         browser
     }
 
-    async fn get(&self, path: &str) -> Response {
+    pub(super) async fn get(&self, path: &str) -> Response {
         let (request, headers) = (format!("GET {path}"), [("cookie", &*self.cookie)]);
         self.api
             .rest_with("", &request, &headers, Value::Null)
             .await
     }
 
-    async fn submit(&self, path: &str, fields: &str) -> Response {
+    pub(super) async fn submit(&self, path: &str, fields: &str) -> Response {
         let fields = format!("csrf={}&{fields}", self.csrf);
         read(
             submit(self.api, path, &[("cookie", self.cookie.as_str())], &fields).await,
@@ -81,6 +81,9 @@ const QUEUE: &[Row] = &[
     ("/ui/queues", "", "GET /v1/queues", ""),
     ("/ui/queues/a-1", "", "GET /v1/queues/a-1", ""),
     ("/ui/queues/a-1/jobs?state=leased", "", "GET /v1/queues/a-1/jobs", ""),
+    ("/ui/queues/a-1/jobs?state=leased&search=secret", "", "GET /v1/queues/a-1/jobs", ""),
+    ("/ui/dead", "", "GET /v1/queues", ""),
+    ("/ui/schedules", "", "GET /v1/schedules", ""),
     ("/ui/jobs/{job}", "", "GET /v1/jobs/{job}", ""),
     ("/ui/workers", "", "GET /v1/workers", ""),
     ("/ui/workers?queue=a-1", "", "GET /v1/workers?queue=a-1", ""),
@@ -99,6 +102,7 @@ const QUEUE: &[Row] = &[
     ("/ui/worker/quarantine", "queue=a-1&name={worker}", "POST /v1/queues/a-1/workers/{worker}/quarantine", "quarantine"),
     ("/ui/worker/release", "queue=a-1&name={worker}", "POST /v1/queues/a-1/workers/{worker}/release", "release"),
     ("/ui/jobs/{job}/retry", "", "POST /v1/jobs/{job}/retry", "retry_job"),
+    ("/ui/jobs/{job}/skip", "", "POST /v1/jobs/{job}/skip", "skip_child"),
     ("/ui/jobs/{job}/cancel", "", "POST /v1/jobs/{job}/cancel", "cancel_job"),
     ("/ui/batches/{batch}/cancel", "", "POST /v1/batches/{batch}/cancel", "cancel_batch"),
     ("/ui/pipelines/a-p/runs/{run}/retry", "", "POST /v1/pipelines/a-p/runs/{run}/retry", "retry_run"),

@@ -2,10 +2,16 @@
 //!
 //! A page shows counts and at most one page of a list, so its cost does not depend on the number of jobs.
 
+mod attention;
 mod batches;
+mod dead;
+mod job;
 mod jobs;
 mod pipelines;
 mod queues;
+mod rows;
+mod scan;
+mod schedules;
 mod workers;
 
 use super::Api;
@@ -27,9 +33,13 @@ use serde::Deserialize;
 use std::fmt::Display;
 use std::ops::Deref;
 use std::str::FromStr;
+use std::sync::Arc;
 
 /// The number of rows in a list.
 const ROWS: u32 = 100;
+
+/// The key and the value of a label.
+type Label = (Arc<str>, Arc<str>);
 
 impl Api {
     /// Returns the pages of this API.
@@ -43,8 +53,11 @@ impl Api {
             .route("/ui/queues/{queue}/jobs", get(jobs::list))
             .route("/ui/queues/{queue}/redrive", post(jobs::redrive))
             .route("/ui/queues/{queue}/cancel", post(jobs::cancel))
-            .route("/ui/jobs/{job}", get(jobs::show))
-            .route("/ui/jobs/{job}/{action}", post(jobs::act))
+            .route("/ui/dead", get(dead::list))
+            .route("/ui/jobs/{job}", get(job::show))
+            .route("/ui/jobs/{job}/logs/{attempt}", get(job::log))
+            .route("/ui/jobs/{job}/{action}", post(job::act))
+            .route("/ui/schedules", get(schedules::list))
             .route("/ui/workers", get(workers::list))
             .route("/ui/worker", get(workers::show))
             .route("/ui/worker/{action}", post(workers::act))
@@ -67,6 +80,7 @@ impl Api {
             ("Workers", "/ui/workers"),
             ("Batches", "/ui/batches"),
             ("Pipelines", "/ui/pipelines"),
+            ("Schedules", "/ui/schedules"),
         ];
         Dashboard::new(
             routes.with_state(self.clone()),

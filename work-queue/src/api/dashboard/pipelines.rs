@@ -1,8 +1,9 @@
 //! The list of pipelines, and the pages of a pipeline and of a run.
 
+use super::rows::{input, payload, status};
 use super::{Paging, ROWS, Visitor, class, no_such_action, optional};
 use crate::graph::Layout;
-use crate::machine::{Answer, Command, JobId, PipelineView, Query, RunId, RunView, StageState};
+use crate::machine::{Answer, Command, JobView, PipelineView, Query, RunId, RunView, StageState};
 use askama::Template;
 use axum::response::Response;
 use quorate_core::access::Role;
@@ -21,7 +22,7 @@ const STEP_Y: usize = HEIGHT + 20;
 const NAME_CHARS_MAX: usize = 18;
 
 /// The limit on the dead jobs whose errors the page of a run shows. Each needs a query.
-const ERRORS_MAX: usize = 5;
+const ERRORS_MAX: usize = 10;
 
 #[derive(Template)]
 #[template(path = "graph.html")]
@@ -181,9 +182,23 @@ struct RunPage<'a> {
     /// The number of jobs that wait or run, and of dead jobs that hold the run.
     unfinished: u64,
     dead: u64,
-    /// The stage, the ID and the error of the first dead jobs.
-    errors: Vec<(&'a Name, JobId, String)>,
+    /// The first dead jobs, each with its stage.
+    errors: Vec<(&'a Name, JobView)>,
     can_act: bool,
+}
+
+impl RunPage<'_> {
+    fn can_skip(&self, job: &JobView) -> bool {
+        !self.run.state.is_final() && self.visit.may(Role::Producer, job.queue.as_str())
+    }
+}
+
+/// Returns the number of the dead jobs of a run that were not skipped.
+pub(super) fn dead(run: &RunView) -> u64 {
+    let stages = run.stages.iter();
+    stages
+        .map(|it| it.counts.dead.saturating_sub(it.skipped))
+        .sum()
 }
 
 pub(super) async fn show_run(
@@ -202,7 +217,7 @@ pub(super) async fn show_run(
             // The job may have been removed since the run was read.
             let answer = visit.query(Query::Job { job }).await;
             if let Ok(view) = answer.and_then(Answer::job) {
-                errors.push((&stage.name, job, super::jobs::status(&view)));
+                errors.push((&stage.name, view));
             }
         }
     }
@@ -211,11 +226,7 @@ pub(super) async fn show_run(
         run: &run,
         graph: graph(&pipeline, Some(&run)),
         unfinished: run.stages.iter().map(|it| it.counts.unfinished()).sum(),
-        dead: run
-            .stages
-            .iter()
-            .map(|it| it.counts.dead.saturating_sub(it.skipped))
-            .sum(),
+        dead: dead(&run),
         errors,
         can_act: !run.state.is_final() && visit.may(Role::Producer, name.as_str()),
     };

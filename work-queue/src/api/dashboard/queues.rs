@@ -1,8 +1,8 @@
 //! The overview, the list of queues, and the page of a queue with its actions.
 
 use super::jobs::Table as JobTable;
-use super::workers::state as worker_state;
-use super::{Paging, ROWS, Visitor, no_such_action, optional, word, worker_page};
+use super::workers::{resources, state as worker_state};
+use super::{Paging, ROWS, Visitor, attention, no_such_action, optional, word, worker_page};
 use crate::machine::{Command, Query, QueueView, Rule, State, WorkerQueue, WorkerView};
 use askama::Template;
 use axum::response::Response;
@@ -113,7 +113,10 @@ fn states(series: &[Arc<Series>]) -> Html {
 #[template(path = "overview.html")]
 struct Overview<'a> {
     visit: &'a Visit,
+    headline: String,
     hints: &'a [Hint],
+    /// The held runs and the dead jobs.
+    dead: Vec<Hint>,
     rates: Html,
     table: Html,
     has_more: bool,
@@ -126,6 +129,7 @@ pub(super) async fn overview(visit: Visitor) -> Result<Response, Error> {
     let (table, cluster) = futures::join!(Table::load(&visit, None), visit.cluster_summary());
     let (mut table, next) = table?;
     let mut queues = std::mem::take(&mut table.queues);
+    let dead = attention::load(&visit, (&queues, next.is_some())).await?;
     let mut oldest = Vec::from_iter(queues.iter().filter(|it| it.counts.ready > 0).cloned());
     oldest.sort_by_key(|queue| Reverse(queue.oldest_age_ms));
     oldest.truncate(5);
@@ -141,7 +145,9 @@ pub(super) async fn overview(visit: Visitor) -> Result<Response, Error> {
     table.queues = queues;
     let page = Overview {
         visit: &visit,
+        headline: visit.headline(&[&table.hints[..], &dead[..]].concat()),
         hints: &table.hints,
+        dead,
         rates: rates(&table.series),
         table: Html::of(&table),
         has_more,
@@ -279,7 +285,8 @@ pub(super) async fn show(visit: Visitor, Path(name): Path<Name>) -> Result<Respo
             queue: &queue,
             state,
             label: "",
-            jobs,
+            search: "",
+            jobs: &jobs,
         }),
         workers,
         workers_total,

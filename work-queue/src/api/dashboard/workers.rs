@@ -1,7 +1,9 @@
 //! The list of workers, and the page of a worker.
 
 use super::{ROWS, Visitor, encoded, no_such_action, optional, worker_page};
-use crate::machine::{Command, Query, WorkerQueue, WorkerState, WorkerView};
+use crate::machine::{
+    Command, Query, Resources, Stage, WorkerQueue, WorkerState, WorkerView, limits,
+};
 use askama::Template;
 use axum::response::Response;
 use quorate_core::access::Role;
@@ -11,6 +13,7 @@ use quorate_core::runtime::extract::{Path, Query as Params};
 use quorate_core::runtime::monitor::Hint;
 use quorate_core::types::Name;
 use serde::Deserialize;
+use std::borrow::Borrow;
 use std::sync::Arc;
 
 /// Returns the CSS class and the name of the state of a worker in a queue.
@@ -24,11 +27,22 @@ pub(super) fn state(worker: &WorkerView, record: &WorkerQueue) -> (&'static str,
     }
 }
 
-/// Selects a page of the workers of one queue, or of all workers.
+fn has_stopped(worker: &WorkerView) -> bool {
+    worker.sessions == 0 && worker.jobs.is_empty()
+}
+
+/// Returns the resources of a worker for a list, without the hashes of its commands.
+pub(super) fn resources(worker: &WorkerView) -> Resources {
+    let all = worker.provides.clone().into_iter();
+    all.filter(|(name, _)| &**name != Stage::COMMANDS).collect()
+}
+
+/// Selects a page of the active or the stopped workers, either of one queue or of all.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Filter {
     queue: String,
+    stopped: bool,
     page_token: String,
 }
 
@@ -37,9 +51,23 @@ pub(super) struct Filter {
 struct List<'a> {
     visit: &'a Visit,
     queue: Option<Name>,
+    shows_stopped: bool,
+    /// The numbers of active and of stopped workers, if all were read.
+    counts: Option<(usize, usize)>,
     workers: Vec<WorkerView>,
     next: Option<Arc<str>>,
     hints: Vec<Hint>,
+}
+
+impl List<'_> {
+    /// Returns the path of the list of the stopped or the active workers.
+    fn path(&self, stopped: impl Borrow<bool>) -> String {
+        let (queue, stopped) = (
+            self.queue.as_ref().map_or("", Name::as_str),
+            stopped.borrow(),
+        );
+        format!("/ui/workers?queue={queue}&stopped={stopped}")
+    }
 }
 
 pub(super) async fn list(
@@ -47,12 +75,21 @@ pub(super) async fn list(
     Params(filter): Params<Filter>,
 ) -> Result<Response, Error> {
     let queue: Option<Name> = optional("queue", &filter.queue)?;
+    let is_first = filter.page_token.is_empty();
+    // The page reads more workers than it shows, because most may have stopped.
     let query = Query::Workers {
-        after: (!filter.page_token.is_empty()).then(|| filter.page_token.into()),
-        limit: ROWS,
+        after: (!is_first).then(|| filter.page_token.into()),
+        limit: limits::PAGE_MAX,
         queue: queue.clone(),
     };
-    let (workers, next) = visit.query(query).await?.workers()?;
+    let (mut workers, mut next) = visit.query(query).await?.workers()?;
+    let stopped = workers.iter().filter(|it| has_stopped(it)).count();
+    let counts = (is_first && next.is_none()).then_some((workers.len() - stopped, stopped));
+    workers.retain(|worker| has_stopped(worker) == filter.stopped);
+    if workers.len() > ROWS as usize {
+        workers.truncate(ROWS as usize);
+        next = workers.last().map(|worker| Arc::clone(&worker.name));
+    }
     let mut hints = visit.hints(None);
     hints.retain(|hint| hint.page.starts_with(&worker_page("")));
     let json = [match &queue {
@@ -62,6 +99,8 @@ pub(super) async fn list(
     let page = List {
         visit: &visit,
         queue,
+        shows_stopped: filter.stopped,
+        counts,
         workers,
         next,
         hints,

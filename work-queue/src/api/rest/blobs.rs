@@ -362,9 +362,19 @@ pub(super) async fn get(
     let name = url
         .filter(|url| url.starts_with("file://"))
         .unwrap_or(&name);
-    let blobs = &store(&api)?.blobs;
+    download(&api, &caller, name, expected.sha256).await
+}
+
+/// Returns the response with a blob, if the caller may read it. With `sha256`, other content is not returned completely.
+pub(in crate::api) async fn download(
+    api: &Api,
+    caller: &RequestContext,
+    name: &str,
+    sha256: Option<String>,
+) -> Result<Response, Error> {
+    let (blobs, expected) = (&store(api)?.blobs, Expected { sha256 });
     let name = blobs.name_of(name).unwrap_or_else(|| name.to_owned());
-    api.service.check_download(&caller, &name).await?;
+    api.service.check_download(caller, &name).await?;
     ensure!(
         !is_list(&name),
         NotFound,

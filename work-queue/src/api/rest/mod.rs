@@ -12,7 +12,7 @@ mod leases;
 mod pipelines;
 mod routes;
 
-pub(super) use blobs::BlobStore;
+pub(super) use blobs::{BlobStore, download};
 pub(super) use bodies::label;
 pub use json::{
     Attempt, Batch, BatchResult, BlobStatus, Event, Job, Pipeline, Queue, Run, RunItem, Schedule,

@@ -1,0 +1,138 @@
+//! The held runs and the dead jobs on the overview.
+//!
+//! They are not hints of the monitor, because they are no anomaly of the cluster: one bad input must not make `quorate doctor` fail
+//! for the retention of its job. They also disappear with the action that resolves them, and not with the next sample.
+
+use super::{ROWS, Visitor};
+use crate::machine::{Answer, Query, QueueView, RunState, RunView, State, limits};
+use quorate_core::access::Role;
+use quorate_core::error::{Code, Error};
+use quorate_core::runtime::dashboard::Number as _;
+use quorate_core::runtime::monitor::Hint;
+use quorate_core::types::Name;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The limits on the queues of stages whose first dead jobs are read, and on their runs. Each needs a query. The dead jobs of other
+/// runs count like those outside a run.
+const QUEUES_MAX: usize = 10;
+const RUNS_MAX: usize = 10;
+
+/// The number of dead jobs in each queue.
+type Dead = BTreeMap<Name, u64>;
+
+/// Returns an entry for each held run, and one for all other dead jobs. `first` has the first queues, and whether others follow.
+pub(super) async fn load(visit: &Visitor, first: (&[QueueView], bool)) -> Result<Vec<Hint>, Error> {
+    let mut dead = match first {
+        (queues, false) => dead_in(queues),
+        (_, true) => {
+            let (after, limit) = (None, limits::PAGE_MAX);
+            dead_in(
+                &visit
+                    .query(Query::Queues { after, limit })
+                    .await?
+                    .queues()?
+                    .0,
+            )
+        }
+    };
+    if dead.is_empty() {
+        return Ok(Vec::new());
+    }
+    let runs = runs_of(visit, &dead).await?;
+    // The dead jobs of a run appear with that run, or need no attention because it no longer waits for them.
+    for stage in runs.iter().flat_map(|run| &run.stages) {
+        if let Some(count) = stage.queue.as_ref().and_then(|queue| dead.get_mut(queue)) {
+            *count = count.saturating_sub(stage.counts.dead);
+        }
+    }
+    dead.retain(|_, count| *count > 0);
+    let held = runs.iter().filter(|run| run.state == RunState::Held);
+    Ok(held.map(held_run).chain(dead_jobs(&dead)).collect())
+}
+
+/// Counts the dead jobs, except those that have moved to a dead-letter queue.
+fn dead_in(queues: &[QueueView]) -> Dead {
+    let queues = queues.iter().filter(|queue| queue.held_dead > 0);
+    queues.map(|it| (it.name.clone(), it.held_dead)).collect()
+}
+
+/// Returns the runs of the first dead jobs. The list of a pipeline's runs would begin with all its completed ones.
+async fn runs_of(visit: &Visitor, dead: &Dead) -> Result<Vec<RunView>, Error> {
+    let (after, limit) = (None, ROWS);
+    let (pipelines, _) = visit
+        .query(Query::Pipelines { after, limit })
+        .await?
+        .pipelines()?;
+    let stages = pipelines.iter().flat_map(|it| &it.spec.stages);
+    let mut queues = BTreeSet::from_iter(stages.filter_map(|stage| stage.queue.clone()));
+    queues.retain(|queue| dead.contains_key(queue));
+    let mut ids = BTreeMap::new();
+    for queue in queues.into_iter().take(QUEUES_MAX) {
+        let query = Query::Jobs {
+            queue,
+            state: Some(State::Dead),
+            label: None,
+            after: None,
+            limit: ROWS / 2,
+        };
+        for job in visit.query(query).await?.jobs()?.0 {
+            let is_awaited = super::rows::is_awaited(&job);
+            if let Some(stage) = job.stage
+                && visit.may(Role::Reader, stage.pipeline.as_str())
+            {
+                *ids.entry((stage.pipeline, stage.run)).or_insert(false) |= is_awaited;
+            }
+        }
+    }
+    let mut ids = Vec::from_iter(ids);
+    ids.sort_by_key(|(_, is_held)| !is_held);
+    let mut runs = Vec::new();
+    for ((pipeline, run), _) in ids.into_iter().take(RUNS_MAX) {
+        match visit
+            .query(Query::run(pipeline, run))
+            .await
+            .and_then(Answer::run)
+        {
+            Ok(run) => runs.push(run),
+            // The run was removed after its job was read.
+            Err(error) if error.code == Code::NotFound => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(runs)
+}
+
+fn held_run(run: &RunView) -> Hint {
+    let stages = run.stages.iter().filter(|it| !it.dead_jobs.is_empty());
+    let stages = Vec::from_iter(stages.map(|it| it.name.as_str()));
+    Hint {
+        kind: "held_run",
+        subject: format!("run {} of {}", run.id, run.pipeline),
+        problem: format!("is held by {}", super::pipelines::dead(run).of("dead job")),
+        detail: format!("Stages with dead jobs: {}.", stages.join(", ")),
+        remedy: "retry or skip its dead jobs, or cancel it",
+        page: format!("/ui/pipelines/{}/runs/{}", run.pipeline, run.id),
+        ..Hint::default()
+    }
+}
+
+fn dead_jobs(dead: &Dead) -> Option<Hint> {
+    let (queue, most) = dead.iter().max_by_key(|(_, count)| **count)?;
+    let total: u64 = dead.values().sum();
+    let (place, detail) = match dead.len() {
+        1 => (format!("the queue {queue}"), String::new()),
+        count => (
+            count.of("queue"),
+            format!("The queue {queue} has {} of them.", most.number()),
+        ),
+    };
+    Some(Hint {
+        kind: "dead_jobs",
+        subject: total.of("dead job"),
+        problem: format!("in {place}"),
+        detail,
+        remedy: "a dead job stays until it is retried or cancelled, or its retention ends",
+        page: "/ui/dead".to_owned(),
+        ..Hint::default()
+    })
+}
