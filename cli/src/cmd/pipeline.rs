@@ -206,7 +206,7 @@ impl Pipeline {
                 }
             }
             Command::Show(WithClient { args, client }) => block_on(async {
-                let Definition { name, spec } = Definition::of(&args.pipeline)?;
+                let Definition { name, spec, .. } = Definition::of(&args.pipeline)?;
                 let spec = match spec {
                     Some(spec) => spec,
                     None => {

@@ -76,7 +76,7 @@ impl QueueStateMachine {
         for stage in changed {
             run.stages[stage].changed = counter;
         }
-        self.repeat(ctx, id, repetition);
+        self.repeat(ctx, id, &repetition);
         // A run whose repeated stages have no items may have ended.
         if self.pipelines.run(id).finished.is_some() {
             return Ok(Reply::Done);
@@ -211,7 +211,7 @@ impl QueueStateMachine {
         }
     }
 
-    fn repeat(&mut self, ctx: &mut Ctx<'_>, id: RunId, plan: Repetition) {
+    fn repeat(&mut self, ctx: &mut Ctx<'_>, id: RunId, plan: &Repetition) {
         let (spec, run) = (Arc::clone(self.pipelines.spec(id)), self.pipelines.run(id));
         // The items are copied first, because each change of a job can evict a completed one.
         let mut jobs = Vec::new();
