@@ -69,8 +69,10 @@ pub(super) fn payload(job: &NewJob) -> String {
     }
 }
 
+/// Returns the labels, except those that describe the input.
 fn labels(job: &NewJob) -> String {
-    let labels = job.labels.iter().filter(|(key, _)| &**key != Item::INPUT);
+    let labels = job.labels.iter();
+    let labels = labels.filter(|(key, _)| !key.starts_with(Item::INPUT));
     let labels = labels.map(|(key, value)| format!("{key}={value}"));
     shortened(&Vec::from_iter(labels).join(" "))
 }
