@@ -113,7 +113,9 @@ impl Contents {
         self.payload(view.id, &view.job.payload);
         self.check(view.id, Kind::Result, view.result.as_deref());
         for attempt in &view.attempts {
-            let has_failed = attempt.outcome == Some(AttemptOutcome::Failed);
+            // An attempt fails at its time limit even if its worker reports no failure.
+            let has_failed =
+                attempt.outcome == Some(AttemptOutcome::Failed) && &*attempt.error != "timeout";
             let tail = Some(attempt.log_tail.as_bytes()).filter(|it| has_failed || !it.is_empty());
             self.check(view.id, Kind::LogTail(attempt.lease), tail);
         }
