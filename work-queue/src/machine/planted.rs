@@ -117,7 +117,7 @@ quorate_core::planted_bugs! {
         ReduceOutOfOrder,
         /// P27: an attempt has no time limit.
         TimeoutIgnored,
-        /// P4: a lease ends at its time limit, although its holder may still trust it.
+        /// P4: a job is ready again at its time limit, although the holder may still trust its lease.
         TimeoutEndsLease,
     }
 }

@@ -66,7 +66,11 @@ impl QueueStateMachine {
     pub(super) fn time_out(&mut self, ctx: &mut Ctx<'_>, lease: LeaseId) {
         self.revoke(ctx, lease, RevokeCause::TimedOut);
         if planted::is_active(Bug::TimeoutEndsLease) {
+            let (now, id) = (ctx.time, self.leases[&lease]);
             self.end_lease(ctx, lease, LeaseEnd::Expired(AttemptOutcome::Failed));
+            if self.jobs.get(&id).is_some_and(Job::is_waiting) {
+                self.change(ctx, id, |job| job.start_waiting(now, None));
+            }
         }
     }
 }
