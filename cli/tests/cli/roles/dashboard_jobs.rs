@@ -235,7 +235,7 @@ async fn a_job_begins_with_its_payload_error_and_buttons_and_links_its_log() {
     let parts = [
         "the-payload",
         "/logs/2",
-        "the-error",
+        "<strong>the-error",
         "Retry this job",
         "Attempts",
         "Log of attempts 1 to 2",
