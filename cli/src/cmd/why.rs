@@ -143,7 +143,10 @@ async fn of_runs(client: &Queue, runs: &[RunView]) -> Outcome<Vec<Reason>> {
         reasons.push(Reason::of_run(run));
         let dead = run.stages.iter().flat_map(|stage| &stage.dead_jobs);
         for &job in dead.take(DEAD_MAX) {
-            reasons.extend(Reason::of_job(client.get(job).await?));
+            let mut job = client.get(job).await?;
+            // The run already says that it waits for this job. Without that rule, the job shows its error and its input.
+            job.waiting.clear();
+            reasons.extend(Reason::of_job(job));
         }
         let waiting = run.stages.iter().filter(|it| it.counts.waiting() > 0);
         queues.extend(waiting.filter_map(|stage| stage.queue.as_ref()));

@@ -66,7 +66,7 @@ impl Resume {
         if let Some(run) = unfinished {
             let is_corrected = same.is_none() || run.version != stored.version;
             if self.is_requested() || is_local || (run.state == RunState::Held && is_corrected) {
-                let resumed = self.resume(queue, (definition, &stored), run, Some(&key));
+                let resumed = self.resume(queue, (definition, &stored), run, Some(&key), is_local);
                 is_resumed = resumed.await?;
             }
             // A script can be corrected during a run.
@@ -118,7 +118,13 @@ impl Resume {
         let is_derived = view.key.as_deref().is_some_and(RunKey::is_derived);
         let key = view.fingerprint.filter(|_| is_derived);
         let key = key.map(|it| RunKey::new(&stored.spec, &definition.dir, it).text());
-        let resumed = self.resume(queue, (definition, &stored), &view, key.as_deref());
+        let resumed = self.resume(
+            queue,
+            (definition, &stored),
+            &view,
+            key.as_deref(),
+            is_local,
+        );
         resumed.await.map(drop)
     }
 
@@ -129,12 +135,14 @@ impl Resume {
         (definition, stored): (&Definition, &PipelineView),
         before: &RunView,
         key: Option<&str>,
+        is_local: bool,
     ) -> Outcome<bool> {
         let (name, id) = (stored.name.as_str(), before.id);
         let old = queue.pipeline(name, Some(before.version)).await?.spec;
         if !self.is_requested() && !stored.spec.has_graph_of(&old) {
+            let flag = if is_local { " --local" } else { "" };
             say(format_args!(
-                "run {id} has other stages, so it is not continued; `quorate pipeline cancel {name} {id}` ends it"
+                "run {id} has other stages, so it is not continued; `quorate pipeline cancel {name} {id}{flag}` ends it"
             ));
             return Ok(false);
         }

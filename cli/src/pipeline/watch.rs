@@ -106,7 +106,7 @@ impl WatchOptions {
             Ok(()) = tokio::signal::ctrl_c(), if !is_local => Err(mode.interrupted(first)),
         };
         match holder {
-            Some(job) => Err(held(first, job, mode)),
+            Some(job) => Err(held(first.id, job, mode)),
             None => outcome,
         }
     }
@@ -222,14 +222,14 @@ fn remedy(RunView { id, pipeline, .. }: &RunView) -> String {
 }
 
 /// Returns the failure of a command that ends because only dead jobs are left, such as `job`.
-fn held(RunView { id, pipeline, .. }: &RunView, job: JobId, mode: Mode) -> Failure {
+fn held(id: RunId, job: JobId, mode: Mode) -> Failure {
     let problem = format!("run {id} is held, and only dead jobs are left");
     if mode != Mode::Local {
         return Failure::refused(problem);
     }
     Failure::refused(format!(
         "{problem}. `quorate jobs get {job} --local` shows the output of one.\n\
-         Repeat this command after you have corrected the pipeline, after `quorate jobs skip {job} --local`, or after \
-         `quorate pipeline retry {pipeline} {id} --local`."
+         Repeat this command to run the dead jobs again, with the current commands of the pipeline. To continue without that \
+         job, first run `quorate jobs skip {job} --local`."
     ))
 }

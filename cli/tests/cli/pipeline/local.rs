@@ -197,7 +197,7 @@ fn a_held_run_exits_with_hints_that_work() {
     };
     project.ends(0, hint(&error, "jobs skip"));
     project.write(&format!("ok-{kept}"), "");
-    project.ends(0, hint(&error, "pipeline retry"));
+    project.ends(0, "pipeline retry p --local");
     project.ends(0, run);
     assert_eq!(project.read("out/b"), "good");
     assert_eq!(project.read(&format!("out/{kept}")), format!("bad {kept}"));
