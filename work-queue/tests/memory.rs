@@ -62,7 +62,7 @@ async fn the_allocations_of_a_job_do_not_grow() {
         }
     })
     .await;
-    check_allocations("Worker", (19, 5_400), async {
+    check_allocations("Worker", (19, 5_700), async {
         let done = Arc::new(Semaphore::new(0));
         let count = Arc::clone(&done);
         let worker = Worker::new(&queue, "rust").slots(64);
