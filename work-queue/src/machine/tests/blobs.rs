@@ -506,15 +506,12 @@ impl World {
         self.rig.tick();
     }
 
-    /// Runs a cleanup on a restored snapshot, and returns the queues of the jobs whose files are deleted.
+    /// Runs a cleanup on a restored snapshot, and returns the queues of the jobs whose files are deleted. The cleanup
+    /// itself asserts that the input of the run has its keep time.
     fn deleted(&mut self) -> String {
         self.rig.machine = self.rig.restored(200);
         self.collect();
         let deleted = Vec::from_iter(self.files.values().filter(|file| file.is_deleted));
-        assert!(
-            deleted.iter().all(|file| file.lease.is_some()),
-            "the input has its keep time"
-        );
         let is_deleted = |lease: &&Lease| deleted.iter().any(|file| file.lease == Some(lease.id));
         Vec::from_iter(
             self.leases
