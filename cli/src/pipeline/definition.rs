@@ -50,7 +50,14 @@ impl Definition {
             return stored;
         };
         queue.put_pipeline(name, spec.clone()).await?;
-        queue.pipeline(name, None).await
+        let stored = queue.pipeline(name, None).await?;
+        // Version 0.1.0 ignores the fields that it does not know.
+        if stored.spec != *spec {
+            let detail = "the stored pipeline differs from the file, because another client has replaced it, or a server or sidecar of \
+                version 0.1.0 has dropped a field; update all of them, and run `quorate cluster upgrade`";
+            return Err(Error::new(Code::LevelNotActive, detail));
+        }
+        Ok(stored)
     }
 }
 

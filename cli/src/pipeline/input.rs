@@ -167,6 +167,7 @@ impl Start {
             .resume
             .open(queue, &definition, input, target.local)
             .await?;
+        let origins = origins.within(&view);
         let feeding = async {
             if !view.open || view.state.is_final() {
                 return Ok(());
@@ -181,7 +182,10 @@ impl Start {
                 let end = total.min(first as usize + at_once);
                 let chunk = inputs.get_mut(first as usize..end).unwrap_or_default();
                 upload_files(queue, blobs.as_ref(), chunk).await?;
-                let items = origins.label(items.make(chunk)?, chunk);
+                let mut items = items.make(chunk)?;
+                if let Some(origins) = &origins {
+                    items = origins.label(items, chunk);
+                }
                 feed(&run, first, items, end == total).await?;
                 match chunk.last() {
                     Some(last) if end < total => first = last.index + 1,

@@ -49,7 +49,9 @@ impl RunKey {
     }
 
     pub(super) fn is_derived(key: &str) -> bool {
-        key.starts_with(KIND)
+        let is_hash = |it: &str| it.len() == 32 && it.bytes().all(|it| it.is_ascii_hexdigit());
+        let parts = key.split_once('-');
+        parts.is_some_and(|(kind, hashes)| kind == KIND && hashes.split('-').all(is_hash))
     }
 
     /// Whether a key has the same input and definition, whatever its scripts were.
@@ -137,6 +139,7 @@ mod tests {
                 std::fs::write(path(file), text).unwrap();
                 RunKey::new(&spec(command), dir.path(), 7)
             });
+            assert!(RunKey::is_derived(&one.text()) && !RunKey::is_derived("input-monday"));
             assert!(one.has_commands_of(&other.text()));
             assert_eq!(one.matches(&other.text()), !counts, "{command:?}");
         }

@@ -1,7 +1,7 @@
 //! The labels by which an item names the input file from which it comes.
 
 use crate::submit::Item as Input;
-use quorate_work_queue::{Item, limits};
+use quorate_work_queue::{Item, RunView, limits};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
@@ -49,6 +49,11 @@ impl Origins {
                 .unwrap_or_default(),
             root: (!is_flat).then_some(root),
         }
+    }
+
+    /// Returns `None` at machine level 1, where the labels would count toward the limit of the items that jobs emit.
+    pub(super) fn within(self, run: &RunView) -> Option<Self> {
+        run.fingerprint.map(|_| self)
     }
 
     /// Adds the labels to the item of each input that is a file, as far as they fit into the limits.

@@ -148,7 +148,10 @@ impl Resume {
         }
         let run = queue.open_run(name, id)?;
         match run.resume(self.from.as_ref().map(Name::as_str), key).await {
-            Err(error) if error.code == Code::LevelNotActive && !self.is_requested() => {
+            Err(error)
+                if matches!(error.code, Code::LevelNotActive | Code::Unimplemented)
+                    && !self.is_requested() =>
+            {
                 say(format_args!("run {id} is not resumed: {}", error.detail));
                 return Ok(false);
             }

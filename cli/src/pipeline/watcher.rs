@@ -222,7 +222,10 @@ impl Watcher {
         }
         let (size, blob) = (entry.size, Some(blob));
         let input = [Input::of_file(0, File { path, size, blob })];
-        let items = Origins::of(&input).label(self.items.make(&input)?, &input);
+        let mut items = self.items.make(&input)?;
+        if let Some(origins) = Origins::of(&input).within(&run.view().await?) {
+            items = origins.label(items, &input);
+        }
         Ok(run.feed(0, items, true).await?)
     }
 }

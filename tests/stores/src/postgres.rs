@@ -180,7 +180,7 @@ impl Postgres {
             .current_dir(&self.dir)
             .arg(self.write("pgbouncer.ini", &settings));
         if geteuid().is_root() {
-            command.args(["-u", "nobody"]);
+            command.uid(UNPRIVILEGED).gid(UNPRIVILEGED);
         }
         let is_ready = || async {
             tokio::net::TcpStream::connect(("127.0.0.1", port))

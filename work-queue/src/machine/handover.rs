@@ -352,7 +352,7 @@ impl QueueStateMachine {
         ensure!(
             items.is_empty()
                 || lease.token().0 > self.pipelines.run(run).stages[link.stage].changed,
-            InvalidArgument,
+            StaleFencingToken,
             "the command of stage {name} has changed since this attempt began; fail the attempt, so that the next one runs the new command"
         );
         let forgets = planted::is_active(Bug::EmittedAgain) && job.attempts() > 1 && first == 0;

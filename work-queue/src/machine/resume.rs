@@ -61,6 +61,8 @@ impl QueueStateMachine {
                 "key: run {other} has this key; use that run, or another key"
             );
         }
+        // The checks below can read many jobs even if they fail, so a log entry contains them only once.
+        self.claim_steps(self.capacity.operation_steps)?;
         let repetition = self.plan_repetition(id, &new, from)?;
         let stages = 0..new.stages.len();
         let changed = stages.filter(|it| !new.stages[*it].has_work_of(&old.stages[*it]));
@@ -68,7 +70,6 @@ impl QueueStateMachine {
         for stage in changed.iter().filter(|it| !repetition.is_repeated[**it]) {
             self.check_nothing_emitted(id, *stage)?;
         }
-        self.claim_steps(repetition.rows())?;
 
         self.move_run(id, version, key);
         let (counter, run) = (ctx.token_last.0, self.run_mut(id));
@@ -81,7 +82,11 @@ impl QueueStateMachine {
         if self.pipelines.run(id).finished.is_some() {
             return Ok(Reply::Done);
         }
-        self.retry_run(ctx, name, id)
+        // The sweep begins at once, so that the next query shows the dead jobs of a small run as ready.
+        self.steps_left = self.capacity.steps;
+        let retried = self.retry_run(ctx, name, id);
+        self.steps_left = 0;
+        retried
     }
 
     /// Returns the jobs of a stage that its run still needs.

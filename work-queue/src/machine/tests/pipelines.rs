@@ -558,7 +558,10 @@ fn an_attempt_with_a_replaced_command_cannot_emit_and_another_graph_is_refused()
     assert_eq!(code(resume(&mut rig, run, None)), Code::InvalidArgument);
     rig.put_pipeline(version("map"));
     resume(&mut rig, run, None).unwrap();
-    assert_eq!(code(rig.emit(old.id, 0, items("a"))), Code::InvalidArgument);
+    assert_eq!(
+        code(rig.emit(old.id, 0, items("a"))),
+        Code::StaleFencingToken
+    );
     rig.settle(old.id, fail("stopped")).unwrap();
     let new = rig.lease_one();
     assert_eq!(new.stage.as_ref().unwrap().version, 3);
