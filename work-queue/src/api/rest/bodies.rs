@@ -395,7 +395,7 @@ bodies! {
         /// This stage and the later ones are repeated.
         from: Option<Name>,
         /// Replaces the key of the run.
-        #[schema(value_type = Option<String>)] key: Option<Arc<str>>,
+        #[schema(value_type = Option<String>, min_length = 1, max_length = 1024)] key: Option<Arc<str>>,
     }
 
     /// Items that a running job passes to the next stages.

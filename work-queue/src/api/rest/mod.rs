@@ -70,7 +70,14 @@ fn openapi() -> OpenApi {
         };
         item.parameters = Some(names.map(parameter).collect());
         // The utoipa macro cannot describe that a JSON body may be absent.
-        let optional = ["/complete", "/fail", "/release", "/quarantine", "/redrive"];
+        let optional = [
+            "/complete",
+            "/fail",
+            "/release",
+            "/quarantine",
+            "/redrive",
+            "/resume",
+        ];
         if optional.iter().any(|end| path.ends_with(end))
             && let Some(post) = &mut item.post
             && let Some(RefOr::T(body)) = &mut post.request_body
