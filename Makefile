@@ -97,7 +97,7 @@ soak: features package deny upgrade-test deep-test ## run everything with large 
 	$(TARGET)/release/e2e --only attacks
 
 bench: ## measure the work queue, with the Rust client, with HTTP, with its leader killed, deep, steady and in a sweep, and elections
-	$(CARGO) build --release -p quorate -p quorate-bench
+	$(CARGO) build --release
 	$(TARGET)/release/quorate bench work-queue
 	$(TARGET)/release/quorate bench work-queue --http
 	$(TARGET)/release/quorate bench work-queue --kill-leader 10
@@ -106,6 +106,7 @@ bench: ## measure the work queue, with the Rust client, with HTTP, with its lead
 	$(TARGET)/release/quorate bench work-queue --sharing
 	$(TARGET)/release/quorate bench work-queue --pipeline
 	$(TARGET)/release/quorate bench work-queue --sweep --plot $(TARGET)/sweep.svg
+	$(TARGET)/release/quorate bench pipeline
 	$(TARGET)/release/quorate bench election
 
 profile: ## show the processor time of a job in each layer; needs perf and Python
