@@ -4,6 +4,7 @@ use super::work::WorkerOptions;
 use crate::confirm::confirm;
 use crate::connect::{Connection, Target};
 use crate::errors::{Failure, Outcome};
+use crate::local;
 use crate::output::Output;
 use crate::pipeline::definition::{self, Definition};
 use crate::pipeline::input::Start;
@@ -16,7 +17,7 @@ use crate::view::{List, RunReport, nodes};
 use clap::{Args, Subcommand};
 use quorate_work_queue::agent::{self, JobExecutor};
 use quorate_work_queue::{Error, Name, Run, RunId, Stage};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Define pipelines, run their stages, and start and watch their runs
 #[derive(Debug, Args)]
@@ -176,6 +177,17 @@ struct RunArgs {
 
 impl WithClient<RunArgs> {
     async fn open(&self) -> Outcome<(Connection, Run)> {
+        let has_local_state = !self.client.local && Path::new(local::DIR).is_dir();
+        self.find().await.map_err(|failure| match has_local_state {
+            true => Failure::new(
+                failure.exit,
+                format!("{failure}\nFor a run in {}/, add --local.", local::DIR),
+            ),
+            false => failure,
+        })
+    }
+
+    async fn find(&self) -> Outcome<(Connection, Run)> {
         let name = Definition::of(&self.args.pipeline)?.name;
         let to = self.client.connect().await?;
         let queue = &to.queue;

@@ -25,9 +25,24 @@ fn say(text: impl std::fmt::Display) {
     Destination::Stderr.line(text);
 }
 
+fn local_flag(is_local: bool) -> &'static str {
+    if is_local { " --local" } else { "" }
+}
+
 impl Resume {
     fn is_requested(&self) -> bool {
         self.resume || self.from.is_some()
+    }
+
+    fn check_stage(&self, stored: &PipelineView) -> Outcome {
+        let names = Vec::from_iter(stored.spec.stages.iter().map(|it| it.name.as_str()));
+        match &self.from {
+            Some(from) if !names.contains(&from.as_str()) => Err(Failure::usage(format!(
+                "--from: there is no stage {from}; choose from {}",
+                names.join(", ")
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// Stores the definition, and returns the run for an input. That is a new one, unless a run has the same key or can be resumed.
@@ -40,6 +55,7 @@ impl Resume {
         is_local: bool,
     ) -> Outcome<(Run, RunView)> {
         let stored = store(queue, definition, is_local).await?;
+        self.check_stage(&stored)?;
         let derived = RunKey::new(&stored.spec, &definition.dir, fingerprint);
         let runs = match queue.runs(stored.name.as_str(), usize::MAX).await {
             Err(error) if error.code == Code::Forbidden => Vec::new(),
@@ -83,10 +99,21 @@ impl Resume {
         (new.open, new.fingerprint) = (true, Some(fingerprint));
         let run = queue.start_run(stored.name.as_str(), new).await?;
         let view = run.view().await?;
+        let held = find(&|it, key| it.state == RunState::Held && RunKey::is_derived(key));
         if run.is_existing() && !is_resumed {
+            let remedy = match view.state {
+                RunState::Held => "--resume retries its dead jobs; ",
+                _ => "",
+            };
             say(format_args!(
-                "run {} has the same key and is {}; to start another run, pass another --key",
+                "run {} has the same key and is {}; {remedy}to start another run, pass another --key",
                 view.id, view.state
+            ));
+        } else if let (Some(held), None) = (held, unfinished) {
+            let (name, id, flag) = (&stored.name, held.id, local_flag(is_local));
+            say(format_args!(
+                "a new run has started, because the held run {id} has another input; a changed file counts as another one, and \
+                 `quorate pipeline cancel {name} {id}{flag}` ends that run"
             ));
         } else if self.is_requested() && !is_resumed {
             say("no unfinished run has this input, so a new one has started");
@@ -115,6 +142,7 @@ impl Resume {
             return Ok(());
         }
         let stored = store(queue, definition, is_local).await?;
+        self.check_stage(&stored)?;
         let is_derived = view.key.as_deref().is_some_and(RunKey::is_derived);
         let key = view.fingerprint.filter(|_| is_derived);
         let key = key.map(|it| RunKey::new(&stored.spec, &definition.dir, it).text());
@@ -140,7 +168,7 @@ impl Resume {
         let (name, id) = (stored.name.as_str(), before.id);
         let old = queue.pipeline(name, Some(before.version)).await?.spec;
         if !self.is_requested() && !stored.spec.has_graph_of(&old) {
-            let flag = if is_local { " --local" } else { "" };
+            let flag = local_flag(is_local);
             say(format_args!(
                 "run {id} has other stages, so it is not continued; `quorate pipeline cancel {name} {id}{flag}` ends it"
             ));
@@ -169,17 +197,14 @@ impl Resume {
                     RunKey::is_derived(key)
                         && !RunKey::new(&old, &definition.dir, input).matches(key)
                 });
-        let is_changed = stored
-            .spec
-            .stages
-            .iter()
-            .zip(&old.stages)
-            .map(|(new, old)| {
-                !new.has_work_of(old)
-                    || (has_new_scripts && !scripts(new, &definition.dir).is_empty())
-            });
+        let stages = stored.spec.stages.iter().zip(&old.stages);
+        let changes = stages.map(|(new, old)| match new.has_work_of(old) {
+            false => Change::Command,
+            true if has_new_scripts && !scripts(new, &definition.dir).is_empty() => Change::Script,
+            true => Change::None,
+        });
         let after = run.view().await?;
-        say(summary(before, &after, &Vec::from_iter(is_changed)));
+        say(summary(before, &after, &Vec::from_iter(changes)));
         Ok(true)
     }
 }
@@ -200,16 +225,27 @@ async fn store(queue: &Queue, definition: &Definition, is_local: bool) -> Outcom
     Ok(stored)
 }
 
-/// Says which jobs a resumed run has kept. `is_changed` is true for each stage with another command or script.
-fn summary(before: &RunView, after: &RunView, is_changed: &[bool]) -> String {
+/// The correction of a stage.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Change {
+    None,
+    /// It has a script, and any of the scripts of the pipeline has changed.
+    Script,
+    Command,
+}
+
+/// Says which jobs a resumed run has kept.
+fn summary(before: &RunView, after: &RunView, changes: &[Change]) -> String {
     let mut text = format!("run {} continues with version {}", after.id, after.version);
-    for ((old, new), is_changed) in before.stages.iter().zip(&after.stages).zip(is_changed) {
+    for ((old, new), change) in before.stages.iter().zip(&after.stages).zip(changes) {
         let (name, completed) = (&old.name, old.counts.completed);
         let kept = count(completed, "completed job");
         let mut parts = Vec::new();
         if new.counts.completed < completed {
             parts.push(format!("repeats {kept}"));
-        } else if completed > 0 && *is_changed {
+        } else if completed > 0 && *change == Change::Script {
+            parts.push(format!("keeps {kept}, even if its script has changed"));
+        } else if completed > 0 && *change == Change::Command {
             parts.push(format!(
                 "keeps {kept} from the old command, which `--from {name}` would repeat"
             ));

@@ -217,7 +217,8 @@ fn describe(job: &JobView) -> String {
 fn remedy(RunView { id, pipeline, .. }: &RunView) -> String {
     format!(
         "`quorate jobs get JOB` shows the output of a dead job, `quorate jobs skip JOB` continues without it, and \
-         `quorate pipeline retry {pipeline} {id}` runs all of them again\n"
+         `quorate pipeline retry {pipeline} {id}` runs all of them again; after a correction of the file, repeat the command \
+         that has started the run instead\n"
     )
 }
 

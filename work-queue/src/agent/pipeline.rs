@@ -206,7 +206,7 @@ impl VersionCheck {
         let (queue, name) = (&self.handler.queue, &info.pipeline);
         let stored = queue.pipeline(name.as_str(), Some(info.version)).await?;
         if let Some(stage) = stored.spec.stages.iter().find(|it| it.name == info.name) {
-            let remedy = "start a worker with the file of that version, or move the run to the stored version with `quorate pipeline retry --resume`";
+            let remedy = "start a worker with the file of that version; if the file of this worker is the newer one, `quorate pipeline retry FILE --resume` moves the run to it";
             compare(name, stage, Some(&self.stage), info.version, remedy)?;
         }
         *lock(&self.checked) = (info.run, info.version);

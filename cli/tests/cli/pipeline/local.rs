@@ -226,3 +226,37 @@ fn commands_that_cannot_work_locally_are_refused() {
     let (_, error) = project.ends(78, "pipeline run p.yaml 1 --local");
     assert!(error.contains("no-such-program"), "{error}");
 }
+
+#[test]
+fn after_a_correction_only_two_jobs_run_and_the_results_have_their_names() {
+    let stages = |check: &str| {
+        let logged = |name, from: &[&str], script: &str| {
+            let script = format!(r#"echo {name} >> "$DIR/jobs"; cd "$WORK_INPUT_DIR"; {script}"#);
+            stage(name, "map", from, &script)
+        };
+        [
+            logged("clean", &[], r#"cp * "$out""#),
+            logged("check", &["clean"], &format!(r#"{check}; cp * "$out""#)),
+            logged("pack", &["check"], r#"f=$(ls); cp $f "$out/$f.gz""#),
+        ]
+    };
+    let project = Project::new(&stages("grep -vq 2026/day-0421 * || exit 65"));
+    let names = ["2025/day-0421", "2026/day-0420", "2026/day-0421"];
+    for name in names {
+        project.write(&format!("in/{name}.csv"), name);
+    }
+    let run = "pipeline run p.yaml in/**/*.csv --local --env DIR --to out --keep-paths";
+    let (_, error) = project.ends(1, run);
+    let dead = "for in/2026/day-0421.csv of stage check is dead";
+    assert!(error.contains(dead), "{error}");
+
+    project.define(&stages("true"));
+    project.write("jobs", "");
+    project.ends(0, run);
+    assert_eq!(project.read("jobs"), "check\npack\n");
+    for name in names {
+        assert_eq!(project.read(&format!("out/{name}.csv.gz")), name);
+    }
+    let (_, error) = project.ends(2, &format!("{run} --from chek"));
+    assert!(error.contains("choose from clean, check, pack"), "{error}");
+}
