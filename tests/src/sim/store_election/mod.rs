@@ -1,7 +1,7 @@
 //! Simulates elections in a store, without a cluster. Processes run the production rules (`leader-election/src/store/rules`)
 //! against a linearizable store in memory, and applications on them follow the protocol of a holder.
 //!
-//! A run has four [`Phase`]s. `ledger` checks P3 and P4 in all of them, as far as [`Faults`] promise them.
+//! A run has four phases. `ledger` checks P3 and P4 in all of them, as far as its `Faults` promise them.
 
 mod application;
 mod faults;
