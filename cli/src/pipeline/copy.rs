@@ -172,7 +172,11 @@ fn check_free(dir: &Path, path: &Path) -> Outcome {
 
 /// Whether a regular file with this content exists.
 fn has_content(path: &Path, content: &Content<'_>) -> bool {
-    let Some(found) = path.symlink_metadata().ok().filter(|it| it.is_file()) else {
+    let Some(found) = path
+        .symlink_metadata()
+        .ok()
+        .filter(std::fs::Metadata::is_file)
+    else {
         return false;
     };
     match content {

@@ -12,7 +12,7 @@ use quorate_core::output::Destination;
 use quorate_core::runtime::settings::LogFormat;
 use quorate_core::runtime::{Settings, Shutdown, telemetry};
 use quorate_work_queue::agent::{self, DisplayMode, JobExecutor, supervisor};
-use quorate_work_queue::{Name, PipelineSpec, Queue, Run, RunView};
+use quorate_work_queue::{Name, PipelineSpec, Queue, Run, RunView, Stage};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -105,7 +105,7 @@ impl Workers {
         let stop = Shutdown::on_signals().map_err(cannot_start)?.token();
         let working = async {
             // A pipeline that consists of rules needs no worker.
-            if view.state.is_final() || !self.spec.stages.iter().any(|it| it.has_jobs()) {
+            if view.state.is_final() || !self.spec.stages.iter().any(Stage::has_jobs) {
                 return Ok(());
             }
             let _stop = stop.clone().drop_guard();
