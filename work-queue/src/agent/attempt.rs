@@ -38,8 +38,6 @@ const EXIT_DEAD: i32 = 65;
 const PROGRESS_EVERY: Duration = Duration::from_millis(250);
 /// Interval at which the checkpoint directory is examined. Each checkpoint is a write to the replicated log.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(2);
-/// Time for which a successful check of the blob store is valid. A check creates a file, which short jobs would notice.
-const STORE_CHECK_EVERY: Duration = Duration::from_millis(250);
 
 /// One attempt to run a job with the configured command.
 pub(super) struct Attempt<'a> {
@@ -224,11 +222,8 @@ impl Attempt<'_> {
             let folder = async {
                 // Checks the store before the command runs, because the outputs would be lost if they cannot be stored. A bucket
                 // is checked only if it is known to be down, because the upload of the outputs is retried during an outage.
-                let checked = *lock(&self.setup.blobs_checked);
-                let is_recent = checked.is_some_and(|at| at.elapsed() < STORE_CHECK_EVERY);
-                if (blobs.root().is_some() && !is_recent) || blobs.is_down() {
+                if blobs.root().is_some() || blobs.is_down() {
                     blobs.check().await?;
-                    *lock(&self.setup.blobs_checked) = Some(Instant::now());
                 }
                 self.queue.blob_folder().await.map_err(BlobError::Request)
             };

@@ -9,8 +9,6 @@ use quorate_core::supervisor::{Helper, Isolation, script};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
-use tokio::time::Instant;
 
 /// State that all attempts of a command share.
 #[derive(Debug)]
@@ -22,8 +20,6 @@ pub(super) struct Setup {
     pub(super) helper: Helper,
     pub(super) dir: AgentDir,
     pub(super) blobs: Option<Blobs>,
-    /// The time of the last successful check of the blob store.
-    pub(super) blobs_checked: Mutex<Option<Instant>>,
     pub(super) renames: Renames,
 }
 
@@ -50,7 +46,6 @@ impl Setup {
             helper,
             dir: AgentDir::create(&config.work_dir, config.user.as_ref())?,
             blobs: config.blobs.as_deref().map(Blobs::open).transpose()?,
-            blobs_checked: Mutex::default(),
             renames: Renames::default(),
             config: config.clone(),
         })
