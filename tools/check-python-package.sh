@@ -13,8 +13,10 @@ fi
 ../../tools/install-venv.sh "$venv" tests/requirements.txt
 "$venv/bin/pip" install --quiet --disable-pip-version-check .
 
-export PYTHONDONTWRITEBYTECODE=1 MYPY_CACHE_DIR=$venv/mypy
+# Without a cache, each of the many processes would compile Django or Celery again.
+export PYTHONPYCACHEPREFIX=$venv/pycache MYPY_CACHE_DIR=$venv/mypy
 "$venv/bin/ruff" format --no-cache --check --quiet
+"$venv/bin/ruff" check --no-cache --quiet
 "$venv/bin/mypy"
 cd tests
 [ $# != 0 ] || set -- test_*.py

@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 QUORATE = os.environ.get("QUORATE", "quorate")
 # Ends a test that hangs. It is long, because the host may be busy.
-TIMEOUT = 30.0
+TIMEOUT = 120.0
 _reserved: list[socket.socket] = []
 
 for _name in [name for name in os.environ if name.startswith("QUORATE_")]:

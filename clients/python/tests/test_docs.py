@@ -1,8 +1,10 @@
 """Runs the Python examples of the documentation, each of which begins with a comment that names its file."""
 
+import asyncio
 import os
 import re
 import signal
+import ssl
 import sys
 from pathlib import Path
 
@@ -11,24 +13,23 @@ from support import QUORATE, Test, api, free_addresses, until
 import quorate
 
 ROOT = Path(__file__).resolve().parents[3]
-README = "clients/python/README.md"
+PACKAGE = "clients/python/README.md", "docs/python.md", "docs/python-workers.md"
 
 
 def blocks(page: str, language: str) -> list[str]:
-    return re.findall(rf"^```{language}\n(.*?)^```", (ROOT / page).read_text(), re.M | re.S)
+    return re.findall(rf"^```{language}\n(.*?)^```", (ROOT / page).read_text(), re.MULTILINE | re.DOTALL)
 
 
 class DocsTest(Test):
-    def write_examples(self, page: str) -> list[str]:
+    def write_examples(self, *pages: str) -> list[str]:
         names = []
-        for code in blocks(page, "python"):
+        for code in (code for page in pages for code in blocks(page, "python")):
             names.append(code.splitlines()[0].removeprefix("# "))
             (self.dir / names[-1]).write_text(code)
         return names
 
     def test_each_example_is_run_here_and_has_correct_types(self) -> None:
-        pages = (README, "docs/getting-started.md", "docs/source.md")
-        names = [name for page in pages for name in self.write_examples(page)]
+        names = self.write_examples(*PACKAGE, "docs/getting-started.md", "docs/source.md")
         for name in names:
             self.assertIn(name, Path(__file__).read_text())
         self.python("-m", "mypy", "--strict", *names).finish()
@@ -38,7 +39,7 @@ class DocsTest(Test):
         self.assertEqual(self.python("hello.py", QUORATE_SERVERS=self.dev()[0]).finish(), "hello world\n")
 
     def test_the_workers_and_producers(self) -> None:
-        self.write_examples(README)
+        self.write_examples(*PACKAGE)
         env = {"QUORATE_SERVERS": self.dev()[0]}
         worker, producer, long_job, *reliable = (
             self.python(name, **env) for name in ["worker.py", "producer.py", "long_job.py"] + ["reliable.py"] * 2
@@ -48,9 +49,21 @@ class DocsTest(Test):
         self.assertEqual(long_job.finish(), "page 1\npage 2\npage 3\n3 pages\n")
         self.assertEqual(reliable[0].finish(), reliable[1].finish())
         worker.finish()
+        self.assertEqual(self.python("operate.py", **env).finish(), "{} the payload has no name\n1 retried\n")
+
+    def test_asyncio_batches_files_hooks_and_schedules(self) -> None:
+        self.write_examples(*PACKAGE)
+        server, _ = self.dev("--blobs", (self.dir / "blobs").as_uri())
+        outputs = {"shop.py": "shipped 2 lamps", "squares.py": "332833500", "shout.py": "loud.txt", "hooks.py": "r-17"}
+        for name, process in [(name, self.python(name, QUORATE_SERVERS=server)) for name in outputs]:
+            self.assertEqual(process.finish(), f"{outputs[name]}\n")
+        self.assertIn("IMPORT QUORATE", (self.dir / "loud.txt").read_text())
+        report = self.dir / "report.py"
+        report.write_text(report.read_text().replace("30 6 * * MON-FRI", "* * * * * *"))
+        self.python("-m", "quorate", "worker", "report", QUORATE_SERVERS=server).expect("Z for ada")
 
     def test_the_leader(self) -> None:
-        self.write_examples(README)
+        self.write_examples(*PACKAGE)
         _, server = self.dev()
         first = self.python("leader.py", QUORATE_SERVERS=server)
         first.expect("leading with token")
@@ -63,12 +76,15 @@ class DocsTest(Test):
         second.expect("leading with token")
 
     def test_tokens_and_tls(self) -> None:
-        self.write_examples(README)
+        self.write_examples(*PACKAGE)
         certs = "cluster certs --dir certs --cluster test --nodes 1 --host 127.0.0.1 --client app"
         self.start(QUORATE, *certs.split()).finish()
-        secure = "--token-file certs/token --tls-cert certs/api.crt --tls-key certs/api.key".split()
+        secure = ["--token-file", "certs/token", "--tls-cert", "certs/api.crt", "--tls-key", "certs/api.key"]
         server = f"https://{self.dev(*secure)[0]}"
         self.assertRegex(self.python("secure.py", server).finish(), "^j1")
+        context, large = ssl.create_default_context(cafile=self.dir / "certs/ca.crt"), "x" * 500_000
+        queue = quorate.AsyncQueue("q", server, token=(self.dir / "certs/token").read_text(), ssl_context=context)
+        self.assertEqual(asyncio.run(queue.status(asyncio.run(queue.enqueue(large)))).payload, large)
         with self.assertRaisesRegex(quorate.Unavailable, "CERTIFICATE_VERIFY_FAILED"):
             quorate.Queue("q", server, timeout=0.5).enqueue(1)
 

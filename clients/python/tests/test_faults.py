@@ -1,14 +1,15 @@
 """Forks, values that Python cannot decode, and responses that are lost or hang."""
 
+import re
 import threading
 import time
-from http.client import HTTPConnection
 from typing import Any
 from unittest.mock import patch
 
 from support import TIMEOUT, Test, api, until
 
 import quorate
+from quorate._http import Connection
 
 FORKING_LEADER = """
 import os, sys, quorate
@@ -72,12 +73,12 @@ class FaultsTest(Test):
         return False
 
     def test_a_key_is_needed_for_as_long_as_its_request_is_retried(self) -> None:
-        with patch.object(HTTPConnection, "request", autospec=True, side_effect=HTTPConnection.request) as request:
+        with patch.object(Connection, "exchange", autospec=True, side_effect=Connection.exchange) as exchange:
             job_id = quorate.Queue("q", self.server, timeout=100).enqueue(1)
             with self.queue.worker(lease=50)(lambda job: job.save_checkpoint(1)):
                 self.queue.wait(job_id, TIMEOUT)
-        sent = [(call.args[2].rpartition("/")[2], call.args[4]) for call in request.call_args_list]
-        ttls = {route: headers["Idempotency-Key-Ttl"] for route, headers in sent if "Idempotency-Key" in headers}
+        sent = [call.args[1] for call in exchange.call_args_list]
+        ttls = {it.path.rpartition("/")[2]: ttl for it in sent for ttl in re.findall(r"Key-Ttl: (\d+)", it.headers)}
         self.assertEqual(ttls, {"jobs": "130", "checkpoint": "80", "leases": "3600"})
 
     def test_a_forked_child_neither_has_nor_ends_the_leadership(self) -> None:

@@ -9,6 +9,7 @@ from unittest import mock
 from support import TIMEOUT, Test, api, until
 
 import quorate
+from quorate._time import now
 
 # The first attempt saves a checkpoint and waits. A later one returns the checkpoint.
 WORKER = """
@@ -109,7 +110,7 @@ class WorkerTest(Test):
                 reasons.append(cancelled.reason)
                 raise
 
-        with mock.patch("quorate._worker.POLL_SECONDS", 10), work:
+        with mock.patch("quorate._holder.POLL_SECONDS", 10), work:
             # The request for jobs waits for longer than their leases last.
             time.sleep(2.3)
             first, second, third = self.queue.enqueue_many([1, 2, 3])
@@ -189,6 +190,15 @@ class WorkerTest(Test):
             time.sleep(0.3)
         self.assertEqual(self.outcomes(job_id), [None])
         may_end.set()
+
+    def test_the_grace_counts_from_the_stop(self) -> None:
+        job_id = self.queue.enqueue(1)
+        work = self.queue.worker(grace=TIMEOUT)(lambda job: job.sleep(0.5 * TIMEOUT))
+        with work:
+            until(lambda: self.outcomes(job_id))
+            with mock.patch("quorate._holder.now", lambda: now() - TIMEOUT):
+                work.stop()
+        self.assertEqual(self.outcomes(job_id), ["released"])
 
     def test_run_ends_with_stop_or_a_rejection(self) -> None:
         @self.queue.worker()

@@ -3,6 +3,8 @@
 import math
 from typing import Literal
 
+from ._time import Duration, seconds
+
 CancelReason = Literal["cancelled", "revoked", "expired", "shutdown", "forked"]
 
 
@@ -35,7 +37,7 @@ class OutcomeUnknown(QuorateError):
 
 
 class JobFailed(QuorateError):
-    """The job has no result. `code` is its state, `dead` or `cancelled`."""
+    """The job or batch has no result. `code` is its state: `dead` or `cancelled`, and for a batch also `held`."""
 
 
 class LeadershipLost(QuorateError):
@@ -53,9 +55,8 @@ class Cancelled(BaseException):
 class Retry(Exception):
     """Raised by a handler to return its job to the queue for `delay` seconds, without a failed attempt."""
 
-    def __init__(self, message: str = "", *, delay: float = 1.0) -> None:
-        if not isinstance(delay, (int, float)):
-            raise TypeError(f"the delay is a {type(delay).__name__}; use a number of seconds")
+    def __init__(self, message: str = "", *, delay: Duration = 1.0) -> None:
+        delay = seconds(delay, "delay")
         if not math.isfinite(delay):
             raise ValueError("the delay is not finite; use a number of seconds")
         super().__init__(message)

@@ -6,13 +6,30 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
+from ._typed import plain
+
 # The fields whose values are those of applications.
 FIELDS = ("payload", "checkpoint", "result")
 TOKEN = re.compile(r'("[^"\\]*(?:\\.[^"\\]*)*")(\s*:)?|[\[\]{},]')
+CONSTANT = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"|(Infinity|NaN)')
+
+_USUAL = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=plain)
+_ESCAPING = json.JSONEncoder(separators=(",", ":"), default=plain)
 
 
 def to_json(value: object) -> bytes:
-    return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
+    """Encodes what `json.dumps` does, except NaN, and the types of `plain`."""
+    try:
+        return _USUAL.encode(value).encode()
+    except ValueError:
+        # UTF-8 has no lone surrogates, and JSON no infinity.
+        return CONSTANT.sub(_as_number, _ESCAPING.encode(value)).encode()
+
+
+def _as_number(token: re.Match[str]) -> str:
+    if token[1] == "NaN":
+        raise ValueError("NaN is not a value of JSON; use None or a text")
+    return "1e999" if token[1] else token[0]
 
 
 def from_json(text: bytes) -> Any:
@@ -22,6 +39,12 @@ def from_json(text: bytes) -> Any:
     except (ValueError, RecursionError):
         outline, values = _cut_out_fields(text.decode())
         return json.loads(outline, object_hook=lambda o: o | {f: _decode(values[o[f]]) for f in FIELDS if f in o})
+
+
+def payload_text(response: bytes, index: int) -> str:
+    """Returns the JSON of the payload of a lease as its producer has written it."""
+    outline, values = _cut_out_fields(response.decode())
+    return values[int(json.loads(outline)["leases"][index]["payload"])]
 
 
 def _cut_out_fields(text: str) -> tuple[str, list[str]]:
@@ -60,5 +83,5 @@ def unpack(field: str, document: Mapping[str, Any]) -> Any:
     """Reverses `pack`. Raises `ValueError` if Python cannot decode the value."""
     value, encoded = document.get(field), document.get(f"{field}_base64")
     if isinstance(value, Exception):
-        raise ValueError(f"Python cannot decode the {field}: {value}")
+        raise ValueError(f"Python cannot decode the {field}: {value}")  # noqa: TRY004 (it is no wrong type)
     return value if encoded is None else base64.b64decode(encoded)

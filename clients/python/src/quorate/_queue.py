@@ -1,178 +1,162 @@
-"""Enqueues jobs and waits for their results."""
+"""Enqueues jobs, waits for their results, and controls their queue."""
 
-import math
-import ssl
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
-from datetime import datetime, timedelta, timezone
-from typing import Any, Literal, TypeVar
+from __future__ import annotations
 
-from ._client import Client, cutoff_for, new_key, segment
-from ._errors import JobFailed, Unavailable
-from ._json import pack, unpack
-from ._lease import now
-from ._worker import Job, Options, Resources, Worker
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Literal
 
-Result = TypeVar("Result")
+from . import _batches, _blobs, _jobs, _settings
+from ._base_queue import BaseQueue
+from ._blobs import Blob, File
+from ._io import iterate, run
+from ._options import JobOptions, Schedule, new_job
+from ._settings import QueueSettings
+from ._status import BatchResult, BatchStatus, JobStatus, QueueStatus, State, batch_results
+from ._time import Duration
 
-# The length of one long poll, after which a server that hangs is noticed.
-WAIT_MAX = 5.0
-
-
-@dataclass(frozen=True)
-class Progress:
-    """The last report of `Job.progress`. `total` is 0 if it is not known."""
-
-    done: float
-    total: float
-    unit: str
-    message: str
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 
-@dataclass(frozen=True)
-class JobStatus:
-    """A job as its producer sees it."""
-
-    id: str
-    state: Literal["blocked", "delayed", "ready", "leased", "completed", "dead", "cancelled"]
-    result: Any
-    """The result of a completed job, and otherwise None."""
-    error: str
-    """The error of the last attempt that reported one, or the reason why the job is dead. Empty if there is none."""
-    attempts: int
-    """The number of attempts that have begun."""
-    progress: Progress | None
-    waiting: list[str]
-    """The reasons why the job does not run yet."""
-
-
-def _status(job: Mapping[str, Any]) -> JobStatus:
-    attempts, progress = job["attempts"], job["progress"]
-    errors = (attempt["error"] for attempt in reversed(attempts) if attempt["error"])
-    return JobStatus(
-        id=job["id"],
-        state=job["state"],
-        result=unpack("result", job),
-        error=next(errors, job["dead_reason"]),
-        attempts=attempts[-1]["number"] if attempts else 0,
-        progress=progress and Progress(progress["done"], progress["total"], progress["unit"], progress["message"]),
-        waiting=[rule["detail"] for rule in job["waiting"]],
-    )
-
-
-class Queue:
+class Queue(BaseQueue):
     """A named queue, which is created at its first use. Threads can share this object.
 
     `servers` is a list of addresses, or one text with commas. The default is QUORATE_SERVERS, or localhost:7072.
-    `timeout` limits each request with its retries, in seconds.
+    `timeout` limits each request with its retries. Each duration is a number of seconds or a `timedelta`.
     """
 
-    def __init__(
-        self,
-        name: str,
-        servers: str | Sequence[str] | None = None,
-        *,
-        token: str | None = None,
-        ssl_context: ssl.SSLContext | None = None,
-        timeout: float = 10.0,
-    ) -> None:
-        self.name = name
-        self._client = Client(servers, 7072, token, ssl_context, timeout)
+    def enqueue(self, payload: object, **options: Unpack[JobOptions]) -> str:
+        """Stores a job and returns its ID. `JobOptions` lists the options.
 
-    def enqueue(
-        self,
-        payload: object,
-        *,
-        dedupe_key: str | None = None,
-        priority: int | None = None,
-        delay: float | None = None,
-        max_attempts: int | None = None,
-        timeout: float | None = None,
-        depends_on: Sequence[str] | None = None,
-        labels: Mapping[str, str] | None = None,
-        concurrency_key: str | None = None,
-        fairness_key: str | None = None,
-        requires: Resources | None = None,
-    ) -> str:
-        """Stores a job and returns its ID. The payload is a JSON value or bytes, and `delay` is in seconds.
-
-        If a stored job has the same `dedupe_key`, this returns its ID instead. An attempt that takes `timeout` seconds
-        fails with the error "timeout". The default is the setting of the queue, and 0 means no limit.
+        The payload is bytes or a JSON value, which can contain dataclasses, Pydantic models, times and UUIDs.
         """
-        options = {
-            "dedupe_key": dedupe_key,
-            "priority": priority,
-            "not_before": (datetime.now(timezone.utc) + timedelta(seconds=delay)).isoformat() if delay else None,
-            "max_attempts": max_attempts,
-            "timeout_ms": None if timeout is None else math.ceil(timeout * 1000),
-            "depends_on": depends_on,
-            "labels": labels and dict(labels),
-            "concurrency_key": concurrency_key,
-            "fairness_key": fairness_key,
-            "requires": requires and dict(requires),
-        }
-        job = pack("payload", payload) | {name: value for name, value in options.items() if value is not None}
-        return self._add(job)[0]
+        return run(_jobs.enqueue(self._client, self._hooks, self.name, [new_job(payload, options)], False))[0]
 
-    def enqueue_many(self, payloads: Iterable[object]) -> list[str]:
-        """Stores up to 1,000 jobs, all or none, and returns their IDs."""
-        if isinstance(payloads, (str, bytes, bytearray, Mapping)):
-            raise TypeError(f"payloads is a {type(payloads).__name__}; pass a list, or call enqueue for one payload")
-        jobs = [pack("payload", payload) for payload in payloads]
-        return self._add({"jobs": jobs}) if jobs else []
+    def enqueue_many(self, payloads: Iterable[object], **options: Unpack[JobOptions]) -> list[str]:
+        """Stores up to 1,000 jobs, all or none, and returns their IDs. A `NewJob` has options of its own."""
+        return run(_jobs.enqueue(self._client, self._hooks, self.name, _jobs.new_jobs(payloads, options), True))
 
-    def _add(self, body: object) -> list[str]:
-        response = self._client.call("POST", f"queues/{segment(self.name)}/jobs", body, key=new_key())
-        return [job["id"] for job in response.body["jobs"]]
+    def enqueue_batch(
+        self,
+        payloads: Iterable[object],
+        *,
+        join: BaseQueue | str | None = None,
+        join_payload: object = None,
+        on_dead: Literal["hold", "join", "cancel"] = "hold",
+        key: str | None = None,
+        **options: Unpack[JobOptions],
+    ) -> str:
+        """Stores up to 1,000,000 jobs as a batch, and returns its ID.
+
+        When all of them are final, one job with `join_payload` runs in the queue `join`, and can read their results.
+        A dead job holds the batch, counts as final, or cancels the batch, by `on_dead`. A second call with the same
+        `key` returns the first batch, and adds the jobs that it lacks.
+        """
+        return run(
+            _batches.enqueue(
+                self._client,
+                self._hooks,
+                self.name,
+                _jobs.new_jobs(payloads, options),
+                self._join(join, join_payload),
+                on_dead,
+                key,
+            )
+        )
 
     def status(self, job_id: str) -> JobStatus:
         """Returns the present state of a job."""
-        return _status(self._client.call("GET", f"jobs/{segment(job_id)}").body)
+        return run(_jobs.status(self._client, job_id))
 
-    def wait(self, job_id: str, timeout: float | None = None) -> Any:
-        """Waits until a job is completed, and returns its result.
+    def wait(self, job_id: str, timeout: Duration | None = None, *, result_type: Any = Any) -> Any:
+        """Waits until a job is completed, and returns its result as `result_type`. For a batch, this is its join job.
 
-        Raises `JobFailed` if the job is dead or cancelled, and `TimeoutError` after `timeout` seconds.
+        Raises `JobFailed` if the job is dead or cancelled, and `TimeoutError` after `timeout`.
         """
-        end = now() + (math.inf if timeout is None else timeout)
-        cutoff = cutoff_for(end)
-        while True:
-            wait = max(0, min(end - now(), WAIT_MAX))
-            path = f"jobs/{segment(job_id)}?wait_ms={math.ceil(wait * 1000)}"
-            try:
-                job = _status(self._client.call("GET", path, wait=wait, cutoff=cutoff).body)
-            except Unavailable as error:
-                if now() < end:
-                    raise
-                raise TimeoutError(f"the state of job {job_id} is unknown after {timeout} s: {error}") from error
-            if job.state == "completed":
-                return job.result
-            summary = f"job {job.id} is {job.state}"
-            if job.state in ("dead", "cancelled"):
-                raise JobFailed(f"{summary}: {job.error}" if job.error else summary, job.state)
-            if now() >= end:
-                raise TimeoutError("; ".join([f"{summary} after {timeout} s", *job.waiting]))
+        return run(_jobs.wait(self._client, job_id, timeout, result_type))
 
     def cancel(self, job_id: str) -> None:
-        """Cancels a job. If it is running, `Job.check` raises `Cancelled` in its handler."""
-        self._client.call("POST", f"jobs/{segment(job_id)}/cancel", {}, key=new_key())
+        """Cancels a job, or a batch with its jobs. A handler that runs one of them is cancelled."""
+        run(_jobs.control(self._client, job_id, "cancel"))
 
-    def worker(
+    def batch_status(self, batch_id: str) -> BatchStatus:
+        """Returns the present state of a batch."""
+        return run(_batches.status(self._client, batch_id))
+
+    def results(self, batch_id: str, result_type: Any = Any) -> Iterator[BatchResult]:
+        """Yields the jobs of a batch in their order, with the results of those that are completed."""
+        return iterate(batch_results(self._client, batch_id, result_type))
+
+    def jobs(self, state: State | None = None, *, label: str | None = None) -> Iterator[JobStatus]:
+        """Yields the stored jobs, oldest first. `label` has the form `key=value`."""
+        return iterate(_jobs.jobs(self._client, self.name, state, label))
+
+    def retry(self, job_id: str) -> None:
+        """Makes a dead or delayed job ready now, and resets its attempts."""
+        run(_jobs.control(self._client, job_id, "retry"))
+
+    def skip(self, job_id: str) -> None:
+        """Lets a batch continue without this dead job."""
+        run(_jobs.control(self._client, job_id, "skip"))
+
+    def redrive(
         self,
         *,
-        slots: int = 1,
-        lease: float | None = None,
-        grace: float = 5.0,
-        name: str | None = None,
-        provides: Resources | None = None,
-    ) -> Callable[[Callable[[Job], Result]], Worker[Result]]:
-        """Returns a decorator that turns a function into a `Worker` of this queue.
+        error_contains: str | None = None,
+        label: str | None = None,
+        older_than: Duration = 0,
+        limit: int | None = None,
+        rate: int | None = None,
+        to: str | None = None,
+    ) -> int:
+        """Retries the dead jobs that match, `rate` in each second, or moves them `to` a queue. Returns their number."""
+        return run(
+            _settings.redrive(
+                self._client, self.name, limit, older_than, error_contains=error_contains, label=label, rate=rate, to=to
+            )
+        )
 
-        `slots` is the number of jobs that run at the same time, each in a thread. `lease` is the time in seconds after
-        which another worker gets the job of one that has died, by default the setting of the queue. `grace` is the
-        time in seconds for which running jobs can continue during a shutdown.
-        """
-        if not 1 <= slots <= 1000:
-            raise ValueError("slots is out of range; use 1 to 1000")
-        options = Options(self._client, self.name, slots, lease, grace, name, provides)
-        return lambda handler: Worker(handler, options)
+    def info(self) -> QueueStatus:
+        """Returns the counts and the settings of the queue. Raises `NotFound` before its first use."""
+        return run(_settings.info(self._client, self.name))
+
+    def configure(self, **settings: Unpack[QueueSettings]) -> None:
+        """Changes these settings of the queue, and keeps the others. `QueueSettings` lists them."""
+        run(_settings.configure(self._client, self.name, settings))
+
+    def pause(self) -> None:
+        """Starts no job until `resume`. Running jobs continue."""
+        run(_settings.control(self._client, self.name, "pause"))
+
+    def resume(self) -> None:
+        """Ends a pause."""
+        run(_settings.control(self._client, self.name, "resume"))
+
+    def purge(self) -> int:
+        """Cancels all jobs that wait, and returns their number."""
+        return run(_settings.purge(self._client, self.name))
+
+    def set_schedule(self, schedule: Schedule) -> None:
+        """Creates or replaces a schedule that fills this queue. A pause of the schedule stays."""
+        run(_settings.set_schedule(self._client, self.name, schedule))
+
+    def delete_schedule(self, name: str | None = None) -> None:
+        """Deletes a schedule, by default the one with the name of this queue. Its jobs stay."""
+        run(_settings.delete_schedule(self._client, name or self.name))
+
+    def upload(self, source: File | bytes, name: str | None = None) -> Blob:
+        """Stores a file for the `inputs` of jobs. Without a `name`, it is deleted some time after its last job."""
+        return run(_blobs.upload(self._client, source, name))
+
+    def outputs(self, job_id: str) -> list[Blob]:
+        """Returns the files of a completed job."""
+        return run(_jobs.outputs(self._client, job_id))
+
+    def read(self, blob: Blob | str) -> bytes:
+        """Returns the content of a file of the blob store."""
+        return run(_blobs.read(self._client, blob))
+
+    def download(self, blob: Blob | str, to: File) -> Path:
+        """Copies a file of the blob store to a path or into a directory, and returns its path."""
+        return run(_blobs.download(self._client, blob, to))

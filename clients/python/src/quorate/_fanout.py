@@ -1,0 +1,213 @@
+"""Queries to a root of scatter/gather.
+
+They do not use the retries of `Client.call`. A root has already retried the shards, and has no idempotency keys.
+"""
+
+import math
+import random
+import ssl
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, ClassVar, Literal
+from urllib.parse import quote
+
+from ._client import PAUSE_MAX, PAUSE_MIN, TIMEOUT_MAX, Client, cutoff_for, segment
+from ._errors import OutcomeUnknown, Unavailable
+from ._http import Request, header_lines
+from ._io import BLOCKING, ON_LOOP, Io, run
+from ._json import from_json, to_json, unpack
+from ._time import Duration, now, seconds
+from ._typed import Mismatch, reader
+
+REPORT = "application/vnd.quorate.answer+json"
+# Each key is a header, and a root accepts 100 headers.
+KEYS_MAX = 64
+# A second value of one of these would corrupt the request.
+OWN_HEADERS = ("accept", "connection", "content-length", "host", "transfer-encoding")
+
+
+class InsufficientShards(Unavailable):
+    """Too few shards have responded for the policy of the fan-out. The message names up to five, with their reasons."""
+
+
+@dataclass(frozen=True)
+class MissingShard:
+    """A shard whose response is not in the result. `partial` is an inner node of a tree that lacks some of its own."""
+
+    id: str
+    outcome: Literal["failed", "timed_out", "skipped", "unneeded", "partial"]
+    reason: str
+    """A code such as `connect`, `status` or `deadline`. Empty for `partial`."""
+    detail: str
+    """The description of its last failed call. Empty if there is none."""
+
+
+@dataclass(frozen=True)
+class Answer:
+    """The merged responses of the shards."""
+
+    result: Any
+    """A value of JSON, or bytes if the result is not JSON."""
+    complete: bool
+    """Whether the result contains the whole response of each shard that the query has selected."""
+    missing: list[MissingShard]
+
+
+class BaseFanOut:
+    """What `FanOut` and `AsyncFanOut` have in common."""
+
+    _io: ClassVar[Io] = BLOCKING
+
+    def __init__(
+        self,
+        name: str,
+        servers: str | Sequence[str] | None = None,
+        *,
+        token: str | None = None,
+        ssl_context: ssl.SSLContext | None = None,
+        timeout: Duration = 10.0,
+        idempotent: bool = False,
+    ) -> None:
+        self.name, self._is_idempotent = name, idempotent
+        self._client = Client.create(servers, 7073, token, ssl_context, timeout, self._io)
+
+    async def _query(
+        self, body: object, selection: str, deadline: Duration | None, headers: Mapping[str, str], result_type: Any
+    ) -> Answer:
+        limit, read = self._client.timeout if deadline is None else seconds(deadline, "deadline"), reader(result_type)
+        if not 0 < limit <= TIMEOUT_MAX:
+            raise ValueError(f"the deadline is out of range; use more than 0 and at most {TIMEOUT_MAX:g} seconds")
+        data = b"" if body is None else body if isinstance(body, bytes) else to_json(body)
+        report = await self._send(selection + _headers(body, headers), data, now() + limit)
+        merged = unpack("result", report)
+        try:
+            result = read(merged, lambda: to_json(merged).decode())
+        except Mismatch as mismatch:
+            raise ValueError(f"the result of fan-out {self.name} has the wrong type: {mismatch}") from None
+        return Answer(result, report["complete"], _missing(report["shards"]))
+
+    async def _send(self, headers: str, body: bytes, end: float) -> Any:
+        """Tries one root after the other, until one has called the shards, or may have done so."""
+        servers, path = self._client.servers, f"fanouts/{segment(self.name)}/query"
+        pause, attempts, is_uncertain = PAUSE_MIN, 0, False
+        while True:
+            server = servers.current
+            deadline = f"Quorate-Deadline-Ms: {max(1, math.ceil((end - now()) * 1000))}\r\n"
+            request = Request("POST", f"/v1/{path}", headers + deadline, body)
+            try:
+                status, text = await servers.exchange(self._io, server, request, cutoff_for(end) - now())
+                return self._report(server, path, status, text)
+            except (Unavailable, OutcomeUnknown) as failure:
+                error = failure
+            # These errors have a code because they come from a root, which knows whether the fan-out is idempotent.
+            if isinstance(error, OutcomeUnknown) and error.code:
+                raise error
+            if error.code in ("insufficient_shards", "deadline_exceeded"):
+                raise InsufficientShards(str(error), error.code)
+            servers.leave(server)
+            is_uncertain |= isinstance(error, OutcomeUnknown)
+            if is_uncertain and not self._is_idempotent:
+                raise OutcomeUnknown(f"the query may have been executed: {error}", "outcome_unknown")
+            attempts += 1
+            if attempts % len(servers) == 0:
+                await self._io.sleep(max(0, min(pause * random.uniform(0.5, 1), end - now())))
+                pause = min(2 * pause, PAUSE_MAX)
+            if now() >= end:
+                raise Unavailable(str(error), error.code or "unavailable")
+
+    def _report(self, server: int, path: str, status: int, text: bytes) -> Any:
+        # A definition can give a partial answer the status 504.
+        with suppress(ValueError, TypeError, RecursionError):
+            if {"complete", "shards"} <= set(report := from_json(text)):
+                return report
+        self._client._decode(server, path, status, text)
+        url = self._client.servers.url(server)
+        raise OutcomeUnknown(f"{url} returned {text[:200]!r}; check that it is a root of scatter/gather")
+
+
+class FanOut(BaseFanOut):
+    """A fan-out that is defined on its roots. Threads can share this object.
+
+    `servers` is a list of addresses, or one text with commas. The default is QUORATE_SERVERS, or localhost:7073.
+    `timeout` is the default deadline. Only with `idempotent` is a query repeated if its response is lost.
+    """
+
+    def query(
+        self,
+        body: object = None,
+        *,
+        key: str | Sequence[str] | None = None,
+        range: tuple[str, str | None] | None = None,
+        deadline: Duration | None = None,
+        headers: Mapping[str, str] | None = None,
+        result_type: Any = Any,
+    ) -> Answer:
+        """Sends bytes or a value of JSON to the shards, and returns their merged responses.
+
+        `key` selects the shards of one or several keys. `range` selects those with keys from its first item up to its
+        second, where None is the end. `deadline` is the time for the query with all retries. It cannot extend the
+        `timeout_ms` of the definition. Raises `InsufficientShards` if the policy of the fan-out is not met.
+        """
+        return run(self._query(body, _selection(key, range), deadline, headers or {}, result_type))
+
+
+class AsyncFanOut(BaseFanOut):
+    """Has the arguments and the method of `FanOut`, which describes them. A query can be cancelled."""
+
+    _io = ON_LOOP
+
+    async def query(
+        self,
+        body: object = None,
+        *,
+        key: str | Sequence[str] | None = None,
+        range: tuple[str, str | None] | None = None,
+        deadline: Duration | None = None,
+        headers: Mapping[str, str] | None = None,
+        result_type: Any = Any,
+    ) -> Answer:
+        return await self._query(body, _selection(key, range), deadline, headers or {}, result_type)
+
+
+def _selection(key: str | Sequence[str] | None, range: tuple[str, str | None] | None) -> str:
+    """Returns the headers that select shards."""
+    if range is not None:
+        if key is not None:
+            raise TypeError("a query has both key and range; pass only one of them")
+        if not isinstance(range, (tuple, list)) or len(range) != 2:
+            raise TypeError('range is not a pair; write for example ("a", "m"), or ("m", None) for all keys from "m"')
+        return f"Quorate-Range: {_escaped(range[0])},{_escaped('' if range[1] is None else range[1])}\r\n"
+    if key is None:
+        return ""
+    keys = key if isinstance(key, Sequence) and not isinstance(key, (str, bytes)) else [key]
+    # Without a key, a root would call all shards.
+    if not 1 <= len(keys) <= KEYS_MAX:
+        raise ValueError(f"the query has {len(keys)} keys; pass 1 to {KEYS_MAX}, or None for all shards")
+    return "".join(f"Quorate-Key: {_escaped(key)}\r\n" for key in keys)
+
+
+def _escaped(key: object) -> str:
+    if not isinstance(key, str):
+        raise TypeError(f"a key has the type {type(key).__name__}; use a str")
+    return quote(key, safe="")
+
+
+def _headers(body: object, headers: Mapping[str, str]) -> str:
+    names = [name.lower() for name in headers]
+    if own := [name for name in names if name in OWN_HEADERS]:
+        raise ValueError(f"the package sets the header {own[0]}; remove it from headers")
+    lines = f"Accept: {REPORT}\r\n{header_lines(headers)}"
+    if body is not None and "content-type" not in names:
+        lines += f"Content-Type: application/{'octet-stream' if isinstance(body, bytes) else 'json'}\r\n"
+    return lines
+
+
+def _missing(shards: list[Any]) -> list[MissingShard]:
+    return [
+        MissingShard(
+            it["shard"], "partial" if it.get("partial") else it["outcome"], it["reason"] or "", it.get("detail", "")
+        )
+        for it in shards
+        if it["outcome"] != "merged" or it.get("partial")
+    ]

@@ -1,0 +1,175 @@
+"""The transport for Celery, as producers and the consumers of kombu use it."""
+
+import queue
+import uuid
+from datetime import datetime, timezone
+from typing import Any
+
+from celery import Celery
+from celery_app import create
+from kombu import Connection, Consumer, Exchange, Queue
+from kombu.exceptions import OperationalError
+from support import QUORATE, TIMEOUT, Test, api, free_addresses, until
+
+import quorate
+from quorate.celery import queue_name
+
+
+class TransportTest(Test):
+    def app(self, url: str, **settings: Any) -> Celery:
+        app = create(url, **settings)
+        self.addCleanup(app.close)
+        return app
+
+    def connect(self, server: str, **options: object) -> Any:
+        connection = Connection(f"quorate://{server}", transport_options=options)
+        self.addCleanup(connection.release)
+        return connection
+
+    def counts(self, server: str, state: str) -> dict[str, int]:
+        return {it["name"]: it["counts"][state] for it in api(server, "GET", "/v1/queues")["items"]}
+
+    def test_different_names_stay_different(self) -> None:
+        server, _ = self.dev()
+        names = ["mail", "Mail", "MAIL", "a b", "a:b", "_", "é", "a@h.dq2", "x" * 128, "x" * 129, queue_name("Mail")]
+        app = self.app(f"quorate://{server}")
+        for name in names:
+            app.send_task("note", queue=name)
+        self.assertEqual(self.counts(server, "ready"), dict.fromkeys(map(queue_name, names), 1))
+        self.assertEqual([name for name in names if queue_name(name) == name], ["mail", "x" * 128])
+        # Producers and workers of different versions must agree.
+        self.assertEqual(queue_name("Mail"), "mail--07ed6ccf6bf6393d")
+
+    def test_a_producer_routes_by_the_queues_in_its_settings(self) -> None:
+        server, _ = self.dev()
+        news = Exchange("news", "topic")
+        queues = [Queue("all", news, "#"), Queue("sport", news, "sport.*"), Queue("film", Exchange("media"), "film")]
+        app = self.app(f"quorate://{server}", task_queues=queues, task_default_queue="all")
+        for exchange, key in ("news", "sport.golf"), ("news", "weather"), ("media", "film"):
+            app.send_task("note", exchange=exchange, routing_key=key)
+        with self.assertRaisesRegex(quorate.Rejected, "no queue is bound.*task_queues"):
+            app.send_task("note", exchange="media", routing_key="radio")
+        self.assertEqual(self.counts(server, "ready"), {"all": 2, "sport": 1, "film": 1})
+
+    def test_what_does_not_work_says_so_and_stores_nothing(self) -> None:
+        server, _ = self.dev()
+        app = self.app(f"quorate://{server}")
+        self.assertRaisesRegex(NotImplementedError, "no remote control", app.control.ping)
+        self.assertRaisesRegex(NotImplementedError, "no remote control", app.control.revoke, "id")
+        with self.assertRaisesRegex(NotImplementedError, "events"):
+            app.events.Receiver(self.connect(server)).capture(timeout=1, wakeup=False)
+        with self.assertRaisesRegex(NotImplementedError, "rpc://"):
+            self.app(f"quorate://{server}", result_backend="rpc://").send_task("note")
+        for size in 600_000, 5_000_000:
+            self.assertRaisesRegex(quorate.Rejected, "too large.*reference", app.send_task, "note", ["x" * size])
+        self.assertEqual(self.counts(server, "ready"), {})
+
+    def test_an_invalid_url_is_reported_without_its_token(self) -> None:
+        [server] = free_addresses(1)
+        for url in "quorate://:secret@{}/0", "quorate://secret@{}", "quorate://:secret@{}x", "amqp://:secret@{}":
+            with self.subTest(url), self.assertRaisesRegex(ValueError, "broker_url is invalid") as caught:
+                self.app(url.format(server)).send_task("note")
+            self.assertNotIn("secret", str(caught.exception))
+
+    def test_tokens_and_tls(self) -> None:
+        certs = "cluster certs --dir certs --cluster test --nodes 1 --host 127.0.0.1 --client app"
+        self.start(QUORATE, *certs.split()).finish()
+        secure = "--token-file certs/token --tls-cert certs/api.crt --tls-key certs/api.key --tls-ca certs/ca.crt"
+        server, token = self.dev(*secure.split())[0], (self.dir / "certs/token").read_text().strip()
+        names = {"ca_certs": "ca.crt", "certfile": "client-app.crt", "keyfile": "client-app.key"}
+        files = {name: str(self.dir / "certs" / file) for name, file in names.items()}
+        app = self.app(f"quorates://:{token}@{server}", broker_use_ssl=files)
+        app.send_task("note")
+        self.assertEqual(app.control.purge(), 1)
+        self.assertNotIn(token, app.connection().as_uri())
+        with self.assertRaisesRegex(quorate.Rejected, "token"):
+            self.app(f"quorates://:{'a' * 40}@{server}", broker_use_ssl=files).send_task("note")
+        with self.assertRaisesRegex(quorate.Unavailable, "CERTIFICATE_VERIFY_FAILED"):
+            self.app(f"quorates://{server}").connection().transport.establish_connection()
+
+    def test_the_retries_of_celery_add_no_second_job(self) -> None:
+        """The responses are lost until kombu has turned to the next URL and connected again."""
+        server, _ = self.dev()
+        paths: list[str] = []
+
+        def deliver(path: str, _: bytes) -> bool:
+            paths.append(path)
+            return not path.endswith("/jobs") or paths.count("/v1/info") > 1
+
+        url = f"quorate://{self.proxy(server, deliver)};quorate://{free_addresses(1)[0]}"
+        self.app(url, broker_transport_options={"timeout": 1}).send_task("note", countdown=0.5)
+        self.assertEqual(paths.count("/v1/info"), 2)
+        until(lambda: not self.counts(server, "delayed")["celery"])
+        self.assertEqual(self.counts(server, "ready"), {"celery": 1})
+
+    def test_a_full_queue_is_an_operational_error(self) -> None:
+        server, _ = self.dev()
+        quorate.Queue("celery", server).configure(max_jobs=1)
+        app = self.app(f"quorate://{server}")
+        app.send_task("note")
+        self.assertRaises(OperationalError, app.send_task, "note")
+
+    def test_single_messages_keep_their_headers_and_can_be_requeued(self) -> None:
+        simple = self.connect(self.dev()[0], larger_priority_first=True).SimpleQueue("q")
+        headers = {"at": datetime.now(timezone.utc), "id": uuid.uuid4()}
+        simple.put("low", priority=1)
+        simple.put("high", priority=200, headers=headers)
+        simple.get_nowait().requeue()
+        high, low = simple.get_nowait(), simple.get_nowait()
+        self.assertEqual((high.payload, high.headers, high.delivery_info["redelivered"]), ("high", headers, True))
+        self.assertEqual((low.payload, low.delivery_info["redelivered"]), ("low", False))
+        self.assertRaises(queue.Empty, simple.get_nowait)
+
+    def test_queues_share_the_prefetch_count_and_take_turns(self) -> None:
+        server, _ = self.dev()
+        connection, received = self.connect(server), list[Any]()
+        with Consumer(connection, [Queue("a"), Queue("b")], on_message=received.append, prefetch_count=1):
+            until(lambda: len(self.counts(server, "ready")) == 2)
+            for name in "ab" * 5:
+                connection.Producer().publish(name, routing_key=name)
+            connection.drain_events(timeout=TIMEOUT)
+            self.assertRaises(TimeoutError, connection.drain_events, timeout=0.1)
+            # Both queues may have filled the slot, and one of these jobs must return.
+            until(lambda: sum(self.counts(server, "leased").values()) == 1)
+            while len(received) < 6:
+                received[-1].ack()
+                connection.drain_events(timeout=TIMEOUT)
+        self.assertGreaterEqual(min(sum(it.payload == name for it in received) for name in "ab"), 2)
+        connection.release()
+        self.assertEqual([sum(self.counts(server, state).values()) for state in ("completed", "ready")], [5, 5])
+
+    def test_a_consumer_continues_after_a_lost_lease(self) -> None:
+        server, _ = self.dev()
+        simple, jobs = self.connect(server).SimpleQueue("q"), quorate.Queue("q", server)
+        simple.consumer.qos(prefetch_count=1)
+        simple.put(1)
+        simple.put(2)
+        message = simple.get(timeout=TIMEOUT)
+        [job] = jobs.jobs(state="leased")
+        api(server, "POST", f"/v1/leases/{message.delivery_tag}/release", {})
+        with self.assertLogs("quorate") as logs:
+            message.ack()
+            until(lambda: f"job {job.id} is not recorded" in str(logs.output))
+        self.assertEqual(simple.get(timeout=TIMEOUT).payload, 1)
+
+    def test_a_consumer_reports_a_rejected_request(self) -> None:
+        connection = self.connect(self.dev()[0], lease=0.1)
+        with Consumer(connection, [Queue("q")]), self.assertRaisesRegex(quorate.Rejected, "lease"):
+            connection.drain_events(timeout=TIMEOUT)
+
+    def test_a_fork_leaves_the_leases_alone_and_an_exit_records_acknowledgments(self) -> None:
+        server, _ = self.dev()
+        program = f"""if True:
+            import os, kombu, quorate.celery
+            connection = kombu.Connection("quorate://{server}")
+            simple = connection.SimpleQueue("q")
+            simple.put(1)
+            message = simple.get()
+            if not os.fork():
+                connection.release()
+                raise SystemExit
+            assert os.wait()[1] == 0
+            message.ack()
+        """
+        self.assertEqual(self.python("-W", "ignore", "-c", program).finish(), "")
+        self.assertEqual(self.counts(server, "completed"), {"q": 1})
