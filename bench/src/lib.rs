@@ -53,6 +53,7 @@ struct Args {
 enum Command {
     WorkQueue(queue::Experiment),
     Pipeline(pipeline::Pipeline),
+    Postgres(queue::postgres::Postgres),
     Election(election::Election),
     Scatter(scatter::Scatter),
     #[cfg(feature = "peers")]
@@ -78,6 +79,7 @@ pub fn main() -> ExitCode {
     let done = match args.command {
         Command::WorkQueue(command) => command.run(format),
         Command::Pipeline(command) => command.run(format),
+        Command::Postgres(command) => command.run(format),
         Command::Election(command) => command.run(format),
         Command::Scatter(command) => command.run(format),
         #[cfg(feature = "peers")]

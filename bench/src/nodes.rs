@@ -71,6 +71,8 @@ impl Nodes {
         let peers: Vec<String> = (0..count)
             .map(|index| format!("{}={}", index + 1, local(ports[index * PORTS + 2])))
             .collect();
+        // Processes with a store find each other through it.
+        let has_store = variables.iter().any(|(name, _)| *name == "QUORATE_STORE");
 
         let mut nodes = Vec::with_capacity(count);
         for (index, ports) in ports.chunks_exact(PORTS).enumerate() {
@@ -81,16 +83,17 @@ impl Nodes {
                 .args(["serve", pattern])
                 .env("QUORATE_LISTEN", api.to_string())
                 .env("QUORATE_OPS_LISTEN", ops.to_string())
-                .env("QUORATE_NODE_ID", (index + 1).to_string())
                 .env("QUORATE_DATA_DIR", data.path().join(&name))
                 .env("QUORATE_LOG_FORMAT", "text")
                 .env("RUST_LOG", "warn")
                 .env("NO_COLOR", "1")
                 .envs(variables.iter().cloned());
             if count > 1 {
-                command
-                    .env("QUORATE_PEER_LISTEN", peer.to_string())
-                    .env("QUORATE_PEERS", peers.join(","));
+                command.env("QUORATE_PEER_LISTEN", peer.to_string());
+            }
+            if !has_store {
+                command.env("QUORATE_NODE_ID", (index + 1).to_string());
+                command.envs((count > 1).then(|| ("QUORATE_PEERS", peers.join(","))));
             }
             let log = data.path().join(format!("{name}.log"));
             let server = Server::start(&name, command, log)?;
@@ -188,14 +191,14 @@ impl Nodes {
     pub(crate) async fn leader(&self) -> Result<usize> {
         let deadline = Instant::now() + READY_TIMEOUT;
         loop {
-            let mut votes = vec![0; self.nodes.len()];
+            let mut views = Vec::with_capacity(self.nodes.len());
             for node in &self.nodes {
-                let leader = leader_by(node).await;
-                if let Some(vote) = leader.and_then(|index| votes.get_mut(index)) {
-                    *vote += 1;
-                }
+                views.push(id_and_leader(node).await);
             }
-            if let Some(leader) = votes.iter().position(|&vote| vote * 2 > self.nodes.len()) {
+            let votes = |id: u64| views.iter().flatten().filter(|it| it.1 == id).count();
+            let leads =
+                |view: &Option<(u64, u64)>| view.is_some_and(|(id, _)| votes(id) * 2 > views.len());
+            if let Some(leader) = views.iter().position(leads) {
                 return Ok(leader);
             }
             if Instant::now() > deadline {
@@ -247,11 +250,12 @@ async fn metrics_of(node: &Node) -> String {
     }
 }
 
-/// Returns the index of the node that `node` names as the leader.
-async fn leader_by(node: &Node) -> Option<usize> {
+/// Returns the ID of a node, which is random with a store, and the ID of the node that it names as the leader.
+async fn id_and_leader(node: &Node) -> Option<(u64, u64)> {
     let (_, body) = get(node.api, "/v1/info").await.ok()?;
     let info: serde_json::Value = serde_json::from_str(&body).ok()?;
-    (info["leader"]["node_id"].as_u64()? as usize).checked_sub(1)
+    let leader = info["leader"]["node_id"].as_u64();
+    info["node_id"].as_u64().zip(leader)
 }
 
 /// Sends a GET request on a thread that may block, so that the load continues.

@@ -107,6 +107,32 @@ fn a_killed_leader_loses_no_job_and_completes_none_twice() {
 }
 
 #[test]
+fn the_queue_on_postgres_and_the_job_table_complete_each_job_once() {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/with-postgres.sh");
+    let small =
+        "--jobs 300 --connections 2 --inflight 8 --pool 4 --singles 10 --kill-leader 1 --rate 200";
+    let output = Command::new(script)
+        .arg(env!("CARGO_BIN_EXE_quorate-bench"))
+        .args(["postgres", "--store", "{}", "--json"])
+        .args(small.split(' '))
+        .output()
+        .unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    if errors.contains("PostgreSQL is missing") && std::env::var_os("CI").is_none() {
+        eprintln!("not checked: {errors}");
+        return;
+    }
+    assert!(output.status.success(), "{errors}");
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    for system in ["single_rows", "many_rows", "quorate"] {
+        assert_eq!(report[system]["accounting"]["completed"], 310, "{report}");
+    }
+    assert_eq!(report["commit_to_worker"]["count"], 10, "{report}");
+    assert_eq!(report["failover"]["outage"]["kills"], 1, "{report}");
+    assert!(report["tables"][0]["bytes"].as_u64() > Some(0), "{report}");
+}
+
+#[test]
 fn a_deep_queue_keeps_its_backlog_over_restarts() {
     let report = json(&[
         "work-queue",

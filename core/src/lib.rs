@@ -35,9 +35,15 @@ pub use hooks::planted;
 pub use host::encoding;
 #[cfg(any(feature = "replica", feature = "server"))]
 use host::memory;
+#[doc(hidden)]
+pub use host::random;
+#[cfg(unix)]
+pub use host::signals;
 #[cfg(feature = "supervisor")]
 pub use host::supervisor;
-pub use host::{background, clock, files, output, signals, standalone, trace};
+#[doc(hidden)]
+pub use host::system;
+pub use host::{background, clock, files, output, standalone, trace};
 #[cfg(any(feature = "replica", feature = "server"))]
 use net::connections;
 #[cfg(feature = "kubernetes")]

@@ -16,8 +16,11 @@ pub mod machine;
 #[doc(hidden)]
 pub mod node;
 #[cfg(any(feature = "client", feature = "node"))]
-mod numbered;
+#[doc(hidden)]
+pub mod numbered;
 mod observe;
+#[doc(hidden)]
+pub mod planted;
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod server;

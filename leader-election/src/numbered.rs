@@ -13,7 +13,7 @@ use tokio::time::Instant;
     clippy::wildcard_enum_match_arm,
     reason = "each new command needs a decision"
 )]
-pub(crate) fn is_needed(caller: &RequestContext, command: &Command) -> bool {
+pub fn is_needed(caller: &RequestContext, command: &Command) -> bool {
     match command {
         Command::Campaign(_)
         | Command::Transfer { .. }
@@ -34,7 +34,7 @@ pub(crate) fn is_needed(caller: &RequestContext, command: &Command) -> bool {
 }
 
 /// Executes a command with the next sequence number as its idempotency key.
-pub(crate) async fn execute(
+pub async fn execute(
     service: &dyn ElectionService,
     numbers: &SequenceNumbers,
     caller: &RequestContext,

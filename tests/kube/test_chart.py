@@ -8,6 +8,16 @@ from leases import MANIFEST
 from support import CHART, ROOT, VERSION, attempt, run
 
 WORKER = {"name": "w", "image": "example/w:1", "command": ["/w", "a b: {c}"]}
+URL = "postgres://app@db/app"
+
+
+def on_postgres(postgres=None, **queue):
+    return {"workQueue": {"postgres": postgres or {"url": URL}, **queue}}
+
+
+def kinds(text, name):
+    """Returns the kinds of the objects whose names begin with this one."""
+    return sorted(re.findall(rf"^kind: (\w+)\nmetadata:\n  name: {name}", text, re.MULTILINE))
 
 
 def render(values, release="quorate"):
@@ -65,9 +75,51 @@ class ChartTest(unittest.TestCase):
         self.assertEqual(rules.findall(text), rules.findall(MANIFEST.read_text()))
         self.assertIn(f"image: quorate/leader-election:{VERSION}\n", MANIFEST.read_text())
 
+    def test_a_queue_on_postgres_is_a_deployment_with_nothing_of_raft(self):
+        text = self.rendered(on_postgres(replicas=1, backup={"url": "s3://a/"}) | {"workers": [WORKER]})
+        expected = "ConfigMap Deployment NetworkPolicy Pod PodDisruptionBudget Service ServiceAccount"
+        self.assertEqual(kinds(text, "quorate-work-queue"), expected.split())
+        self.assertIn('QUORATE_BACKUP: "s3://a/"', text)
+        raft = "QUORATE_(PEERS|JOIN|STATEFUL_SET|NODE_ID|RAFT|CHANGE)|statefulsets|-peers|requiredDuringScheduling"
+        self.assertNotRegex(text, raft)
+
+    def test_elections_keep_raft_beside_a_queue_on_postgres(self):
+        alone = {"workQueue": {"enabled": False}, "leaderElection": {"enabled": True}}
+        texts = self.rendered(alone), self.rendered(alone | on_postgres())
+        own = [{it.strip() for it in text.split("---\n") if kinds(it, "quorate-leader-election")} for text in texts]
+        self.assertEqual(*own)
+        self.assertIn("StatefulSet", kinds(texts[1], "quorate-leader-election"))
+
+    def test_the_url_names_the_authority_and_verifies_it_by_default(self):
+        authority = "sslrootcert=/run/quorate/postgres/ca.crt"
+        for postgres, url in [
+            ({"url": URL}, f"{URL}?{authority}&sslmode=verify-full"),
+            ({"url": f"{URL}?sslmode=verify-ca"}, f"{URL}?sslmode=verify-ca&{authority}"),
+            ({"urlSecret": "db"}, f"$(POSTGRES_URI)?{authority}&sslmode=verify-full"),
+        ]:
+            text = self.rendered(on_postgres(postgres | {"caSecret": "ca"}))
+            self.assertRegex(text, rf'QUORATE_STORE\n +value: "{re.escape(url)}"')
+            self.assertIn('{ name: "ca", items: [{ key: ca.crt, path: ca.crt }] }', text)
+            self.assertNotIn("password", text.replace("wrong URL or password", ""))
+
+    def test_the_pods_can_reach_each_port_of_the_database(self):
+        for postgres, ports in [
+            ({"urlSecret": "db"}, "5432"),
+            ({"url": "postgres://app@a:6432,[fd00::1],b:5432,[::2]:7/app"}, "5432 6432 7"),
+            ({"url": "postgres://app@a/app?connect_timeout=3&port=8"}, "5432 8"),
+        ]:
+            rule = self.rendered(on_postgres(postgres)).split("# The database.")[1].split("#")[0]
+            self.assertEqual(re.findall(r"port: (\d+)", rule), ports.split())
+
+    def test_pods_on_postgres_share_one_certificate_of_cert_manager(self):
+        text = self.rendered(on_postgres() | {"tls": {"source": "cert-manager", "issuerRef": {"name": "a"}}})
+        mounted, issued = (set(re.findall(rf"{key}: ([\w-]+-\d-tls)", text)) for key in (" name", "secretName"))
+        self.assertTrue(mounted == issued == {"quorate-work-queue-0-tls"}, (mounted, issued))
+
     def test_wrong_values_are_refused(self):
         for values, problem in [
             ({"workQueue": {"replicas": 4}}, "replicas"),
+            ({"leaderElection": {"enabled": True, "replicas": 1}}, "leaderElection.replicas"),
             ({"workQueue": {"replica": 3}}, "replica"),
             ({"workers": [{"name": "w"}]}, "command"),
             ({"workers": [WORKER | {"name": "work-queue"}]}, "another one"),
@@ -85,6 +137,19 @@ class ChartTest(unittest.TestCase):
             # A rule without names would allow all Leases.
             ({"leases": {"app": []}}, "/leases/app"),
             ({"leases": {"app": ["a_b"]}}, "a_b"),
+            (on_postgres(replicas=0), "replicas"),
+            (on_postgres({"url": URL, "urlSecret": "db"}), "exactly one"),
+            (on_postgres({"passwordSecret": "db"}), "exactly one"),
+            (on_postgres({"url": "mysql://app@db/app"}), "postgres://USER@HOST/DATABASE"),
+            (on_postgres({"url": "postgres://app:a/b@db/app"}), "passwordSecret"),
+            (on_postgres({"url": f"{URL}?password=a"}), "passwordSecret"),
+            (on_postgres({"url": f"{URL}?sslrootcert=system", "caSecret": "ca"}), "remove sslrootcert"),
+            (on_postgres(restore={"from": "s3://a/"}), "cluster restore work-queue"),
+            (on_postgres(storage={"size": "50Gi"}), "remove workQueue.storage"),
+            (on_postgres(storage={"className": "fast"}), "remove workQueue.storage"),
+            (on_postgres(raftTimeoutMs=500), "remove workQueue.raftTimeoutMs"),
+            (on_postgres(changeMembersAutomatically=False), "no members"),
+            ({"leaderElection": {"postgres": {"url": URL}}}, "need no servers"),
         ]:
             done = render(values)
             self.assertTrue(done.returncode and problem in done.stderr, (values, done.stderr))

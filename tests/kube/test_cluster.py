@@ -12,23 +12,24 @@ from pathlib import Path
 import chart
 import leases
 import overlays
+import postgres
 from support import HERE, PERL, VERSION, attempt, cluster
 
 SHORT = ["install", "rolling_update", "lost_volume"]
 # The last one leaves no cluster.
 ALL = [
-    *("overlays", "leases", *SHORT, "scaling", "drain", "dead_node", "one_replica_down", "renewal"),
+    *("overlays", "leases", "postgres", *SHORT, "scaling", "drain", "dead_node", "one_replica_down", "renewal"),
     *("other_patterns", "election", "leaves", "uninstall_beside_another_release", "backup_and_restore"),
 ]
 
 
-def show_the_cluster():
+def show_the_cluster(namespace):
     """Prints what helps to understand a failure."""
     print(attempt("kubectl", "get", "pods", "--all-namespaces", "-o", "wide").stdout)
     events = attempt("kubectl", "get", "events", "--all-namespaces", "--field-selector=type=Warning").stdout
     print(*events.splitlines()[-6:], sep="\n")
     selector = "--selector=app.kubernetes.io/part-of=quorate"
-    logs = attempt("kubectl", "-n", "quorate", "logs", selector, "--prefix", "--tail=8", "--ignore-errors").stdout
+    logs = attempt("kubectl", "-n", namespace, "logs", selector, "--prefix", "--tail=8", "--ignore-errors").stdout
     print(*(line for line in logs.splitlines() if "quorate::jobs" not in line), sep="\n")
 
 
@@ -42,11 +43,13 @@ def run_scenarios(options):
                 overlays.upgrade(options.released.resolve())
             elif name == "leases":
                 leases.elect()
+            elif name == "postgres":
+                postgres.serve()
             else:
                 release = release or chart.release_in("quorate")
                 getattr(chart, name)(release, *[options.moto.resolve()] if name == "backup_and_restore" else [])
         except (AssertionError, subprocess.TimeoutExpired):
-            show_the_cluster()
+            show_the_cluster("postgres" if name == "postgres" else "quorate")
             raise
         print(f"ok: {name} ({time.monotonic() - begin:.0f} s)", flush=True)
 

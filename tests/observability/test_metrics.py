@@ -1,5 +1,6 @@
 """The metrics of real processes, as promtool and Prometheus see them."""
 
+import functools
 import re
 import shutil
 import subprocess
@@ -78,7 +79,9 @@ class Metrics(unittest.TestCase):
         first = leader()
         term = first.metrics()["quorate_raft_term"]
         for node in nodes:
-            call(node.api, "POST", "/v1/queues/q/jobs", {"payload": 1})
+            # A change of the leader fails a request with 503.
+            request = (node.api, "POST", "/v1/queues/q/jobs", {"payload": 1}, {"idempotency-key": node.api})
+            wait_for("a job", functools.partial(call, *request))
         # A leader that loses its term before it has applied an entry does not count it.
         if leader().metrics()["quorate_raft_term"] == term:
             self.assertEqual(total(enqueued), 3)

@@ -10,3 +10,6 @@ pub mod fuzz;
 pub mod load;
 pub mod processes;
 pub mod sim;
+
+// A module of the core that the fuzzer includes refers to this one.
+use quorate_core::text;

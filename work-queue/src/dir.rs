@@ -3,12 +3,13 @@
 //! A path below an open directory is resolved from its handle, one name at a time and without symbolic links. Only
 //! regular files are opened. A path can therefore neither leave the directory nor block the thread that opens it.
 
+use crate::file_io::temporary_name;
 use rustix::fs::{self, AtFlags, FileType, FlockOperation, Mode, OFlags, Stat};
 use rustix::io::Errno;
 use rustix::process::{Gid, Uid, geteuid};
 use std::fs::{DirBuilder, File};
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::Path;
 use std::sync::Arc;
@@ -29,13 +30,10 @@ const REMOVED_AT_ONCE: usize = 1_000;
 /// The length of the longest path that a walk enters. It limits the open directories, and no blob has a longer name.
 const WALKED_PATH_BYTES_MAX: usize = 1_024;
 
-/// The beginning of the names of temporary files.
-const TEMPORARY: &str = ".quorate-";
-
 /// An open directory. Clones share the handle.
 #[derive(Clone, Debug)]
 pub(crate) struct Dir {
-    handle: Arc<OwnedFd>,
+    handle: Arc<File>,
     access: Access,
 }
 
@@ -63,6 +61,12 @@ impl Entry {
     }
 }
 
+/// Returns the time of the last modification in seconds and nanoseconds, whose types differ between systems.
+pub(crate) fn modified(stat: &Stat) -> (i64, u64) {
+    let nanos = i128::from(stat.st_mtime_nsec).try_into().unwrap_or(0);
+    (stat.st_mtime, nanos)
+}
+
 impl Dir {
     /// Opens a directory like `existing`, and creates it if it does not exist.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
@@ -83,7 +87,7 @@ impl Dir {
         let handle = File::open(path)?;
         let is_shared = handle.metadata()?.mode() & 0o020 != 0;
         Ok(Self {
-            handle: Arc::new(handle.into()),
+            handle: Arc::new(handle),
             access: if is_shared {
                 Access::Group
             } else {
@@ -124,7 +128,7 @@ impl Dir {
 
     fn with_handle(&self, handle: OwnedFd) -> Self {
         Self {
-            handle: Arc::new(handle),
+            handle: Arc::new(handle.into()),
             access: self.access,
         }
     }
@@ -216,7 +220,7 @@ impl Dir {
         Ok(file.into())
     }
 
-    fn give_access(&self, new: &OwnedFd, group_mode: Mode) -> io::Result<()> {
+    fn give_access(&self, new: &impl AsFd, group_mode: Mode) -> io::Result<()> {
         match self.access {
             Access::Private => {}
             Access::Group => {
@@ -368,7 +372,7 @@ impl Dir {
     }
 
     fn sync(&self) -> io::Result<()> {
-        Ok(fs::fsync(&self.handle)?)
+        quorate_core::system::sync_all(&self.handle)
     }
 }
 
@@ -444,16 +448,6 @@ impl Iterator for Walk {
     }
 }
 
-/// Returns a random name for a temporary file.
-pub(crate) fn temporary_name() -> String {
-    format!("{TEMPORARY}{:016x}", rand::random::<u64>())
-}
-
-/// Whether a name is that of a temporary file.
-pub(crate) fn is_temporary(name: &str) -> bool {
-    name.starts_with(TEMPORARY)
-}
-
 /// A file that is being written under a temporary name. It is removed on drop unless `finish` has renamed it.
 #[derive(Debug)]
 pub(crate) struct Replacement {
@@ -502,19 +496,17 @@ impl Drop for Replacement {
     }
 }
 
-/// Runs an operation that can block, for example on a network file system.
-pub(crate) async fn blocking<T: Send + 'static>(
-    operation: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    tokio::task::spawn_blocking(operation)
-        .await
-        .map_err(io::Error::other)?
+/// macOS lacks `mkfifoat`.
+#[cfg(test)]
+pub(crate) fn create_pipe(path: &Path) {
+    let created = std::process::Command::new("mkfifo").arg(path).status();
+    assert!(created.unwrap().success());
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rustix::fs::{CWD, chmod, mkfifoat};
+    use rustix::fs::{CWD, chmod};
     use std::io::Write as _;
     use std::os::unix::fs::symlink;
 
@@ -534,6 +526,7 @@ mod tests {
         let dir = Dir::existing(root.path()).unwrap();
         let walked = std::thread::spawn(move || {
             // This fails for other users than root, who do not need it.
+            #[cfg(target_os = "linux")]
             let _ = rustix::thread::set_thread_uid(rustix::process::Uid::from_raw(65_534));
             assert!(dir.walk("", false).unwrap().any(|entry| entry.is_err()));
             Vec::from_iter(dir.walk("", true).unwrap().map(|entry| entry.unwrap().0))
@@ -549,7 +542,7 @@ mod tests {
         std::fs::write(root.path().join("secret"), "s").unwrap();
         symlink(root.path(), inside.join("up")).unwrap();
         symlink(root.path().join("secret"), inside.join("link")).unwrap();
-        mkfifoat(CWD, inside.join("pipe"), Mode::RUSR | Mode::WUSR).unwrap();
+        create_pipe(&inside.join("pipe"));
         std::os::unix::net::UnixListener::bind(inside.join("socket")).unwrap();
         for path in ["up/secret", "link", "pipe", "socket", "up"] {
             dir.open_file(path).unwrap_err();

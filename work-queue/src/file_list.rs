@@ -216,6 +216,7 @@ async fn read(blobs: &Blobs, list: &Blob) -> Result<Vec<Blob>, BlobError> {
 }
 
 #[cfg(test)]
+#[cfg(unix)]
 mod tests {
     use super::*;
     use crate::machine::JobId;

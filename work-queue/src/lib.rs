@@ -24,7 +24,9 @@ mod blobs;
     not(feature = "agent"),
     allow(dead_code, reason = "the blob store uses only a part")
 )]
+#[cfg(unix)]
 mod dir;
+mod file_io;
 mod file_list;
 mod follow;
 #[doc(hidden)]
@@ -84,6 +86,8 @@ pub use queue::{
     Batch, BatchBuilder, CancelledJobs, Enqueued, JobBuilder, JobFailed, JobFilter, JobSelection,
     Producer, Queue, Receipt, Run,
 };
+#[doc(hidden)]
+pub use worker::planted;
 pub use worker::{
     CancellationToken, Context, Dead, Fail, Handler, IntoJobError, Job, JobError, Retry,
     StopReason, Worker, WorkerHandle, WorkerReport,
@@ -94,7 +98,7 @@ pub use bytes::Bytes;
 pub use quorate_core::client::{BearerToken, Config as ClientConfig};
 pub use quorate_core::error::{Code, Error, Kind};
 #[cfg(feature = "node")]
-pub use quorate_core::node::{Config as NodeConfig, StartError};
+pub use quorate_core::node::{Config as NodeConfig, StartError, Store};
 #[cfg(any(feature = "client", feature = "node"))]
 pub use quorate_core::tls::CertFiles;
 pub use quorate_core::trace::{enable_spans, with_traceparent};

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use futures::future::BoxFuture;
 use quorate_core::error::{Code, Error};
 use quorate_core::machine::Origin;
-use quorate_core::node::Node;
+use quorate_core::node::{LogStore, Node, Store};
 use quorate_core::types::Name;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -20,7 +20,44 @@ pub type QueueNode = Node<QueueStateMachine>;
 /// Like [`Node::start`], but compiled in this crate, and not again in each program that calls it.
 #[inline(never)]
 pub(crate) fn start(config: NodeConfig) -> BoxFuture<'static, Result<QueueNode, StartError>> {
-    Box::pin(Node::start(config))
+    Box::pin(async {
+        match config.store.as_ref().map(open_store).transpose()? {
+            Some(store) => Node::start_in_store(config, store).await,
+            None => Node::start(config).await,
+        }
+    })
+}
+
+/// Returns the store for the log. It connects with the first call.
+///
+/// # Errors
+/// `invalid_argument` if the URL is not valid, or if this build lacks the store.
+pub fn open_store(
+    Store {
+        url, password_file, ..
+    }: &Store,
+) -> Result<Arc<dyn LogStore>, Error> {
+    ensure!(
+        matches!(
+            url.trim_start().split_once("://"),
+            Some(("postgres" | "postgresql", _))
+        ),
+        InvalidArgument,
+        "the work queue can keep its log only in PostgreSQL; write the store as postgres://USER@HOST/DATABASE, or remove QUORATE_STORE"
+    );
+    #[cfg(feature = "postgres")]
+    return Ok(Arc::new(quorate_store_postgres::PostgresLog::open(
+        url,
+        password_file.as_deref(),
+    )?));
+    #[cfg(not(feature = "postgres"))]
+    {
+        let _ = password_file;
+        bail!(
+            InvalidArgument,
+            "this program was built without that store; build it with the feature postgres"
+        )
+    }
 }
 
 /// Sets the lease durations to 0 in a stored response that is returned to a retry. The age of the response is unknown, so the

@@ -12,6 +12,7 @@ mod kills;
 pub(crate) mod ledger;
 mod phases;
 mod pipeline;
+pub(crate) mod postgres;
 mod refusals;
 mod sharing;
 mod steady;

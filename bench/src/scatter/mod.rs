@@ -26,6 +26,7 @@ use tail::Load;
   quorate bench scatter --leaves 10,100
   quorate bench scatter simulated                           The Tail at Scale, in simulated time
   quorate bench scatter tail --shards 20 --requests 20000   the same over real sockets
+  quorate bench scatter tied                                tied requests, in simulated time
   quorate bench scatter hung | overload | cancels | memory
 
 Simulated results follow from the seed and are the same on every machine.")]
@@ -70,6 +71,8 @@ enum Experiment {
     Simulated,
     /// The Tail at Scale over real sockets
     Tail,
+    /// Tied requests in simulated time
+    Tied,
     /// A tenth of the replicas accept requests and never respond
     Hung,
     /// Twice the capacity of the leaves
@@ -104,6 +107,10 @@ impl Scatter {
             Experiment::Tail => {
                 let tables = crate::block_on(tail::tables(self.load()))?;
                 format.print(&Tail { tables }, |tail| simulated::table(&tail.tables))
+            }
+            Experiment::Tied => {
+                let found = simulated::tied::tied(self.requests.unwrap_or(100_000), self.seed);
+                format.print(&found, simulated::tied::table)
             }
             Experiment::Hung => {
                 format.print(&crate::block_on(tail::hung(self.load()))?, tail::hung_table)

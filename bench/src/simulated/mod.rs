@@ -6,6 +6,7 @@
 mod latency;
 mod policies;
 mod run;
+pub(crate) mod tied;
 
 pub(crate) use latency::Latency;
 pub(crate) use policies::{Line, Policy, Row, Table, quantile, table};

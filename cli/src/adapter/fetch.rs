@@ -106,8 +106,7 @@ async fn run(argv: &[String], timeout: Duration, needs_page: bool) -> io::Result
     let deadline = clock::boottime() + 2 * timeout;
     let argv = Vec::from_iter(argv.iter().map(OsString::from));
     let helper = Helper {
-        // This path remains valid when an update replaces the program.
-        program: "/proc/self/exe".into(),
+        program: quorate_core::system::own_program()?,
         ..Helper::own()?
     };
     let mut command = helper.command(&argv, deadline, Isolation::Shared);

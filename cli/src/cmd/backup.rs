@@ -10,15 +10,20 @@ use crate::view::{BackupDocument, NewClusterDocument, SurvivorDocument};
 use clap::{Args, ValueEnum};
 use futures::StreamExt as _;
 use quorate_core::machine::StateMachine;
+use quorate_core::node::Store;
 use quorate_core::node::backup::{self, Backup, BucketLocation, RestoreError, Survivor};
 use quorate_core::runtime::Shutdown;
-use quorate_core::runtime::settings::{BackupLocation, ClientFlags, Value, without_line_end};
+use quorate_core::runtime::settings::{
+    BackupLocation, ClientFlags, StoreUrl, Value, without_line_end,
+};
 use quorate_core::service::ClusterService as _;
 use quorate_core::types::{NodeId, Principal};
 use quorate_leader_election::machine::ElectionStateMachine;
 use quorate_work_queue::machine::QueueStateMachine;
+use quorate_work_queue::node::open_store;
 use std::io::Write as _;
 use std::path::PathBuf;
+use tokio::runtime::Builder;
 
 /// A pattern that stores data.
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -58,13 +63,15 @@ pub(super) struct Verify {
     file: BackupLocation,
 }
 
-/// Create a new cluster from a backup, in the empty data directory of one of its nodes
+/// Create a new cluster from a backup, in the empty data directory of one of its nodes or in a database
 #[derive(Debug, Args)]
-#[command(after_help = "Example:
+#[command(after_help = "Examples:
   quorate cluster restore work-queue --from queue.backup --data-dir /var/lib/quorate --node-id 1
+  quorate cluster restore work-queue --from queue.backup --store postgres://USER@HOST/DATABASE
 
 Run it for one node, as the user of the server. Then start all nodes as for a new cluster, the others with empty data
-directories. All writes after the backup are lost. Stop the old cluster first, and wait for its longest lease.")]
+directories. A database must not have a queue yet. All writes after the backup are lost. Stop the old cluster first, and wait for
+its longest lease.")]
 pub(super) struct Restore {
     /// The pattern
     #[arg(value_enum)]
@@ -72,9 +79,15 @@ pub(super) struct Restore {
     /// The backup: a path, file:///path, s3://bucket/name, or s3://bucket/folder/ for its newest one
     #[arg(long, value_name = "FILE", value_parser = BackupLocation::parse)]
     pub(super) from: BackupLocation,
-    /// Data directory of the node, which must be empty
-    #[arg(long, value_name = "DIR", env = "QUORATE_DATA_DIR", value_parser = setting::<PathBuf>)]
-    pub(super) data_dir: PathBuf,
+    /// Data directory of the node, which must be empty; with a store, the place where the backup is unpacked
+    #[arg(long, value_name = "DIR", env = "QUORATE_DATA_DIR", value_parser = setting::<PathBuf>, required_unless_present = "store")]
+    pub(super) data_dir: Option<PathBuf>,
+    /// Database for the log of the work queue: postgres://USER@HOST/DATABASE
+    #[arg(long, value_name = "URL", env = "QUORATE_STORE", hide_env_values = true, value_parser = |url: &str| Ok::<_, String>(StoreUrl(url.to_owned())))]
+    pub(super) store: Option<StoreUrl>,
+    /// File with the password of the store
+    #[arg(long, value_name = "FILE", env = "QUORATE_STORE_PASSWORD_FILE", value_parser = setting::<PathBuf>)]
+    pub(super) store_password_file: Option<PathBuf>,
     /// Number of the node: 1, 2, … or ordinal
     #[arg(long, value_name = "N", env = "QUORATE_NODE_ID", default_value = "1", value_parser = setting::<NodeId>)]
     pub(super) node_id: NodeId,
@@ -158,8 +171,36 @@ impl Restore {
     }
 
     fn restore<M: StateMachine>(&self, output: Output) -> Outcome {
-        let restore = |backup: Backup| backup.restore::<M>(&self.data_dir, self.node_id);
-        let (new, file) = backup_source::read(&self.from.0, &[M::NAME], restore)?;
+        let (dir, patterns) = (self.data_dir.as_deref(), [M::NAME]);
+        // Elections have no log in a store, so its variable does not concern them.
+        let store = self
+            .store
+            .as_ref()
+            .filter(|url| M::NAME == QueueStateMachine::NAME && !url.0.is_empty());
+        let (new, file) = match (store, dir) {
+            (Some(url), _) => {
+                // This thread blocks, so the connections need a thread of their own.
+                let runtime = Builder::new_multi_thread()
+                    .worker_threads(1)
+                    .enable_all()
+                    .build();
+                let runtime = runtime.map_err(cannot_start)?;
+                let _entered = runtime.enter();
+                let store = Store::new(&url.0, self.store_password_file.clone());
+                let store = open_store(&store).map_err(|error| Failure::config(error.detail))?;
+                backup_source::read(&self.from.0, &patterns, |it| {
+                    it.restore_into::<M>(&store, dir)
+                })?
+            }
+            (None, Some(dir)) => backup_source::read(&self.from.0, &patterns, |it| {
+                it.restore::<M>(dir, self.node_id)
+            })?,
+            (None, None) => {
+                return Err(Failure::config(
+                    "only the work queue can be restored into a store; name a directory with --data-dir",
+                ));
+            }
+        };
         output.print(&NewClusterDocument::restored(&new, &file))
     }
 }

@@ -35,7 +35,7 @@ impl Bench {
         Err(Failure::new(
             Exit::Unavailable,
             format!(
-                "cannot start {}: {error}; install quorate-bench beside quorate (`cargo build --release` builds both)",
+                "cannot start {}: {error}; install quorate-bench beside quorate; the archive of a release has both, and `cargo build --release` builds both",
                 program.display()
             ),
         ))

@@ -117,7 +117,7 @@ async fn examine(settings: &Settings, report: &mut Report) {
     }
 }
 
-/// Checks that the store of elections responds. Returns whether the settings name one.
+/// Checks that the store responds. Returns whether the settings name one.
 async fn examine_store(settings: &Settings, report: &mut Report) -> bool {
     let problem = match store_of(settings) {
         Ok(None) => return false,
@@ -127,7 +127,7 @@ async fn examine_store(settings: &Settings, report: &mut Report) -> bool {
         }
         Err(failure) => Some(failure.message),
     };
-    report.examined.push("the store of elections".to_owned());
+    report.examined.push("the store".to_owned());
     if let Some(problem) = problem {
         report.add("store", HERE, &problem, STORE_REMEDY);
     }

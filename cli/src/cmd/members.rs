@@ -108,6 +108,9 @@ impl Members {
         };
         let cluster = connect::cluster(client)?;
         let before = cluster.describe().await?;
+        if !before.store.is_empty() {
+            return Err(quorate_core::replica::store::no_members().into());
+        }
         let ids = |names: &[String]| -> Outcome<Vec<u64>> {
             names
                 .iter()

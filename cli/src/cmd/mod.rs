@@ -17,6 +17,7 @@ mod healthcheck;
 mod jobs;
 #[cfg(feature = "kubernetes")]
 mod kubernetes;
+mod man;
 mod members;
 mod outputs;
 mod pipeline;
@@ -67,6 +68,7 @@ pub(crate) enum Command {
     Healthcheck(healthcheck::Healthcheck),
     Config(config::Config),
     Completions(completions::Completions),
+    Man(man::Man),
 }
 
 impl Command {
@@ -96,6 +98,7 @@ impl Command {
             Self::Healthcheck(healthcheck) => healthcheck.run(output),
             Self::Config(config) => config.run(output),
             Self::Completions(completions) => completions.run(output),
+            Self::Man(man) => man.run(output),
             Self::Schedule(schedule) => block_on(schedule.run(output)),
             Self::Workers(workers) => block_on(workers.run(output)),
             Self::Blobs(blobs) => block_on(blobs.run(output)),

@@ -18,6 +18,9 @@ const VALUES_BENEFITS: &str = ". The new level moves payloads from the memory to
 impl Report {
     /// Checks a cluster. `facts` contains what each member has reported about itself and its connections.
     pub(crate) fn cluster(&mut self, cluster: &GetResponse, facts: &[Facts]) {
+        if !cluster.store.is_empty() {
+            return self.in_store(cluster, facts);
+        }
         if cluster.leader == 0 {
             self.add(
                 "leader",
@@ -38,6 +41,55 @@ impl Report {
         self.clocks(facts);
         self.versions(cluster);
         self.placement(cluster, facts);
+        self.usage(cluster);
+    }
+
+    /// Checks the processes that share a log in a database. They need no majority.
+    fn in_store(&mut self, cluster: &GetResponse, facts: &[Facts]) {
+        let store = &cluster.store;
+        if cluster.leader == 0 {
+            self.add(
+                "leader",
+                CLUSTER,
+                "no process owns its log",
+                &format!("check {store}"),
+            );
+        }
+        for own in facts {
+            let subject = &node(own.node_id);
+            if let Some(host) = &own.host {
+                self.host(subject, host);
+            }
+            for (id, reason) in &own.unreachable {
+                self.add(
+                    "peers",
+                    subject,
+                    &format!("from this node, node {id} {reason}"),
+                    "correct the firewall or the certificates, or set QUORATE_PEER_LISTEN there to an address that the others can reach",
+                );
+            }
+        }
+        let states = cluster
+            .members
+            .iter()
+            .filter_map(|it| Some((it.node_id, it.state.as_ref()?)));
+        for (id, state) in states {
+            if !state.ready {
+                let problem = format!("it is not ready: {}", state.reason);
+                self.add(
+                    "store",
+                    &node(id),
+                    &problem,
+                    "correct that cause; the process then continues by itself",
+                );
+            }
+        }
+        self.clocks(facts);
+        self.versions(cluster);
+        self.usage(cluster);
+    }
+
+    fn usage(&mut self, cluster: &GetResponse) {
         for hint in usage_hints(cluster) {
             self.hint(
                 hint.kind,

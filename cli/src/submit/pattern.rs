@@ -3,6 +3,10 @@
 
 /// The limit on the patterns that braces can produce.
 const ALTERNATIVES_MAX: usize = 100_000;
+/// The limit on the text that the expansion of braces reads and writes.
+const EXPANDED_BYTES_MAX: usize = 32 << 20;
+/// The longest name of a file.
+const NAME_BYTES_MAX: usize = 255;
 
 /// A pattern without braces.
 #[derive(Clone, Debug)]
@@ -159,9 +163,23 @@ fn class(name: &str) -> fn(char) -> bool {
 /// Returns a pattern for each combination of the alternatives in braces, such as `{jpg,png}` or `{01..12}`.
 pub(super) fn expand_braces(pattern: &str) -> Result<Vec<String>, String> {
     let (mut expanded, mut pending) = (Vec::new(), vec![pattern.to_owned()]);
+    let mut bytes: usize = 0;
+    let mut count = |pattern: &str, times: usize| {
+        bytes = bytes.saturating_add(pattern.len().saturating_mul(times));
+        (bytes <= EXPANDED_BYTES_MAX).then_some(()).ok_or(format!(
+            "its braces expand to more than {EXPANDED_BYTES_MAX} bytes; use * or […] instead"
+        ))
+    };
     while let Some(pattern) = pending.pop() {
-        match expand_first_braces(&pattern) {
-            Some(patterns) => pending.extend(patterns.into_iter().rev()),
+        // The search may read the rest of the pattern after each brace.
+        count(&pattern, pattern.matches('{').count())?;
+        match first_braces(&pattern) {
+            Some((before, alternatives, after)) => {
+                count(before, alternatives.len())?;
+                count(after, alternatives.len())?;
+                let alternatives = alternatives.iter().rev();
+                pending.extend(alternatives.map(|it| format!("{before}{it}{after}")));
+            }
             None => expanded.push(pattern),
         }
         if expanded.len() + pending.len() > ALTERNATIVES_MAX {
@@ -183,14 +201,12 @@ fn unescaped(text: &str) -> impl Iterator<Item = (usize, char)> {
     })
 }
 
-fn expand_first_braces(pattern: &str) -> Option<Vec<String>> {
+/// Returns the text before the first braces with alternatives, these alternatives, and the text after them.
+fn first_braces(pattern: &str) -> Option<(&str, Vec<String>, &str)> {
     let mut openings = unescaped(pattern).filter(|(_, character)| *character == '{');
     openings.find_map(|(at, _)| {
         let (alternatives, after) = alternatives(&pattern[at + 1..])?;
-        let before = &pattern[..at];
-        Some(Vec::from_iter(
-            alternatives.iter().map(|it| format!("{before}{it}{after}")),
-        ))
+        Some((&pattern[..at], alternatives, after))
     })
 }
 
@@ -253,7 +269,8 @@ fn sequence(text: &str) -> Option<Vec<String>> {
         false => 0,
     };
     let numbers = values(first.parse().ok()?, last.parse().ok()?);
-    Some(numbers.map(|number| format!("{number:0width$}")).collect())
+    let numbers = numbers.map(|number| format!("{number:0width$}"));
+    (width <= NAME_BYTES_MAX).then(|| numbers.collect())
 }
 
 /// A pattern for whole paths, in which wildcards also match slashes, as in `find -path`.
@@ -296,5 +313,16 @@ mod tests {
     fn the_number_of_alternatives_is_limited() {
         let error = expand_braces("{1..9000000000000000000}").unwrap_err();
         assert!(error.contains("more than 100000"), "{error}");
+    }
+
+    #[test]
+    fn the_size_of_the_alternatives_is_limited() {
+        assert_eq!(expand_braces(&"{a,b}".repeat(16)).unwrap().len(), 1 << 16);
+        for rest in ["x".repeat(1_000), "{".repeat(100)] {
+            let error = expand_braces(&format!("{{1..99999}}{rest}")).unwrap_err();
+            assert!(error.contains("bytes; use *"), "{error}");
+        }
+        let wide = format!("{{{}..2}}", "0".repeat(70_000));
+        assert_eq!(expand_braces(&wide).unwrap(), [wide]);
     }
 }

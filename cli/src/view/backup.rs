@@ -123,18 +123,22 @@ impl Document for NewClusterDocument {}
 
 impl Render for NewClusterDocument {
     fn table(&self) -> Table {
+        // A queue in a database has no node yet.
+        let node = Some(self.node_id).filter(|id| *id != 0);
+        let start = node.map_or_else(
+            || "Start any number of processes with this QUORATE_STORE.".to_owned(),
+            |node| format!("Start node {node} with this data directory, and all other nodes with empty ones. QUORATE_PEERS must list it on all of them."),
+        );
         Table::fields()
             .field("new cluster", &self.cluster_id)
-            .field("node", self.node_id)
+            .field_if("node", node)
             .field("longest lease", duration(self.longest_lease_ms))
             .field_if("backup", self.file.as_ref())
             .field_if("old files", self.old_files.as_ref())
             .below(&format!(
                 "\n1. Stop all nodes of the old cluster, and wait for the longest lease that your clients use.\n\
-                 2. Start node {} with this data directory, and all other nodes with empty ones. QUORATE_PEERS must list \
-                 it on all of them.\n\
-                 3. Check that `quorate cluster status -o json` shows the new cluster.",
-                self.node_id
+                 2. {start}\n\
+                 3. Check that `quorate cluster status -o json` shows the new cluster."
             ))
     }
 }

@@ -1,7 +1,7 @@
 //! The clocks of this host. Only the code that performs I/O reads them. Pure modules receive the readings as data.
 
+use crate::system;
 use crate::types::{ClockReading, MonoInstant};
-use rustix::time::{ClockId, clock_gettime};
 use std::cell::Cell;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::Instant;
@@ -70,27 +70,20 @@ pub fn tokio_is_paused() -> bool {
     !(before..=std::time::Instant::now()).contains(&tokio)
 }
 
-fn read(clock: ClockId) -> MonoInstant {
-    let t = clock_gettime(clock);
-    let seconds = u64::try_from(t.tv_sec).unwrap_or(0);
-    let nanos = u64::try_from(t.tv_nsec).unwrap_or(0);
-    MonoInstant(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
-}
-
-/// Reads CLOCK_MONOTONIC, with which a leader measures leases. It stops while the host is suspended, which can only
+/// Reads CLOCK_MONOTONIC, with which a leader measures leases. On Linux, it stops while the host is suspended, which can only
 /// lengthen the leader's expiry timers.
 pub fn monotonic() -> MonoInstant {
     match VIRTUAL.get() {
-        None => read(ClockId::Monotonic),
+        None => system::timer_clock(),
         Some(origin) => origin.monotonic + origin.tokio.elapsed(),
     }
 }
 
-/// Reads CLOCK_BOOTTIME, with which a holder checks its lease. It includes the time for which the host was suspended,
-/// so that a holder detects after a suspension that its lease has expired.
+/// Reads CLOCK_BOOTTIME or its equivalent, with which a holder checks its lease. It includes the time for which the host was
+/// suspended, so that a holder detects after a suspension that its lease has expired.
 pub fn boottime() -> MonoInstant {
     match VIRTUAL.get() {
-        None => read(ClockId::Boottime),
+        None => system::lease_clock(),
         Some(origin) => origin.boottime + origin.tokio.elapsed(),
     }
 }

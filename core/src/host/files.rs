@@ -2,13 +2,12 @@
 
 use crate::output::Destination;
 use crate::standalone::is_quorate_program;
+use crate::system::{self, Stamp};
 use crate::text::with_line_feeds;
 use crate::{encoding, ignore_poison, lock};
-use rustix::fs::StatVfsMountFlags;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::io::Read as _;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, RwLock, TryLockError};
 use std::time::{Duration, Instant};
@@ -57,10 +56,7 @@ pub(crate) fn warn_if_public(path: &Path) {
         "every user of this host can read this secret; run `chmod o-r` on the file";
     static REPORTED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
-    let (Ok(file), Ok(mount)) = (std::fs::metadata(path), rustix::fs::statvfs(path)) else {
-        return;
-    };
-    if !is_public(file.mode(), mount.f_flag) || !lock(&REPORTED).insert(path.to_owned()) {
+    if !system::is_public(path) || !lock(&REPORTED).insert(path.to_owned()) {
         return;
     }
     let file = path.display();
@@ -72,16 +68,6 @@ pub(crate) fn warn_if_public(path: &Path) {
         tracing::warn!(target: LOG_TARGET, %file, "{WARNING}");
     }
 }
-
-/// A read-only mount is an exception, because the mode cannot be changed there. Kubernetes mounts a Secret like that, with the
-/// mode 0644, and only into the containers that need it.
-fn is_public(mode: u32, mount: StatVfsMountFlags) -> bool {
-    mode & 0o004 != 0 && !mount.contains(StatVfsMountFlags::RDONLY)
-}
-
-/// Identifies a version of a file: its inode, its change time in seconds and nanoseconds, and its size. The inode is needed
-/// because Kubernetes updates a secret by replacing the file behind a symbolic link.
-type Stamp = Option<(u64, i64, i64, u64)>;
 
 type Load<T> = Box<dyn Fn() -> Result<T, String> + Send + Sync>;
 
@@ -95,7 +81,7 @@ pub(crate) struct Reloaded<T> {
 }
 
 struct State {
-    stamps: Vec<Stamp>,
+    stamps: Vec<Option<Stamp>>,
     loaded: Instant,
     checked: Instant,
 }
@@ -192,27 +178,16 @@ fn report(paths: &[PathBuf], is_rejected: bool) {
     metrics::gauge!("quorate_reload_rejected", "files" => files).set(f64::from(is_rejected));
 }
 
-fn stamps(paths: &[PathBuf]) -> Vec<Stamp> {
+fn stamps(paths: &[PathBuf]) -> Vec<Option<Stamp>> {
     paths
         .iter()
-        .map(|path| {
-            let file = std::fs::metadata(path).ok()?;
-            Some((file.ino(), file.ctime(), file.ctime_nsec(), file.len()))
-        })
+        .map(|path| Some(system::stamp(&std::fs::metadata(path).ok()?)))
         .collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_file_is_public_only_on_a_writable_mount() {
-        let (writable, read_only) = (StatVfsMountFlags::NOSUID, StatVfsMountFlags::RDONLY);
-        assert!(is_public(0o644, writable));
-        assert!(!is_public(0o640, writable));
-        assert!(!is_public(0o644, writable | read_only));
-    }
 
     #[test]
     fn a_comment_in_another_encoding_is_an_error_only_for_the_strict_reader() {

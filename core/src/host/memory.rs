@@ -8,12 +8,7 @@ pub(crate) fn available(configured: Option<u64>) -> u64 {
     if let Some(bytes) = configured {
         return bytes;
     }
-    let host = text(Path::new("/proc/meminfo"));
-    let host = host
-        .lines()
-        .find_map(|line| line.strip_prefix("MemTotal:")?.strip_suffix("kB"))
-        .and_then(|total| total.trim().parse().ok())
-        .map(|total: u64| total << 10);
+    let host = crate::system::memory_bytes();
     let groups = text(Path::new("/proc/self/cgroup"));
     let group = cgroup_limit(Path::new("/sys/fs/cgroup"), &groups);
     host.into_iter().chain(group).min().unwrap_or(u64::MAX)

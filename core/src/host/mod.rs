@@ -8,8 +8,17 @@ pub mod files;
 #[cfg(any(feature = "replica", feature = "server"))]
 pub(crate) mod memory;
 pub mod output;
+#[doc(hidden)]
+pub mod random;
+#[cfg(unix)]
 pub mod signals;
 pub mod standalone;
 #[cfg(feature = "supervisor")]
 pub mod supervisor;
+#[doc(hidden)]
+#[allow(
+    missing_docs,
+    reason = "the file for Linux describes the names of all systems"
+)]
+pub mod system;
 pub mod trace;

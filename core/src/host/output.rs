@@ -3,11 +3,9 @@
 //! Such a process must not block on its output, for example on a terminal after Ctrl-S, on a pipe whose reader has stopped, or on
 //! a disk that does not respond. Therefore, a separate thread writes the text that the other threads pass to it.
 
-use crate::{ignore_poison, lock};
-use rustix::io::Errno;
+use crate::{ignore_poison, lock, system};
 use std::fmt::Display;
 use std::io::{self, IsTerminal as _, Write};
-use std::os::fd::{AsRawFd, RawFd};
 use std::sync::{Condvar, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 use std::{mem, process, thread};
@@ -67,10 +65,7 @@ impl Destination {
 
     fn queue(self) -> &'static Queue {
         QUEUES[self as usize].get_or_init(|| {
-            let write = move |text: &[u8]| match self {
-                Self::Stdout => rustix::io::write(io::stdout(), text),
-                Self::Stderr => rustix::io::write(io::stderr(), text),
-            };
+            let write = move |text: &[u8]| system::write_output(self, text);
             // Without the thread, the text is lost, but the process continues.
             let _ = thread::Builder::new()
                 .name("quorate-output".to_owned())
@@ -89,15 +84,6 @@ impl Write for Destination {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
-    }
-}
-
-impl AsRawFd for Destination {
-    fn as_raw_fd(&self) -> RawFd {
-        match self {
-            Self::Stdout => io::stdout().as_raw_fd(),
-            Self::Stderr => io::stderr().as_raw_fd(),
-        }
     }
 }
 
@@ -152,8 +138,8 @@ impl Queue {
         }
     }
 
-    /// Writes the text. `write` returns the number of bytes that it has written.
-    fn run(&self, write: impl Fn(&[u8]) -> rustix::io::Result<usize>) {
+    /// Writes the text. `write` returns the number of bytes that it has written, or `None` if the reader is gone.
+    fn run(&self, write: impl Fn(&[u8]) -> Option<usize>) {
         let mut text = Vec::new();
         loop {
             let waiting = self
@@ -170,13 +156,12 @@ impl Queue {
                 let piece = &rest[..rest.len().min(PIPE_BUF)];
                 let end = piece.iter().rposition(|byte| *byte == b'\n');
                 match write(&piece[..end.map_or(piece.len(), |end| end + 1)]) {
-                    Ok(written @ 1..) => {
+                    Some(written @ 1..) => {
                         rest = &rest[written..];
                         lock(&self.state).progress = Some(Instant::now());
                     }
-                    // The reader has closed the pipe or the terminal.
-                    Err(Errno::PIPE | Errno::IO | Errno::BADF) => break,
-                    _ => thread::sleep(RETRY_INTERVAL),
+                    Some(0) => thread::sleep(RETRY_INTERVAL),
+                    None => break,
                 }
             }
             text.clear();

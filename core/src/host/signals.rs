@@ -1,5 +1,6 @@
 //! The signals that end a process.
 
+use crate::system::{ignores_hangup, is_child_of_own_program};
 use rustix::process::Signal;
 use std::future::pending;
 use std::io;
@@ -83,35 +84,6 @@ impl Copies {
         self.last = (!is_copy).then_some((signal, now));
         is_copy
     }
-}
-
-fn is_child_of_own_program() -> bool {
-    let parent = std::os::unix::process::parent_id();
-    let parent = std::fs::read_link(format!("/proc/{parent}/exe"));
-    parent.is_ok_and(|parent| std::env::current_exe().is_ok_and(|own| own == parent))
-}
-
-fn ignores_hangup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    lists(&status, "SigIgn:", Signal::HUP)
-}
-
-/// Whether a process that blocks all signals has received one that ends a process. `process` is its name in `/proc`. Returns
-/// `None` if there is no such process.
-#[cfg(feature = "supervisor")]
-pub(crate) fn is_end_pending(process: &str) -> Option<bool> {
-    let status = std::fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-    // The kernel keeps a blocked signal even if it is ignored.
-    let is_pending = |it| lists(&status, "ShdPnd:", it) && !lists(&status, "SigIgn:", it);
-    let signals = [Signal::TERM, Signal::INT, Signal::HUP];
-    Some(signals.into_iter().any(is_pending))
-}
-
-/// Whether a mask in the text of `/proc/PID/status` contains a signal.
-fn lists(status: &str, mask: &str, signal: Signal) -> bool {
-    let mask = status.lines().find_map(|line| line.strip_prefix(mask));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    mask.is_some_and(|mask| mask & (1 << (signal.as_raw() - 1)) != 0)
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use super::closer::Closer;
 use super::names::{self, IDENTITY, Kind};
 use super::{Disk, DiskFile, LogError};
 use crate::replica::Space;
+use crate::system;
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
@@ -43,8 +44,7 @@ impl RealDisk {
     /// Another process uses the directory, or the file system fails.
     pub fn open(dir: &Path) -> Result<Self, LogError> {
         let failed = |what: &str, error| LogError::io(format!("{what} {}", dir.display()), error);
-        create(dir, |parent| File::open(parent)?.sync_all())
-            .map_err(|e| failed("cannot create the data directory", e))?;
+        create(dir, system::sync_dir).map_err(|e| failed("cannot create the data directory", e))?;
         let lock = lock(dir)?;
         let handle = File::open(dir).map_err(|e| failed("cannot open the data directory", e))?;
         if handle.metadata().is_ok_and(|dir| is_shared(&dir)) {
@@ -75,6 +75,16 @@ impl RealDisk {
         }
     }
 
+    /// Whether a directory is that of a node with a log.
+    pub(crate) fn has_identity(dir: &Path) -> bool {
+        dir.join(IDENTITY).exists()
+    }
+
+    /// Whether a process has ever locked a directory. One that is being created has not.
+    pub(crate) fn was_locked(dir: &Path) -> bool {
+        dir.join(LOCK).metadata().is_ok_and(|file| file.len() > 0)
+    }
+
     /// Moves the files of the log to the directory `old`, and replaces them with those in `new`. The old identity file is moved
     /// first and the new one last, so that an interruption leaves files without an identity, from which no node starts.
     pub(crate) fn replace_files(&self, new: &Path, old: &Path) -> Result<(), LogError> {
@@ -84,8 +94,8 @@ impl RealDisk {
             files.sort_by_key(|name| (name == IDENTITY) == (from == new));
             for name in files {
                 fs::rename(from.join(&name), to.join(&name))?;
-                File::open(to)?.sync_all()?;
-                File::open(from)?.sync_all()?;
+                system::sync_dir(to)?;
+                system::sync_dir(from)?;
             }
             Ok(())
         };
@@ -110,7 +120,8 @@ impl RealDisk {
         for name in super::files::list(self)? {
             if let Kind::Values { number, .. } = names::kind(&name) {
                 let (old, new) = (self.path_of(&name), to.path_of(&names::values(number, 0)));
-                let copy = |_| fs::copy(&old, &new).and_then(|_| File::open(&new)?.sync_all());
+                let copy =
+                    |_| fs::copy(&old, &new).and_then(|_| system::sync_all(&File::open(&new)?));
                 let linked = fs::hard_link(&old, &new).or_else(copy);
                 linked.map_err(|error| LogError::io(format!("cannot copy {name}"), error))?;
             }
@@ -250,7 +261,7 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        self.inner.handle.sync_all()
+        system::sync_all(&self.inner.handle)
     }
 
     fn is_nearly_full(&self) -> bool {
@@ -296,11 +307,11 @@ impl DiskFile for RealFile {
         self.file.set_len(len)?;
         self.size = len;
         // The length is metadata, which sync_data does not have to write.
-        self.file.sync_all()
+        system::sync_all(&self.file)
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        self.file.sync_data()
+        system::sync_data(&self.file)
     }
 
     fn size(&self) -> u64 {

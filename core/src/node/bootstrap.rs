@@ -62,7 +62,7 @@ pub(super) async fn bootstrap(
         let ((mut answers, servers_problem), (members, obstacle)) =
             futures::join!(peers.search(HELLO_TIMEOUT), peers.ask_later_pods());
         answers.extend(members.into_iter().map(|(node, it)| (node, Ok(it))));
-        let fresh = ClusterId(rand::random());
+        let fresh = ClusterId(crate::random::draw());
         let is_new = |cluster| cluster == me.restored.unwrap_or(fresh);
         let reason = match evaluate(&me, config, &answers, fresh) {
             BootstrapRound::InitialConfig(it) if is_new(it.cluster) && obstacle.is_some() => {

@@ -6,6 +6,7 @@ use super::handle::unexpected_response;
 use super::peers::number_of;
 use crate::error::{Code, Error};
 use crate::machine::StateMachine;
+use crate::replica::store::no_members;
 use crate::replica::{Change, Control, Member, Members, Request, Response, Role, id_from_wire};
 use crate::service::{BackupStream, ClusterService, TIMEOUT_DEFAULT};
 use crate::standalone::JOIN;
@@ -103,6 +104,9 @@ impl<M: StateMachine> Node<M> {
     /// Completes a request with the information that the leader lacks: the disk IDs of the new nodes, and the peer addresses that
     /// are configured on this node.
     async fn prepare_change(&self, request: &ChangeRequest) -> Result<Change, Error> {
+        if self.shared.store.is_some() {
+            return Err(no_members());
+        }
         if !self.shared.status.borrow().replica.ready {
             return Err(self.no_leader());
         }

@@ -43,6 +43,9 @@ pub struct Config {
     /// The time without a message from the Raft leader after which this node may start an election. It waits up to twice as long.
     /// The default of 150 ms is also the minimum. Give all nodes the same value.
     pub raft_timeout: Duration,
+    /// The database that has the log instead of a cluster. Only the work queue supports it. `node` and `peers` are then not needed,
+    /// and `data_dir` is only the place of a cache, which is otherwise among the temporary files.
+    pub store: Option<Store>,
     /// The StatefulSet to which this node belongs.
     #[doc(hidden)]
     pub stateful_set: Option<super::StatefulSet>,
@@ -51,7 +54,45 @@ pub struct Config {
     pub(crate) api_connections_max: u32,
 }
 
+/// A database for the log.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Store {
+    /// Its URL, such as `postgres://USER@HOST/DATABASE`.
+    pub url: String,
+    /// The file with the password, unless the URL has it. It is read for each connection.
+    pub password_file: Option<PathBuf>,
+}
+
+/// The URL can contain a password.
+impl std::fmt::Debug for Store {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Store").finish_non_exhaustive()
+    }
+}
+
+impl Store {
+    /// Returns the store at a URL.
+    pub fn new(url: impl Into<String>, password_file: Option<PathBuf>) -> Self {
+        Self {
+            url: url.into(),
+            password_file,
+        }
+    }
+}
+
 impl Config {
+    /// Returns the configuration of a process that keeps its log in a database, such as `postgres://USER@HOST/DATABASE`. Any number of
+    /// them can share it. They forward requests to each other over loopback. On several hosts, call [`Self::with_peer_listen`] and
+    /// [`Self::with_peer_tls`].
+    pub fn in_store(url: impl Into<String>) -> Self {
+        Self {
+            store: Some(Store::new(url, None)),
+            peer_listen: Some((std::net::Ipv4Addr::LOCALHOST, 0).into()),
+            ..Self::in_memory()
+        }
+    }
+
     /// Returns the configuration of a single node that stores everything in memory.
     pub fn in_memory() -> Self {
         Self {
@@ -65,6 +106,7 @@ impl Config {
             upgrade_automatically: false,
             backup: None,
             raft_timeout: crate::replica::ELECTION_TIMEOUT,
+            store: None,
             stateful_set: None,
             api_tls: None,
             api_connections_max: 0,
@@ -146,9 +188,18 @@ pub enum StartError {
     /// The stored state cannot be restored.
     #[error("the stored state cannot be restored: {0}")]
     State(#[from] crate::codec::CodecError),
+    /// The database of the log cannot be used.
+    #[error("{}", .0.detail)]
+    Store(crate::Error),
     /// A thread cannot be started.
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),
+}
+
+impl From<crate::Error> for StartError {
+    fn from(error: crate::Error) -> Self {
+        Self::Store(error)
+    }
 }
 
 impl From<TlsError> for StartError {
@@ -160,7 +211,10 @@ impl From<TlsError> for StartError {
 impl StartError {
     /// Whether only an operator can correct the error (exit code 78). Other errors may be temporary (exit code 69).
     pub fn is_configuration(&self) -> bool {
-        !matches!(self, Self::Thread(_) | Self::Listen { .. })
+        match self {
+            Self::Store(error) => !error.retryable(),
+            other => !matches!(other, Self::Thread(_) | Self::Listen { .. }),
+        }
     }
 }
 
@@ -168,6 +222,9 @@ impl Config {
     /// Checks the configuration before the node uses any resource.
     pub(crate) fn check(&self) -> Result<(), StartError> {
         let refuse = |text: String| Err(StartError::Config(text));
+        if self.store.is_some() {
+            return refuse("only the work queue keeps its log in a store; remove the store from the configuration of this node".to_owned());
+        }
         if self.node.0 == 0 && self.join.is_none() {
             return refuse(format!("node IDs start at 1; set {NODE_ID} to 1 or higher"));
         }

@@ -111,6 +111,7 @@ impl<M: StateMachine> Node<M> {
             changing: members.is_changing(),
             joint: members.is_joint(),
             config_index: members.index.0,
+            store: self.shared.store.clone().unwrap_or_default(),
             usage: self.usage(&status, &answers),
             values_level: M::VALUES_LEVEL.unwrap_or(0).into(),
             replicas: peers

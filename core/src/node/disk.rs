@@ -64,6 +64,24 @@ pub(super) fn run_log<M: StateMachine, D: Disk>(
     }
 }
 
+/// Replaces [`run_log`] if the log is in a store. The only writes are then the records of snapshots.
+pub(super) fn run_cache<M: StateMachine, D: Disk>(
+    values: &ValueFiles<D>,
+    jobs: &Mailbox<DiskJob>,
+    driver: &Mailbox<DriverInput<M>>,
+) {
+    let mut waiting = Vec::new();
+    while jobs.take(&mut waiting, None) {
+        for meta in waiting.drain(..).filter_map(|(_, write)| write.snapshot) {
+            if let Err(error) = values.keep_only(meta.index)
+                && error.is_fatal()
+            {
+                return driver.push(DriverInput::Fatal(error.to_string()));
+            }
+        }
+    }
+}
+
 /// Writes and syncs the jobs. Returns the ticket of the last one.
 fn write<D: Disk>(
     log: &mut Log<D>,

@@ -12,11 +12,14 @@ use super::mailbox::Mailbox;
 use super::peers::Peers;
 use super::requests::{Delivery, ReplySender};
 use super::status::{NodeState, NodeStatus};
+use super::store::Tasks;
 use crate::clock;
+use crate::error::Error;
 use crate::log::values::ValueFiles;
 use crate::machine::StateMachine;
+use crate::replica::store::{Reply, Stale, Ticket};
 use crate::replica::{
-    Input, Members, Output, Replica, RequestId, Response, SnapshotJob, Space, Status, TICK,
+    Engine, Input, Members, Output, Replica, RequestId, Response, SnapshotJob, Space, Status, TICK,
 };
 use crate::types::{ClockReading, MonoInstant, NodeId};
 use std::collections::HashMap;
@@ -47,6 +50,12 @@ pub(super) enum DriverInput<M: StateMachine> {
     WantSnapshot,
     /// A read of the state, for metrics.
     Inspect(Inspection<M>),
+    /// The result of a task for the store.
+    Finished(Ticket, Result<Reply, Error>),
+    /// An owner of the store to which requests cannot be forwarded, with the reason.
+    Unreachable(Option<(NodeId, String)>),
+    /// The cache of a replica with a store must be filled again.
+    DamagedCache,
     /// A fatal error.
     Fatal(String),
 }
@@ -74,7 +83,7 @@ const REMOVED: &str = "this node was removed from the cluster; stop it, and dele
 
 /// The state of the driver.
 pub(super) struct Driver<M: StateMachine> {
-    pub(super) replica: Replica<M>,
+    pub(super) replica: Engine<M>,
     pub(super) mailbox: Arc<Mailbox<DriverInput<M>>>,
     pub(super) disk: Arc<Mailbox<DiskJob>>,
     pub(super) snapshots: Arc<Mailbox<SnapshotWork>>,
@@ -102,13 +111,19 @@ pub(super) struct Driver<M: StateMachine> {
     pub(super) operations: metrics::Counter,
     /// Whether the node was removed from the cluster, which ends the driver.
     pub(super) is_removed: bool,
+    /// Executes the tasks for the store, if there is one.
+    pub(super) tasks: Option<Tasks>,
+    /// Whether the driver ends so that another one can continue with the state of the store.
+    pub(super) reloads: bool,
     pub(super) on_fatal: Box<dyn Fn(&str) + Send>,
 }
 
 /// Closes the mailboxes, so that the disk threads end with the driver, even if the driver is dropped by its runtime.
 impl<M: StateMachine> Drop for Driver<M> {
     fn drop(&mut self) {
-        self.mailbox.close();
+        if !self.reloads {
+            self.mailbox.close();
+        }
         self.disk.close();
         self.snapshots.close();
         self.reclaim.close();
@@ -124,6 +139,9 @@ impl<M: StateMachine> Driver<M> {
         while !self.is_removed && self.mailbox.take(&mut self.inputs, Some(Duration::ZERO)) {
             if let Err(reason) = self.turn() {
                 return (self.on_fatal)(&reason);
+            }
+            if self.reloads {
+                return;
             }
             after_turn();
             let now = clock::now();
@@ -165,7 +183,10 @@ impl<M: StateMachine> Driver<M> {
                 self.status.send_modify(|_| {});
             }
             self.peers.membership().send_if_modified(|membership| {
-                membership.write_time = self.replica.write_time();
+                membership.write_time = self
+                    .replica
+                    .raft()
+                    .map_or(Duration::ZERO, Replica::write_time);
                 false
             });
             self.record_sizes();
@@ -177,6 +198,7 @@ impl<M: StateMachine> Driver<M> {
         for output in outputs.drain(..) {
             self.handle_output(output)?;
         }
+        self.begin_tasks();
         self.mailbox.set_collecting(self.replica.is_collecting());
         let applied = std::mem::take(&mut self.applied);
         if applied.is_restored || !applied.events.is_empty() {
@@ -187,16 +209,43 @@ impl<M: StateMachine> Driver<M> {
         Ok(())
     }
 
+    fn begin_tasks(&mut self) {
+        let (Some(replica), Some(tasks)) = (self.replica.store(), &self.tasks) else {
+            return;
+        };
+        for task in replica.take_tasks() {
+            tasks.begin(task, &self.mailbox);
+        }
+        match replica.stale() {
+            None => {}
+            Some(Stale::Behind) => {
+                tracing::warn!("this process is too far behind the log, and loads the state again");
+                self.reload("behind");
+            }
+            Some(Stale::LostCommits) => {
+                tracing::error!(
+                    "the database has lost commits, as after a failover to an asynchronous standby or a restore; acknowledged writes may be gone"
+                );
+                self.reload("lost_commits");
+            }
+        }
+    }
+
+    fn reload(&mut self, cause: &'static str) {
+        metrics::counter!("quorate_store_reloads_total", "cause" => cause).increment(1);
+        (self.reloads, self.applied.is_restored) = (true, true);
+    }
+
     fn record_sizes(&self) {
-        let (state, max) = self.replica.memory_bytes();
+        let (state, max) = self.replica.group().memory_bytes();
         metrics::gauge!("quorate_state_bytes").set(state as f64);
         metrics::gauge!("quorate_state_bytes_max").set(max as f64);
-        if self.replica.values().is_some() {
+        if self.replica.group().values().is_some() {
             metrics::gauge!("quorate_values_bytes")
-                .set(self.replica.machine().stored_bytes() as f64);
+                .set(self.replica.group().machine().stored_bytes() as f64);
         }
         // A gauge that is never set is reported as 0, which would mean that the disks are full.
-        let room = self.replica.room_bytes();
+        let room = self.replica.group().room_bytes();
         metrics::gauge!("quorate_values_room_bytes")
             .set(room.map_or(f64::INFINITY, |it| it as f64));
     }
@@ -204,7 +253,7 @@ impl<M: StateMachine> Driver<M> {
     /// Passes the responses that lack values to their callers, which read them. Returns the number of new operations among them.
     fn deliver_unloaded(&mut self) -> u64 {
         let mut operations = 0;
-        for (id, unloaded) in self.replica.take_unloaded() {
+        for (id, unloaded) in self.replica.group_mut().take_unloaded() {
             operations += u64::from(matches!(unloaded.response(), Response::Executed(_, false)));
             if let Some(to) = self.pending.remove(&id) {
                 let (view, readers) = (self.values.view(), Arc::clone(&self.readers));
@@ -222,7 +271,7 @@ impl<M: StateMachine> Driver<M> {
     fn report_space(&mut self, peer: Option<NodeId>, space: Space) {
         let own = self.status.borrow().node;
         self.replica.report_space(peer.unwrap_or(own), space);
-        if peer.is_none() && self.replica.values().is_some() {
+        if peer.is_none() && self.replica.group().values().is_some() {
             self.peers.membership().send_if_modified(|membership| {
                 membership.space = space;
                 false
@@ -257,11 +306,27 @@ impl<M: StateMachine> Driver<M> {
                 return Ok(());
             }
             DriverInput::WantSnapshot => {
-                self.replica.want_snapshot();
+                self.replica.group_mut().want_snapshot();
                 return Ok(());
             }
             DriverInput::Inspect(Inspection(read)) => {
                 read(&self.replica, now);
+                return Ok(());
+            }
+            DriverInput::Finished(ticket, result) => {
+                if let Some(replica) = self.replica.store() {
+                    replica.finished(now, ticket, result);
+                }
+                return Ok(());
+            }
+            DriverInput::Unreachable(owner) => {
+                if let Some(replica) = self.replica.store() {
+                    replica.report_unreachable(owner);
+                }
+                return Ok(());
+            }
+            DriverInput::DamagedCache => {
+                self.reload("damaged_cache");
                 return Ok(());
             }
             DriverInput::Fatal(reason) => return Err(reason),
@@ -286,7 +351,7 @@ impl<M: StateMachine> Driver<M> {
                 }
             }
             Output::Snapshot(SnapshotJob::End) => {
-                if let Some(values) = self.replica.unwritten_values() {
+                if let Some(values) = self.replica.group().unwritten_values() {
                     self.snapshots.push((SnapshotJob::End, values));
                 }
             }
@@ -311,7 +376,7 @@ impl<M: StateMachine> Driver<M> {
                     let only_indexes_changed = node.replica == status;
                     self.notify_at_tick = only_indexes_changed;
                     node.state = NodeState::Running;
-                    reason(&status).clone_into(&mut node.reason);
+                    self.replica.reason(&status).clone_into(&mut node.reason);
                     node.replica = status;
                     !only_indexes_changed
                 });
@@ -323,16 +388,21 @@ impl<M: StateMachine> Driver<M> {
     }
 
     fn publish_members(&mut self, members: Members) {
-        let roles = members
-            .all
-            .iter()
-            .map(|it| format!("{}={:?}", it.raft_id, it.role));
-        let roles = Vec::from_iter(roles).join(",").to_lowercase();
-        tracing::info!(
-            members = roles,
-            index = members.index.0,
-            "the members of the cluster"
-        );
+        if self.tasks.is_some() {
+            let ids = Vec::from_iter(members.nodes(|_| true).map(|id| id.to_string()));
+            tracing::info!(processes = ids.join(","), "the running processes");
+        } else {
+            let roles = members
+                .all
+                .iter()
+                .map(|it| format!("{}={:?}", it.raft_id, it.role));
+            let roles = Vec::from_iter(roles).join(",").to_lowercase();
+            tracing::info!(
+                members = roles,
+                index = members.index.0,
+                "the members of the cluster"
+            );
+        }
         self.is_removed = members.get(self.status.borrow().node).is_none();
         if self.is_removed {
             tracing::warn!("{REMOVED}");
@@ -364,23 +434,6 @@ impl<M: StateMachine> Driver<M> {
     }
 }
 
-/// Returns why the node is not ready or needs attention, or an empty text if it is healthy.
-fn reason(status: &Status) -> &'static str {
-    if status.disk_stuck {
-        "the disk is full or does not respond; the log has the reason"
-    } else if !status.ready && status.leader.is_none() {
-        "no leader: a majority of the nodes must run and reach each other"
-    } else if !status.ready {
-        "catching up with the leader"
-    } else if status.disk_nearly_full {
-        "the disk is nearly full; free space in the data directory"
-    } else if status.restricts_votes {
-        "the end of the log was damaged; this node votes again when it has caught up"
-    } else {
-        ""
-    }
-}
-
 /// Returns the number of client operations that the leader executed. Retries that received a stored reply do not count.
 fn count_operations<M: StateMachine>(outputs: &[Output<M>]) -> u64 {
     let executed = outputs.iter().filter(|output| {
@@ -393,23 +446,4 @@ fn count_operations<M: StateMachine>(outputs: &[Output<M>]) -> u64 {
         )
     });
     executed.count() as u64
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A nearly full disk does not hide the reason why a node is not ready.
-    #[test]
-    fn the_reason_explains_why_a_node_is_not_ready() {
-        let mut status = Status {
-            disk_nearly_full: true,
-            ..Status::default()
-        };
-        assert!(reason(&status).starts_with("no leader"));
-        status.leader = Some(NodeId(1));
-        assert!(reason(&status).starts_with("catching up"));
-        status.ready = true;
-        assert!(reason(&status).starts_with("the disk is nearly full"));
-    }
 }

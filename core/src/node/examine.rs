@@ -43,7 +43,8 @@ pub(super) struct Examiner {
 impl Examiner {
     pub(super) fn new(config: &Config) -> Self {
         let host = HostSettings {
-            data_dir: config.data_dir.clone(),
+            // The syncs of a cache delay no request.
+            data_dir: config.data_dir.clone().filter(|_| config.store.is_none()),
             certificates: config
                 .peer_tls
                 .iter()
@@ -55,8 +56,13 @@ impl Examiner {
         };
         Self {
             host: Arc::new(Mutex::new(host)),
-            peers: config.peers.clone(),
-            starts_alone: config.may_bootstrap() && config.peers.len() == 1,
+            peers: config
+                .store
+                .as_ref()
+                .map_or_else(|| config.peers.clone(), |_| BTreeMap::new()),
+            starts_alone: config.store.is_none()
+                && config.may_bootstrap()
+                && config.peers.len() == 1,
             step: watch::Sender::default(),
             storage: watch::Sender::default(),
             usage: watch::Sender::default(),

@@ -52,6 +52,8 @@ pub(super) struct Shared<M: StateMachine> {
     pub(super) events: broadcast::Sender<Arc<Applied<M::Event>>>,
     pub(super) backups: Backups,
     pub(super) examiner: Examiner,
+    /// The name of the store that has the log, if there is one.
+    pub(super) store: Option<String>,
     /// One permit for each request in flight to the replica of this node.
     pub(super) permits: Semaphore,
     pub(super) last_request: AtomicU64,
@@ -122,6 +124,14 @@ impl<M: StateMachine> std::fmt::Debug for Node<M> {
 }
 
 impl<M: StateMachine> Node<M> {
+    /// Returns a handle for a task of the node, which does not keep it running.
+    pub(super) fn internal(shared: &Arc<Shared<M>>) -> Self {
+        Self {
+            shared: Arc::clone(shared),
+            owner: None,
+        }
+    }
+
     /// Executes a command and returns its reply when a majority has stored and synced it. The flag is true if the reply is
     /// the stored one of an earlier execution.
     ///

@@ -3,6 +3,7 @@
 use crate::clock;
 use crate::memory;
 use crate::standalone::is_quorate_program;
+use crate::system;
 use crate::tls::CertFiles;
 use quorate_proto::cluster as pb;
 use rustix::process::{Resource, getrlimit};
@@ -34,16 +35,13 @@ impl HostSettings {
         let descriptors = getrlimit(Resource::Nofile);
         // The programs of Quorate raise their limit to the maximum.
         let descriptors = if is_quorate_program() {
-            descriptors.maximum
+            system::open_files_max(descriptors.maximum)
         } else {
             descriptors.current
         };
         let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
         pb::Host {
-            name: rustix::system::uname()
-                .nodename()
-                .to_string_lossy()
-                .into_owned(),
+            name: system::host_name(),
             boot_id: boot_id.trim().to_owned(),
             time_s: clock::wall_ms() / 1000,
             certificates: self.certificates.iter().flat_map(certificates).collect(),
@@ -97,7 +95,7 @@ fn examine_disk(dir: &Path, facts: &mut pb::Disk) -> io::Result<()> {
     while times.is_empty() || (times.len() < SYNCS_MAX && start.elapsed() < SYNC_TIME_MAX) {
         let before = Instant::now();
         file.write_all(&[0xa5; 4096])?;
-        file.sync_data()?;
+        system::sync_data(&file)?;
         times.push(before.elapsed());
     }
     times.sort_unstable();

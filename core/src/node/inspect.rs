@@ -5,12 +5,12 @@ use super::handle::Node;
 use super::status::NodeState;
 use crate::machine::StateMachine;
 use crate::metrics::Scrape;
-use crate::replica::Replica;
+use crate::replica::{Engine, Group, Replica};
 use crate::types::ClockReading;
 use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 
-type Read<M> = dyn FnOnce(&Replica<M>, ClockReading) + Send;
+type Read<M> = dyn FnOnce(&Engine<M>, ClockReading) + Send;
 
 /// A function that the driver calls between two inputs.
 pub(super) struct Inspection<M: StateMachine>(pub(super) Box<Read<M>>);
@@ -22,11 +22,29 @@ impl<M: StateMachine> std::fmt::Debug for Inspection<M> {
 }
 
 impl<M: StateMachine> Node<M> {
-    /// Returns the result of `read`, or `None` if the replica does not run. The replica does nothing else meanwhile, so `read`
+    /// Returns the result of `read`, or `None` if the replica does not run or its log is in a store. The replica does nothing else meanwhile, so `read`
     /// should only copy numbers. The state may be stale.
     pub async fn inspect<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Replica<M>, ClockReading) -> T + Send + 'static,
+    ) -> Option<T> {
+        let read = |engine: &Engine<M>, now| Some(read(engine.raft()?, now));
+        self.inspect_engine(read).await?
+    }
+
+    /// Like [`Node::inspect`], with either kind of log.
+    #[doc(hidden)]
+    pub async fn observe<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Group<M>, ClockReading) -> T + Send + 'static,
+    ) -> Option<T> {
+        self.inspect_engine(|engine, now| read(engine.group(), now))
+            .await
+    }
+
+    async fn inspect_engine<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Engine<M>, ClockReading) -> T + Send + 'static,
     ) -> Option<T> {
         if self.shared.status.borrow().state != NodeState::Running {
             return None;
@@ -44,7 +62,10 @@ impl<M: StateMachine> Node<M> {
 
     /// Returns the metrics of the replication.
     pub async fn metrics(&self) -> Scrape {
-        let mut scrape = self.inspect(Replica::metrics).await.unwrap_or_default();
+        let mut scrape = self
+            .inspect_engine(Engine::metrics)
+            .await
+            .unwrap_or_default();
         for (path, count) in [
             ("local", &self.shared.local),
             ("forwarded", &self.shared.forwarded),

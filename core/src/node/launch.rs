@@ -12,10 +12,10 @@ use crate::log::values::ValueFiles;
 use crate::log::{self, Identity, Log};
 use crate::machine::StateMachine;
 use crate::output::{self, Destination};
-use crate::replica::{self, HardState, LogEntry, LogWrite, Medium, Members, Replica};
+use crate::replica::{self, Engine, HardState, LogEntry, LogWrite, Medium, Members, Replica};
 use crate::standalone::PEERS;
 use crate::types::{ClusterId, GroupId, NodeId};
-use crate::{clock, lock};
+use crate::{clock, lock, random};
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -122,6 +122,22 @@ async fn enter_cluster<M: StateMachine>(
     Ok(opened)
 }
 
+/// Returns the settings of a new replica of this node.
+pub(super) fn replica_config<M: StateMachine>(
+    shared: &Shared<M>,
+    config: &Config,
+    cluster: ClusterId,
+) -> replica::Config {
+    let membership = shared.peers.membership().borrow();
+    let (node, seed, boot_nonce) = (membership.me.raft_id, random::draw(), random::draw());
+    replica::Config {
+        level: Some(level::<M>()),
+        upgrade_automatically: config.upgrade_automatically,
+        ..replica::Config::new(node, GroupId(0), cluster, seed, boot_nonce)
+            .with_memory(membership.memory_bytes)
+    }
+}
+
 /// Returns a replica with the state of the snapshot and the log.
 async fn restore<M: StateMachine>(
     shared: &Shared<M>,
@@ -130,20 +146,8 @@ async fn restore<M: StateMachine>(
     values: ValueFiles<AnyDisk>,
     recovered: log::Recovered,
 ) -> Result<Replica<M>, StartError> {
-    let node = shared.peers.membership().borrow().me.raft_id;
-    let memory_bytes = shared.peers.membership().borrow().memory_bytes;
-    let replica_config = replica::Config {
-        level: Some(level::<M>()),
-        upgrade_automatically: config.upgrade_automatically,
-        ..replica::Config::new(
-            node,
-            GroupId(0),
-            identity.cluster.unwrap_or(ClusterId(0)),
-            rand::random(),
-            rand::random(),
-        )
-        .with_memory(memory_bytes)
-    };
+    let replica_config = replica_config(shared, config, identity.cluster.unwrap_or(ClusterId(0)));
+    let memory_bytes = replica_config.memory_bytes;
     let medium = config
         .data_dir
         .as_ref()
@@ -162,7 +166,7 @@ async fn restore<M: StateMachine>(
             timeout,
         )
         .map_err(StartError::Config)?;
-        replica.store_values(medium);
+        replica.group_mut().store_values(medium);
         Ok(replica)
     })
     .await
@@ -202,16 +206,39 @@ fn spawn_driver<M: StateMachine>(
     log: Log<AnyDisk>,
     values: ValueFiles<AnyDisk>,
 ) -> Result<(), StartError> {
-    // The replica limits both queues: by the size of its log, and by the number of slices that are not written yet.
-    let log_jobs = Arc::new(Mailbox::new(usize::MAX));
-    let snapshot_jobs = Arc::new(Mailbox::new(usize::MAX));
-    let reclaim = Arc::new(Mailbox::new(0));
-    let driver = Driver {
+    let driver = driver(
+        shared,
+        Engine::Raft(replica),
+        &values,
+        config.data_dir.is_some(),
+    );
+    if clock::is_virtual() {
+        let write = disk::without_threads(log, values, &driver);
+        shared.tasks.spawn(driver.run(write));
+        return Ok(());
+    }
+    spawn_threads(shared, &driver, Some(log))?;
+    shared.tasks.spawn(driver.run(|| {}));
+    if M::VALUES_LEVEL.is_some() {
+        shared.spawn(upkeep::repair(Arc::clone(shared), values));
+    }
+    Ok(())
+}
+
+/// Returns the driver of a replica. If it `aborts`, a fatal error ends the process.
+pub(super) fn driver<M: StateMachine>(
+    shared: &Arc<Shared<M>>,
+    replica: Engine<M>,
+    values: &ValueFiles<AnyDisk>,
+    aborts: bool,
+) -> Driver<M> {
+    Driver {
         replica,
         mailbox: Arc::clone(&shared.mailbox),
-        disk: Arc::clone(&log_jobs),
-        snapshots: Arc::clone(&snapshot_jobs),
-        reclaim: Arc::clone(&reclaim),
+        // The replica limits both queues: by the size of its log, and by the number of slices that are not written yet.
+        disk: Arc::new(Mailbox::new(usize::MAX)),
+        snapshots: Arc::new(Mailbox::new(usize::MAX)),
+        reclaim: Arc::new(Mailbox::new(0)),
         values: values.clone(),
         readers: Arc::default(),
         peers: Arc::clone(&shared.peers),
@@ -225,30 +252,34 @@ fn spawn_driver<M: StateMachine>(
         next_tick: clock::monotonic() + replica::TICK,
         operations: metrics::counter!("quorate_operations_total"),
         is_removed: false,
-        on_fatal: on_fatal(shared, config.data_dir.is_some()),
-    };
-    if clock::is_virtual() {
-        let write = disk::without_threads(log, values, &driver);
-        shared.tasks.spawn(driver.run(write));
-        return Ok(());
+        tasks: None,
+        reloads: false,
+        on_fatal: on_fatal(shared, aborts),
     }
-    shared.tasks.spawn(driver.run(|| {}));
+}
+
+/// Starts the threads that work on the files of a driver, and end with it. A replica with a store has no `log`.
+pub(super) fn spawn_threads<M: StateMachine>(
+    shared: &Shared<M>,
+    driver: &Driver<M>,
+    log: Option<Log<AnyDisk>>,
+) -> Result<(), StartError> {
     let mut threads = lock(&shared.threads);
-    let handles = || (values.clone(), Arc::clone(&shared.mailbox));
-    let (files, mailbox) = handles();
-    threads.push(disk::spawn("quorate-log", move || {
-        disk::run_log(log, &files, &log_jobs, &mailbox);
+    let handles = || (driver.values.clone(), Arc::clone(&shared.mailbox));
+    let ((files, mailbox), jobs) = (handles(), Arc::clone(&driver.disk));
+    threads.push(disk::spawn("quorate-log", move || match log {
+        Some(log) => disk::run_log(log, &files, &jobs, &mailbox),
+        None => disk::run_cache(&files, &jobs, &mailbox),
     })?);
-    let (files, mailbox) = handles();
+    let ((files, mailbox), jobs) = (handles(), Arc::clone(&driver.snapshots));
     threads.push(disk::spawn("quorate-snapshots", move || {
-        disk::run_snapshots(files, &snapshot_jobs, &mailbox);
+        disk::run_snapshots(files, &jobs, &mailbox);
     })?);
     if M::VALUES_LEVEL.is_some() {
-        let (files, mailbox) = handles();
+        let ((files, mailbox), stop) = (handles(), Arc::clone(&driver.reclaim));
         threads.push(disk::spawn("quorate-reclaim", move || {
-            upkeep::run_reclaim(&files, &reclaim, &mailbox);
+            upkeep::run_reclaim(&files, &stop, &mailbox);
         })?);
-        shared.spawn(upkeep::repair(Arc::clone(shared), values));
     }
     Ok(())
 }

@@ -12,6 +12,8 @@
 //! Every node accepts every request. A follower forwards it to the leader, and retries it as long as it was not
 //! executed.
 //!
+//! With a [`Store`], the log is in a database, and tasks that call it replace the thread of the log (see `store/`).
+//!
 //! A node has a *number*, which is in its settings and its certificate, and an *ID*, which identifies it as a member. Both have
 //! the type `NodeId`. They are usually equal, but a node that replaces a member can reuse its number, and never its ID.
 
@@ -36,13 +38,16 @@ mod start;
 mod stateful_set;
 mod status;
 mod storage;
+mod store;
 mod upkeep;
 
 pub use crate::replica::Control;
-pub use config::{Config, StartError};
+pub use config::{Config, StartError, Store};
 pub use driver::Applied;
 pub use handle::Node;
 pub use host::HostSettings;
 #[doc(hidden)]
 pub use stateful_set::{Pods, StatefulSet};
 pub use status::{NodeState, NodeStatus};
+#[doc(hidden)]
+pub use store::LogStore;

@@ -17,13 +17,14 @@ use crate::log::values::{Sizes, ValueFiles};
 use crate::log::{self, Identity, Log, MemDisk, RealDisk};
 use crate::machine::StateMachine;
 use crate::memory;
-use crate::replica::{self, Input, Member, Role};
+use crate::replica::{Input, Member, Role};
 use crate::standalone::MEMORY_BYTES;
 use crate::tls::peer::PeerTls;
 use crate::types::{DiskId, NodeId};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
+use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, broadcast, watch};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -68,6 +69,7 @@ impl<M: StateMachine> Node<M> {
                 Some(dir) => {
                     let open_dir = move || {
                         log::reject_prerelease(&dir).map_err(StartError::Config)?;
+                        super::store::reject_caches(&dir).map_err(StartError::Config)?;
                         Ok(RealDisk::open(&dir)?)
                     };
                     AnyDisk::Real(blocking(&tasks, open_dir).await?)
@@ -79,6 +81,15 @@ impl<M: StateMachine> Node<M> {
         AbortOnDropHandle::new(started)
             .await
             .map_err(|error| StartError::Thread(error.into()))?
+    }
+
+    /// Starts a node on the current runtime, with a disk that a simulation keeps for the next start.
+    ///
+    /// # Errors
+    /// The content of the disk cannot be used.
+    #[doc(hidden)]
+    pub async fn start_on(config: Config, disk: MemDisk) -> Result<Self, StartError> {
+        start_on(config, AnyDisk::Memory(disk), TaskTracker::new()).await
     }
 
     /// Shuts the node down gracefully: it transfers its leadership, finishes the requests in flight and closes the log. The
@@ -110,7 +121,8 @@ impl<M: StateMachine> Node<M> {
         let node = self.shared.node();
         let leads = status.borrow().replica.leader == Some(node);
         let is_alone = self.shared.peers.members().nodes(Role::votes).eq([node]);
-        if !leads || is_alone {
+        // The owner of a store completes its append, so that its callers learn their outcome.
+        if !leads || (is_alone && self.shared.store.is_none()) {
             return;
         }
         let transfer = DriverInput::Input(Input::Transfer);
@@ -146,41 +158,21 @@ async fn start_on<M: StateMachine>(
     tasks: TaskTracker,
 ) -> Result<Node<M>, StartError> {
     let number = config.node;
-    let scheduler = config.backup.clone().map(Scheduler::new).transpose();
-    let scheduler = scheduler.map_err(StartError::Config)?;
     let memory_bytes = memory_bytes(&config)?;
     let opened = blocking(&tasks, move || open(disk, number, M::NAME, memory_bytes)).await?;
     let is_member = opened.identity.cluster.is_some();
     if !is_member && config.join.is_none() {
         config.check_bootstrap()?;
     }
-    let tls = match (&config.peer_tls, config.peer_listen) {
-        (Some(files), Some(_)) => Some(Arc::new(PeerTls::open(files, number)?)),
-        _ => None,
-    };
-    let listener = match config.peer_listen {
-        Some(address) => Some(
-            crate::connections::listen(address)
-                .map_err(|error| StartError::Listen { address, error })?,
-        ),
-        None => None,
+    let parts = Parts::open(&config, number, tasks)?;
+    let me = Member {
+        peer: config.address(number).cloned().unwrap_or_default(),
+        ..Member::voter(number, opened.identity.disk)
     };
     let mut membership = ClusterMembership {
-        cluster: None,
-        me: Member {
-            peer: config.address(number).cloned().unwrap_or_default(),
-            ..Member::voter(number, opened.identity.disk)
-        },
-        members: replica::Members::default(),
-        joins: None,
         restored: opened.recovered.snapshot.as_ref().map(|meta| meta.cluster),
-        write_time: Duration::ZERO,
         initial_peers: config.peers.keys().copied().collect(),
-        machine: M::NAME,
-        level: level::<M>(),
-        disk_nearly_full: false,
-        space: replica::Space::default(),
-        memory_bytes,
+        ..ClusterMembership::new::<M>(me, memory_bytes)
     };
     // The stored members count only if the identity names a cluster. An interrupted bootstrap can leave members without one.
     if let Some(cluster) = opened.identity.cluster {
@@ -191,34 +183,10 @@ async fn start_on<M: StateMachine>(
             .map_or(&recovered.boot.members, |meta| &meta.members);
         membership.enter(cluster, members.clone());
     }
-    let node = membership.me.raft_id;
-    let peers = Peers::new(&config, tls.clone(), membership).map_err(StartError::Config)?;
-    let shared = Arc::new(Shared {
-        mailbox: Arc::new(Mailbox::new(MAILBOX_MAX)),
-        peers: Arc::new(peers),
-        status: watch::Sender::new(NodeStatus::starting(node)),
-        events: broadcast::Sender::new(EVENTS_MAX),
-        backups: Backups::new(opened.values.clone()),
-        examiner: Examiner::new(&config),
-        permits: Semaphore::new(REQUESTS_MAX),
-        last_request: AtomicU64::new(0),
-        local: AtomicU64::new(0),
-        forwarded: AtomicU64::new(0),
-        stopping: CancellationToken::new(),
-        threads: std::sync::Mutex::default(),
-        tasks,
-    });
-    // Stops the tasks if the start fails.
-    let owner = Arc::new(StopOnDrop(Arc::clone(&shared)));
-    let internal = Node {
-        shared: Arc::clone(&shared),
-        owner: None,
-    };
-    if let Some(tls) = tls.clone() {
-        shared.spawn(async move { tls.watch().await });
-    }
-    let watched = Arc::clone(&shared);
-    shared.spawn(async move { watched.examiner.watch_clock().await });
+    // Dropping it stops the tasks if the start fails.
+    let node = parts.assemble(&config, membership, &opened.values, None)?;
+    let (shared, internal) = (&node.shared, Node::internal(&node.shared));
+    shared.backups.use_files(opened.values.clone());
     if let Some(dir) = config.data_dir.clone() {
         shared.spawn(super::storage::watch(dir, shared.examiner.storage.clone()));
     }
@@ -232,13 +200,6 @@ async fn start_on<M: StateMachine>(
             disk,
         )));
     }
-    if let Some(scheduler) = scheduler {
-        shared.spawn(scheduler.run(internal.clone()));
-    }
-    if let Some(listener) = listener {
-        let accepting = peers::accept(internal.clone(), opened.values.clone(), listener, tls);
-        shared.spawn(accepting);
-    }
     if !is_member && (config.peers.len() > 1 || config.join.is_some()) {
         // The node waits for all initial peers, or for its admission.
         shared.spawn(async move {
@@ -247,12 +208,88 @@ async fn start_on<M: StateMachine>(
             }
         });
     } else {
-        launch::run(&shared, &config, opened).await?;
+        launch::run(shared, &config, opened).await?;
     }
-    Ok(Node {
-        shared,
-        owner: Some(owner),
-    })
+    Ok(node)
+}
+
+/// The parts that a node has with either kind of log.
+pub(super) struct Parts {
+    pub(super) tasks: TaskTracker,
+    pub(super) tls: Option<Arc<PeerTls>>,
+    pub(super) listener: Option<TcpListener>,
+    scheduler: Option<Scheduler>,
+}
+
+impl Parts {
+    /// Reads the certificate of the node with this number, and binds its peer port.
+    pub(super) fn open(
+        config: &Config,
+        number: NodeId,
+        tasks: TaskTracker,
+    ) -> Result<Self, StartError> {
+        let scheduler = config.backup.clone().map(Scheduler::new).transpose();
+        let tls = match (&config.peer_tls, config.peer_listen) {
+            (Some(files), Some(_)) => Some(Arc::new(PeerTls::open(files, number)?)),
+            _ => None,
+        };
+        let listen = |address| {
+            crate::connections::listen(address)
+                .map_err(|error| StartError::Listen { address, error })
+        };
+        Ok(Self {
+            tasks,
+            tls,
+            scheduler: scheduler.map_err(StartError::Config)?,
+            listener: config.peer_listen.map(listen).transpose()?,
+        })
+    }
+
+    /// Returns a node whose replica does not run yet. Peers receive snapshots and values from `files`.
+    pub(super) fn assemble<M: StateMachine>(
+        self,
+        config: &Config,
+        membership: ClusterMembership,
+        files: &ValueFiles<AnyDisk>,
+        store: Option<String>,
+    ) -> Result<Node<M>, StartError> {
+        let node = membership.me.raft_id;
+        let peers = Peers::new(config, self.tls.clone(), membership).map_err(StartError::Config)?;
+        let shared = Arc::new(Shared {
+            mailbox: Arc::new(Mailbox::new(MAILBOX_MAX)),
+            peers: Arc::new(peers),
+            status: watch::Sender::new(NodeStatus::starting(node)),
+            events: broadcast::Sender::new(EVENTS_MAX),
+            backups: Backups::default(),
+            examiner: Examiner::new(config),
+            store,
+            permits: Semaphore::new(REQUESTS_MAX),
+            last_request: AtomicU64::new(0),
+            local: AtomicU64::new(0),
+            forwarded: AtomicU64::new(0),
+            stopping: CancellationToken::new(),
+            threads: std::sync::Mutex::default(),
+            tasks: self.tasks,
+        });
+        if let Some(tls) = self.tls.clone() {
+            shared.spawn(async move { tls.watch().await });
+        }
+        let watched = Arc::clone(&shared);
+        shared.spawn(async move { watched.examiner.watch_clock().await });
+        if let Some(scheduler) = self.scheduler {
+            shared.spawn(scheduler.run(Node::internal(&shared)));
+        }
+        if let Some(listener) = self.listener {
+            shared.spawn(peers::accept(
+                Node::internal(&shared),
+                files.clone(),
+                listener,
+                self.tls,
+            ));
+        }
+        let owner = Some(Arc::new(StopOnDrop(Arc::clone(&shared))));
+        Ok(Node { shared, owner })
+    }
 }
 
 fn open(
@@ -263,7 +300,7 @@ fn open(
 ) -> Result<OpenedDataDir, StartError> {
     let mut identity = match Identity::load(&disk, node)? {
         Some(identity) => identity,
-        None => Identity::format(&disk, node, DiskId(rand::random()))?,
+        None => Identity::format(&disk, node, DiskId(crate::random::draw()))?,
     };
     // Only a restore stores the name of the state machine before the directory belongs to a cluster.
     let is_restored = identity.cluster.is_none() && !identity.machine.is_empty();
@@ -304,7 +341,7 @@ fn open(
 
 /// Returns the memory for the state, the log and requests. A node without a data directory also stores its files in memory, so it
 /// gets only half of the available memory.
-fn memory_bytes(config: &Config) -> Result<u64, StartError> {
+pub(super) fn memory_bytes(config: &Config) -> Result<u64, StartError> {
     let available = memory::available(config.memory_bytes);
     if available < MEMORY_BYTES_MIN {
         return Err(StartError::Config(format!(
@@ -314,7 +351,11 @@ fn memory_bytes(config: &Config) -> Result<u64, StartError> {
             MEMORY_BYTES_MIN >> 20
         )));
     }
-    let divisor = if config.data_dir.is_none() { 2 } else { 1 };
+    let divisor = if config.data_dir.is_none() && config.store.is_none() {
+        2
+    } else {
+        1
+    };
     Ok(available / divisor)
 }
 

@@ -6,7 +6,7 @@ use super::{Node, NodeState as Phase};
 use crate::log::snapshot_index;
 use crate::log::values::ValueFiles;
 use crate::machine::StateMachine;
-use crate::replica::Replica;
+use crate::replica::Group;
 use quorate_proto::peer::{NodeState, Usage};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -38,8 +38,8 @@ pub(super) async fn watch_usage<M: StateMachine>(node: Node<M>, files: ValueFile
         .await
         .is_ok()
     {
-        let read = |replica: &Replica<M>, _| (usage_of(replica), replica.is_disk_full());
-        if let Some((usage, is_disk_full)) = node.inspect(read).await {
+        let read = |group: &Group<M>, _| (usage_of(group), group.is_disk_full());
+        if let Some((usage, is_disk_full)) = node.observe(read).await {
             let (damaged_blocks, unrepaired_blocks) = files.damaged_blocks();
             node.shared.examiner.usage.send_replace(NodeState {
                 values_disk_bytes: files.bytes(),
@@ -54,13 +54,13 @@ pub(super) async fn watch_usage<M: StateMachine>(node: Node<M>, files: ValueFile
     }
 }
 
-fn usage_of<M: StateMachine>(replica: &Replica<M>) -> Usage {
-    let (state_bytes, state_bytes_max) = replica.memory_bytes();
+fn usage_of<M: StateMachine>(group: &Group<M>) -> Usage {
+    let (state_bytes, state_bytes_max) = group.memory_bytes();
     Usage {
         state_bytes,
         state_bytes_max,
-        values_bytes: replica.values().map(|_| replica.machine().stored_bytes()),
-        room_bytes: replica.room_bytes(),
+        values_bytes: group.values().map(|_| group.machine().stored_bytes()),
+        room_bytes: group.room_bytes(),
     }
 }
 

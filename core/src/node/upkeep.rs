@@ -103,10 +103,7 @@ pub(super) async fn repair<M: StateMachine>(shared: Arc<Shared<M>>, files: Value
 /// index, so this also logs an entry without an effect.
 fn request_snapshot<M: StateMachine>(shared: &Arc<Shared<M>>) {
     shared.mailbox.push(DriverInput::WantSnapshot);
-    let node = Node {
-        shared: Arc::clone(shared),
-        owner: None,
-    };
+    let node = Node::internal(shared);
     shared.spawn(async move {
         let (own, nothing) = (
             Principal("_repair".into()),

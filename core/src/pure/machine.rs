@@ -134,6 +134,29 @@ impl From<Name> for WaitKey {
     }
 }
 
+/// A request that an application has inserted into the database of the log, in its own transaction.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct InboxRow {
+    /// The ID of the row.
+    pub id: u64,
+    /// The role of the database that has inserted it.
+    pub role: String,
+    /// The name of the queue, which is not checked yet.
+    pub queue: String,
+    /// The payload and the options in JSON. The store omits them if they exceed [`InboxRow::BYTES_MAX`].
+    pub payload: Option<String>,
+    /// See `payload`.
+    pub options: Option<String>,
+    /// The size of both in bytes.
+    pub bytes: u64,
+}
+
+impl InboxRow {
+    /// No operation is as large as this.
+    pub const BYTES_MAX: u64 = 1 << 20;
+}
+
 /// A deterministic replicated state machine.
 pub trait StateMachine: Sized + Send + 'static {
     /// A command that is executed through the log. [`crate::codec`] encodes it, so it must not have untagged, flattened
@@ -335,6 +358,12 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Like [`StateMachine::reply_fields`], for an answer.
     #[doc(hidden)]
     fn answer_fields(_: &mut Self::Answer, _visit: &mut impl FnMut(Field<'_>)) {}
+
+    /// Returns the checked command of a row at this machine level. Only the leader calls this.
+    #[doc(hidden)]
+    fn command_of_row(_: &InboxRow, _level: u16) -> Result<Self::Command, Error> {
+        Err(Error::unimplemented("a request through the database"))
+    }
 
     /// Replaces [`StateMachine::snapshot_slice`] while the values are active. The slice stays empty if the snapshot is complete.
     #[doc(hidden)]

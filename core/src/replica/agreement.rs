@@ -21,8 +21,8 @@ impl<M: StateMachine> Replica<M> {
     /// Returns the state hash to send with a message of this kind.
     pub(super) fn reported_hash(&self, kind: MessageType) -> Option<StateHash> {
         let hash = match kind {
-            MessageType::MsgHeartbeat => self.leader_term.as_ref()?.agreed,
-            MessageType::MsgHeartbeatResponse => self.state.checked,
+            MessageType::MsgHeartbeat => self.leading.as_ref()?.agreed,
+            MessageType::MsgHeartbeatResponse => self.group.checked_hash(),
             _ => None,
         };
         hash.map(|(index, hash)| StateHash {
@@ -39,7 +39,7 @@ impl<M: StateMachine> Replica<M> {
         let theirs = (LogIndex(index), hash);
         if kind == MessageType::MsgHeartbeat {
             // A single damaged message must not stop a replica. The leader repeats the hash.
-            match self.state.checked {
+            match self.group.checked_hash() {
                 Some((at, ours)) if at == theirs.0 && ours != theirs.1 => {
                     self.diverging_heartbeats += 1;
                     if self.diverging_heartbeats >= HEARTBEATS_BEFORE_HALT {
@@ -49,12 +49,12 @@ impl<M: StateMachine> Replica<M> {
                 _ if message.term < self.term() => {}
                 _ => self.diverging_heartbeats = 0,
             }
-        } else if let Some(leader_term) = &mut self.leader_term {
-            leader_term.hashes.insert(from, theirs);
+        } else if let Some(leading) = &mut self.leading {
+            leading.hashes.insert(from, theirs);
             if let Some(agreed) = self.majority_hash() {
                 self.halt_if_diverged(agreed);
-                if let Some(leader_term) = &mut self.leader_term {
-                    leader_term.agreed = Some(agreed);
+                if let Some(leading) = &mut self.leading {
+                    leading.agreed = Some(agreed);
                 }
             }
         }
@@ -62,28 +62,30 @@ impl<M: StateMachine> Replica<M> {
 
     /// Returns the hash that a majority of the voters had at the index of the last hash in the log.
     fn majority_hash(&self) -> Option<Hash> {
-        let (own, leader_term) = (self.state.checked?, self.leader_term.as_ref()?);
+        let (own, leading) = (self.group.checked_hash()?, self.leading.as_ref()?);
         let hash_of = |node: NodeId| {
-            if node == self.config.node {
+            if node == self.group.config.node {
                 return Some(own);
             }
-            leader_term.hashes.get(&node).copied()
+            leading.hashes.get(&node).copied()
         };
-        let hashes = self.members.nodes(Role::votes).filter_map(&hash_of);
-        hashes
-            .filter(|(index, _)| *index == own.0)
-            .find(|hash| self.members.is_quorum(|node| hash_of(node) == Some(*hash)))
+        let hashes = self.group.members.nodes(Role::votes).filter_map(&hash_of);
+        hashes.filter(|(index, _)| *index == own.0).find(|hash| {
+            self.group
+                .members
+                .is_quorum(|node| hash_of(node) == Some(*hash))
+        })
     }
 
     fn halt_if_diverged(&mut self, (index, theirs): Hash) {
         let Some((_, ours)) = self
-            .state
-            .checked
+            .group
+            .checked_hash()
             .filter(|(at, ours)| *at == index && *ours != theirs)
         else {
             return;
         };
-        self.halt(format!(
+        self.group.halt(format!(
             "the state of this replica differs from that of a majority after entry {index} \
              ({ours:016x}, not {theirs:016x}); {REPLACE_NODE}"
         ));

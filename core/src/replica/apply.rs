@@ -1,21 +1,11 @@
-//! Applies committed entries to the state and sends the outcomes to the callers.
-//!
-//! The outcome of a long poll can be that it *found nothing*, like a lease request on an empty queue. The operation then waits
-//! in a queue of `wait_queues.rs`.
+//! Passes the committed entries of raft to the group.
 
-use super::entry::{self, Entry, LoggedOp};
+use super::leader::Leading;
 use super::membership;
-use super::output::Output;
-use super::pending::ReplyTarget;
 use super::replica::Replica;
-use super::replicated_state::Outcome;
-use super::request::{RequestId, Response};
-use super::step::busy;
-use super::wait_queues::{QueuePosition, WaitingOp};
 use super::window::weight;
-use crate::error::{Code, Error};
-use crate::machine::{LeaderState, Op, StateMachine};
-use crate::types::{ClockReading, LogIndex, MonoInstant, Term};
+use crate::machine::StateMachine;
+use crate::types::{ClockReading, LogIndex, Term};
 use raft::eraftpb::{Entry as RaftEntry, EntryType};
 
 impl<M: StateMachine> Replica<M> {
@@ -24,12 +14,12 @@ impl<M: StateMachine> Replica<M> {
             return;
         };
         for entry in committed {
-            self.snapshots.applied_bytes += entry.data.len() as u64;
-            self.snapshots.applied_memory_bytes += weight(&entry);
+            self.group
+                .count_entry(entry.data.len() as u64, weight(&entry));
             if let Err(reason) = self.apply_entry(now, &entry) {
-                return self.halt(reason);
+                return self.group.halt(reason);
             }
-            if self.halted {
+            if self.group.halted {
                 return;
             }
         }
@@ -38,7 +28,7 @@ impl<M: StateMachine> Replica<M> {
 
     /// Lifts the vote restriction once the replica has applied an entry of the term in which it started, or of a later term.
     pub(super) fn check_vote_restriction(&mut self) {
-        let applied = self.state.term;
+        let applied = self.group.applied_term();
         if self
             .vote_restriction
             .as_ref()
@@ -52,181 +42,21 @@ impl<M: StateMachine> Replica<M> {
 
     fn apply_entry(&mut self, now: ClockReading, entry: &RaftEntry) -> Result<(), String> {
         let (index, term) = (LogIndex(entry.index), Term(entry.term));
-        let known = self.pending.applying(entry.index, entry.term);
-        if !known.superseded.is_empty() {
-            let error = Error::new(
-                Code::NoQuorum,
-                "a newer leader replaced the log entry of this operation, which was not executed; retry it",
-            );
-            for waiter in known.superseded {
-                self.fail(&waiter, &error);
-            }
-        }
         if entry.get_entry_type() != EntryType::EntryNormal {
-            self.state.apply_empty(index, term);
+            self.group.apply_empty(index, term);
             return self.apply_members(now, membership::decode(entry.index, &entry.data)?);
         }
-        if entry.data.is_empty() {
-            self.state.apply_empty(index, term);
-            if self.elected == Some((entry.term, entry.index)) {
-                self.begin_leader_term(now, entry.term);
-            }
-            return Ok(());
+        if !entry.data.is_empty() {
+            return self
+                .group
+                .apply(now, index, term, &entry.data, &[])
+                .map(drop);
         }
-        self.state.machine.set_counting(known.entry.is_some());
-        let decoded = match known.entry {
-            Some(entry) => entry,
-            None => self.decode(entry)?,
-        };
-        self.check_entry_level(index, decoded.header.level)?;
-        self.entry_bytes.record(entry.data.len() as f64);
-        self.entry_operations.record(decoded.ops.len() as f64);
-        let mut events = Vec::new();
-        let mut outcomes = std::mem::take(&mut self.outcomes);
-        self.state
-            .apply(index, term, decoded, &mut events, &mut outcomes);
-        // Outcomes come first, so that an operation that found nothing is back in its wait queue when a later event of the same
-        // entry wakes that queue.
-        for (waiter, outcome) in known.waiters.into_iter().zip(outcomes.drain(..)) {
-            self.deliver_outcome(now, waiter, outcome);
+        self.group.apply_empty(index, term);
+        if self.elected == Some((entry.term, entry.index)) {
+            self.leading = Some(Leading::default());
+            self.group.begin_leader_term(now, entry.term);
         }
-        for event in &events {
-            self.handle_event(event);
-        }
-        self.wake_watches(now);
-        if !events.is_empty() {
-            self.out.push(Output::Events(events));
-        }
-        self.outcomes = outcomes;
-        self.outcomes.clear();
         Ok(())
     }
-
-    fn decode(&self, entry: &RaftEntry) -> Result<Entry<M::Command>, String> {
-        entry::decode(&entry.data).map_err(|error| {
-            format!(
-                "entry {} of term {} cannot be read: {error}",
-                entry.index, entry.term
-            )
-        })
-    }
-
-    /// Passes an event to the leader state, and wakes the operations that wait for it. Does nothing on a follower.
-    fn handle_event(&mut self, event: &M::Event) {
-        if let Some(leader_term) = &mut self.leader_term {
-            let now = self.loop_clock.reading();
-            leader_term
-                .leader_state
-                .event_applied(&self.state.machine, event, now);
-            if let Some(object) = M::signaled_object(event) {
-                self.wait_queues.wake(object);
-            }
-            if let Some(class) = M::signaled_class(event) {
-                self.wait_queues.wake_class(class);
-            }
-        }
-    }
-
-    /// Sends the outcome of an operation to its caller.
-    fn deliver_outcome(&mut self, now: ClockReading, waiter: ReplyTarget, outcome: Outcome<M>) {
-        match (waiter, outcome) {
-            (ReplyTarget::Own, _) => {}
-            (ReplyTarget::Caller(id), Outcome::Response(result)) => self.respond(id, result),
-            (ReplyTarget::Waiting { id, position, .. }, Outcome::Response(result)) => {
-                self.wait_queues.found(id, position.as_ref());
-                self.respond(id, result);
-            }
-            (ReplyTarget::Caller(id), Outcome::Placeholders(it)) => {
-                self.respond_with_values(id, it);
-            }
-            (ReplyTarget::Waiting { id, position, .. }, Outcome::Placeholders(response)) => {
-                self.wait_queues.found(id, position.as_ref());
-                self.respond_with_values(id, response);
-            }
-            (
-                ReplyTarget::Waiting {
-                    id,
-                    until,
-                    position,
-                },
-                Outcome::Waits(op),
-            ) => {
-                self.return_to_queue(now, id, op, until, position);
-            }
-            (ReplyTarget::Caller(id) | ReplyTarget::Waiting { id, .. }, _) => {
-                unreachable!(
-                    "request {id:?} was logged as another kind of operation than it waits for"
-                )
-            }
-        }
-    }
-
-    /// Returns an operation that found nothing to its old position in its wait queue, if it may wait longer.
-    fn return_to_queue(
-        &mut self,
-        now: ClockReading,
-        id: RequestId,
-        op: Op<M::Command>,
-        until: MonoInstant,
-        position: Option<QueuePosition>,
-    ) {
-        let wanted = self.wait_queues.found_nothing(id, position.as_ref());
-        if self.leader_term.is_none() {
-            let error = self.no_quorum();
-            return self.respond(id, Err(error));
-        }
-        if !wanted || until <= now.mono {
-            return self.respond(id, Ok(found_nothing(&op)));
-        }
-        match self.state.machine.wait_key(&op.command) {
-            Some(_) if position.is_none() && self.wait_queues.is_full() => {
-                self.respond(id, Err(busy("too many callers are waiting for work")));
-            }
-            Some(key) => self
-                .wait_queues
-                .add(key, WaitingOp { id, op, until }, position),
-            None => self.enqueue(
-                LoggedOp::new(op, true),
-                ReplyTarget::Waiting {
-                    id,
-                    until,
-                    position,
-                },
-            ),
-        }
-    }
-
-    /// Proposes the waiting operations that may now find something.
-    pub(super) fn propose_woken_ops(&mut self) {
-        let mut wait_queues = std::mem::take(&mut self.wait_queues);
-        let (machine, pending, config) = (&self.state.machine, &mut self.pending, &self.config);
-        let mut refused = Vec::new();
-        wait_queues.take_woken(
-            |command| machine.wait_key(command),
-            |WaitingOp { id, op, until }, position| {
-                let waiter = ReplyTarget::Waiting {
-                    id,
-                    until,
-                    position: Some(position),
-                };
-                refused.extend(pending.push(config, LoggedOp::new(op, true), waiter).err());
-            },
-        );
-        self.wait_queues = wait_queues;
-        refused
-            .iter()
-            .for_each(|waiter| self.reject_too_large(waiter));
-    }
-
-    /// Replies to the operations whose wait has timed out.
-    pub(super) fn expire_waiting(&mut self, now: ClockReading) {
-        for WaitingOp { id, op, .. } in self.wait_queues.take_expired(now.mono) {
-            self.respond(id, Ok(found_nothing(&op)));
-        }
-    }
-}
-
-/// Returns the response to a command whose wait has timed out.
-fn found_nothing<M: StateMachine>(op: &Op<M::Command>) -> Response<M> {
-    Response::Executed(M::wait_timeout_reply(&op.command), false)
 }

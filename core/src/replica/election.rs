@@ -48,6 +48,37 @@ impl ElectionTimeout {
     }
 }
 
+/// Lengthens the timeout while elections fail. An election needs two writes in a row, so with a fixed timeout, slow disks would
+/// never elect a leader. A node without a majority stays in its term because of pre-vote, and does not back off.
+#[derive(Debug, Default)]
+pub(super) struct Backoff {
+    term: u64,
+    terms_without_leader: u32,
+}
+
+impl Backoff {
+    /// The number of elections that keep the normal timeout, so that a split vote does not delay a failover.
+    const NORMAL_TERMS: u32 = 2;
+    /// The limit on the lower end of a lengthened timeout, which is 2.4 s.
+    const TICKS_MAX: usize = 48;
+
+    pub(super) fn observe(&mut self, term: u64, has_leader: bool) {
+        if has_leader {
+            self.terms_without_leader = 0;
+        } else if term != self.term {
+            self.terms_without_leader = self.terms_without_leader.saturating_add(1);
+        }
+        self.term = term;
+    }
+
+    /// Returns the factor by which `timeout` is lengthened.
+    pub(super) fn factor(&self, timeout: ElectionTimeout) -> u64 {
+        let doublings = self.terms_without_leader.saturating_sub(Self::NORMAL_TERMS);
+        let factor_max = (Self::TICKS_MAX / timeout.ticks_min).max(1);
+        2_u64.saturating_pow(doublings).min(factor_max as u64)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

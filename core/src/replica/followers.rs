@@ -1,16 +1,13 @@
 //! A leader's view of its followers: which are active, how far they are behind, and which entries they still need.
 //!
-//! Each peer regularly sends a *report* about itself (`PeerReport`), and is *active* while its last report is recent. The *lag*
-//! of a member is the time since the commit of the oldest entry that the member has not stored.
+//! The *lag* of a member is the time since the commit of the oldest entry that the member has not stored.
 
-use super::election::ElectionTimeout;
-use super::input::PeerReport;
 use super::replica::Replica;
 use crate::machine::StateMachine;
 use crate::types::{ClockReading, LogIndex, MonoInstant, NodeId};
 use raft::ProgressState;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The limit on the lag of a member that has caught up. If such a member were needed for a majority, it would delay a commit by
@@ -23,9 +20,6 @@ const AVAILABLE_LAG_MAX: Duration = Duration::from_millis(500);
 
 /// The limit on the recorded commit times. At one for each tick, they cover a minute.
 const COMMIT_TIMES_MAX: usize = 1_200;
-
-/// The last report of each peer and the time of its arrival.
-pub(super) type PeerReports = BTreeMap<NodeId, (MonoInstant, PeerReport)>;
 
 /// The progress of the replication to one member, as the leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,29 +61,7 @@ impl CommitTimes {
     }
 }
 
-/// Whether a peer whose last report arrived at `at` is active. Raft's own flag is unsuitable, because each quorum check clears
-/// it until the next response to a heartbeat.
-fn is_recent(at: MonoInstant, now: ClockReading, timeout: ElectionTimeout) -> bool {
-    now.mono.saturating_duration_since(at) <= timeout.max()
-}
-
 impl<M: StateMachine> Replica<M> {
-    /// Whether `node` is this replica, or has sent a report within the longest election timeout.
-    pub(super) fn is_active(&self, node: NodeId, now: ClockReading) -> bool {
-        let report = self.reports.get(&node);
-        node == self.config.node
-            || report.is_some_and(|(at, _)| is_recent(*at, now, self.election_timeout))
-    }
-
-    /// Forgets the machine levels of inactive peers, which may return with another build.
-    pub(super) fn forget_levels(&mut self, now: ClockReading) {
-        for (at, report) in self.reports.values_mut() {
-            if !is_recent(*at, now, self.election_timeout) {
-                report.level = 0;
-            }
-        }
-    }
-
     /// Returns the last entry that a member has acknowledged to this leader.
     pub(super) fn matched(&self, node: NodeId) -> u64 {
         self.raw
@@ -100,23 +72,26 @@ impl<M: StateMachine> Replica<M> {
     }
 
     pub(super) fn record_commit_time(&mut self, now: ClockReading) {
-        let stored = self.members.nodes(|_| true).map(|node| self.matched(node));
+        let stored = self
+            .group
+            .members
+            .nodes(|_| true)
+            .map(|node| self.matched(node));
         let (stored, commit) = (stored.min().unwrap_or(0), self.raw.raft.raft_log.committed);
-        if let Some(leader_term) = &mut self.leader_term {
-            leader_term.commit_times.record(commit, stored, now.mono);
+        if let Some(leading) = &mut self.leading {
+            leading.commit_times.record(commit, stored, now.mono);
         }
     }
 
     fn lag(&self, node: NodeId, now: ClockReading) -> Duration {
-        let leader_term = self.leader_term.as_ref();
-        leader_term.map_or(Duration::MAX, |it| {
+        self.leading.as_ref().map_or(Duration::MAX, |it| {
             it.commit_times.lag(self.matched(node), now.mono)
         })
     }
 
     /// Whether this leader has waited in vain for a message of a member, for twice the longest election timeout.
     pub(super) fn is_silent(&self, node: NodeId, now: ClockReading) -> bool {
-        let report = self.reports.get(&node);
+        let report = self.group.reports.get(&node);
         let contact = report.map(|(at, _)| now.mono.saturating_duration_since(*at));
         // A new leader has no recent reports of the other followers. Their lag is then the time since its election.
         let lag = Some(self.lag(node, now)).filter(|lag| !lag.is_zero());
@@ -126,19 +101,19 @@ impl<M: StateMachine> Replica<M> {
             (Some(contact), None) if has_entries => contact,
             (_, lag) => lag.unwrap_or_default(),
         };
-        node != self.config.node && silence > self.election_timeout.max() * 2
+        node != self.group.config.node && silence > self.election_timeout.max() * 2
     }
 
     /// Whether a member is active, and its lag is small enough to rely on it for a majority.
     pub(super) fn is_available(&self, node: NodeId, now: ClockReading) -> bool {
-        self.is_active(node, now) && self.lag(node, now) <= AVAILABLE_LAG_MAX
+        self.group.is_active(node, now) && self.lag(node, now) <= AVAILABLE_LAG_MAX
     }
 
     /// Whether a member is active, has the current configuration and an entry of this term, and keeps up with the log.
     pub(super) fn has_caught_up(&self, node: NodeId, now: ClockReading) -> bool {
         let opening = self.elected.map_or(u64::MAX, |(_, index)| index);
-        self.is_active(node, now)
-            && self.matched(node) >= opening.max(self.members.index.0)
+        self.group.is_active(node, now)
+            && self.matched(node) >= opening.max(self.group.members.index.0)
             && self.lag(node, now) <= CAUGHT_UP_LAG_MAX
     }
 
@@ -149,12 +124,12 @@ impl<M: StateMachine> Replica<M> {
             node,
             matched: LogIndex(self.matched(node)),
             lag_ms: ms(self.lag(node, now)),
-            last_contact_ms: match self.reports.get(&node) {
+            last_contact_ms: match self.group.reports.get(&node) {
                 Some((at, _)) => Some(ms(now.mono.saturating_duration_since(*at))),
-                None => (node == self.config.node).then_some(0),
+                None => (node == self.group.config.node).then_some(0),
             },
         };
-        self.members.nodes(|_| true).map(progress).collect()
+        self.group.members.nodes(|_| true).map(progress).collect()
     }
 
     /// Returns the index after which active followers still need entries of the log, or its last index if they need
@@ -164,9 +139,10 @@ impl<M: StateMachine> Replica<M> {
         if !self.is_leader() {
             return last;
         }
-        self.members
-            .others(self.config.node)
-            .filter(|node| self.is_active(*node, now))
+        self.group
+            .members
+            .others(self.group.config.node)
+            .filter(|node| self.group.is_active(*node, now))
             .filter_map(|node| self.raw.raft.prs().get(node.0))
             .map(|peer| match peer.state {
                 ProgressState::Snapshot => peer.pending_snapshot,

@@ -1,9 +1,9 @@
 //! The inputs of a replica.
 
+use super::group::RestoredState;
 use super::members::Members;
 use super::output::SnapshotMeta;
 use super::request::{Request, RequestId};
-use super::snapshot::RestoredState;
 use crate::machine::StateMachine;
 use crate::types::{MonoInstant, NodeId};
 use quorate_proto::peer::RaftMessage;

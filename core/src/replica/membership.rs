@@ -1,11 +1,11 @@
 //! Proposes and applies the entries that change the members. `members.rs` describes their steps.
 
 use super::change::Change;
+use super::group::busy;
 use super::members::{Bug, Members, Role};
 use super::output::Output;
 use super::replica::Replica;
 use super::request::{RequestId, Response};
-use super::step::busy;
 use super::wire;
 use crate::codec;
 use crate::error::{Code, Error};
@@ -34,13 +34,14 @@ impl<M: StateMachine> Replica<M> {
         id: RequestId,
         change: &Change,
     ) -> Result<(), Error> {
-        let mut next = self.members.begin(change)?;
+        let mut next = self.group.members.begin(change)?;
         if self.raw.raft.has_pending_conf() {
-            return Err(self.members.change_in_progress());
+            return Err(self.group.members.change_in_progress());
         }
         self.check_availability(now, change, &next)?;
         if change.dry_run {
-            self.respond(id, Ok(Response::Changed(next.completed())));
+            self.group
+                .respond(id, Ok(Response::Changed(next.completed())));
             return Ok(());
         }
         if self.may_step(now, &next) {
@@ -60,7 +61,7 @@ impl<M: StateMachine> Replica<M> {
         change: &Change,
         next: &Members,
     ) -> Result<(), Error> {
-        let is_learner = |node: &&NodeId| !self.members.has_role(**node, Role::votes);
+        let is_learner = |node: &&NodeId| !self.group.members.has_role(**node, Role::votes);
         let mut promoted = change.promote.iter().filter(is_learner);
         if let Some(node) = promoted.find(|node| !self.has_caught_up(**node, now)) {
             return Err(Error::invalid(format!(
@@ -68,11 +69,12 @@ impl<M: StateMachine> Replica<M> {
             )));
         }
         // A node that this change adds counts as available. `may_step` later waits until it has caught up.
-        let is_available = |node| self.members.get(node).is_none() || self.is_available(node, now);
+        let is_available =
+            |node| self.group.members.get(node).is_none() || self.is_available(node, now);
         if change
             .remove
             .iter()
-            .all(|node| !self.members.has_role(*node, Role::votes))
+            .all(|node| !self.group.members.has_role(*node, Role::votes))
             || next.is_majority(Role::will_vote, is_available)
         {
             return Ok(());
@@ -99,18 +101,19 @@ impl<M: StateMachine> Replica<M> {
 
     /// Proposes the next step of a change in progress. A leader that is being removed transfers its leadership instead.
     pub(super) fn continue_membership_change(&mut self, now: ClockReading) {
-        if !self.members.is_changing() || self.raw.raft.has_pending_conf() {
+        if !self.group.members.is_changing() || self.raw.raft.has_pending_conf() {
             return;
         }
         if self
+            .group
             .members
-            .has_role(self.config.node, |role| role == Role::Outgoing)
+            .has_role(self.group.config.node, |role| role == Role::Outgoing)
         {
             self.transfer.get_or_insert_default();
-        } else if self.may_step(now, &self.members)
+        } else if self.may_step(now, &self.group.members)
             || planted::is_active(Bug::PromotionBeforeCatchUp)
         {
-            let mut next = self.members.clone();
+            let mut next = self.group.members.clone();
             next.step();
             self.propose_members(next);
         }
@@ -136,13 +139,13 @@ impl<M: StateMachine> Replica<M> {
         now: ClockReading,
         members: Members,
     ) -> Result<(), String> {
-        if members.index <= self.members.index {
+        if members.index <= self.group.members.index {
             // This node has joined with a later configuration, and replays the log from before that.
             return Ok(());
         }
         // If raft has accepted a snapshot, it already uses the members of that snapshot.
         if self.raw.snap().is_none() {
-            for change in wire::conf_changes(&self.members, &members) {
+            for change in wire::conf_changes(&self.group.members, &members) {
                 let applied = self.raw.apply_conf_change(&change);
                 applied.map_err(|error| {
                     format!(
@@ -153,9 +156,10 @@ impl<M: StateMachine> Replica<M> {
             }
         }
         if let Some(id) = self.change_request.take() {
-            self.respond(id, Ok(Response::Changed(members.clone())));
+            self.group
+                .respond(id, Ok(Response::Changed(members.clone())));
         }
-        self.members = members.clone();
+        self.group.members = members.clone();
         self.learn_members(members);
         if self.is_leader() && !self.raw.raft.promotable() {
             // This node was elected while its own demotion was in its log.
@@ -167,7 +171,9 @@ impl<M: StateMachine> Replica<M> {
     /// Records a committed configuration if it is the newest known one.
     pub(super) fn learn_members(&mut self, members: Members) {
         if members.index > self.newest_members.index && members.is_valid() {
-            self.reports.retain(|node, _| members.get(*node).is_some());
+            self.group
+                .reports
+                .retain(|node, _| members.get(*node).is_some());
             self.newest_members = members;
             self.announce_members();
         }
@@ -175,11 +181,13 @@ impl<M: StateMachine> Replica<M> {
 
     /// Outputs the newest configuration, and stops the replica if this node is no longer a member.
     pub(super) fn announce_members(&mut self) {
-        self.out.push(Output::Members(self.newest_members.clone()));
-        if self.newest_members.get(self.config.node).is_none()
+        self.group
+            .out
+            .push(Output::Members(self.newest_members.clone()));
+        if self.newest_members.get(self.group.config.node).is_none()
             && !planted::is_active(Bug::RemovedNodeVotes)
         {
-            self.halted = true;
+            self.group.halted = true;
         }
     }
 
@@ -187,7 +195,8 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn abandon_membership_change(&mut self) {
         if let Some(id) = self.change_request.take() {
             let detail = "the leader changed before the change was confirmed; `quorate cluster status` shows whether it has begun";
-            self.respond(id, Err(Error::new(Code::OutcomeUnknown, detail)));
+            self.group
+                .respond(id, Err(Error::new(Code::OutcomeUnknown, detail)));
         }
     }
 
@@ -199,22 +208,23 @@ impl<M: StateMachine> Replica<M> {
         message: &RaftMessage,
     ) {
         let is_old = || {
-            self.members
+            self.group
+                .members
                 .has_role(from, |role| matches!(role, Role::Outgoing | Role::Leaving))
         };
         match kind {
             MessageType::MsgRequestVoteResponse
                 if planted::is_active(Bug::OutgoingVoteDecides) && is_old() =>
             {
-                for node in self.members.nodes(Role::votes) {
+                for node in self.group.members.nodes(Role::votes) {
                     self.raw.raft.mut_prs().record_vote(node.0, !message.reject);
                 }
             }
             MessageType::MsgHeartbeatResponse
                 if planted::is_active(Bug::RoundOfOldMembers) && is_old() =>
             {
-                self.reads
-                    .confirm(&message.context, self.raw.raft.raft_log.committed);
+                self.group
+                    .confirm_round(&message.context, self.raw.raft.raft_log.committed);
             }
             _ => {}
         }

@@ -5,76 +5,63 @@
 //! of the clocks, and every effect leaves as an [`Output`]. Equal inputs lead to equal outputs. `crate::node` and the
 //! simulator perform the effects.
 //!
-//! - `replica.rs`: the struct [`Replica`]; `step.rs` accepts its inputs, `turn.rs` produces the outputs, and `apply.rs`
-//!   applies entries; `request.rs`: requests and responses
-//! - `leader.rs`: the state and the work of a leader; `followers.rs`: its view of the followers; `transfer.rs`: the
-//!   choice of its successor
+//! - `group/`: the state and the requests, which do not depend on Raft; `request.rs`: requests and responses
+//! - `replica.rs`: the struct [`Replica`]; `step.rs` accepts its inputs, `turn.rs` produces the outputs, and `apply.rs` passes
+//!   entries to the group
+//! - `leader.rs`: the work of a leader; `followers.rs`: its view of the followers; `transfer.rs`: the choice of its successor
 //! - `members.rs`: the members and the steps of a change; `change.rs`: its validation; `membership.rs`: its entries
-//! - `replicated_state.rs`: the state that all replicas share, a pure function of the log; `dedupe.rs`, `keys.rs`: its stored
-//!   responses
-//! - `pending.rs`, `wait_queues.rs`, `reads.rs`, `watches.rs`: waiting requests; `pending_writes.rs`: writes in progress;
-//!   `window.rs`: the log in memory
-//! - `entry.rs`: the payload of an entry; `log_time.rs`: its time; `snapshot.rs`: creates and installs snapshots
-//! - `memory.rs`, `space.rs`: the limits of memory and disks; `values.rs`: the data outside the rows
-//! - `vote_restriction.rs`: withholds votes after damage; `agreement.rs`: detects diverged replicas; `levels.rs`: machine levels
-//! - `restore.rs`: the first state of a cluster that is restored from another one
+//! - `pending_writes.rs`: writes in progress; `window.rs`: the log in memory; `snapshots.rs`: shortens or replaces it
+//! - `vote_restriction.rs`: withholds votes after damage; `agreement.rs`: detects diverged replicas
 //! - `wire.rs`: conversions to and from raft's types
+//! - `store/`: a replica whose log is in a database instead; `engine.rs`: either kind of replica
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 mod agreement;
 mod apply;
 mod change;
 mod config;
-mod dedupe;
 mod election;
-mod entry;
+mod engine;
 mod followers;
-mod full_keys;
+mod group;
 mod input;
-mod keys;
 mod leader;
-mod levels;
-mod log_time;
 mod members;
 mod membership;
-mod memory;
 mod output;
-mod pending;
 mod pending_writes;
 mod pods;
-mod reads;
 #[allow(
     clippy::module_inception,
     reason = "the type Replica is what this module is about"
 )]
 mod replica;
-mod replicated_state;
 mod request;
-mod restore;
-mod snapshot;
-mod space;
+mod snapshots;
 mod status;
 mod step;
+#[doc(hidden)]
+pub mod store;
 #[cfg(test)]
 pub(crate) mod tests;
 mod transfer;
 mod turn;
-mod values;
 mod vote_restriction;
-mod wait_queues;
-mod watches;
 mod window;
 mod wire;
 
 pub use change::Change;
 pub use config::{Boot, Config};
-pub use dedupe::{KEY_KEPT_MS, STREAM_IDLE_MS};
 pub(crate) use election::ELECTION_TIMEOUT;
 pub use election::TICK;
-pub use entry::Control;
+#[doc(hidden)]
+pub use engine::Engine;
 pub use followers::Progress;
+pub(crate) use group::LEVEL_FIRST;
+pub use group::{Control, KEY_KEPT_MS, RestoredState, STREAM_IDLE_MS, SnapshotRestore};
+#[doc(hidden)]
+pub use group::{Group, Medium, Space, Unloaded};
 pub use input::{Input, PeerReport};
-pub(crate) use levels::LEVEL_FIRST;
 pub use members::{Bug as MembersBug, Member, Members, Role};
 pub use output::{HardState, LogEntry, LogWrite, Output, SnapshotJob, SnapshotMeta, Status};
 #[doc(hidden)]
@@ -82,15 +69,6 @@ pub use pods::Bug as PodsBug;
 pub(crate) use pods::is_surplus;
 pub use replica::Replica;
 pub use request::{Request, RequestId, Response};
-pub use snapshot::{RestoredState, SnapshotRestore};
-#[doc(hidden)]
-pub use space::Space;
 pub(crate) use transfer::is_much_slower;
-#[doc(hidden)]
-pub use values::{Medium, Unloaded};
 pub use wire::meta_of as snapshot_meta;
 pub(crate) use wire::{id_from_wire, id_to_wire};
-
-/// The limit on entries of the leader that are committed but not applied. At the limit, the leader proposes no more,
-/// because its own disk is slower than those of the majority.
-const APPLY_LAG_MAX: usize = 8;

@@ -95,6 +95,11 @@ impl PendingWrites {
         self.times.clear();
     }
 
+    /// Returns the duration of the last write, or zero if there was none.
+    pub(super) fn last_write_time(&self) -> Duration {
+        self.times.back().copied().unwrap_or_default()
+    }
+
     /// Returns the median duration of the last writes, or zero if there were too few.
     pub(super) fn write_time(&self) -> Duration {
         if self.times.len() < WRITE_TIMES {

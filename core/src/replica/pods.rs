@@ -35,10 +35,10 @@ impl<M: StateMachine> Replica<M> {
         replicas: u64,
         waiting: &[Member],
     ) -> Option<Change> {
-        if self.leader_term.is_none() || self.raw.raft.has_pending_conf() {
+        if self.leading.is_none() || self.raw.raft.has_pending_conf() {
             return None;
         }
-        let (members, all) = (&self.members, || self.members.all.iter());
+        let (members, all) = (&self.group.members, || self.group.members.all.iter());
         let is_new =
             |new: &&Member| new.number.0 <= replicas && all().all(|it| it.disk != new.disk);
         let successor = |old: &Member| {

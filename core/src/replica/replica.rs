@@ -5,29 +5,18 @@
 //! from it (see `vote_restriction.rs`).
 
 use super::config::{Boot, Config};
-use super::election::{ELECTION_TIMEOUT, ElectionTimeout};
-use super::entry::LoggedOp;
-use super::followers::PeerReports;
-use super::leader::LeaderTerm;
+use super::election::{Backoff, ELECTION_TIMEOUT, ElectionTimeout};
+use super::group::{Group, RestoredState, Space};
+use super::leader::Leading;
 use super::members::{Members, Role};
 use super::membership;
-use super::output::{HardState, LogEntry, Output, SnapshotMeta, Status};
-use super::pending::{ProposalQueue, ReplyTarget};
+use super::output::{HardState, LogEntry, SnapshotMeta, Status};
 use super::pending_writes::PendingWrites;
-use super::reads::Reads;
-use super::replicated_state::{Outcome, ReplicatedState};
-use super::request::{RequestId, Response};
-use super::snapshot::{RestoredState, Snapshots};
-use super::values::Storage;
+use super::request::RequestId;
 use super::vote_restriction::VoteRestriction;
-use super::wait_queues::WaitQueues;
-use super::watches::Watches;
 use super::window::Window;
 use super::wire;
-use crate::error::{Code, Error};
-use crate::lease::LoopClock;
 use crate::machine::StateMachine;
-use crate::metrics::{Distribution, catalog};
 use crate::standalone::REPLACE_NODE;
 use crate::types::{ClockReading, LogIndex, MonoInstant, NodeId};
 use raft::eraftpb::ConfState;
@@ -45,13 +34,11 @@ const UNCOMMITTED_BYTES_MAX: u64 = 16 << 20;
 /// One replica of one group. [`Replica::step`] accepts any number of inputs. [`Replica::turn`] then does the work and
 /// returns the outputs.
 pub struct Replica<M: StateMachine> {
-    pub(super) config: Config,
+    /// The state and the requests. Its members are the configuration that raft uses, which is that of the applied entries.
+    pub(super) group: Group<M>,
     pub(super) election_timeout: ElectionTimeout,
     /// The instance of raft-rs, which owns the log in memory.
     pub(super) raw: RawNode<Window>,
-    pub(super) state: ReplicatedState<M>,
-    /// The configuration that raft uses, which is that of the applied entries.
-    pub(super) members: Members,
     /// The newest configuration that is known to be committed. It determines which nodes may send messages.
     pub(super) newest_members: Members,
     /// The request for a membership change that this leader has proposed and not yet applied.
@@ -65,19 +52,13 @@ pub struct Replica<M: StateMachine> {
     pub(super) vote_restriction: Option<VoteRestriction>,
     /// Whether the log tail is no longer suspect, but this is not recorded on disk yet.
     pub(super) clears_suspect_tail: bool,
-    pub(super) pending: ProposalQueue<M::Command>,
-    pub(super) wait_queues: WaitQueues<M::Command>,
-    pub(super) watches: Watches<M::Query>,
-    pub(super) reads: Reads<M>,
     /// The term that this replica leads, and the index of the empty entry that raft appended at the start of that term.
     pub(super) elected: Option<(u64, u64)>,
-    /// The state of the term, which exists while the replica leads and has applied the entry in `elected`.
-    pub(super) leader_term: Option<LeaderTerm<M>>,
-    pub(super) reports: PeerReports,
-    /// The machine level whose activation this leader has proposed, or zero.
-    pub(super) pending_level: u16,
+    /// The view of the followers, which exists while the replica leads and has applied the entry in `elected`.
+    pub(super) leading: Option<Leading>,
     /// The number of elections that this replica has started. It varies the election timeout from one attempt to the next.
     pub(super) campaigns: u64,
+    pub(super) backoff: Backoff,
     pub(super) ticks: u64,
     /// The term of the last known leader, and the commit index in its first message. A follower reports that it can serve only
     /// after it has applied the log up to that index.
@@ -88,34 +69,23 @@ pub struct Replica<M: StateMachine> {
     pub(super) suspected_loss: Option<(u32, VoteRestriction)>,
     /// The number of consecutive heartbeats whose state hash differs from that of this replica.
     pub(super) diverging_heartbeats: u32,
-    /// Whether the disk is nearly full.
-    pub(super) disk_nearly_full: bool,
     /// Whether a write takes too long. The replica then starts no elections.
     pub(super) disk_stuck: bool,
     /// The followers that were already asked to take over the leadership. It is `Some` while this node must stop leading.
     pub(super) transfer: Option<Vec<NodeId>>,
-    pub(super) snapshots: Snapshots<M>,
-    pub(super) storage: Storage<M>,
-    /// The clock for the timers of leases and writes. It pauses while the event loop is stalled, and is unrelated to the log time.
-    pub(super) loop_clock: LoopClock,
+    /// The restored snapshot of the leader, which is installed when raft accepts it.
+    pub(super) incoming: Option<RestoredState<M>>,
     pub(super) status: Option<Status>,
-    /// The sizes of the applied entries, for metrics.
-    pub(super) entry_bytes: Distribution,
-    pub(super) entry_operations: Distribution,
-    pub(super) out: Vec<Output<M>>,
-    /// A buffer that is reused for the outcomes of each entry. It is empty between entries.
-    pub(super) outcomes: Vec<Outcome<M>>,
     /// Committed entries that are applied before raft's next ready state is processed.
     pub(super) unapplied: Vec<raft::eraftpb::Entry>,
     /// Whether the last call of `turn` left work undone.
     pub(super) has_work_left: bool,
-    pub(super) halted: bool,
 }
 
 impl<M: StateMachine> fmt::Debug for Replica<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Replica")
-            .field("node", &self.config.node)
+            .field("node", &self.group.config.node)
             .field("status", &self.status)
             .finish_non_exhaustive()
     }
@@ -150,20 +120,11 @@ impl<M: StateMachine> Replica<M> {
             entries,
             suspect_tail,
         } = boot;
-        let (snapshot, state) = match snapshot {
-            Some(RestoredState { meta, state }) => (Some(meta), state),
-            None => (None, ReplicatedState::new()),
-        };
-        let members = snapshot
-            .as_ref()
-            .map_or(members, |meta| meta.members.clone());
-        let known = config.level.unwrap_or(M::LEVEL);
-        if state.level > known {
-            return Err(format!(
-                "the state is at machine level {} and this version knows {known}; run the version that wrote it or a newer one",
-                state.level
-            ));
-        }
+        let stored = snapshot.as_ref().map(|it| it.meta().clone());
+        let members = stored.as_ref().map_or(members, |meta| meta.members.clone());
+        let contact_max = election_timeout.max();
+        let group = Group::new(config, members, snapshot, contact_max, now)?;
+        let (config, members) = (&group.config, &group.members);
         if !members.is_valid() {
             return Err(inconsistent(
                 "a node is a member twice, or there is no voter",
@@ -175,7 +136,7 @@ impl<M: StateMachine> Replica<M> {
                 config.node
             ));
         }
-        let newest = newest_members(&members, &entries, hard_state.commit)?;
+        let newest = newest_members(members, &entries, hard_state.commit)?;
         if suspect_tail && newest.nodes(Role::votes).eq([config.node]) {
             return Err(
                 "the end of the log is damaged: acknowledged entries may be missing, and no other node has a copy. To continue \
@@ -184,18 +145,13 @@ impl<M: StateMachine> Replica<M> {
                     .to_owned(),
             );
         }
-        let conf = wire::conf_state_of(&members);
-        let (window, hard_state) = window_of(hard_state, conf, entries, snapshot)?;
-        let raw = raw_node(&config, election_timeout, state.index, window)?;
-        let reads = Reads::new(config.node, config.boot_nonce);
+        let conf = wire::conf_state_of(members);
+        let (window, hard_state) = window_of(hard_state, conf, entries, stored)?;
+        let raw = raw_node(config, election_timeout, group.applied(), window)?;
         let mut replica = Self {
-            snapshots: Snapshots::default(),
-            storage: Storage::default(),
-            config,
+            group,
             election_timeout,
             raw,
-            state,
-            members,
             newest_members: newest,
             change_request: None,
             pending_writes: PendingWrites::default(),
@@ -203,37 +159,27 @@ impl<M: StateMachine> Replica<M> {
             term_vote_ticket: 0,
             vote_restriction: suspect_tail.then(|| VoteRestriction::new(hard_state.term)),
             clears_suspect_tail: false,
-            pending: ProposalQueue::default(),
-            wait_queues: WaitQueues::default(),
-            watches: Watches::default(),
-            reads,
             elected: None,
-            leader_term: None,
-            reports: PeerReports::new(),
-            pending_level: 0,
+            leading: None,
             campaigns: 0,
+            backoff: Backoff::default(),
             ticks: 0,
             catch_up_target: None,
             suspected_loss: None,
             diverging_heartbeats: 0,
-            disk_nearly_full: false,
             disk_stuck: false,
             transfer: None,
-            loop_clock: LoopClock::new(now.mono),
+            incoming: None,
             status: None,
-            entry_bytes: Distribution::new(catalog::ENTRY_BYTES),
-            entry_operations: Distribution::new(catalog::ENTRY_OPERATIONS),
-            out: Vec::new(),
-            outcomes: Vec::new(),
             unapplied: Vec::new(),
             has_work_left: true,
-            halted: false,
         };
+        replica.measure_log();
         replica.announce_members();
         if replica
             .newest_members
             .nodes(Role::votes)
-            .eq([replica.config.node])
+            .eq([replica.group.config.node])
             && replica.raw.raft.prs().is_singleton()
         {
             // No other node can lead, so the election starts immediately.
@@ -241,37 +187,26 @@ impl<M: StateMachine> Replica<M> {
             // The result can be ignored, because raft returns errors only for messages from peers.
             let _ = replica.raw.campaign();
         }
+        replica.group.leader = replica.leader();
         Ok(replica)
     }
 
     /// Returns the time at which [`Replica::turn`] should be called next if there is no input, or `now` if there is
     /// work left.
     pub fn next_wake(&self, now: ClockReading) -> Option<MonoInstant> {
-        if self.halted {
+        if self.group.halted {
             return None;
         }
         if self.has_work_left {
             return Some(now.mono);
         }
-        let leader_term = self
-            .leader_term
-            .as_ref()
-            .and_then(|leader_term| self.next_leader_wake(leader_term, now));
-        [
-            self.wait_queues.next_deadline(),
-            self.watches.next_deadline(),
-            self.next_slice(),
-            leader_term,
-        ]
-        .into_iter()
-        .flatten()
-        .min()
+        self.group.next_wake(now)
     }
 
     /// Whether new commands are being collected for the next entry, because the previous entry is not committed yet.
     pub fn is_collecting(&self) -> bool {
-        let newest = self.pending.newest_in_flight();
-        newest.is_some_and(|(index, _)| index > self.raw.raft.raft_log.committed)
+        let newest = self.group.newest_in_flight();
+        newest.is_some_and(|index| index > self.raw.raft.raft_log.committed)
     }
 
     /// Returns the last reported status.
@@ -281,7 +216,7 @@ impl<M: StateMachine> Replica<M> {
 
     /// Returns the configuration of the applied entries, by which the replica counts majorities.
     pub fn members(&self) -> &Members {
-        &self.members
+        &self.group.members
     }
 
     /// Returns the newest configuration that is known to be committed.
@@ -296,12 +231,47 @@ impl<M: StateMachine> Replica<M> {
 
     /// Returns the state machine, for observers in the same thread. Reads of this state are not linearizable.
     pub fn machine(&self) -> &M {
-        &self.state.machine
+        self.group.machine()
     }
 
     /// Returns the last applied index and the hash of the replicated state after it.
     pub fn state_hash(&self) -> (LogIndex, u64) {
-        self.state.hash()
+        self.group.state_hash()
+    }
+
+    /// Returns the approximate memory of the state in bytes, and the size from which the leader rejects new data.
+    pub fn memory_bytes(&self) -> (u64, u64) {
+        self.group.memory_bytes()
+    }
+
+    /// Returns the part of the replica that does not depend on Raft.
+    #[doc(hidden)]
+    pub fn group(&self) -> &Group<M> {
+        &self.group
+    }
+
+    /// Like [`Replica::group`], for the shell's work on values.
+    #[doc(hidden)]
+    pub fn group_mut(&mut self) -> &mut Group<M> {
+        &mut self.group
+    }
+
+    /// Records the space of this node or of another member.
+    #[doc(hidden)]
+    pub fn report_space(&mut self, node: NodeId, space: Space) {
+        if self.newest_members.get(node).is_some() {
+            self.group.report_space(node, space);
+        }
+    }
+
+    /// Passes the size of the log to the group. Must be called after each change of the window.
+    pub(super) fn measure_log(&mut self) {
+        self.group.log_bytes = self.raw.store().bytes();
+    }
+
+    pub(super) fn leader(&self) -> Option<NodeId> {
+        let leader = self.raw.raft.leader_id;
+        (leader != raft::INVALID_ID).then_some(NodeId(leader))
     }
 
     pub(super) fn is_leader(&self) -> bool {
@@ -317,67 +287,6 @@ impl<M: StateMachine> Replica<M> {
         let term = self.term();
         self.raw.raft.become_follower(term, raft::INVALID_ID);
         self.update_leadership(now);
-    }
-
-    /// Stops the replica permanently. `Output::Fatal` with this reason is its last output.
-    pub(super) fn halt(&mut self, reason: String) {
-        if !self.halted {
-            self.halted = true;
-            self.out.push(Output::Fatal(reason));
-        }
-    }
-
-    /// Returns the error for a request to a node that cannot serve it as leader. The request is not executed.
-    pub(super) fn no_quorum(&self) -> Error {
-        let (node, leader) = (self.config.node, self.raw.raft.leader_id);
-        let detail = if self.is_leader() {
-            format!("node {node} was just elected and is not ready; retry the request")
-        } else if leader == 0 {
-            "there is no leader at present; retry the request".to_owned()
-        } else {
-            format!("node {leader} is the leader, not node {node}; retry the request")
-        };
-        Error::new(Code::NoQuorum, detail)
-    }
-
-    pub(super) fn respond(&mut self, id: RequestId, result: Result<Response<M>, Error>) {
-        self.out.push(Output::Response { id, result });
-    }
-
-    /// Sends an error to the caller of an operation.
-    pub(super) fn fail(&mut self, waiter: &ReplyTarget, error: &Error) {
-        match *waiter {
-            ReplyTarget::Own => {}
-            ReplyTarget::Caller(id) | ReplyTarget::Waiting { id, .. } => {
-                self.respond(id, Err(error.clone()));
-            }
-        }
-    }
-
-    /// Adds an operation to the next entry.
-    pub(super) fn enqueue(&mut self, op: LoggedOp<M::Command>, waiter: ReplyTarget) {
-        if let ReplyTarget::Waiting { id, .. } = &waiter {
-            self.wait_queues.proposed(*id);
-        }
-        if let Err(waiter) = self.pending.push(&self.config, op, waiter) {
-            self.reject_too_large(&waiter);
-        }
-    }
-
-    /// Rejects an operation that is too large for the log.
-    pub(super) fn reject_too_large(&mut self, waiter: &ReplyTarget) {
-        let error = Error::new(
-            Code::TooLarge,
-            format!(
-                "the request is larger than {} bytes; split it into several requests, or store large content in a blob store",
-                self.config.op_bytes_max
-            ),
-        );
-        if let ReplyTarget::Waiting { id, position, .. } = waiter {
-            // The operation will not wait again, so its wait queue continues as if the operation had found something.
-            self.wait_queues.found(*id, position.as_ref());
-        }
-        self.fail(waiter, &error);
     }
 }
 

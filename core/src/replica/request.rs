@@ -1,8 +1,8 @@
 //! Requests to the leader, and their responses. Replicas forward them in this form.
 
 use super::change::Change;
-use super::entry::Control;
 use super::followers::Progress;
+use super::group::Control;
 use super::members::Members;
 use super::output::SnapshotMeta;
 use crate::machine::{Op, StateMachine};

@@ -5,7 +5,7 @@ use super::output::{Output, Status};
 use super::replica::Replica;
 use crate::machine::StateMachine;
 use crate::metrics::Scrape;
-use crate::types::{ClockReading, LogIndex, LogTime, NodeId, Term};
+use crate::types::{ClockReading, LogIndex, LogTime, Term};
 use raft::StateRole;
 
 impl<M: StateMachine> Replica<M> {
@@ -13,25 +13,22 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn report_status(&mut self) {
         let raft = &self.raw.raft;
         let status = Status {
-            leader: (raft.leader_id != 0).then_some(NodeId(raft.leader_id)),
             term: Term(raft.term),
             commit: LogIndex(raft.raft_log.committed),
-            applied: self.state.index,
-            level: self.state.level,
             ready: !self.disk_stuck && self.can_serve(),
             disk_stuck: self.disk_stuck,
-            disk_nearly_full: self.disk_nearly_full,
             restricts_votes: self.vote_restriction.is_some(),
+            ..self.group.status()
         };
         if self.status.as_ref() != Some(&status) {
             self.status = Some(status.clone());
-            self.out.push(Output::Status(status));
+            self.group.out.push(Output::Status(status));
         }
     }
 
     /// Returns the leader state and the current log time if this replica leads.
     pub fn leading(&self, now: ClockReading) -> Option<(&M::LeaderState, LogTime)> {
-        Some((&self.leader_term.as_ref()?.leader_state, self.log_time(now)))
+        self.group.leading(now)
     }
 
     /// Returns the metrics of the replication.
@@ -49,17 +46,15 @@ impl<M: StateMachine> Replica<M> {
         scrape.add(
             "quorate_raft_voters",
             &[],
-            self.members.nodes(Role::votes).count() as f64,
+            self.group.members.nodes(Role::votes).count() as f64,
         );
         scrape.add("quorate_raft_commit_index", &[], commit as f64);
-        scrape.add("quorate_raft_applied_index", &[], self.state.index.0 as f64);
-        scrape.observe("quorate_raft_entry_bytes", &[], &self.entry_bytes);
-        scrape.observe("quorate_raft_entry_operations", &[], &self.entry_operations);
-        let peers = self.leader_term.iter().flat_map(|_| self.progress(now));
-        for peer in peers.filter(|peer| peer.node != self.config.node) {
+        self.group.add_metrics(&mut scrape);
+        let peers = self.leading.iter().flat_map(|_| self.progress(now));
+        for peer in peers.filter(|peer| peer.node != self.group.config.node) {
             let (id, entries) = (peer.node.to_string(), commit.saturating_sub(peer.matched.0));
             // A new leader does not know the log of a member that has not responded.
-            if peer.matched.0 > 0 || self.is_active(peer.node, now) {
+            if peer.matched.0 > 0 || self.group.is_active(peer.node, now) {
                 scrape.add("quorate_raft_peer_lag_entries", &[&id], entries as f64);
             }
             scrape.add(
@@ -73,10 +68,10 @@ impl<M: StateMachine> Replica<M> {
 
     fn can_serve(&self) -> bool {
         if self.is_leader() {
-            return self.leader_term.is_some() && self.level_for_new_entries() > 0;
+            return self.group.serves();
         }
         let caught_up = |(term, commit): (u64, u64)| {
-            term == self.term() && commit.max(self.members.index.0) <= self.state.index.0
+            term == self.term() && commit.max(self.group.members.index.0) <= self.group.applied().0
         };
         self.raw.raft.leader_id != 0 && self.catch_up_target.is_some_and(caught_up)
     }

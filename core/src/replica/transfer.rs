@@ -33,11 +33,13 @@ impl<M: StateMachine> Replica<M> {
                 "no other voter has caught up with the leader; `quorate cluster status` shows the members",
             ));
         };
-        if self.members.get(node).is_none() {
-            return Err(self.members.no_such_member(node));
+        if self.group.members.get(node).is_none() {
+            return Err(self.group.members.no_such_member(node));
         }
-        if node != self.config.node {
-            if !self.members.has_role(node, Role::is_new_voter) || !self.has_caught_up(node, now) {
+        if node != self.group.config.node {
+            if !self.group.members.has_role(node, Role::is_new_voter)
+                || !self.has_caught_up(node, now)
+            {
                 return Err(Error::invalid(format!(
                     "node {node} cannot lead; choose a voter that `quorate cluster status` shows as ready"
                 )));
@@ -56,10 +58,13 @@ impl<M: StateMachine> Replica<M> {
         let best = match &self.transfer {
             Some(asked) => self.best_follower(now, |node, _| !asked.contains(&node)),
             // A follower that is behind cannot take over, and raft accepts no entry while it waits for that follower.
-            None if self.disk_nearly_full || self.has_slowest_disk(now) => self
-                .best_follower(now, |node, report| {
+            None if self.group.disk_nearly_full
+                || self.has_slowest_disk(self.write_time(), now) =>
+            {
+                self.best_follower(now, |node, report| {
                     !report.disk_nearly_full && self.has_caught_up(node, now)
-                }),
+                })
+            }
             None => None,
         };
         match (best, &mut self.transfer) {
@@ -69,6 +74,10 @@ impl<M: StateMachine> Replica<M> {
             (_, None) => {}
         }
         if let Some(node) = best {
+            if self.transfer.is_none() {
+                let (is_full, write_time) = (self.group.disk_nearly_full, self.write_time());
+                tracing::warn!(to = %node, is_full, ?write_time, "transferring the leadership, because this disk is slow or full");
+            }
             // If the transfer fails, the disk is measured again before the next attempt, because each attempt delays all
             // commands.
             self.pending_writes.forget_write_times();
@@ -76,12 +85,15 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Whether the disk of this leader is much slower than those of all active voters. The leader applies only entries that it
-    /// has stored itself, so its disk delays every command.
-    fn has_slowest_disk(&self, now: ClockReading) -> bool {
-        let own = self.write_time();
+    /// Whether the disk of this leader, whose writes take `own`, is much slower than those of all active voters, and they are a majority without it. The
+    /// leader applies only entries that it has stored itself, so its disk delays every command. If the majority needs that disk, a
+    /// transfer gains nothing, and one lost vote would leave the cluster without a leader.
+    pub(super) fn has_slowest_disk(&self, own: Duration, now: ClockReading) -> bool {
+        let me = self.group.config.node;
+        let can_replace = |node| node != me && self.has_caught_up(node, now);
         self.active_voters(now)
             .all(|(_, report)| is_much_slower(own, report.write_time))
+            && self.group.members.is_quorum(can_replace)
     }
 
     /// Returns the active voter with the longest log among those that `is_suitable` accepts.
@@ -98,8 +110,8 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn active_voters(&self, now: ClockReading) -> impl Iterator<Item = (NodeId, &PeerReport)> {
-        let voters = self.members.nodes(Role::is_new_voter);
-        let active = voters.filter(move |node| self.is_active(*node, now));
-        active.filter_map(|node| Some((node, &self.reports.get(&node)?.1)))
+        let voters = self.group.members.nodes(Role::is_new_voter);
+        let active = voters.filter(move |node| self.group.is_active(*node, now));
+        active.filter_map(|node| Some((node, &self.group.reports.get(&node)?.1)))
     }
 }

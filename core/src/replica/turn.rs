@@ -16,14 +16,14 @@ const READIES_PER_TURN: usize = 8;
 impl<M: StateMachine> Replica<M> {
     /// Does the work that follows from the inputs, and appends the outputs to `out`. The caller must execute them in order.
     pub fn turn(&mut self, now: ClockReading, out: &mut Vec<Output<M>>) {
-        if !self.halted {
+        if !self.group.halted {
             self.advance_loop_clock(now);
             self.has_work_left = self.work(now);
         }
-        if !self.halted {
+        if !self.group.halted {
             self.report_status();
         }
-        out.append(&mut self.out);
+        out.append(&mut self.group.out);
     }
 
     /// Does the work of a turn. Returns whether work remains.
@@ -36,7 +36,7 @@ impl<M: StateMachine> Replica<M> {
             self.apply(now, committed);
             self.check_vote_restriction();
             self.update_leadership(now);
-            if self.halted {
+            if self.group.halted {
                 return false;
             }
             self.lead(now);
@@ -45,11 +45,11 @@ impl<M: StateMachine> Replica<M> {
                 return false;
             }
             self.handle_ready(now);
-            if self.halted {
+            if self.group.halted {
                 return false;
             }
             // The turn ends here, so that its writes and messages start before the committed entries are applied.
-            if may_end_early && !self.unapplied.is_empty() && !self.out.is_empty() {
+            if may_end_early && !self.unapplied.is_empty() && !self.group.out.is_empty() {
                 break;
             }
         }
@@ -60,7 +60,7 @@ impl<M: StateMachine> Replica<M> {
         let mut ready = self.raw.ready();
         let number = ready.number();
         for state in ready.take_read_states() {
-            self.reads.confirm(&state.request_ctx, state.index);
+            self.group.confirm_round(&state.request_ctx, state.index);
         }
         let mut immediate = ready.take_messages();
         let (heartbeat_responses, messages) =
@@ -80,12 +80,13 @@ impl<M: StateMachine> Replica<M> {
                     write.restart = true;
                     after_persist.installed = Some(index);
                 }
-                Err(reason) => return self.halt(reason),
+                Err(reason) => return self.group.halt(reason),
             }
         }
         let entries = ready.take_entries();
         write.entries = entries.iter().map(wire::log_entry).collect();
         self.raw.mut_store().append(entries);
+        self.measure_log();
         let without_write = self.persist(&ready, write, after_persist);
         for message in immediate {
             self.send(message);
@@ -136,11 +137,11 @@ impl<M: StateMachine> Replica<M> {
         self.written = current;
         let ticket = self
             .pending_writes
-            .write(self.loop_clock.reading(), after_persist);
+            .write(self.group.loop_clock.reading(), after_persist);
         if is_new_term_or_vote {
             self.term_vote_ticket = ticket;
         }
-        self.out.push(Output::Persist { ticket, write });
+        self.group.out.push(Output::Persist { ticket, write });
         None
     }
 
@@ -179,9 +180,10 @@ impl<M: StateMachine> Replica<M> {
             },
         };
         let state_hash = self.reported_hash(message.get_msg_type());
-        let mut message = wire::from_raft(message, self.config.group, state_hash, meta.as_ref());
+        let mut message =
+            wire::from_raft(message, self.group.config.group, state_hash, meta.as_ref());
         message.members_index = self.newest_members.index.0;
-        self.out.push(match meta {
+        self.group.out.push(match meta {
             Some(meta) => Output::SendSnapshot { to, message, meta },
             None => Output::Send { to, message },
         });

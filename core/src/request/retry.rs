@@ -1,7 +1,6 @@
 //! Operations that are retried until they succeed, are rejected, or time out, with exponential backoff and jitter.
 
 use crate::error::{Code, Error, Kind};
-use rand::RngExt;
 use std::future::Future;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -67,7 +66,7 @@ impl Backoff {
             .saturating_mul(1 << self.failures.min(10))
             .min(DELAY_MAX);
         self.failures = self.failures.saturating_add(1);
-        let drawn = whole.mul_f64(rand::rng().random_range(0.5..=1.0));
+        let drawn = whole.mul_f64(1.0 - crate::random::draw::<f64>() / 2.0);
         let requested = Duration::from_millis(retry_after_ms.unwrap_or(0)).min(RETRY_AFTER_MAX);
         drawn.max(requested)
     }

@@ -8,10 +8,11 @@ use crate::client;
 use crate::machine::StateMachine;
 use crate::metrics::Scrape;
 use crate::node::backup::Schedule;
-use crate::node::{Config, Node, NodeState, NodeStatus, StartError};
+use crate::node::{Config, Node, NodeState, NodeStatus, StartError, Store};
 use crate::replica::ELECTION_TIMEOUT;
 use crate::service::ClusterInfo;
 use crate::types::NodeId;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -25,10 +26,79 @@ impl StartContext {
         collect: fn(Node<M>, usize) -> F,
     ) -> Result<Node<M>, Failure> {
         let node = Node::start(self.replica()?).await?;
-        let measured = node.clone();
-        let collect = move |max| collect(measured.clone(), max);
-        self.metrics.collect_with(collect);
+        self.measure(&node, collect);
         Ok(node)
+    }
+
+    /// Adds the metrics of a replica to those of the container.
+    #[doc(hidden)]
+    pub fn measure<M: StateMachine, F: Future<Output = Scrape> + Send + 'static>(
+        &self,
+        node: &Node<M>,
+        collect: fn(Node<M>, usize) -> F,
+    ) {
+        if self.settings.store.is_some() {
+            super::telemetry::set_node(node.status().borrow().node.0);
+        }
+        let measured = node.clone();
+        self.metrics
+            .collect_with(move |max| collect(measured.clone(), max));
+    }
+
+    /// Returns the configuration of a replica that keeps its log in the store of the settings, if they have one.
+    ///
+    /// # Errors
+    /// The settings contradict each other.
+    #[doc(hidden)]
+    pub fn replica_or_store(&self) -> Result<Config, Failure> {
+        let settings = &self.settings;
+        let Some(url) = &settings.store else {
+            return self.replica();
+        };
+        if let Some(name) = ["peers", "join", "stateful_set"]
+            .into_iter()
+            .find(|it| settings.is_set(it))
+        {
+            return Err(Failure::config(format!(
+                "{name} and store exclude each other, because processes with a store find each other through it; remove QUORATE_{} or \
+                 QUORATE_STORE",
+                name.to_uppercase()
+            )));
+        }
+        // By default the system chooses the port, so that several processes on one host need no setting.
+        let mut address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+        if let Some(given) = settings
+            .peer_listen
+            .as_ref()
+            .filter(|_| settings.is_set("peer_listen"))
+        {
+            address = listen::resolve("peer_listen", given)?;
+            listen::check_peer(address, settings, self.bind_policy)?;
+        }
+        Ok(Config {
+            store: Some(Store::new(&url.0, settings.store_password_file.clone())),
+            peer_listen: Some(address),
+            ..self.common()
+        })
+    }
+
+    /// Returns the settings that both kinds of log have.
+    fn common(&self) -> Config {
+        let settings = &self.settings;
+        Config {
+            peer_tls: settings.peer_tls(),
+            data_dir: settings.data_dir.clone(),
+            memory_bytes: settings.memory_bytes,
+            upgrade_automatically: settings.upgrade_automatically,
+            backup: settings.backup.clone().map(|location| Schedule {
+                dir: location.0,
+                every: Duration::from_millis(settings.backup_every_ms),
+                keep: settings.backup_keep as usize,
+            }),
+            api_tls: settings.listener_tls(),
+            api_connections_max: settings.max_connections,
+            ..Config::in_memory()
+        }
     }
 
     /// Returns the configuration of the replica. Without a data directory, the replica stores everything in memory.
@@ -41,19 +111,8 @@ impl StartContext {
             ));
         }
         let mut config = Config {
-            peer_tls: settings.peer_tls(),
-            data_dir: settings.data_dir.clone(),
-            memory_bytes: settings.memory_bytes,
-            upgrade_automatically: settings.upgrade_automatically,
-            backup: settings.backup.clone().map(|location| Schedule {
-                dir: location.0,
-                every: Duration::from_millis(settings.backup_every_ms),
-                keep: settings.backup_keep as usize,
-            }),
             raft_timeout: raft_timeout(settings)?,
-            api_tls: settings.listener_tls(),
-            api_connections_max: settings.max_connections,
-            ..Config::in_memory()
+            ..self.common()
         };
         let peers = settings.peers.iter().flat_map(|peers| &peers.0);
         config.peers = peers.map(|(id, at)| (*id, at.to_string())).collect();

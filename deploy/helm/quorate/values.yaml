@@ -20,7 +20,7 @@ tls:
 
 clusterDomain: cluster.local
 
-# Refuses `helm upgrade` unless all voters are healthy.
+# Refuses `helm upgrade` unless all voters are healthy. A queue on PostgreSQL has no voters, and is not checked.
 checkBeforeUpgrade: true
 
 # The store for the files of jobs: a bucket, or the claim of a volume that supports ReadWriteMany.
@@ -48,8 +48,20 @@ networkPolicy:
 workQueue:
   enabled: true
   image: quorate/work-queue
-  # 3 or 5.
+  # 3 or 5. With PostgreSQL, 1 or more.
   replicas: 3
+  # With url or urlSecret, the log is in PostgreSQL, and the pods are a Deployment without persistent volumes.
+  # changeMembersAutomatically, raftTimeoutMs, storage and restore then cannot be set.
+  postgres:
+    # Such as postgres://app@db.example/app, without the password.
+    url: ""
+    # Instead of url: a Secret whose key `uri` has the URL, which may contain the password.
+    urlSecret: ""
+    # A Secret whose key `password` has the password.
+    passwordSecret: ""
+    # A Secret whose key `ca.crt` has the authority of the database. This adds sslrootcert to the URL, and sslmode=verify-full
+    # unless url has another mode. The URL in urlSecret must then have no parameters.
+    caSecret: ""
   # The leader adds, removes and replaces members, so that they are the pods.
   changeMembersAutomatically: true
   # After one to two times this silence of the Raft leader, another one is elected.
@@ -72,7 +84,7 @@ workQueue:
   restore:
     # A backup, or a folder for its newest one. It is restored once, into empty volumes.
     from: ""
-  # With false, replicas may share a host, and then fail together.
+  # With false, replicas may share a host, and then fail together. With PostgreSQL, they always may.
   separateHosts: true
   nodeSelector: {}
   tolerations: []
@@ -86,7 +98,7 @@ workQueue:
 #   my-account: [planner]
 leases: {}
 
-# The keys are those of workQueue.
+# The keys are those of workQueue, except postgres.
 leaderElection:
   enabled: false
   # Unlike quorate/leader-election, this image has the commands for operators, and can write backups to a bucket.

@@ -14,6 +14,7 @@ use crate::machine::{
     Campaign, Campaigned, Candidate, Command, ElectionView, Phase, Query, Renewal, SessionId,
 };
 use crate::observe;
+use crate::planted::{self, Bug};
 use crate::service::{Executed, RequestContext};
 use crate::{check, millis};
 use futures::StreamExt as _;
@@ -129,7 +130,8 @@ impl Api {
         let held = held.filter(|(token, _)| {
             answer.view.as_ref().is_none_or(|view| {
                 let current = view.leader.as_ref().map(|leader| leader.token);
-                answer.role == SelfRole::Leader && current == Some(*token)
+                (answer.role == SelfRole::Leader && current == Some(*token))
+                    || (current.is_some() && planted::is_active(Bug::TokenOfAnotherLeader))
             })
         });
         if let Some((token, valid_for)) = held {

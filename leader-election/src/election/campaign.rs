@@ -5,6 +5,7 @@ use super::candidacy::Candidacy;
 use super::guard::Guard;
 use super::session::{Key, LatestLeadership};
 use super::spans;
+use crate::planted::{self, Bug};
 use crate::service::with_timeout;
 use crate::{check, machine};
 use quorate_core::error::{Code, Error, Kind};
@@ -171,7 +172,8 @@ impl Campaign {
                 return Ok(Some(Guard::new(handle, candidacy, lease, self.margin)));
             }
             // If an operator ends a leadership, the candidate is passed over until it campaigns after that end.
-            if end_revision > campaigned.revision {
+            if end_revision > campaigned.revision && !planted::is_active(Bug::UnobservedEndIgnored)
+            {
                 break;
             }
         }

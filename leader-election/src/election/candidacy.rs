@@ -7,7 +7,9 @@
 
 use super::session::{Key, Session};
 use crate::machine::{Campaign, Campaigned, Command, Reply};
+use crate::planted::{self, Bug};
 use crate::service::RequestContext;
+use quorate_core::clock;
 use quorate_core::error::{Code, Error, Kind};
 use quorate_core::lock;
 use quorate_core::retry::Backoff;
@@ -165,6 +167,12 @@ impl Drop for EndingCandidacy {
 
 impl EndingCandidacy {
     async fn run(self, mut status: CandidacyStatus, campaign: Command) -> Result<(), Error> {
+        // A sidecar may have reported a leadership of this candidacy to its application, even one that has no guard yet.
+        let relied_on_until = self.session.relied_on_until();
+        let left = relied_on_until.saturating_duration_since(clock::boottime());
+        if !left.is_zero() && !planted::is_active(Bug::LeftWhileReliedOn) {
+            tokio::time::sleep(left).await;
+        }
         let mut backoff = Backoff::default();
         loop {
             let command = match status {

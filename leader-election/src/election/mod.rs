@@ -355,8 +355,7 @@ impl Election {
 /// Returns the default ID of a candidate. It contains a random number, because containers may share a host name and the process
 /// ID 1.
 fn default_candidate_id() -> Name {
-    let system = rustix::system::uname();
-    let host = system.nodename().to_string_lossy().to_ascii_lowercase();
+    let host = quorate_core::system::host_name().to_ascii_lowercase();
     let is_valid = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-');
     let host = host.chars().map(|c| if is_valid(c) { c } else { '-' });
     let host: String = host

@@ -12,7 +12,6 @@
 
 use super::{Stale, admit};
 use quorate_core::types::FencingToken;
-use rustix::fs::{FlockOperation, flock};
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -135,10 +134,10 @@ impl SharedFile {
             .open(&path)
             .map_err(failed("open", &path))?;
         loop {
-            match flock(&file, FlockOperation::LockExclusive) {
+            match file.lock() {
                 Ok(()) => return Ok(file),
-                Err(rustix::io::Errno::INTR) => {}
-                Err(error) => return Err(failed("lock", &path)(error.into())),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(failed("lock", &path)(error)),
             }
         }
     }
@@ -157,9 +156,7 @@ impl SharedFile {
             Some(parent) if !parent.as_os_str().is_empty() => parent,
             _ => Path::new("."),
         };
-        File::open(directory)
-            .and_then(|directory| directory.sync_all())
-            .map_err(failed("sync", directory))
+        quorate_core::system::sync_dir(directory).map_err(failed("sync", directory))
     }
 }
 

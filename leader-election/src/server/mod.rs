@@ -9,7 +9,7 @@ mod replica;
 mod sidecar;
 
 pub use replica::replica;
-pub use sidecar::sidecar;
+pub use sidecar::{Sidecar, sidecar};
 
 use futures::future::BoxFuture;
 use quorate_core::error::Error;

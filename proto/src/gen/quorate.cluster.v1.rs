@@ -39,6 +39,10 @@ pub struct GetResponse {
     /// The replicas of the StatefulSet in QUORATE_STATEFUL_SET. Absent if there is none, or if it cannot be read.
     #[prost(uint64, optional, tag = "13")]
     pub replicas: ::core::option::Option<u64>,
+    /// The database that has the log, or empty with Raft. The members are then the running processes, and the leader owns
+    /// the log.
+    #[prost(string, tag = "14")]
+    pub store: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Usage {

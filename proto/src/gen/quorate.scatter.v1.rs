@@ -172,7 +172,7 @@ pub struct Attempt {
     /// The index of the shard in the report.
     #[prost(uint32, tag = "1")]
     pub index: u32,
-    /// `primary`, `hedge` or `retry`.
+    /// primary, hedge, twin or retry.
     #[prost(string, tag = "2")]
     pub kind: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]

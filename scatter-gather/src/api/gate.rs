@@ -1,12 +1,13 @@
 //! The API of a leaf gate, which forwards everything to the leaf except a few paths of its own.
 //!
 //! The `Quorate-` headers of a root (keys, range, priority) are for the leaf, which may be an inner node. The gate
-//! removes only the headers of the connection and the token of its own listener, and updates the deadline and
+//! removes only the headers of the connection, `Quorate-Tied` and the token of its own listener, and updates the deadline and
 //! `Quorate-Via`.
 
+use super::tied::Notices;
 use crate::forward;
-use crate::gate::{Gate, GateLoad, REPLY_BYTES_MAX, TIMEOUT_DEFAULT};
-use crate::pool::Call;
+use crate::gate::{Gate, GateLoad, Place, REPLY_BYTES_MAX, TIMEOUT_DEFAULT};
+use crate::pool::{Call, Reply, tie};
 use crate::root::deadline;
 use axum::Router;
 use axum::body::Body;
@@ -15,7 +16,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::any;
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderValue, TE};
 use http::uri::PathAndQuery;
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, Method, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Full};
 use quorate_core::access::{Role, Scope};
 use quorate_core::error::{Code, Error, Kind};
@@ -23,9 +24,11 @@ use quorate_core::grpc_timeout;
 use quorate_core::runtime::api::{caller, openapi_json};
 use quorate_core::runtime::extract::Raw;
 use quorate_core::runtime::problem;
+use quorate_core::service::RequestContext;
 use quorate_core::token::BearerToken;
 use std::pin::pin;
 use std::sync::Arc;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use utoipa::OpenApi as _;
 use utoipa_axum::router::OpenApiRouter;
@@ -109,12 +112,15 @@ async fn forward(shared: &Shared, request: Request, grpc: bool) -> Result<Respon
     let given = request.headers().clone();
     // A root cancels a call by closing the connection. Other clients may close only their sending side and still wait for the
     // response, so their calls to the leaf continue.
-    let client_closed = caller(request.extensions()).client_closed;
+    let RequestContext {
+        client_closed,
+        budget,
+        ..
+    } = caller(request.extensions());
     let cancelled = match given.contains_key(forward::VIA) {
         true => client_closed.clone(),
         false => CancellationToken::new(),
     };
-    let hedge = given.get(forward::PRIORITY).is_some_and(|v| v == "low");
     let Raw(body) = Raw::from_request(request, &()).await?;
     let timeout = match given.get(grpc_timeout::GRPC_TIMEOUT) {
         Some(value) if grpc => value.to_str().ok().and_then(grpc_timeout::parse),
@@ -124,15 +130,55 @@ async fn forward(shared: &Shared, request: Request, grpc: bool) -> Result<Respon
         Some(timeout) => timeout,
         None => deadline(&given)?.unwrap_or(TIMEOUT_DEFAULT),
     };
+    let call = Call {
+        body,
+        ..leaf_call(shared, method, &uri, &given, grpc)?
+    };
+    let (gate, deadline) = (Arc::clone(&shared.gate), Instant::now() + within);
+    let place = gate.enter(&call, deadline)?;
+    let (head, body_bytes) = (call.method == Method::HEAD, call.body.len());
+    // Notices need a response with a body.
+    let has_notices = given.get(tie::TIED).filter(|_| !head).is_some_and(|role| {
+        role == tie::TWIN || role == tie::FIRST && matches!(place, Place::Queued(_))
+    });
+    let respond = async move |notices: Option<Notices>| {
+        let exchange = async {
+            let permit = Gate::wait(place, &client_closed).await?;
+            notices.inspect(Notices::started);
+            gate.call(permit, call, grpc, deadline).await
+        };
+        let reply = cancelled.run_until_cancelled(exchange).await;
+        let reply = reply.ok_or_else(|| {
+            let detail = "the root closed the connection before the leaf responded";
+            Error::new(Code::DeadlineExceeded, detail).outcome(Kind::Unknown)
+        })??;
+        Ok(response(reply, grpc, head))
+    };
+    match has_notices {
+        false => respond(None).await,
+        true => Ok(Notices::respond(budget.charge(body_bytes), grpc, |it| {
+            respond(Some(it))
+        })),
+    }
+}
+
+/// Returns the call to the leaf for a request with these headers, without its body.
+fn leaf_call(
+    shared: &Shared,
+    method: Method,
+    uri: &Uri,
+    given: &HeaderMap,
+    grpc: bool,
+) -> Result<Call, Error> {
     let mut headers = HeaderMap::with_capacity(given.len() + 3);
-    for (name, value) in forward::end_to_end(&given) {
-        if name != AUTHORIZATION || !shared.hide_token {
+    for (name, value) in forward::end_to_end(given) {
+        if name != tie::TIED && (name != AUTHORIZATION || !shared.hide_token) {
             headers.append(name.clone(), value.clone());
         }
     }
     headers.insert(
         forward::VIA,
-        forward::next_via(&given, shared.gate.hop_id())?,
+        forward::next_via(given, shared.gate.hop_id())?,
     );
     quorate_core::trace::Span::current().inject(&mut headers);
     if grpc {
@@ -145,25 +191,21 @@ async fn forward(shared: &Shared, request: Request, grpc: bool) -> Result<Respon
     }
     let path = match shared.gate.url().base() {
         "" => uri.path().to_owned(),
-        base => format!("{base}{}", forward::normal_path(&uri)?),
+        base => format!("{base}{}", forward::normal_path(uri)?),
     };
     let query = uri.query().map(|query| format!("?{query}"));
     let path: PathAndQuery = format!("{path}{}", query.unwrap_or_default())
         .parse()
         .map_err(|_| Error::invalid("the path contains invalid characters"))?;
-    let call = Call {
+    Ok(Call {
         headers: Arc::new(headers),
-        body,
-        low_priority: hedge,
+        low_priority: given.get(forward::PRIORITY).is_some_and(|v| v == "low"),
         ..Call::new(method, path, REPLY_BYTES_MAX)
-    };
-    let head = call.method == Method::HEAD;
-    let call = shared.gate.call(call, grpc, within, &client_closed);
-    let reply = cancelled.run_until_cancelled(call).await;
-    let reply = reply.ok_or_else(|| {
-        let detail = "the root closed the connection before the leaf responded";
-        Error::new(Code::DeadlineExceeded, detail).outcome(Kind::Unknown)
-    })??;
+    })
+}
+
+/// Returns the response of the leaf as that of the gate. `head` is whether the method is `HEAD`.
+fn response(reply: Reply, grpc: bool, head: bool) -> Response {
     let mut response = match reply.trailers.filter(|_| grpc) {
         None => reply.body.into_response(),
         Some(trailers) => {
@@ -185,5 +227,5 @@ async fn forward(shared: &Shared, request: Request, grpc: bool) -> Result<Respon
             .headers_mut()
             .insert(CONTENT_LENGTH, length.clone());
     }
-    Ok(response)
+    response
 }

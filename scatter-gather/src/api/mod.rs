@@ -9,6 +9,7 @@ mod gate;
 pub mod grpc;
 mod query;
 pub(crate) mod schema;
+mod tied;
 
 pub use gate::gate_router;
 

@@ -129,7 +129,7 @@ impl FanoutSpec {
         Ok(())
     }
 
-    /// Checks retries and hedges.
+    /// Checks retries, ties and hedges.
     fn check_extra_calls(&self) -> Result<(), Error> {
         within(
             "retry.attempts_max",
@@ -140,6 +140,12 @@ impl FanoutSpec {
         let once = "idempotent is false, so each call is made once: leave it out";
         if self.idempotent == Some(false) && self.retry != RetrySpec::default() {
             return reject("retry", once);
+        }
+        if self.tied && self.idempotent == Some(false) {
+            return reject("tied", once);
+        }
+        if self.tied && self.retry.attempts_max < 2 {
+            return reject("tied", "a tie has two calls: raise retry.attempts_max");
         }
         let Some(hedge) = &self.hedge else {
             return Ok(());

@@ -64,6 +64,10 @@ pub struct FanoutSpec {
     /// When a second replica is called although the first has not failed. Absent: never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hedge: Option<HedgeSpec>,
+    /// Whether a call that waits at the gate of a replica is also sent to another replica. The first of the two that reaches its
+    /// leaf cancels the other.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub tied: bool,
     /// What happens after a failed call.
     #[serde(default, skip_serializing_if = "is_default")]
     pub retry: RetrySpec,
@@ -114,6 +118,7 @@ impl FanoutSpec {
             reserve_ms: None,
             attempt_timeout_ms: None,
             hedge: None,
+            tied: false,
             retry: RetrySpec::default(),
             idempotent: None,
             merge,

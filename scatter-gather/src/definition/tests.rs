@@ -189,6 +189,14 @@ fn bad_definitions() {
             Box::new(|d| d["retry"] = json!({"attempts_max": 0})),
         ),
         (
+            "tied: a tie has two calls",
+            Box::new(|d| (d["tied"], d["retry"]) = (json!(true), json!({"attempts_max": 1}))),
+        ),
+        (
+            "tied: idempotent is false",
+            Box::new(|d| (d["tied"], d["idempotent"]) = (json!(true), json!(false))),
+        ),
+        (
             "only the level next to the leaves",
             Box::new(|d| d["leaves"] = json!("nodes")),
         ),

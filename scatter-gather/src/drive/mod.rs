@@ -14,7 +14,9 @@ use futures::future::{AbortHandle, abortable};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use quorate_core::types::MonoInstant;
+use std::future::poll_fn;
 use std::pin::pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::task::coop::{cooperative, unconstrained};
 
@@ -28,6 +30,11 @@ pub(crate) trait CallHandler: GatherHandler {
 
     /// Records that a call was cancelled.
     fn cancelled(&mut self, now: MonoInstant, attempt: AttemptId);
+
+    /// Returns the next notice of a gate about a call in progress.
+    fn poll_notice(&mut self, _: &mut Context<'_>) -> Poll<Input> {
+        Poll::Pending
+    }
 }
 
 /// Runs a request to its end. `send` returns the future of a call, which is dropped to cancel the call.
@@ -80,6 +87,8 @@ where
             let next = cooperative(unconstrained(calls.next()));
             tokio::select! {
                 biased;
+                // Notices come first, so that a twin is not sent if its cancellation is already due.
+                notice = poll_fn(|context| handler.poll_notice(context)) => break (monotonic(), notice),
                 Some((attempt, reply)) = next => {
                     // A cancelled call has no reply, or one that came too late.
                     if let Some(reply) = reply && running[attempt.index()].take().is_some() {

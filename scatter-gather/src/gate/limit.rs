@@ -23,6 +23,8 @@ pub struct AdaptiveLimit {
     /// The estimate of `rtt0`: the lowest latency since the last probe, which happens every `PROBE_EVERY` answers.
     unloaded: Option<Duration>,
     since_probe: u32,
+    /// The limit that an operator has set, which replaces the measured one.
+    fixed: Option<usize>,
 }
 
 impl Default for AdaptiveLimit {
@@ -31,15 +33,24 @@ impl Default for AdaptiveLimit {
             limit: INITIAL,
             unloaded: None,
             since_probe: 0,
+            fixed: None,
         }
     }
 }
 
 impl AdaptiveLimit {
+    /// Returns a limit that never changes, or `None` if the number is out of range.
+    pub fn fixed(calls: u32) -> Option<Self> {
+        (MIN..=MAX).contains(&calls.into()).then(|| Self {
+            fixed: Some(calls as usize),
+            ..Self::default()
+        })
+    }
+
     /// Returns the largest number of requests in flight.
     pub fn get(&self) -> usize {
         let limit = self.limit as usize;
-        limit.max(1)
+        self.fixed.unwrap_or(limit.max(1))
     }
 
     /// Records the latency of an answer, and the number of requests in flight including it.

@@ -9,7 +9,7 @@ mod queue;
 mod service_rate;
 
 pub use limit::AdaptiveLimit;
-pub use queue::{GateLoad, GatePermit, GateQueue, GateRejection};
+pub use queue::{GateLoad, GatePermit, GateQueue, GateRejection, Place};
 
 use crate::clock::monotonic;
 use crate::forward;
@@ -21,6 +21,7 @@ use crate::pool::{
 use quorate_core::error::{Code, Error, Kind};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// The timeout of a request without a deadline.
@@ -61,6 +62,13 @@ impl Gate {
         }
     }
 
+    /// Replaces the limit on the calls that the leaf gets at once.
+    #[must_use]
+    pub fn with_limit(mut self, limit: AdaptiveLimit) -> Self {
+        self.queue = Arc::new(GateQueue::with_limit(QUEUE_MAX, limit));
+        self
+    }
+
     /// Returns the URL of the leaf.
     pub fn url(&self) -> &LeafUrl {
         &self.url
@@ -75,38 +83,39 @@ impl Gate {
         self.queue.load()
     }
 
-    /// Forwards a call within the given time. The leaf receives the time that is left after the queue. A hedge does not wait in
-    /// the queue. Neither does a call whose client has closed its side of the connection, because that client may be gone.
-    pub async fn call(
-        &self,
-        call: Call,
-        grpc: bool,
-        within: Duration,
+    /// Returns the place of a new call. A hedge does not wait in the queue.
+    pub(crate) fn enter(&self, call: &Call, deadline: Instant) -> Result<Place, Error> {
+        let place = self.queue.enter(deadline, call.low_priority);
+        place.map_err(rejected)
+    }
+
+    /// Waits until a call can go to the leaf. A call whose client has closed its side of the connection does not wait, because
+    /// that client may be gone.
+    pub(crate) async fn wait(
+        place: Place,
         client_closed: &CancellationToken,
-    ) -> Result<Reply, Error> {
-        let deadline = tokio::time::Instant::now() + within;
-        let permit = tokio::select! {
+    ) -> Result<GatePermit, Error> {
+        tokio::select! {
             biased;
-            permit = self.queue.acquire(deadline, call.low_priority) => permit,
+            permit = place.permit() => permit.map_err(rejected),
             () = client_closed.cancelled() => {
                 let detail = "the client closed the connection; the leaf has not received the request";
-                return Err(Error::new(Code::DeadlineExceeded, detail));
+                Err(Error::new(Code::DeadlineExceeded, detail))
             }
-        };
-        let permit = permit.map_err(|rejection| match rejection {
-            GateRejection::Full => {
-                let detail =
-                    "the leaf is overloaded and has not received the request; use another replica";
-                Error::new(Code::OverQuota, detail).retry_after_ms(RETRY_AFTER_MS)
-            }
-            GateRejection::Expired => Error::new(
-                Code::DeadlineExceeded,
-                "too little time is left for the leaf, which has not received the request",
-            ),
-        })?;
+        }
+    }
+
+    /// Forwards a call. The leaf receives the time that is left after the queue.
+    pub(crate) async fn call(
+        &self,
+        permit: GatePermit,
+        call: Call,
+        grpc: bool,
+        deadline: Instant,
+    ) -> Result<Reply, Error> {
         let start = monotonic();
         let repeatable = call.method.is_idempotent();
-        let call = call.within(deadline.saturating_duration_since(tokio::time::Instant::now()));
+        let call = call.within(deadline.saturating_duration_since(Instant::now()));
         let host = if grpc { &self.grpc } else { &self.host };
         match tokio::time::timeout_at(deadline, host.call(&call)).await {
             Err(_) => {
@@ -130,6 +139,20 @@ impl Gate {
     }
 }
 
+fn rejected(rejection: GateRejection) -> Error {
+    match rejection {
+        GateRejection::Full => {
+            let detail =
+                "the leaf is overloaded and has not received the request; use another replica";
+            Error::new(Code::OverQuota, detail).retry_after_ms(RETRY_AFTER_MS)
+        }
+        GateRejection::Expired => Error::new(
+            Code::DeadlineExceeded,
+            "too little time is left for the leaf, which has not received the request",
+        ),
+    }
+}
+
 /// Returns the error of a forwarded call. `repeatable` is whether the leaf may execute it twice.
 fn failed(error: &CallError, repeatable: bool) -> Error {
     let code = match error.reason {
@@ -149,35 +172,17 @@ fn failed(error: &CallError, repeatable: bool) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures::FutureExt as _;
 
     /// An overloaded leaf does not receive the requests of clients that have given up.
     #[tokio::test]
     async fn a_call_of_a_closed_client_does_not_wait() {
-        let gate = Gate::new(LeafUrl::parse("http://127.0.0.1:9").unwrap());
-        let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
-        let acquire = || gate.queue.acquire(deadline, false).now_or_never();
-        let permits: Vec<_> = std::iter::from_fn(acquire).collect();
+        let queue = Arc::new(GateQueue::with_limit(1, AdaptiveLimit::fixed(1).unwrap()));
+        let deadline = Instant::now() + Duration::from_secs(60);
         let client_closed = CancellationToken::new();
         client_closed.cancel();
-        let call = || {
-            Call::new(
-                http::Method::POST,
-                http::uri::PathAndQuery::from_static("/"),
-                1,
-            )
-        };
-        let within = Duration::from_secs(60);
-        let error = gate
-            .call(call(), false, within, &client_closed)
-            .await
-            .unwrap_err();
+        let wait = || Gate::wait(queue.enter(deadline, false).unwrap(), &client_closed);
+        let _permit = wait().await.expect("the leaf is free");
+        let error = wait().await.unwrap_err();
         assert!(error.detail.contains("has not received"), "{error}");
-        drop(permits);
-        let error = gate
-            .call(call(), false, within, &client_closed)
-            .await
-            .unwrap_err();
-        assert!(error.detail.contains("the leaf failed"), "{error}");
     }
 }

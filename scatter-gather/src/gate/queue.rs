@@ -70,11 +70,60 @@ pub struct GatePermit {
     queue: Arc<GateQueue>,
 }
 
+/// The place of a request at a gate.
+#[derive(Debug)]
+pub enum Place {
+    /// The request can call the leaf now.
+    Free(GatePermit),
+    /// It waits, until this is dropped.
+    Queued(QueuedRequest),
+}
+
+/// A request in the queue.
+#[derive(Debug)]
+pub struct QueuedRequest {
+    queue: Arc<GateQueue>,
+    deadline: Instant,
+    permit: oneshot::Receiver<GatePermit>,
+}
+
+impl Place {
+    /// Waits for the permit until the deadline of the request.
+    pub async fn permit(self) -> Result<GatePermit, GateRejection> {
+        let mut queued = match self {
+            Self::Free(permit) => return Ok(permit),
+            Self::Queued(queued) => queued,
+        };
+        if let Ok(Ok(permit)) = tokio::time::timeout_at(queued.deadline, &mut queued.permit).await {
+            return Ok(permit);
+        }
+        queued.queue.lock().expired += 1;
+        Err(GateRejection::Expired)
+    }
+}
+
+/// Half of all tied requests are cancelled in the queue. They must not count toward the wait of others.
+impl Drop for QueuedRequest {
+    fn drop(&mut self) {
+        self.permit.close();
+        let queue = &mut self.queue.lock().queue;
+        queue.retain(|waiting| !waiting.permit.is_closed());
+    }
+}
+
 impl GateQueue {
     /// Returns an empty queue for at most `queue_max` requests.
     pub fn new(queue_max: usize) -> Self {
+        Self::with_limit(queue_max, AdaptiveLimit::default())
+    }
+
+    /// Like [`GateQueue::new`], with this limit on the requests in flight.
+    pub fn with_limit(queue_max: usize, limit: AdaptiveLimit) -> Self {
         Self {
-            state: Mutex::default(),
+            state: Mutex::new(State {
+                limit,
+                ..State::default()
+            }),
             queue_max,
         }
     }
@@ -96,42 +145,33 @@ impl GateQueue {
         }
     }
 
-    /// Waits for a permit until the deadline. A hedge does not wait, because it is an additional request.
-    pub async fn acquire(
-        self: &Arc<Self>,
-        deadline: Instant,
-        hedge: bool,
-    ) -> Result<GatePermit, GateRejection> {
-        let permit = {
-            let mut state = self.lock();
-            let now = Instant::now();
-            if deadline <= now {
-                state.expired += 1;
-                return Err(GateRejection::Expired);
-            }
-            if state.in_flight < state.limit.get() && state.queue.is_empty() {
-                state.in_flight += 1;
-                return Ok(self.permit());
-            }
-            let late = state.rate.is_late(state.queue.len() + 1, deadline - now);
-            if hedge || late || state.queue.len() >= self.queue_max {
-                state.refused += 1;
-                return Err(GateRejection::Full);
-            }
-            let (sender, permit) = oneshot::channel();
-            state.queue.push_back(Waiting {
-                deadline,
-                permit: sender,
-            });
-            permit
-        };
-        if let Ok(Ok(permit)) = tokio::time::timeout_at(deadline, permit).await {
-            return Ok(permit);
-        }
+    /// Returns the place of a new request. A hedge does not wait, because it is an additional request.
+    pub fn enter(self: &Arc<Self>, deadline: Instant, hedge: bool) -> Result<Place, GateRejection> {
         let mut state = self.lock();
-        state.expired += 1;
-        state.queue.retain(|waiting| !waiting.permit.is_closed());
-        Err(GateRejection::Expired)
+        let now = Instant::now();
+        if deadline <= now {
+            state.expired += 1;
+            return Err(GateRejection::Expired);
+        }
+        if state.in_flight < state.limit.get() && state.queue.is_empty() {
+            state.in_flight += 1;
+            return Ok(Place::Free(self.permit()));
+        }
+        let late = state.rate.is_late(state.queue.len() + 1, deadline - now);
+        if hedge || late || state.queue.len() >= self.queue_max {
+            state.refused += 1;
+            return Err(GateRejection::Full);
+        }
+        let (sender, permit) = oneshot::channel();
+        state.queue.push_back(Waiting {
+            deadline,
+            permit: sender,
+        });
+        Ok(Place::Queued(QueuedRequest {
+            queue: Arc::clone(self),
+            deadline,
+            permit,
+        }))
     }
 
     fn permit(self: &Arc<Self>) -> GatePermit {
@@ -198,6 +238,16 @@ impl Drop for GatePermit {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl GateQueue {
+        async fn acquire(
+            self: &Arc<Self>,
+            deadline: Instant,
+            hedge: bool,
+        ) -> Result<GatePermit, GateRejection> {
+            self.enter(deadline, hedge)?.permit().await
+        }
+    }
 
     fn soon(ms: u64) -> Instant {
         Instant::now() + Duration::from_millis(ms)
@@ -288,7 +338,7 @@ mod tests {
         );
     }
 
-    /// A request that is cancelled in the queue takes no permit.
+    /// A request that is cancelled in the queue leaves it at once, and takes no permit.
     #[tokio::test]
     async fn a_cancelled_request_takes_no_permit() {
         let queue = Arc::new(GateQueue::new(8));
@@ -303,6 +353,7 @@ mod tests {
         tokio::task::yield_now().await;
         waiting.abort();
         assert!(waiting.await.is_err());
+        assert_eq!(queue.load().queued, 0);
         permits.clear();
         assert_eq!(queue.load().in_flight, 0);
         assert!(queue.acquire(soon(60_000), false).await.is_ok());

@@ -10,7 +10,7 @@ pub(super) const DELAY_MIN: Duration = Duration::from_millis(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trigger {
     /// The call exceeds this quantile of the latency of its replica ([`super::ReplicaChoice::late_after`]). Without
-    /// enough observations, there is no hedge.
+    /// enough observations of it, that of another replica applies. Without any, there is no hedge.
     Quantile(Share),
     /// The call exceeds a fixed time.
     Delay(Duration),

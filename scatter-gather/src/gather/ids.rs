@@ -54,6 +54,12 @@ impl ReplicaSet {
         }
     }
 
+    /// Returns the set without `replica`.
+    #[must_use]
+    pub const fn without(self, replica: Replica) -> Self {
+        Self(self.0 & !Self::EMPTY.with(replica).0)
+    }
+
     /// Returns the number of replicas.
     pub const fn len(self) -> u32 {
         self.0.count_ones()

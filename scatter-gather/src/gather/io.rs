@@ -39,6 +39,10 @@ pub enum Input {
         /// The reason. [`Reason::Pushback`] stops hedging.
         reason: Reason,
     },
+    /// A call waits in the queue of a gate.
+    Queued(AttemptId),
+    /// A gate has passed a call to its leaf.
+    Started(AttemptId),
     /// The time of the last [`Output::SetTimer`] has come. Additional timers are harmless.
     Timer,
 }
@@ -68,6 +72,8 @@ pub enum CallKind {
     Retry,
     /// An additional call while the previous one is late. The leaf receives the hedge with a low priority.
     Hedge,
+    /// An additional call while the previous one waits at a gate. The two are *tied*: when one starts, the other is cancelled.
+    Twin,
 }
 
 impl CallKind {
@@ -77,6 +83,7 @@ impl CallKind {
             Self::Primary => "primary",
             Self::Retry => "retry",
             Self::Hedge => "hedge",
+            Self::Twin => "twin",
         }
     }
 }

@@ -8,6 +8,8 @@
 //! Start ──▶ choose a replica ──▶ Call
 //! Reply ──▶ merge the answer ──▶ Cancel the other calls of the shard
 //! Failed ─▶ choose another replica ──▶ Call
+//! Queued ─▶ choose another replica ──▶ Call, which is tied to the waiting one
+//! Started ▶ Cancel the tied call
 //! Timer ──▶ a hedge (Call), a timeout (Cancel), or the end (Finish)
 //! ```
 //!

@@ -55,9 +55,11 @@ pub struct Plan {
     pub reserve: Duration,
     /// The hedging policy, if calls are hedged. In a tree, only the level above the leaves hedges.
     pub hedge: Option<HedgePolicy>,
-    /// Whether a call may be repeated. Otherwise, there are no hedges and no retries.
+    /// Whether a call that waits at a gate gets a twin.
+    pub tied: bool,
+    /// Whether a call may be repeated. Otherwise, there are no hedges, twins and retries.
     pub idempotent: bool,
-    /// The maximum number of calls for one shard, from 1 to [`Plan::ATTEMPTS_MAX`].
+    /// The maximum number of calls for one shard, from 1 to [`Plan::ATTEMPTS_MAX`]. A call that is cancelled for its tie does not count.
     pub attempts_max: u8,
     /// The timeout of a call.
     pub attempt_timeout: Option<Duration>,
@@ -83,6 +85,7 @@ impl Plan {
             deadline,
             reserve: Duration::ZERO,
             hedge: None,
+            tied: false,
             idempotent: false,
             attempts_max: Self::ATTEMPTS_DEFAULT,
             attempt_timeout: None,

@@ -33,5 +33,11 @@ quorate_core::planted_bugs! {
         LoserNotCancelled,
         /// An answer that the merger rejected counts as merged.
         RefusedCounted,
+        /// The start of a call that was already cancelled for its tie cancels the other call too.
+        TiedBothCancelled,
+        /// The start of a call does not cancel the call that is tied to it.
+        TiedNotCancelled,
+        /// The replica of a call that was cancelled for its tie is not available for a retry.
+        TiedReplicaSpent,
     }
 }

@@ -101,7 +101,7 @@ pub struct ShardReport {
     pub reason: Option<Reason>,
     /// Whether it was merged although its own answer is partial.
     pub partial: bool,
-    /// The number of calls, including hedges and retries.
+    /// The number of calls, including hedges, twins and retries.
     pub attempts: u8,
     /// The number of hedges.
     pub hedges: u8,
@@ -130,6 +130,8 @@ pub struct CallStats {
     pub hedges: u32,
     /// The number of retries.
     pub retries: u32,
+    /// The number of calls that were tied to one that waited at a gate.
+    pub twins: u32,
     /// The number of hedges whose answer was merged.
     pub hedges_won: u32,
     /// The number of hedges and retries that the budget did not allow.

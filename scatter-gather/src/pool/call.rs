@@ -1,6 +1,7 @@
 //! A call, and its response.
 
 use super::admission::{Admission, ReservedBytes};
+use super::tie::{self, Tie};
 use crate::gather::Reason;
 use bytes::Bytes;
 use http::header::{CONTENT_ENCODING, TRANSFER_ENCODING};
@@ -30,6 +31,8 @@ pub struct Call {
     pub remaining: Option<Duration>,
     /// Whether the call is a hedge.
     pub low_priority: bool,
+    /// The receiver of a gate's notices, if the call can be tied to another.
+    pub tie: Option<Arc<Tie>>,
     /// The shard, for gRPC and for leaves of this process.
     pub shard: Option<Arc<ShardInfo>>,
 }
@@ -46,6 +49,7 @@ impl Call {
             memory_limit: None,
             remaining: None,
             low_priority: false,
+            tie: None,
             shard: None,
         }
     }
@@ -154,18 +158,23 @@ impl CallError {
     }
 }
 
-/// Reads a whole response within the limits `reply_bytes` and `memory_limit`.
+/// Reads the whole response to a call, within its limit `reply_bytes` and within `memory_limit`.
 pub(super) async fn read(
     response: &mut Response<Incoming>,
-    reply_bytes: u64,
+    call: &Call,
     memory_limit: &Arc<Admission>,
 ) -> Result<Reply, CallError> {
     if response.status().is_informational() {
         let detail = "the leaf changed to another protocol, which was not requested";
         return Err(CallError::new(Reason::Malformed, detail));
     }
+    let tie = call.tie.as_deref();
+    let tie = tie.filter(|_| tie::has_notices(response.headers()));
+    let reply_bytes = call.reply_bytes;
+    let bytes_max = reply_bytes.saturating_add(tie.map_or(0, |_| tie::HEAD_BYTES_MAX as u64));
+    tie.inspect(|tie| tie.queued());
     let announced = response.body().size_hint().upper();
-    if announced.is_some_and(|bytes| bytes > reply_bytes) {
+    if announced.is_some_and(|bytes| bytes > bytes_max) {
         return Err(CallError::too_large(reply_bytes));
     }
     let mut reserved = ReservedBytes::default();
@@ -187,8 +196,11 @@ pub(super) async fn read(
         })?;
         match frame.into_data() {
             Ok(data) => {
+                if let (Some(tie), 0) = (tie, bytes) {
+                    tie.body_begins(&data);
+                }
                 bytes += data.len() as u64;
-                if bytes > reply_bytes {
+                if bytes > bytes_max {
                     return Err(CallError::too_large(reply_bytes));
                 }
                 memory_limit.reserve(&mut reserved, data.len())?;
@@ -203,7 +215,7 @@ pub(super) async fn read(
             Err(frame) => trailers = frame.into_trailers().ok(),
         }
     }
-    Ok(Reply {
+    let reply = Reply {
         status: response.status(),
         headers: std::mem::take(response.headers_mut()),
         body: if whole.bytes.is_empty() {
@@ -213,7 +225,11 @@ pub(super) async fn read(
         },
         trailers,
         reserved,
-    })
+    };
+    match tie {
+        None => Ok(reply),
+        Some(_) => tie::unwrap(reply, reply_bytes),
+    }
 }
 
 /// A body of several frames.

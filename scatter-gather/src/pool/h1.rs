@@ -1,11 +1,13 @@
 //! Calls over HTTP/1.1, one at a time on each connection.
 //!
 //! If a call is cancelled, a task reads the rest of its response, so that the connection can be used again. If the rest is too
-//! long or too slow, the connection is closed instead.
+//! long or too slow, the connection is closed instead. It is closed at once for a tied call, which would otherwise stay in the
+//! queue of its gate.
 
 use super::admission::Admission;
-use super::call::{CallError, Reply, read};
+use super::call::{Call, CallError, Reply, read};
 use super::connect::{ConnectOptions, HTTP1};
+use super::tie;
 use crate::gather::Reason;
 use bytes::Bytes;
 use http::{Request, Response};
@@ -121,7 +123,7 @@ impl H1 {
     pub(super) async fn call(
         &self,
         mut request: Request<Full<Bytes>>,
-        reply_bytes: u64,
+        call: &Call,
         memory_limit: &Arc<Admission>,
     ) -> Result<Reply, CallError> {
         let permit = Arc::clone(&self.free).acquire_owned().await;
@@ -130,6 +132,7 @@ impl H1 {
             idle: Arc::clone(&self.idle),
             permit: Some(permit),
             open: None,
+            is_tied: call.tie.as_ref().is_some_and(|tie| tie.is_twin()),
         };
         loop {
             let (mut sender, used) = self.sender().await?;
@@ -146,7 +149,7 @@ impl H1 {
                 sent = exchange.send(sender, sent) => sent,
             };
             match sent {
-                Ok(()) => return exchange.read(reply_bytes, memory_limit).await,
+                Ok(()) => return exchange.read(call, memory_limit).await,
                 // The peer closed the connection before it received the request.
                 Err(mut failed) => match failed.take_message() {
                     Some(message) if used => request = message,
@@ -180,6 +183,7 @@ struct Exchange {
     idle: Arc<Idle>,
     permit: Option<OwnedSemaphorePermit>,
     open: Option<(Sender, Rest)>,
+    is_tied: bool,
 }
 
 impl Exchange {
@@ -205,13 +209,14 @@ impl Exchange {
     /// Reads the response.
     async fn read(
         &mut self,
-        reply_bytes: u64,
+        call: &Call,
         memory_limit: &Arc<Admission>,
     ) -> Result<Reply, CallError> {
         let Some((_, Rest::Body(response))) = &mut self.open else {
             return Err(CallError::new(Reason::Reset, "there is no response"));
         };
-        let reply = read(response, reply_bytes, memory_limit).await;
+        self.is_tied |= tie::has_notices(response.headers());
+        let reply = read(response, call, memory_limit).await;
         // A response that is too long or broken closes the connection.
         if let Some((sender, _)) = self.open.take()
             && reply.is_ok()
@@ -226,6 +231,7 @@ impl Drop for Exchange {
     fn drop(&mut self) {
         // Without a runtime, nothing can use the connection again.
         if let Some((sender, rest)) = self.open.take()
+            && !self.is_tied
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             let (idle, permit) = (Arc::clone(&self.idle), self.permit.take());

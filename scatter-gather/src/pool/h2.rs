@@ -6,7 +6,7 @@
 //! it.
 
 use super::admission::Admission;
-use super::call::{CallError, Reply, read};
+use super::call::{Call, CallError, Reply, read};
 use super::connect::{ConnectOptions, HTTP2};
 use crate::gather::Reason;
 use bytes::Bytes;
@@ -180,10 +180,10 @@ impl H2 {
     pub(super) async fn call(
         &self,
         request: Request<Full<Bytes>>,
-        reply_bytes: u64,
+        call: &Call,
         memory_limit: &Arc<Admission>,
     ) -> Result<Reply, CallError> {
-        let reply = self.send(request, reply_bytes, memory_limit).await;
+        let reply = self.send(request, call, memory_limit).await;
         reply.map_err(|error| match self.open.mismatch.get() {
             Some(problem) => CallError::new(error.reason, problem),
             None => error,
@@ -193,7 +193,7 @@ impl H2 {
     async fn send(
         &self,
         mut request: Request<Full<Bytes>>,
-        reply_bytes: u64,
+        call: &Call,
         memory_limit: &Arc<Admission>,
     ) -> Result<Reply, CallError> {
         let mut again = true;
@@ -202,7 +202,7 @@ impl H2 {
             let mut sender = stream.connection.sender.clone();
             match sender.try_send_request(request).await {
                 Ok(mut response) => {
-                    let reply = read(&mut response, reply_bytes, memory_limit).await?;
+                    let reply = read(&mut response, call, memory_limit).await?;
                     stream.finished = true;
                     return Ok(reply);
                 }

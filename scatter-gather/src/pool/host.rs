@@ -222,9 +222,9 @@ impl Host {
         let request = self.request(call, http2)?;
         let memory_limit = self.memory_limit(call);
         if !http2 {
-            return self.h1.call(request, call.reply_bytes, memory_limit).await;
+            return self.h1.call(request, call, memory_limit).await;
         }
-        let reply = self.h2.call(request, call.reply_bytes, memory_limit).await;
+        let reply = self.h2.call(request, call, memory_limit).await;
         if self.protocol == Protocol::Auto
             && reply
                 .as_ref()

@@ -22,6 +22,7 @@ mod merge_client;
 mod replicas;
 mod resolver;
 mod target;
+pub(crate) mod tie;
 
 #[cfg(test)]
 mod tests;
@@ -38,3 +39,6 @@ pub use merge_client::MergeClient;
 pub use replicas::Replicas;
 pub use resolver::{Resolve, SystemResolver};
 pub use target::{Target, TargetHealth, TargetView};
+pub use tie::Tie;
+#[doc(hidden)]
+pub use tie::unwrap as read_tied_response;

@@ -29,7 +29,7 @@ impl Replicas {
     }
 
     /// Returns a replica that is not excluded: the cheaper of two random ones (Mitzenmacher 2001, "The power of two choices").
-    /// Replicas that were ejected for their failures are offered if no other is left, but not for a hedge.
+    /// Replicas that were ejected for their failures are offered if no other is left, but not for a hedge or a twin.
     pub fn choose(
         &self,
         excluded: ReplicaSet,
@@ -39,7 +39,7 @@ impl Replicas {
         let random = rand::random();
         let healthy = self.pick(excluded, random, false, now);
         healthy.or_else(|| match kind {
-            CallKind::Hedge => None,
+            CallKind::Hedge | CallKind::Twin => None,
             CallKind::Primary | CallKind::Retry => self.pick(excluded, random, true, now),
         })
     }
@@ -70,10 +70,12 @@ impl Replicas {
         let second = next(random & 0xffff_ffff, excluded.with(first.0));
         let second = second.filter(|(_, state)| state.cost < CLEARLY_BETTER * first.1.cost);
         let (replica, state) = second.unwrap_or(first);
+        // A replica that hangs from its first call never gets a quantile of its own, and would never be hedged.
+        let of_others = || self.targets.iter().find_map(|it| it.state(now).late_after);
         Some(ReplicaChoice {
             replica,
             p50: state.p50,
-            late_after: state.late_after,
+            late_after: state.late_after.or_else(of_others),
         })
     }
 

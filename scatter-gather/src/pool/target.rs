@@ -9,6 +9,7 @@
 use super::address::LeafUrl;
 use super::call::{Call, CallError, Reply};
 use super::host::Host;
+use super::tie::Tie;
 use crate::clock::monotonic;
 use crate::gather::{LatencyHistogram, Reason, Share};
 use http::uri::PathAndQuery;
@@ -179,6 +180,7 @@ impl Target {
         let mut timing = Timing {
             target: self,
             sent,
+            tie: call.tie.as_deref(),
             result: None,
         };
         let reply = self.host.call(call).await;
@@ -335,12 +337,19 @@ impl Stats {
     fn cancelled(&mut self, lasted: Duration, now: MonoInstant) {
         self.histogram.record_censored(lasted, now);
         self.stale = true;
-        if lasted.as_secs_f64() * 1e6 > self.average_us {
+        if lasted.as_secs_f64() * 1e6 > self.average_us(now) {
             self.observe(lasted, now);
             let p50 = self.quantiles[0].unwrap_or_default();
             if lasted >= HUNG_MIN && lasted >= p50 * HUNG_FACTOR {
                 self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
             }
+        }
+    }
+
+    /// Records a call that was cancelled in the queue of a gate.
+    fn waited(&mut self, lasted: Duration, now: MonoInstant) {
+        if lasted.as_secs_f64() * 1e6 > self.average_us(now) {
+            self.observe(lasted, now);
         }
     }
 
@@ -369,6 +378,7 @@ impl Stats {
 struct Timing<'a> {
     target: &'a Target,
     sent: MonoInstant,
+    tie: Option<&'a Tie>,
     /// `None` for a cancelled call.
     result: Option<Result<(), Reason>>,
 }
@@ -381,6 +391,8 @@ impl Drop for Timing<'_> {
         stats.in_flight -= 1;
         match self.result {
             Some(result) => stats.ended(took, result, now),
+            // The gate responds, and its leaf has not received the call. The replica is busy, but does not hang.
+            None if self.tie.is_some_and(Tie::is_queued) => stats.waited(took, now),
             None => stats.cancelled(took, now),
         }
     }
@@ -423,6 +435,35 @@ mod tests {
         stats.upkeep(late, at(40));
         let health = stats.health();
         assert_eq!(health, TargetHealth::Healthy, "a success starts again");
+    }
+
+    #[test]
+    fn a_replica_that_has_never_responded_is_late_after_the_time_of_another_one() {
+        use crate::gather::{CallKind, Replica, ReplicaSet};
+        let shard = crate::pool::tests::replicas(2);
+        let (took, now) = (Duration::from_millis(5), monotonic());
+        for _ in 0..LatencyHistogram::COUNT_MIN {
+            shard.targets()[1].stats().ended(took, Ok(()), now);
+        }
+        shard.upkeep_at(Share::ppm(950_000), now);
+        let late_after = |excluded| {
+            let excluded = ReplicaSet::EMPTY.with(Replica(excluded));
+            let choice = shard.choose(excluded, CallKind::Primary, now);
+            choice.unwrap().late_after.unwrap()
+        };
+        assert_eq!(late_after(1), late_after(0));
+    }
+
+    /// Otherwise, the balancer would give all calls to a replica that never responds.
+    #[test]
+    fn a_cancelled_call_raises_an_average_that_has_decayed() {
+        for record in [Stats::cancelled, Stats::waited] {
+            let mut stats = Stats::new(at(0));
+            stats.penalize(at(0));
+            assert!(stats.average_us(at(80)) < 1e3);
+            record(&mut stats, Duration::from_millis(20), at(80));
+            assert!(stats.average_us(at(80)) > 19e3);
+        }
     }
 
     /// A call that hung is a failure. One that was a little slower than its hedge is not.

@@ -8,7 +8,7 @@ use quorate_core::types::MonoInstant;
 use std::sync::Arc;
 use std::time::Duration;
 
-fn replicas(count: u16) -> Replicas {
+pub(super) fn replicas(count: u16) -> Replicas {
     let hosts = Hosts::new(Admission::new(AdmissionCaps::default()));
     let targets = (0..count).map(|i| {
         let url = LeafUrl::parse(&format!("http://127.0.0.1:{}", 9_000 + i)).unwrap();

@@ -23,7 +23,7 @@ pub struct ActivityView {
     pub partial: u64,
     /// The number of requests for which too few shards have answered.
     pub failed: u64,
-    /// The number of calls, including hedges and retries.
+    /// The number of calls, including hedges, twins and retries.
     pub calls: u64,
     /// The number of hedges.
     pub hedges: u64,

@@ -99,7 +99,7 @@ pub struct ShardEntry {
 pub struct AttemptEntry {
     /// The position of the shard in the list of the answer.
     pub index: usize,
-    /// `primary`, `hedge` or `retry`.
+    /// `primary`, `hedge`, `twin` or `retry`.
     pub kind: &'static str,
     /// The called replica.
     #[cfg_attr(feature = "server", schema(value_type = Option<String>))]

@@ -104,6 +104,7 @@ impl<'a> Outgoing<'a> {
             memory_limit: Some(Arc::clone(&self.memory_limit)),
             remaining: Some(remaining),
             low_priority,
+            tie: None,
             shard: needs_info.then(|| Arc::clone(self.fanout.shard_info(shard))),
         };
         if spec.leaves == LeafKind::Nodes && !request.keys.is_empty() {

@@ -8,7 +8,7 @@ pub(super) struct FanoutMetrics {
     partial: Counter,
     failed: Counter,
     seconds: Histogram,
-    calls: [Counter; 5],
+    calls: [Counter; 6],
     shards: [Counter; 5],
 }
 
@@ -27,6 +27,7 @@ impl FanoutMetrics {
                 CallKind::Primary.as_str(),
                 CallKind::Hedge.as_str(),
                 CallKind::Retry.as_str(),
+                CallKind::Twin.as_str(),
                 "hedge_won",
                 "denied",
             ]
@@ -50,11 +51,12 @@ impl FanoutMetrics {
         }
         self.seconds.record(outcome.elapsed.as_secs_f64());
         let (calls, counts) = (&outcome.report.calls, &outcome.report.counts);
-        let primaries = calls.sends - calls.hedges - calls.retries;
+        let primaries = calls.sends - calls.hedges - calls.retries - calls.twins;
         let calls = [
             primaries,
             calls.hedges,
             calls.retries,
+            calls.twins,
             calls.hedges_won,
             calls.denied,
         ];

@@ -14,12 +14,14 @@ use crate::gather::{
     ReplicaSet, ShardIndex, ShardReport, Verdict,
 };
 use crate::merge::{MergeAccumulator, ShardAnswer};
-use crate::pool::{CallError, Reply, Target};
+use crate::pool::{CallError, Reply, Target, Tie};
 use http::HeaderValue;
 use quorate_core::error::{Error, Kind};
 use quorate_core::types::MonoInstant;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
+use tokio::sync::mpsc;
 
 /// The *reserve* is the time before the deadline that is kept for merging and responding. By default, it is a twentieth of the
 /// timeout, up to this limit.
@@ -53,6 +55,7 @@ impl Root {
         let plan = plan(fanout, &request, &shards, &replicas, started, timeout);
         let (deadline, idempotent) = (plan.deadline, plan.idempotent);
         let mut run = Run::new(fanout, &request, via, shards, &replicas, started);
+        run.notices = (plan.tied && idempotent).then(mpsc::unbounded_channel);
         let outcome = drive(plan, fanout.budgets(), &mut run, Run::send).await;
         drop(permit);
         run.spans.end_calls(&run.record, &outcome.verdict);
@@ -116,6 +119,7 @@ fn plan(
         // The reserve takes at most half of the timeout, which the client may have shortened.
         reserve: reserve.min(timeout / 2),
         hedge: spec.hedge_policy().filter(|_| request.may_hedge),
+        tied: spec.tied,
         idempotent: request.idempotent(fanout),
         attempts_max: spec.retry.attempts_max,
         attempt_timeout: spec.attempt_timeout_ms.map(Duration::from_millis),
@@ -131,6 +135,8 @@ struct Run<'a> {
     merger: Box<dyn MergeAccumulator>,
     /// The last successful answer, with the memory that it holds, until the engine merges it.
     answer: Option<(ShardAnswer, Reply)>,
+    /// The notices of gates, if calls are tied. Each call has at most two.
+    notices: Option<(mpsc::UnboundedSender<Input>, mpsc::UnboundedReceiver<Input>)>,
     record: RequestRecord,
     spans: Spans,
 }
@@ -152,6 +158,7 @@ impl<'a> Run<'a> {
             replicas,
             merger: fanout.merger().init(merge_bytes),
             answer: None,
+            notices: None,
             record: RequestRecord {
                 fanout: Arc::clone(fanout),
                 replicas: Arc::clone(replicas),
@@ -178,6 +185,12 @@ impl<'a> Run<'a> {
         let mut request = self
             .outgoing
             .call(position, target, call.kind, call.remaining);
+        // A hedge never waits at a gate.
+        if let (Some((notices, _)), Ok(request)) = (&self.notices, &mut request)
+            && call.kind != CallKind::Hedge
+        {
+            Tie::new(&call, notices.clone()).attach(request);
+        }
         let id = self.record.fanout.shard_id(position);
         self.spans
             .start_call(id, target, call.kind, request.as_mut().ok());
@@ -279,6 +292,13 @@ impl CallHandler for Run<'_> {
         let call = &mut self.record.calls[attempt.index()];
         call.took = Some(now.saturating_duration_since(call.sent));
         call.outcome = "cancelled";
+    }
+
+    fn poll_notice(&mut self, context: &mut Context<'_>) -> Poll<Input> {
+        match self.notices.as_mut().map(|it| it.1.poll_recv(context)) {
+            Some(Poll::Ready(Some(notice))) => Poll::Ready(notice),
+            _ => Poll::Pending,
+        }
     }
 }
 

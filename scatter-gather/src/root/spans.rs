@@ -1,4 +1,4 @@
-//! The spans of a request: one for the fan-out, and one for each call, hedge and retry.
+//! The spans of a request: one for the fan-out, and one for each call, hedge, twin and retry.
 
 use super::answer::RequestRecord;
 use super::fanout::Fanout;

@@ -107,6 +107,13 @@ impl Builder {
         self.edit(|spec| spec.hedge = Some(hedge))
     }
 
+    /// Sets whether a call that waits at the gate of a replica is also sent to another replica. The first of the two that reaches
+    /// its leaf cancels the other. Without gates, this has no effect.
+    #[must_use]
+    pub fn tied(self, tied: bool) -> Self {
+        self.edit(|spec| spec.tied = tied)
+    }
+
     /// Sets what happens after a failed call.
     #[must_use]
     pub fn retry(self, retry: RetrySpec) -> Self {

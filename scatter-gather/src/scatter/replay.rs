@@ -194,6 +194,8 @@ fn define(spec: &mut FanoutSpec, scenario: &Scenario) {
         budget: scenario.ratio.fraction(),
         burst: scenario.burst,
     };
+    // These servers are not gates, so they must not get twins.
+    spec.tied = plan.tied && plan.idempotent && plan.attempts_max > 1;
     spec.idempotent = Some(plan.idempotent);
     if !plan.idempotent {
         spec.hedge = None;

@@ -1,7 +1,7 @@
 //! The role `sidecar`: a gate in front of the leaf at `QUORATE_UPSTREAM`.
 
 use crate::api::gate_router;
-use crate::gate::Gate;
+use crate::gate::{AdaptiveLimit, Gate};
 use crate::pool::LeafUrl;
 use crate::server::{metrics, upstream};
 use quorate_core::runtime::{Failure, StartContext, StartedService};
@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// Returns a gate in front of the leaf that the setting `upstream` names. The gate is ready even if the leaf is not.
 ///
 /// # Errors
-/// The setting is missing, or its URL must not be called.
+/// The setting is missing, its URL must not be called, or `upstream_calls` is out of range.
 pub async fn gate(starting: StartContext) -> Result<StartedService, Failure> {
     let settings = &starting.settings;
     let Some(upstream) = &settings.upstream else {
@@ -23,7 +23,13 @@ pub async fn gate(starting: StartContext) -> Result<StartedService, Failure> {
         .map_err(|error| Failure::config(format!("upstream: {error}")))?;
     let hosts = upstream::hosts(settings, Some(("upstream", &url)))?;
     let token = settings.servers_token()?;
-    let gate = Arc::new(Gate::with_hosts(&hosts, url));
+    let limit = match &settings.upstream_calls {
+        None => AdaptiveLimit::default(),
+        Some(calls) => calls.parse().ok().and_then(AdaptiveLimit::fixed).ok_or_else(|| {
+            Failure::config("upstream_calls: set QUORATE_UPSTREAM_CALLS (--upstream-calls) to a number from 1 to 4096, or remove it")
+        })?,
+    };
+    let gate = Arc::new(Gate::with_hosts(&hosts, url).with_limit(limit));
     let measured = Arc::clone(&gate);
     starting
         .metrics

@@ -609,6 +609,46 @@ async fn a_gate_does_not_queue_a_grpc_hedge() {
     assert_eq!(load().await["refused"], 1);
 }
 
+/// Proves that a gRPC call that waits at a gate gets a twin, whose answer arrives with its trailers.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_grpc_call_is_tied() {
+    static OPEN: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(0);
+    let waiting = leaf(|_| async {
+        let _open = OPEN.acquire().await;
+        Ok(LeafAnswer::json(r#"{"value":7}"#))
+    });
+    let (mut gates, mut others) = (Vec::new(), tokio::task::JoinSet::new());
+    for url in [waiting.await, leaf(|_| std::future::pending()).await] {
+        let variables = [("QUORATE_UPSTREAM", &*url), ("QUORATE_UPSTREAM_CALLS", "1")];
+        let gate =
+            Container::run("sidecar", &variables, quorate_scatter_gather::server::gate).await;
+        let mut client = LeafClient::new(channel(&gate.url("")).await);
+        others.spawn(async move { client.answer(pb::LeafRequest::default()).await.is_ok() });
+        gates.push(gate);
+    }
+    let all_have = async |field: &str| {
+        for gate in &gates {
+            while gate.get("/v1/gate").await.json()[field] != 1 {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        }
+    };
+    all_have("in_flight").await;
+    let root = Container::root().await;
+    let mut definition = grpc(
+        &[&[&gates[0].url(""), &gates[1].url("")]],
+        &value!({"sum": {"pointer": "/value"}}),
+    );
+    definition["tied"] = true.into();
+    root.define("f", &definition).await;
+    let open = tokio::time::timeout(Duration::from_secs(20), async {
+        all_have("queued").await;
+        OPEN.add_permits(1);
+    });
+    let (answer, opened) = tokio::join!(root.account("f"), open);
+    assert!(opened.is_ok() && answer["result"]["value"] == 7, "{answer}");
+}
+
 /// Proves that a gate lowers its limit when a gRPC leaf is busy, although the HTTP status of the rejection is 200.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_busy_grpc_leaf_lowers_the_limit_of_its_gate() {

@@ -12,4 +12,5 @@ mod pool;
 mod scatter;
 mod secured;
 mod support;
+mod tied;
 mod trees;

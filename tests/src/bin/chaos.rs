@@ -1,10 +1,12 @@
 //! `make chaos SEED=…` kills, pauses and disconnects real processes under load on a work queue. It exits with 1 if a
 //! job is lost or completed twice, and with `--pattern election` if two sidecars report leadership for overlapping
-//! periods. `make deep-test` runs `--pattern backlog`.
+//! periods. `make deep-test` runs `--pattern backlog`. `--pattern postgres` also crashes the database that has the log.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command")]
 
 use clap::Parser;
-use quorate_tests::processes::{Chaos, Cluster, DeepBacklog, ElectionChaos, PipelineChaos};
+use quorate_tests::processes::{
+    Chaos, Cluster, DeepBacklog, ElectionChaos, PipelineChaos, PostgresChaos,
+};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -30,7 +32,8 @@ struct Arguments {
     /// Number of disconnected nodes of the queue
     #[arg(long, default_value_t = 0)]
     partitions: u32,
-    /// Number of faults of elections; they kill, pause and disconnect the sidecar of the leader and the Raft leader
+    /// Number of faults of elections; they kill, pause and disconnect the sidecar of the leader and the Raft leader. With
+    /// PostgreSQL, they kill and pause the owner of the log, restart the server, and fail over to its standby
     #[arg(long, default_value_t = 14)]
     faults: u32,
     /// Hundreds of items that pass through the five stages of a pipeline
@@ -53,6 +56,8 @@ enum Pattern {
     Pipeline,
     /// A backlog that is larger than the memory of the work queue
     Backlog,
+    /// The work queue with its log in PostgreSQL
+    Postgres,
     /// Leader election
     Election,
 }
@@ -86,6 +91,13 @@ async fn main() -> anyhow::Result<ExitCode> {
                 backlog_bytes: arguments.backlog_mib << 20,
             };
             (test.run().await?, true)
+        }
+        Pattern::Postgres => {
+            let chaos = PostgresChaos {
+                seed: arguments.seed,
+                faults: arguments.faults,
+            };
+            (Box::pin(chaos.run()).await?, true)
         }
         Pattern::Election => {
             let chaos = ElectionChaos {

@@ -58,11 +58,18 @@ async fn main() -> anyhow::Result<ExitCode> {
     let images = Images { tag: arguments.tag };
     let mut failed = 0;
     let count = chosen.len();
+    // The encoders need all processors, and no request may fail during the restart.
+    let (alone, others): (Vec<_>, Vec<_>) = chosen
+        .into_iter()
+        .partition(|scenario| matches!(scenario.name, "rolling-restart" | "compose-transcode"));
     // The Compose files publish the same ports, so they run one after the other, in parallel with the other scenarios.
-    let (compose, others): (Vec<_>, Vec<_>) = chosen
+    let (compose, others): (Vec<_>, Vec<_>) = others
         .into_iter()
         .partition(|scenario| scenario.name.starts_with("compose"));
     let (ended, mut results) = tokio::sync::mpsc::unbounded_channel();
+    for scenario in alone {
+        let _ = ended.send((scenario, scenario.run(&images).await));
+    }
     for lane in [compose, others] {
         let (images, ended) = (images.clone(), ended.clone());
         tokio::spawn(async move {

@@ -5,7 +5,10 @@ use clap::Parser;
 #[cfg(feature = "planted-bugs")]
 use quorate_core::replica::{MembersBug, PodsBug};
 use quorate_core::{ignore_poison, lock};
-use quorate_tests::sim::{Options, Report, Run, corpus, run, run_election, store_election};
+use quorate_tests::sim::{
+    Options, Report, Run, corpus, holders, run, run_election, run_in_store, store_election,
+};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -50,18 +53,24 @@ struct Arguments {
 enum Pattern {
     /// The work queue
     Queue,
+    /// The work queue with its log in a database
+    QueueInStore,
     /// Leader election
     Election,
     /// Leader election in a store, without a cluster
     Stores,
+    /// The producers, workers, candidates and sidecars that users run
+    Holders,
 }
 
 impl Pattern {
     fn run(self) -> Run {
         match self {
             Self::Queue => run,
+            Self::QueueInStore => run_in_store,
             Self::Election => run_election,
             Self::Stores => store_election::run,
+            Self::Holders => holders::run,
         }
     }
 }
@@ -72,6 +81,11 @@ fn main() -> ExitCode {
         faulty_ms: arguments.faulty_ms,
         ..Options::default()
     };
+    if arguments.pattern == Pattern::Holders && !holders::IS_REPRODUCIBLE {
+        eprintln!(
+            "a seed does not reproduce its run in this build; build with RUSTFLAGS='--cfg tokio_unstable', as `make test` does"
+        );
+    }
     #[cfg(feature = "planted-bugs")]
     if arguments.planted {
         return planted(&arguments, options);
@@ -129,11 +143,18 @@ fn many(arguments: &Arguments, options: Options) -> ExitCode {
     let until = from.saturating_add(arguments.seeds);
     let sum = Mutex::new(Sum::default());
     let run = arguments.pattern.run();
+    thread_local!(static SEED: Cell<u64> = const { Cell::new(0) });
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        println!("seed {} has caused a panic", SEED.get());
+        print(panic);
+    }));
     std::thread::scope(|scope| {
         for job in 0..jobs {
             let sum = &sum;
             scope.spawn(move || {
                 for seed in (from..until).filter(|seed| seed % jobs == job) {
+                    SEED.set(seed);
                     let report = run(seed, options);
                     add(&mut lock(sum), &report);
                 }
@@ -178,7 +199,25 @@ fn missing(pattern: Pattern, sum: &Sum, seeds: u64) -> Vec<&'static str> {
     ];
     match pattern {
         Pattern::Election => faults.push("actor pauses"),
+        Pattern::QueueInStore => {
+            faults = vec![
+                "crashes",
+                "early takeovers",
+                "late calls",
+                "lost commits",
+                "noticed losses",
+                "partitions",
+                "pauses",
+                "reloads",
+                "responses from files",
+                "rows",
+                "unknown outcomes",
+                "uploads",
+                "wall jumps",
+            ];
+        }
         Pattern::Stores => faults = store_election::FAULT_NAMES.to_vec(),
+        Pattern::Holders => faults = holders::FAULT_NAMES.to_vec(),
         Pattern::Queue => faults.extend([
             "compactions",
             "interrupted reclamations",
@@ -247,21 +286,27 @@ fn known(pattern: Pattern) -> Vec<Known> {
             ))
             .chain(except(&[], client::Bug::ALL))
             .collect(),
+        Pattern::QueueInStore => except(&[], quorate_core::replica::store::Bug::ALL)
+            .chain(except(&[], &[core::Bug::AckWithoutRound]))
+            .collect(),
         Pattern::Stores => except(&[], stores::Bug::ALL).collect(),
+        Pattern::Holders => except(&[], quorate_work_queue::planted::Bug::ALL)
+            .chain(except(&[], quorate_leader_election::planted::Bug::ALL))
+            .collect(),
     }
 }
 
 /// Seeds that detect the bugs for which a search from seed 1 takes long. They are tried first, so a seed that no longer
 /// detects its bug only costs time. The output then shows the seed to enter here.
 #[cfg(feature = "planted-bugs")]
-const DETECTING_SEEDS: [(Pattern, &str, u64); 21] = [
+const DETECTING_SEEDS: [(Pattern, &str, u64); 26] = [
     (Pattern::Queue, "CommandNotGated", 9),
-    (Pattern::Queue, "CompactionNotSynced", 39),
+    (Pattern::Queue, "CompactionNotSynced", 7),
     (Pattern::Queue, "DeadlineOrderIgnored", 16),
     (Pattern::Queue, "KeptRowsForgotten", 6),
     (Pattern::Queue, "KeyFreedEarly", 3),
     (Pattern::Queue, "MissedTickRuns", 21),
-    (Pattern::Queue, "RetryAfterBatchEnded", 10),
+    (Pattern::Queue, "RetryAfterBatchEnded", 29),
     (Pattern::Queue, "StaleTokenAccepted", 37),
     (Pattern::Queue, "ValuesNotSynced", 7),
     (Pattern::Election, "AckAfterExpiryProposed", 273),
@@ -270,12 +315,17 @@ const DETECTING_SEEDS: [(Pattern, &str, u64); 21] = [
     (Pattern::Election, "BehaviorNotGated", 13),
     (Pattern::Election, "CandidacyIgnored", 46),
     (Pattern::Election, "CommandNotGated", 9),
-    (Pattern::Election, "ExpiryCrossesTerm", 691),
+    (Pattern::Election, "ExpiryCrossesTerm", 183),
     (Pattern::Election, "LossUntold", 65),
     (Pattern::Election, "NoSeal", 11),
     (Pattern::Election, "TimeReadAfterAck", 289),
     (Pattern::Stores, "AckOfConflict", 62),
     (Pattern::Stores, "MissingRecordIsVacant", 68),
+    (Pattern::Holders, "DelayedHeartbeatsIgnored", 118),
+    (Pattern::Holders, "LeftWhileReliedOn", 77),
+    (Pattern::Holders, "TokenOfAnotherLeader", 293),
+    (Pattern::Holders, "UnobservedEndIgnored", 49),
+    (Pattern::Holders, "ValidityOutlivesDrain", 19),
 ];
 
 /// Runs seeds with each bug until a promise is broken. A bug is active in one thread, so `jobs` of them run in

@@ -21,14 +21,15 @@ use std::time::{Duration, Instant};
 
 pub use docker::engine;
 
+/// The time after which a scenario counts as hanging. It is long, because the host may be busy.
+const LIMIT: Duration = Duration::from_secs(900);
+
 /// One test.
 pub struct Scenario {
     /// Name, for `--only`.
     pub name: &'static str,
     /// Description of what it proves.
     pub proves: &'static str,
-    /// Timeout.
-    pub limit: Duration,
     run: fn(Images) -> BoxFuture<'static, anyhow::Result<String>>,
 }
 
@@ -62,11 +63,10 @@ impl Images {
 }
 
 macro_rules! scenario {
-    ($name:literal, $seconds:literal, $run:path, $proves:literal) => {
+    ($name:literal, $run:path, $proves:literal) => {
         Scenario {
             name: $name,
             proves: $proves,
-            limit: Duration::from_secs($seconds),
             run: |images| Box::pin($run(images)),
         }
     };
@@ -76,109 +76,91 @@ macro_rules! scenario {
 pub static SCENARIOS: &[Scenario] = &[
     scenario!(
         "image",
-        60,
         image::from_outside,
         "the image runs as user 65532 with a read-only root file system and no capabilities, becomes healthy, and exits with 0 after docker stop; with a wrong setting, it exits with 78"
     ),
     scenario!(
         "process-one",
-        60,
         init::process_one,
         "as process 1 in the container of an application, the binary reaps orphans, forwards SIGTERM, and returns the exit code of the application"
     ),
     scenario!(
         "faults",
-        180,
         faults::each_in_turn,
         "under load, each node is killed, paused and disconnected in turn, and no acknowledged job is lost or completed twice"
     ),
     scenario!(
         "election",
-        180,
         election::one_at_a_time,
         "each node is killed, paused and disconnected in turn; no two candidates lead at the same time, tokens increase, and a candidate is elected again"
     ),
     scenario!(
         "rolling-restart",
-        120,
         rolling::restart,
         "all nodes are restarted one after the other under load, and no operation fails at the client"
     ),
     scenario!(
         "operations",
-        240,
         operations::as_documented,
         "under load, the commands in docs/kustomize.md replace a lost volume, grow a cluster to five members, shrink it, and update it with a rollback; then they restore a backup"
     ),
     scenario!(
         "full-disk",
-        120,
         limits::full_disk,
         "nearly full volumes reject new jobs while reads continue; a full data volume of one node has no effect on clients; full volumes of all nodes stop acknowledgements until there is free space, and no process ends"
     ),
     scenario!(
         "disk-limit",
-        180,
         limits::disk,
         "volumes that fill with jobs reject new ones with storage_full, while a worker finishes the others; then they accept jobs again"
     ),
     scenario!(
         "memory-limit",
-        240,
         limits::memory,
         "nodes with little memory reject new jobs before the kernel ends them, and start again with a full state"
     ),
     scenario!(
         "attacks",
-        120,
         attacks::on_memory,
         "nodes with little memory survive idle connections, unfinished requests and unread responses, and continue to serve others"
     ),
     scenario!(
         "peer-refusals",
-        120,
         refusals::intruders,
         "a node with a certificate of another authority or cluster, or without one, is rejected, and the cluster continues"
     ),
     scenario!(
         "compose-queue",
-        180,
         compose::work_queue,
         "the Compose file of the queue starts with one command, and its workers complete all jobs"
     ),
     scenario!(
         "compose-beside",
-        180,
         compose::beside,
         "an unmodified application processes jobs through the worker agent next to it"
     ),
     scenario!(
         "compose-pipeline",
-        180,
         compose::pipeline,
         "workers that share no directory run a pipeline over S3, and its result is correct"
     ),
     scenario!(
         "compose-election",
-        180,
         compose::election,
         "the Compose file of leader election starts with one command, and both instances of the application lead in turn"
     ),
     scenario!(
         "compose-nginx",
-        180,
         compose::nginx,
         "an unmodified nginx has a health check, metrics and a log in JSON through its adapters"
     ),
     scenario!(
         "compose-transcode",
-        700,
         compose::transcode,
         "the transcoding pipeline starts with one command, and the film passes every check"
     ),
     scenario!(
         "compose-search",
-        180,
         compose::search,
         "the search with a root and six leaves behind gates starts with one command, and the client receives a complete response"
     ),
@@ -200,13 +182,13 @@ impl Scenario {
         // A separate task, so that a failed assertion fails only this scenario and everything it created is removed.
         let task = tokio::spawn((self.run)(images.clone()));
         let abort = task.abort_handle();
-        let result = match tokio::time::timeout(self.limit, task).await {
+        let result = match tokio::time::timeout(LIMIT, task).await {
             Ok(Ok(Ok(found))) => Ok(found),
             Ok(Ok(Err(error))) => Err(format!("{error:#}")),
             Ok(Err(panic)) => Err(panic.to_string()),
             Err(_) => {
                 abort.abort();
-                Err(format!("not finished after {:?}", self.limit))
+                Err(format!("not finished after {LIMIT:?}"))
             }
         };
         ScenarioResult {

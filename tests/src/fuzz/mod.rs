@@ -1,15 +1,23 @@
-//! Fuzzing of all parsers of outside bytes, on stable Rust and without instrumentation.
+//! Fuzzing of all parsers of outside bytes, without instrumentation. `tests/coverage` runs the same targets under libFuzzer.
 //!
 //! A [`Target`] passes an input to a parser and returns what the parser did. The inputs are mutations of valid ones. An
 //! input with a new kind of result is added to them, so that the fuzzer advances without knowledge of the code. Inputs that
 //! once revealed a bug are in `tests/corpus/fuzz`, in files whose names begin with the target.
 
 mod adapters;
+mod buckets;
+pub mod coverage;
 mod film;
 #[path = "../../../core/src/replica/tests/follower.rs"]
 mod follower;
 mod http;
 mod peers;
+#[allow(dead_code, reason = "only the dashboard changes pages")]
+#[path = "../../../core/src/runtime/dashboard/prefix.rs"]
+mod prefix;
+mod settings;
+mod stored;
+mod stores;
 mod submit;
 mod targets;
 mod values;
@@ -76,6 +84,22 @@ pub struct Target {
 }
 
 impl Target {
+    /// Returns the valid inputs, and those of earlier bugs.
+    fn inputs(&self, corpus: &Path) -> std::io::Result<Vec<Vec<u8>>> {
+        let mut inputs = (self.seeds)();
+        for entry in fs::read_dir(corpus)? {
+            let entry = entry?;
+            if entry
+                .file_name()
+                .as_encoded_bytes()
+                .starts_with(self.name.as_bytes())
+            {
+                inputs.push(fs::read(entry.path())?);
+            }
+        }
+        Ok(inputs)
+    }
+
     /// Runs the valid inputs, the inputs of earlier bugs, and mutations for this time. `before` receives each input first, so
     /// that it is known even if the process aborts. Returns the number of inputs and of the kinds of results.
     ///
@@ -88,17 +112,7 @@ impl Target {
         seed: u64,
         before: impl Fn(&[u8]),
     ) -> std::io::Result<(u64, usize)> {
-        let mut inputs = (self.seeds)();
-        for entry in fs::read_dir(corpus)? {
-            let entry = entry?;
-            if entry
-                .file_name()
-                .as_encoded_bytes()
-                .starts_with(self.name.as_bytes())
-            {
-                inputs.push(fs::read(entry.path())?);
-            }
-        }
+        let mut inputs = self.inputs(corpus)?;
         let (mut count, mut kinds) = (0, BTreeSet::new());
         let mut run = |input: &[u8]| {
             before(input);

@@ -1,7 +1,8 @@
 //! The table of targets. A new parser of outside bytes needs a row here.
 
 use super::http::{RUNTIME, seeds, send};
-use super::{Target, adapters, film, peers, submit, values};
+use super::prefix::Prefix;
+use super::{Target, adapters, buckets, film, peers, settings, stored, stores, submit, values};
 use crate::sim::corpus::{self, Files};
 use axum::Router;
 use bytes::Bytes;
@@ -25,7 +26,9 @@ use quorate_scatter_gather::application::merge_router;
 use quorate_scatter_gather::definition::FanoutSpec;
 use quorate_scatter_gather::gate::Gate;
 use quorate_scatter_gather::merge::{MergeSpec, Merger as _, ShardAnswer};
-use quorate_scatter_gather::pool::{AdmissionCaps, LeafUrl, read_grpc_response};
+use quorate_scatter_gather::pool::{
+    AdmissionCaps, LeafUrl, Reply, ReservedBytes, read_grpc_response, read_tied_response,
+};
 use quorate_scatter_gather::root::{Origin as DefinitionOrigin, Root};
 use quorate_scatter_gather::server::fanouts_file;
 use quorate_work_queue::agent::{ProgressParser, restore_checkpoint};
@@ -65,7 +68,14 @@ pub const TARGETS: &[Target] = &[
     },
     Target {
         name: "fanouts",
-        seeds: || vec![format!("{{\"f\":{FANOUT}}}").into(), TOML.into()],
+        seeds: || {
+            let numbered = r#"{"f":{"tied":{},"shards":{"count":2,"replicas":["k8s+http://s-${shard}.s.n.svc:1/x"]}}}"#;
+            vec![
+                format!("{{\"f\":{FANOUT}}}").into(),
+                TOML.into(),
+                numbered.into(),
+            ]
+        },
         run: fanouts,
     },
     Target {
@@ -123,6 +133,11 @@ pub const TARGETS: &[Target] = &[
             ]
         },
         run: grpc_response,
+    },
+    Target {
+        name: "tied-responses",
+        seeds: || vec![b"+200 2\ncontent-type:text/plain\n\ngrpc-status:0\n\n{}".to_vec()],
+        run: tied_response,
     },
     Target {
         name: "peers",
@@ -317,6 +332,76 @@ pub const TARGETS: &[Target] = &[
         },
         run: certificates,
     },
+    Target {
+        name: "queue-files",
+        seeds: stored::file_seeds,
+        run: stored::file,
+    },
+    Target {
+        name: "queue-snapshots",
+        seeds: stored::snapshot_seeds,
+        run: stored::snapshot,
+    },
+    Target {
+        name: "postgres-log",
+        seeds: stores::log_seeds,
+        run: stores::log,
+    },
+    Target {
+        name: "postgres-inbox",
+        seeds: || vec![stores::ROW.into()],
+        run: stores::inbox,
+    },
+    Target {
+        name: "postgres-urls",
+        seeds: || vec![settings::POSTGRES_URL.into()],
+        run: settings::postgres_url,
+    },
+    Target {
+        name: "kubernetes",
+        seeds: || stores::KUBERNETES.map(Into::into).into(),
+        run: stores::kubernetes,
+    },
+    Target {
+        name: "bucket-settings",
+        seeds: || buckets::SETTINGS.map(Into::into).into(),
+        run: buckets::settings,
+    },
+    Target {
+        name: "bucket-responses",
+        seeds: buckets::response_seeds,
+        run: buckets::responses,
+    },
+    Target {
+        name: "file-lists",
+        seeds: || vec![buckets::FILE_LIST.into()],
+        run: buckets::file_list,
+    },
+    Target {
+        name: "variables",
+        seeds: || vec![settings::VARIABLES.into()],
+        run: settings::variables,
+    },
+    Target {
+        name: "pipeline-files",
+        seeds: || settings::PIPELINES.map(Into::into).into(),
+        run: settings::pipeline,
+    },
+    Target {
+        name: "patterns",
+        seeds: || vec![b"./**/{a,{01..9..2},\\,}[!x-z[:digit:]]?*\nin/03ab".to_vec()],
+        run: settings::patterns,
+    },
+    Target {
+        name: "text-files",
+        seeds: settings::text_seeds,
+        run: settings::text,
+    },
+    Target {
+        name: "prefixes",
+        seeds: || vec![b"/a/, /b:c".to_vec()],
+        run: prefix,
+    },
 ];
 
 const FANOUT: &str = r#"{"shards":[{"id":"a","replicas":["http://127.0.0.1:1"],"range":["a","m"]},
@@ -466,6 +551,33 @@ fn certificates(input: &[u8]) -> String {
         outcome(Connector::open(&files)).replace(&dir.path().display().to_string(), ""),
     ]
     .join(" ")
+}
+
+/// Reads `X-Forwarded-Prefix`, whose value ends up in attributes of the dashboard.
+fn prefix(input: &[u8]) -> String {
+    let values = input.split(|byte| *byte == b'\n');
+    let values = values.filter_map(|it| HeaderValue::from_bytes(it).ok());
+    let name = http::HeaderName::from_static("x-forwarded-prefix");
+    let prefix = Prefix::of(&values.map(|it| (name.clone(), it)).collect());
+    let path = prefix.map(|it| it.path("/ui")).unwrap_or_default();
+    assert!(
+        !path.starts_with("//") && !path.contains(['"', '<', '\\']),
+        "{path}"
+    );
+    path.matches('/').count().min(1).to_string()
+}
+
+/// Reads the response of a gate to a tied call. An input is its body.
+fn tied_response(input: &[u8]) -> String {
+    let outer = Reply {
+        status: http::StatusCode::OK,
+        headers: HeaderMap::new(),
+        body: Bytes::copy_from_slice(input),
+        trailers: None,
+        reserved: ReservedBytes::default(),
+    };
+    let inner = read_tied_response(outer, 1 << 10);
+    format!("{:?}", inner.map(|it| (it.status, it.trailers.is_some())))
 }
 
 /// Reads the response of a leaf. An input has the gRPC status, its message, and the body on separate lines.

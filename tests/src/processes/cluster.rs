@@ -176,7 +176,10 @@ impl Cluster {
         if node.next {
             command.env(next_level::VARIABLE, "1");
         }
+        // Processes with a store find each other through it.
+        let has_store = self.env.iter().any(|(name, _)| *name == "QUORATE_STORE");
         match node.joins {
+            _ if has_store => &mut command,
             true => command.env("QUORATE_JOIN", apis.join(",")),
             false => command.env("QUORATE_PEERS", peers.join(",")),
         };
@@ -483,7 +486,7 @@ async fn is_ready(ops: SocketAddr) -> bool {
         .is_ok_and(|(status, _)| status == 200)
 }
 
-async fn get_json(at: SocketAddr, path: &str) -> anyhow::Result<serde_json::Value> {
+pub(super) async fn get_json(at: SocketAddr, path: &str) -> anyhow::Result<serde_json::Value> {
     let (_, body) = get(at, path).await?;
     Ok(serde_json::from_slice(&body)?)
 }

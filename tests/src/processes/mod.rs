@@ -8,9 +8,11 @@ mod deep;
 mod election;
 mod link;
 mod pipeline;
+mod postgres;
 
 pub use chaos::Chaos;
 pub use cluster::{Cluster, binary};
 pub use deep::DeepBacklog;
 pub use election::{ElectionChaos, ElectionReport};
 pub use pipeline::PipelineChaos;
+pub use postgres::PostgresChaos;

@@ -34,11 +34,11 @@ const REMEDY: &str = "Behavior changed under the same machine level, so replicas
 pub fn record(dir: &Path) -> anyhow::Result<()> {
     write(
         &dir.join("work-queue"),
-        &disk_with_snapshot::<queue::Queue>()?,
+        &disk_with::<queue::Queue>(&["snapshot"])?,
     )?;
     write(
         &dir.join("leader-election"),
-        &disk_with_snapshot::<election::Elections>()?,
+        &disk_with::<election::Elections>(&["snapshot"])?,
     )?;
     for (name, state) in states(dir)? {
         fs::write(dir.join(name).with_extension("hash"), state)?;
@@ -46,15 +46,16 @@ pub fn record(dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the disk of the first run in which the node stores a snapshot.
-fn disk_with_snapshot<P: Workload>() -> anyhow::Result<SimDisk> {
+/// Returns the disk of the first run in which the node stores these kinds of files.
+fn disk_with<P: Workload>(kinds: &[&str]) -> anyhow::Result<SimDisk> {
     for seed in 1..=SEEDS {
         let disk = world::record::<P>(seed, NODE);
-        if disk.list()?.iter().any(|name| name.starts_with("snapshot")) {
+        let names = disk.list()?;
+        if (kinds.iter()).all(|kind| names.iter().any(|name| name.starts_with(kind))) {
             return Ok(disk);
         }
     }
-    bail!("no run with a seed up to {SEEDS} stores a snapshot")
+    bail!("no run with a seed up to {SEEDS} stores {kinds:?}")
 }
 
 /// Checks that this version computes the recorded states.
@@ -103,7 +104,7 @@ pub fn replay<M: StateMachine>(files: &Files) -> anyhow::Result<String> {
     let commit = boot.hard_state.commit;
     let config = replica_config(NODE, 0, 0);
     let mut replica = Replica::new(config, boot, restored, now).map_err(anyhow::Error::msg)?;
-    replica.store_values(Medium::Disk);
+    replica.group_mut().store_values(Medium::Disk);
     let mut out = Vec::new();
     while replica.state_hash().0 < commit {
         let applied = replica.state_hash().0;
@@ -153,15 +154,42 @@ pub fn read(dir: &Path) -> anyhow::Result<Files> {
 /// # Errors
 /// There is no valid snapshot.
 pub(crate) fn snapshot(files: &Files) -> anyhow::Result<(SnapshotMeta, Vec<Vec<u8>>)> {
-    let disk = disk(files)?;
-    let identity = Identity::load(&disk, NODE)?.context("there is no identity")?;
-    let (_, recovered) = Log::open(disk.clone(), &identity, log::SEGMENT_BYTES)?;
+    let (disk, recovered) = recover(files)?;
     let meta = recovered.snapshot.context("there is no snapshot")?;
     let slices = store::slices(&disk, &meta)?;
     Ok((meta, slices))
 }
 
-fn disk(files: &Files) -> anyhow::Result<SimDisk> {
+/// Opens the stored log.
+///
+/// # Errors
+/// The data is invalid.
+pub(crate) fn recover(files: &Files) -> anyhow::Result<(SimDisk, log::Recovered)> {
+    let disk = disk(files)?;
+    let identity = Identity::load(&disk, NODE)?.context("there is no identity")?;
+    let (_, recovered) = Log::open(disk.clone(), &identity, log::SEGMENT_BYTES)?;
+    Ok((disk, recovered))
+}
+
+/// Reads all rows and values of the stored snapshot.
+///
+/// # Errors
+/// The data is invalid.
+pub(crate) fn scrub<M: StateMachine>(files: &Files) -> anyhow::Result<()> {
+    Ok(Store::open::<M>(&disk(files)?, NODE)?.0.scrub()?)
+}
+
+/// Returns the data directory of a simulated node of the work queue that has a snapshot and values.
+///
+/// # Errors
+/// No run has both.
+pub(crate) fn simulated_queue() -> anyhow::Result<Files> {
+    let disk = disk_with::<queue::Queue>(&["snapshot", "values"])?;
+    let read = |name: String| Ok((name.clone(), disk.read(&name)?));
+    disk.list()?.into_iter().map(read).collect()
+}
+
+pub(crate) fn disk(files: &Files) -> anyhow::Result<SimDisk> {
     let disk = SimDisk::new();
     for (name, data) in files {
         let mut file = disk.create(name)?;

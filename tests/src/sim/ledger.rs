@@ -87,6 +87,8 @@ pub(crate) struct Ledger {
     /// The bytes that the clients have sent and received.
     pub(crate) contents: Contents,
     violations: BTreeSet<Violation>,
+    /// The promises that are checked, unless all are.
+    only: Option<&'static [&'static str]>,
     /// Number of acknowledged enqueue requests.
     enqueued: u64,
     /// Number of grants that reached a worker.
@@ -97,9 +99,15 @@ pub(crate) struct Ledger {
 
 impl Record for Ledger {
     fn report_violation(&mut self, promise: &'static str, what: String) {
-        if self.violations.len() < EXAMPLES_MAX {
+        if self.violations.len() < EXAMPLES_MAX
+            && self.only.is_none_or(|only| only.contains(&promise))
+        {
             self.violations.insert(Violation { promise, what });
         }
+    }
+
+    fn check_only(&mut self, promises: &'static [&'static str]) {
+        self.only = Some(promises);
     }
 
     fn violations(&self) -> Vec<Violation> {

@@ -12,8 +12,10 @@ mod actors;
 mod audit;
 mod contents;
 pub mod corpus;
+mod database;
 pub mod election;
 mod faults;
+pub mod holders;
 mod ledger;
 mod network;
 mod node;
@@ -21,6 +23,7 @@ mod queue;
 mod quorums;
 mod report;
 mod rng;
+mod rows;
 pub(crate) mod store;
 pub mod store_election;
 mod workload;
@@ -38,6 +41,14 @@ pub type Run = fn(u64, Options) -> Report;
 /// Runs one seed of the work queue.
 pub fn run(seed: u64, options: Options) -> Report {
     world::run::<queue::Queue>(seed, options)
+}
+
+/// Runs one seed of the work queue with its log in a database.
+pub fn run_in_store(seed: u64, options: Options) -> Report {
+    Report {
+        replay: "--pattern queue-in-store ",
+        ..world::run_in_store::<queue::Queue>(seed, options)
+    }
 }
 
 /// Runs one seed of leader election.

@@ -1,13 +1,20 @@
 //! A simulated node: a replica, the production log on a simulated disk, and separate clocks.
 
+use super::database::Database;
 use super::ledger::SimTime;
 use super::store::Store;
+use crate::disk::SimDisk;
 use quorate_core::machine::StateMachine;
 use quorate_core::next_level;
-use quorate_core::replica::{Config, Input, LogWrite, Medium, Output, Replica, SnapshotMeta, TICK};
-use quorate_core::types::{ClockReading, ClusterId, GroupId, MonoInstant, NodeId};
+use quorate_core::replica::store::{Process, Start, StoreReplica};
+use quorate_core::replica::{
+    Config, Engine, Input, LogWrite, Medium, Member, Members, Output, Replica, SnapshotMeta, TICK,
+};
+use quorate_core::types::{ClockReading, ClusterId, DiskId, GroupId, MonoInstant, NodeId};
 use quorate_core::value::Unwritten;
+use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
 use std::time::Duration;
 
 /// A clock with its own rate and origin.
@@ -63,7 +70,7 @@ pub(crate) enum DiskWork {
 
 /// The state of a running node. A crash loses it.
 pub(crate) struct RunningNode<M: StateMachine> {
-    pub(crate) replica: Replica<M>,
+    pub(crate) replica: Engine<M>,
     /// Its log, snapshots and values.
     pub(crate) store: Store,
     /// When the next tick is due, by its own clock.
@@ -80,7 +87,9 @@ pub(crate) struct RunningNode<M: StateMachine> {
 pub(crate) struct SimNode<M: StateMachine> {
     pub(crate) id: NodeId,
     pub(crate) clock: Clock,
-    pub(crate) disk: crate::disk::SimDisk,
+    pub(crate) disk: SimDisk,
+    /// The database, if it has the log.
+    pub(crate) database: Option<Rc<RefCell<Database>>>,
     /// The state while the node is running.
     pub(crate) running: Option<RunningNode<M>>,
     /// The number of starts. Events of an earlier one are ignored.
@@ -120,21 +129,43 @@ pub(crate) fn replica_config(node: NodeId, seed: u64, boot_nonce: u64) -> Config
 }
 
 impl<M: StateMachine> SimNode<M> {
-    /// Starts the node from its disk.
+    /// Starts the node from its disk, or from the database with an empty disk.
     pub(crate) fn start(&mut self, seed: u64, at: SimTime) {
         self.incarnation += 1;
         let nonce = seed ^ (self.incarnation << 32) ^ self.id.0;
         next_level::run(self.next);
+        if self.database.is_some() {
+            let me = Member::voter(self.id, DiskId(1));
+            self.disk = SimDisk::new();
+            Store::format(&self.disk, &me, CLUSTER, &Members::from_iter([me.clone()]));
+        }
         let opened = Store::open(&self.disk, self.id).map_err(|error| error.to_string());
-        let started = opened.and_then(|(store, boot, restored)| {
+        let started = opened.and_then(|(mut store, boot, restored)| {
             let config = Config {
                 level: self.next.then_some(next_level::LEVEL),
                 snapshot_after_bytes: self.snapshot_after_bytes,
                 log_slack_bytes: self.slack_bytes,
                 ..replica_config(self.id, seed, nonce)
             };
-            let mut replica = Replica::new(config, boot, restored, self.clock.now(at))?;
-            replica.store_values(Medium::Disk);
+            let now = self.clock.now(at);
+            let mut replica = match self.database.as_deref().map(RefCell::borrow) {
+                None => Engine::Raft(Replica::new(config, boot, restored, now)?),
+                Some(database) => {
+                    let start = Start {
+                        process: Process {
+                            id: self.id,
+                            level: self.level(),
+                            ..Process::default()
+                        },
+                        snapshot: store
+                            .download(&database)
+                            .map_err(|error| error.to_string())?,
+                        timeout: database.timeout,
+                    };
+                    Engine::Store(StoreReplica::new(config, start, now)?)
+                }
+            };
+            replica.group_mut().store_values(Medium::Disk);
             Ok(RunningNode {
                 replica,
                 store,

@@ -8,9 +8,10 @@ use super::actors::{admin, pipeliner, planner, tenant};
 use super::audit::Audit;
 use super::ledger::{FinalJob, Ledger, SimTime};
 use super::node::Clock;
+use super::rows;
 use super::workload::{Call, CallResult, Effects, Fill, Record as _, Signal, Workload};
 use quorate_core::error::Error;
-use quorate_core::machine::{LeaderState, StateMachine};
+use quorate_core::machine::{InboxRow, LeaderState, StateMachine};
 use quorate_core::next_level::Added;
 use quorate_core::types::{LogTime, MonoInstant, Name};
 use quorate_work_queue::machine::{
@@ -90,6 +91,26 @@ impl Workload for Queue {
             CallResult::Answered(Ok(answer)) => ledger.contents.answered(answer),
             _ => {}
         }
+    }
+
+    fn row(id: u64) -> Option<InboxRow> {
+        Some(rows::row(id))
+    }
+
+    fn on_row(ledger: &mut Ledger, row: &InboxRow) {
+        if let Ok(command) = QueueStateMachine::command_of_row(row, QueueStateMachine::LEVEL) {
+            ledger.contents.sent(&command);
+        }
+    }
+
+    fn check_rows(
+        ledger: &mut Ledger,
+        committed: &[(InboxRow, Option<String>)],
+        machine: &QueueStateMachine,
+        fill: Fill<'_, QueueStateMachine>,
+    ) {
+        let jobs = jobs(&reader(machine, fill), &planner::name(rows::QUEUE));
+        rows::check(ledger, committed, &jobs);
     }
 
     fn is_settled(machine: &QueueStateMachine) -> bool {

@@ -1,11 +1,14 @@
 //! The storage of a simulated node: the production log, snapshots and files of values on a simulated disk.
 
+use super::database::Database;
 use super::node::{DiskWork, RunningNode};
 use crate::disk::SimDisk;
+use quorate_core::Error;
 use quorate_core::codec::CodecError;
 use quorate_core::log::values::{Reader, Sizes, SnapshotFiles, ValueFiles};
 use quorate_core::log::{Identity, Log, LogError, SnapshotReader};
 use quorate_core::machine::StateMachine;
+use quorate_core::replica::store::Mark;
 use quorate_core::replica::{
     Boot, Input, Member, Members, RestoredState, SnapshotMeta, SnapshotRestore,
 };
@@ -39,6 +42,8 @@ pub(crate) struct Store {
     /// The damaged blocks that the last attempt did not repair, and whether a response waited for them.
     pub(crate) unrepaired: BTreeSet<(String, bool)>,
     writing: Vec<DiskWork>,
+    /// Whether the log is in a database.
+    is_cache: bool,
 }
 
 impl Store {
@@ -75,8 +80,32 @@ impl Store {
             base: recovered.snapshot,
             unrepaired: BTreeSet::new(),
             writing: Vec::new(),
+            is_cache: false,
         };
         Ok((store, recovered.boot, restored))
+    }
+
+    /// Fills an empty directory with a snapshot from a database, and makes it a cache.
+    ///
+    /// # Errors
+    /// The snapshot is damaged, or the disk failed.
+    pub(crate) fn download<M: StateMachine>(
+        &mut self,
+        database: &Database,
+    ) -> anyhow::Result<Option<(RestoredState<M>, Mark)>> {
+        self.is_cache = true;
+        let Some(snapshot) = database.snapshot() else {
+            return Ok(None);
+        };
+        let get = |id| {
+            database
+                .part(id)
+                .ok_or_else(|| Error::internal(format!("part {id} is missing")))
+        };
+        Ok(Some((
+            self.values.download(&snapshot, u64::MAX, get)?,
+            snapshot.position.mark,
+        )))
     }
 
     /// Stores and restores a snapshot that a peer has exported from the address `from` on.
@@ -142,7 +171,7 @@ impl ValueSource for AllValues<'_> {
 impl<M: StateMachine> RunningNode<M> {
     /// Returns the values of the node if they are active.
     pub(crate) fn values(&self) -> Option<AllValues<'_>> {
-        let recent = self.replica.values()?.recent();
+        let recent = self.replica.group().values()?.recent();
         Some(AllValues(recent, self.store.values.view().scanner()))
     }
 
@@ -161,6 +190,13 @@ impl<M: StateMachine> RunningNode<M> {
         let (mut last, mut recorded) = (None, None);
         for work in std::mem::take(&mut store.writing) {
             match work {
+                DiskWork::Write(_, write) if store.is_cache => {
+                    store.base = write.snapshot;
+                    store
+                        .base
+                        .iter()
+                        .try_for_each(|meta| store.values.keep_only(meta.index))?;
+                }
                 DiskWork::Write(ticket, write) => {
                     store.log.append(&write)?;
                     (last, recorded) = (Some(ticket), write.snapshot.or(recorded));

@@ -9,7 +9,7 @@ use super::ledger::{SimTime, Violation};
 use super::node::Clock;
 use super::rng::Rng;
 use quorate_core::error::Error;
-use quorate_core::machine::{Op, OpKey, Origin, StateMachine};
+use quorate_core::machine::{InboxRow, Op, OpKey, Origin, StateMachine};
 use quorate_core::replica::{Request, Response};
 use quorate_core::types::{MonoInstant, NodeId, Principal};
 use std::collections::BTreeMap;
@@ -95,6 +95,23 @@ pub(crate) trait Workload: Sized + Debug {
     /// Records that a node restarted or installed a snapshot, and may have missed events.
     fn on_event_gap(_ledger: &mut Self::Ledger, _node: NodeId) {}
 
+    /// Returns the row with this ID that an application inserts, in a run with a database.
+    fn row(_id: u64) -> Option<InboxRow> {
+        None
+    }
+
+    /// Records a row that is committed.
+    fn on_row(_ledger: &mut Self::Ledger, _row: &InboxRow) {}
+
+    /// Compares the committed rows with the final state. Those that are still in the inbox come with their reasons.
+    fn check_rows(
+        _ledger: &mut Self::Ledger,
+        _rows: &[(InboxRow, Option<String>)],
+        _machine: &Self::Machine,
+        _fill: Fill<'_, Self::Machine>,
+    ) {
+    }
+
     /// Returns whether every started operation is complete in this state.
     fn is_settled(machine: &Self::Machine) -> bool;
 
@@ -113,6 +130,9 @@ pub(crate) type Fill<'a, M> = &'a dyn Fn(&mut <M as StateMachine>::Answer);
 pub(crate) trait Record: Default {
     /// Records a broken promise.
     fn report_violation(&mut self, promise: &'static str, what: String);
+
+    /// Ignores all other promises from now on.
+    fn check_only(&mut self, _promises: &'static [&'static str]) {}
 
     /// Returns the broken promises.
     fn violations(&self) -> Vec<Violation>;

@@ -1,7 +1,7 @@
 //! Proves that the seed determines a simulated cluster completely. `make test` also runs many seeds with the program
 //! `simulate`, and checks the promises and the planted bugs.
 
-use quorate_tests::sim::{Options, Run, corpus, run, run_election};
+use quorate_tests::sim::{Options, Run, corpus, holders, run, run_election, run_in_store};
 use std::path::Path;
 
 #[test]
@@ -11,7 +11,11 @@ fn a_run_is_a_function_of_its_seed() {
         trace: true,
         ..Options::default()
     };
-    for run in [run as Run, run_election] {
+    let of_holders = holders::IS_REPRODUCIBLE.then_some(holders::run as Run);
+    for run in [run as Run, run_election, run_in_store]
+        .into_iter()
+        .chain(of_holders)
+    {
         let traces: Vec<_> = (1..=4).map(|seed| run(seed, options).trace).collect();
         let again: Vec<_> = (1..=4).map(|seed| run(seed, options).trace).collect();
         assert_eq!(traces, again, "equal seeds must give equal traces");

@@ -12,7 +12,7 @@ use super::setup::Setup;
 use super::workdir::{AttemptDir, OUTPUT};
 use super::{manifest, stage};
 use crate::blobs::{BlobError, Blobs};
-use crate::dir::blocking;
+use crate::file_io::blocking;
 use crate::machine::{Blob, Failure, Lease, Settlement, StageKind, limits};
 use crate::queue::{Queue, is_value_or_command_result};
 use crate::worker::{Context, StopReason};

@@ -9,15 +9,16 @@
 
 use super::attempt::Attempt;
 use super::files::{self, io_failure};
-use super::renames::Watch;
 use super::workdir::{AttemptDir, EMIT, ITEMS};
 use crate::blobs::Blobs;
-use crate::dir::{Dir, blocking};
+use crate::dir::Dir;
+use crate::file_io::blocking;
 use crate::machine::{Failure, Item, limits};
 use crate::worker::Context;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_core::error::Code;
+use quorate_core::system::Watch;
 use std::collections::BTreeSet;
 use std::io::{self, Read as _, Seek as _};
 use std::time::Duration;

@@ -52,7 +52,6 @@ mod pipeline;
 mod process;
 mod progress;
 mod quarantine;
-mod renames;
 mod setup;
 mod stage;
 mod user;

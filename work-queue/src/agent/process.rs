@@ -5,24 +5,29 @@ use super::output::OutputCopy;
 use super::setup::Setup;
 use super::workdir::AttemptDir;
 use crate::machine::{Lease, limits};
+use futures::FutureExt as _;
+use futures::future::FusedFuture as _;
 use quorate_core::lock;
 use quorate_core::supervisor::{Exit, Isolation, Supervised, script};
 use quorate_core::types::MonoInstant;
 use rustix::process::Uid;
 use std::collections::VecDeque;
 use std::io;
+use std::pin::pin;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::unix::pipe;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 /// Time limit for reading the remaining output after the command exits. A process that cannot be killed, for example one
 /// that was started with sudo, can keep the pipe open.
 const OUTPUT_END_MAX: Duration = Duration::from_millis(500);
+/// The output that is still read after that time if it is there already, because a busy host may not have read it yet. This is the
+/// size of the largest pipe.
+const LATE_BYTES_MAX: usize = 1 << 20;
 
 /// Maximum size of the log of an attempt. If the output is longer, its last bytes are kept.
 const LOG_BYTES_MAX: usize = 1 << 20;
@@ -35,8 +40,6 @@ pub(crate) struct Process {
     /// The standard output, if it is the result of the job.
     result: Option<Log>,
     readers: Vec<AbortOnDropHandle<()>>,
-    /// The deadline for reading the remaining output. It is set when the command exits.
-    output_until: Option<Instant>,
     exited: CancellationToken,
 }
 
@@ -62,7 +65,7 @@ impl Process {
                 rustix::fs::fchown(&input, Some(Uid::from_raw(uid)), None)?;
             }
             let output = pipe::Receiver::from_owned_fd(output.into())?;
-            let reader = tokio::spawn(log.clone().read(output, copy));
+            let reader = tokio::spawn(log.clone().read(output, copy, exited.clone()));
             readers.push(AbortOnDropHandle::new(reader));
             Ok::<_, io::Error>(input)
         };
@@ -93,7 +96,6 @@ impl Process {
             log,
             result,
             readers,
-            output_until: None,
             exited,
         })
     }
@@ -102,16 +104,12 @@ impl Process {
     pub(crate) async fn wait(&mut self, deadline: impl Fn() -> MonoInstant) -> io::Result<Exit> {
         let exit = self.command.wait(deadline).await?;
         self.exited.cancel();
-        // Callers cancel and repeat this wait, which must not extend the time limit.
-        let until = self
-            .output_until
-            .get_or_insert_with(|| Instant::now() + OUTPUT_END_MAX);
         for reader in self
             .readers
             .iter_mut()
             .filter(|reader| !reader.is_finished())
         {
-            let _ = tokio::time::timeout_at(*until, reader).await;
+            let _ = reader.await;
         }
         Ok(exit)
     }
@@ -179,9 +177,32 @@ impl Log {
         }
     }
 
-    async fn read(self, mut output: impl AsyncRead + Unpin, copy: Option<OutputCopy>) {
-        let mut buffer = vec![0; 8 * 1024];
-        while let Ok(read @ 1..) = output.read(&mut buffer).await {
+    async fn read(
+        self,
+        mut output: impl AsyncRead + Unpin,
+        copy: Option<OutputCopy>,
+        exited: CancellationToken,
+    ) {
+        let mut late = pin!(
+            async {
+                exited.cancelled().await;
+                tokio::time::sleep(OUTPUT_END_MAX).await;
+            }
+            .fuse()
+        );
+        let (mut buffer, mut late_bytes) = (vec![0; 8 * 1024], 0);
+        while late_bytes < LATE_BYTES_MAX {
+            let read = if late.is_terminated() {
+                let read = tokio::task::unconstrained(output.read(&mut buffer)).now_or_never();
+                read.unwrap_or(Ok(0)).inspect(|read| late_bytes += read)
+            } else {
+                tokio::select! {
+                    biased;
+                    () = &mut late => continue,
+                    read = output.read(&mut buffer) => read,
+                }
+            };
+            let Ok(read @ 1..) = read else { return };
             let bytes = &buffer[..read];
             self.append(bytes);
             if let Some(copy) = &copy {
@@ -214,5 +235,27 @@ impl Log {
             .take_while(|byte| (**byte & 0xC0) == 0x80)
             .count();
         String::from_utf8_lossy(&bytes[start..]).into_owned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::AsyncWriteExt as _;
+
+    #[tokio::test(start_paused = true)]
+    async fn output_that_waits_is_read_however_late_and_no_open_pipe_delays_the_end() {
+        let (log, exited) = (Log::new(LOG_BYTES_MAX), CancellationToken::new());
+        let (mut input, output) = tokio::io::duplex(1 << 16);
+        exited.cancel();
+        let mut reading = pin!(log.clone().read(output, None, exited.clone()));
+        assert!(reading.as_mut().now_or_never().is_none());
+        input.write_all(&[b'x'; 1 << 16]).await.unwrap();
+        tokio::time::advance(2 * OUTPUT_END_MAX).await;
+        reading.await;
+        assert_eq!(log.bytes().len(), 1 << 16);
+
+        let endless = log.read(tokio::io::repeat(b'x'), None, exited);
+        tokio::join!(endless, tokio::time::advance(2 * OUTPUT_END_MAX));
     }
 }

@@ -1,11 +1,11 @@
 //! Prepares everything that the attempts of a command share, so that a wrong configuration fails before any job is leased.
 
-use super::renames::Renames;
 use super::workdir::AgentDir;
 use super::{Config, StartError, User};
 use crate::blobs::Blobs;
 use quorate_core::error::{Code, Error};
 use quorate_core::supervisor::{Helper, Isolation, script};
+use quorate_core::system::Renames;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};

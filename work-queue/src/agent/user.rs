@@ -1,6 +1,5 @@
 //! The user as whom commands run, instead of the user of the agent.
 
-use rustix::thread::{CapabilitySet, capabilities};
 use std::path::PathBuf;
 use std::str::FromStr;
 
@@ -18,12 +17,7 @@ pub struct User {
 impl User {
     /// Whether this process can start and kill commands of other users, and exchange files with them.
     pub(crate) fn is_permitted() -> bool {
-        let required = CapabilitySet::CHOWN
-            | CapabilitySet::DAC_OVERRIDE
-            | CapabilitySet::KILL
-            | CapabilitySet::SETGID
-            | CapabilitySet::SETUID;
-        capabilities(None).is_ok_and(|own| own.effective.contains(required))
+        quorate_core::system::can_act_for_other_users()
     }
 
     fn find(text: &str, accounts: &str) -> Option<Self> {

@@ -275,8 +275,7 @@ mod tests {
         let base = tempfile::tempdir().unwrap();
         let dead = base.path().join("agent-1-00000000");
         std::fs::create_dir(&dead).unwrap();
-        let mode = rustix::fs::Mode::RWXU;
-        rustix::fs::mkfifoat(rustix::fs::CWD, dead.join(LOCK), mode).unwrap();
+        crate::dir::create_pipe(&dead.join(LOCK));
         AgentDir::create(base.path(), None).unwrap();
     }
 

@@ -2,16 +2,19 @@
 //! Only regular files are read, and symbolic links are not followed.
 
 use super::{BlobEntry, BlobError, Content, Listing, OWN, Source, Store, chunks_of, url_path};
-use crate::dir::{Dir, Walk, blocking, is_temporary};
+use crate::dir::{Dir, Walk};
+use crate::file_io::{blocking, is_temporary};
 use async_trait::async_trait;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use rustix::fs::Stat;
 use std::fmt;
+use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// Number of entries that a listing reads at a time.
@@ -21,25 +24,28 @@ const LISTED_AT_ONCE: usize = 1_000;
 const CREATE_TRIES: usize = 3;
 
 #[derive(Debug)]
-pub(super) struct Directory {
+struct Directory {
     root: PathBuf,
 }
 
-impl Directory {
-    /// Opens a directory and checks that it can be written to. Creates it if it does not exist.
-    pub(super) fn create(root: &Path) -> Result<Self, BlobError> {
-        let opened = Dir::open(root).and_then(|dir| probe(&dir));
-        match opened.and_then(|()| root.canonicalize()) {
-            Ok(root) => Ok(Self { root }),
-            Err(error) => Err(unusable(root, error)),
-        }
+/// Opens a directory and checks that it can be written to. Creates it if it does not exist.
+pub(super) fn create(root: &Path) -> Result<Arc<dyn Store>, BlobError> {
+    let opened = Dir::open(root).and_then(|dir| probe(&dir));
+    match opened.and_then(|()| root.canonicalize()) {
+        Ok(root) => Ok(Arc::new(Directory { root })),
+        Err(error) => Err(unusable(root, error)),
     }
+}
 
-    pub(super) fn existing(root: &Path) -> Result<Self, BlobError> {
-        let failed = |error| BlobError::failed(format!("the blob store {}", root.display()), error);
-        let root = root.canonicalize().map_err(failed)?;
-        Ok(Self { root })
-    }
+pub(super) fn existing(root: &Path) -> Result<Arc<dyn Store>, BlobError> {
+    let failed = |error| BlobError::failed(format!("the blob store {}", root.display()), error);
+    let root = root.canonicalize().map_err(failed)?;
+    Ok(Arc::new(Directory { root }))
+}
+
+/// Opens a regular file below any directory.
+pub(super) fn open_below(dir: &Path, file: &str) -> io::Result<File> {
+    Dir::existing(dir)?.open_file(file)
 }
 
 impl fmt::Display for Directory {
@@ -182,8 +188,9 @@ impl Store for Directory {
 }
 
 fn entry((name, stat): (String, Stat)) -> BlobEntry {
-    let seconds = Duration::from_secs(u64::try_from(stat.st_mtime).unwrap_or(0));
-    let modified = seconds + Duration::from_nanos(stat.st_mtime_nsec);
+    let (seconds, nanos) = crate::dir::modified(&stat);
+    let modified =
+        Duration::from_secs(u64::try_from(seconds).unwrap_or(0)) + Duration::from_nanos(nanos);
     let size = u64::try_from(stat.st_size)
         .ok()
         .filter(|_| !name.ends_with('/'))

@@ -1,7 +1,7 @@
 //! The content that is copied to or from the store, and the size and hash by which content is verified.
 
 use super::{BlobError, Chunks, chunks_of};
-use crate::dir::{Dir, blocking};
+use crate::file_io::blocking;
 use crate::machine::Blob;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
@@ -57,7 +57,7 @@ impl Source {
     /// Opens a regular file by its path below `dir`, without following a symbolic link in that path.
     pub(crate) fn open_below(dir: &Path, file: &str) -> Result<Self, BlobError> {
         let what = dir.join(file).display().to_string();
-        match Dir::existing(dir).and_then(|dir| dir.open_file(file)) {
+        match super::directory::open_below(dir, file) {
             Ok(file) => Ok(Self::file(file, what)),
             Err(error) => Err(BlobError::failed(what, error)),
         }

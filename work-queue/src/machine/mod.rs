@@ -112,6 +112,11 @@ impl StateMachine for QueueStateMachine {
         level
     }
 
+    #[cfg(feature = "server")]
+    fn command_of_row(row: &quorate_core::machine::InboxRow, level: u16) -> Result<Command, Error> {
+        crate::api::rest::command_of_row(row, level)
+    }
+
     /// A worker that has received the response to a numbered heartbeat relies on no copy of it arriving later (see
     /// `leader_state`).
     fn is_repeatable(renewal: &Renewal) -> bool {

@@ -52,6 +52,23 @@ impl QueueStateMachine {
         name: &Name,
         new: NewRun,
     ) -> Result<Reply, Error> {
+        let mut compared = 0;
+        let reply = self.check_and_start_run(ctx, name, new, &mut compared);
+        // The steps are taken afterwards, so that a run can start even if its checks need the whole budget.
+        if ctx.level >= limits::DISK_LEVEL {
+            self.steps_left = self.steps_left.saturating_sub(compared);
+        }
+        reply
+    }
+
+    /// `compared` counts the workers that [`Self::check_command`] reads.
+    fn check_and_start_run(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        name: &Name,
+        new: NewRun,
+        compared: &mut usize,
+    ) -> Result<Reply, Error> {
         let fingerprint = new.fingerprint;
         let fingerprint = fingerprint.unwrap_or_else(|| Item::fingerprint(&new.items));
         if let Some(key) = &new.key {
@@ -82,7 +99,7 @@ impl QueueStateMachine {
         self.check_steps_left()?;
         if self.workers.len() <= WORKERS_COMPARED_MAX {
             let mut stages = spec.stages.iter().filter(|stage| stage.is_runnable());
-            stages.try_for_each(|stage| self.check_command(name, stage))?;
+            stages.try_for_each(|stage| self.check_command(name, stage, compared))?;
         }
         self.check_new_queues(spec.stages.iter().filter_map(|stage| stage.queue.as_ref()))?;
         let (_, fed) = count_duplicates(0, 0, new.items.len())?;
@@ -137,11 +154,17 @@ impl QueueStateMachine {
 
     /// Fails if the queue of a stage has workers, and each of them lists commands for that queue, but not the one of the stage. A
     /// queue without workers is accepted, because they can start later.
-    fn check_command(&self, pipeline: &Name, stage: &Stage) -> Result<(), Error> {
+    fn check_command(
+        &self,
+        pipeline: &Name,
+        stage: &Stage,
+        compared: &mut usize,
+    ) -> Result<(), Error> {
         let queue = stage.queue.as_ref().and_then(|name| self.names.get(name));
         let (label, mut unable) = (stage.command_label(pipeline), None);
         let is_for_queue = |other: &Arc<str>| other.split(':').next() == label.split(':').next();
-        for (name, worker) in self.workers.iter().filter(|(_, it)| it.sessions > 0) {
+        let workers = self.workers.iter().inspect(|_| *compared += 1);
+        for (name, worker) in workers.filter(|(_, it)| it.sessions > 0) {
             let known = worker
                 .provides
                 .labels_of(Stage::COMMANDS)

@@ -8,9 +8,9 @@ use quorate_core::types::Name;
 /// Returns the metrics of the replication, the queues and the blob store.
 pub(super) async fn collect(node: QueueNode, queues_max: usize) -> Scrape {
     let mut scrape = node.metrics().await;
-    let statistics = node.inspect(move |replica, now| {
-        let now = replica.leading(now).map(|(_, now)| now);
-        replica.machine().statistics(now, queues_max)
+    let statistics = node.observe(move |group, now| {
+        let now = group.leading(now).map(|(_, now)| now);
+        group.machine().statistics(now, queues_max)
     });
     let statistics = statistics.await.unwrap_or_default();
     for (limit, used, max) in statistics.capacity {

@@ -57,6 +57,7 @@ fn start_sidecar(starting: StartContext) -> BoxFuture<'static, Result<StartedSer
 fn greeting(starting: &StartContext) -> String {
     let (api, ops) = (starting.api, starting.ops);
     let data = match &starting.settings.data_dir {
+        _ if starting.settings.store.is_some() => "data in PostgreSQL".to_owned(),
         Some(dir) => format!("data in {}", dir.display()),
         None => "in memory, lost on exit".to_owned(),
     };

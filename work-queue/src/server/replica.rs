@@ -11,14 +11,15 @@ use quorate_core::runtime::{Failure, StartContext, StartedService};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Starts a replica that stores its log in the data directory, which only `quorate dev` may omit.
+/// Starts a replica that stores its log in a database or in the data directory. Only `quorate dev` needs neither.
 ///
 /// # Errors
 /// Fails if the settings contradict each other, the data directory is rejected, or a port is in use.
 pub async fn replica(starting: StartContext) -> Result<StartedService, Failure> {
     #[cfg(feature = "s3")]
     crate::BackupBucket::enable();
-    let node = starting.start_node(metrics::collect).await?;
+    let node = crate::node::start(starting.replica_or_store()?).await?;
+    starting.measure(&node, metrics::collect);
     let mut service = compose(Arc::new(node.clone()), &starting)?;
     if let Some(blobs) = open_blobs(&starting)? {
         let cleanup = cleanup::run(node.clone(), blobs);
@@ -49,7 +50,7 @@ async fn sample(node: QueueNode) -> Result<Observed, Error> {
     })
     .await?
     .workers()?;
-    let own = node.inspect(move |it, _| (it.machine().flows(limit as usize), it.room_bytes()));
+    let own = node.observe(move |it, _| (it.machine().flows(limit as usize), it.room_bytes()));
     let (flows, room_bytes) = own.await.unwrap_or_default();
     Ok(Observed {
         queues,

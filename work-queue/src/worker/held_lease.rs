@@ -3,12 +3,12 @@
 //! This module is pure. Times are readings of `CLOCK_BOOTTIME`.
 
 use super::context::{Shared, StopReason};
+use super::engine::HandlerTask;
 use crate::machine::{Lease, Progress, Settlement};
 use quorate_core::lease::{ClientLease, LeaseParams};
 use quorate_core::types::MonoInstant;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio_util::task::AbortOnDropHandle;
 
 /// The shortest time between the heartbeats that look for a revocation at the time limit.
 const LIMIT_POLL: Duration = Duration::from_millis(250);
@@ -42,7 +42,7 @@ pub(crate) struct HeldLease {
     /// The last progress report until it is acknowledged, with the number of the first heartbeat that contained it.
     pub(crate) progress: Option<(u64, Progress)>,
     /// The task of the handler, until it is aborted.
-    pub(crate) handler: Option<AbortOnDropHandle<()>>,
+    pub(crate) handler: Option<HandlerTask>,
 }
 
 impl HeldLease {

@@ -7,6 +7,8 @@ mod error;
 mod held_lease;
 mod job;
 pub(crate) mod link;
+#[doc(hidden)]
+pub mod planted;
 pub(crate) mod running;
 pub(crate) mod typed;
 pub(crate) mod work_stream;
@@ -324,7 +326,6 @@ impl WorkerHandle {
 
 /// Returns the host name and process ID, which identify the process to humans.
 pub(crate) fn default_name() -> String {
-    let uname = rustix::system::uname();
-    let host = uname.nodename().to_string_lossy();
+    let host = quorate_core::system::host_name();
     format!("{host}-{}", std::process::id())
 }

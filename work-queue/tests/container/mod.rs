@@ -17,6 +17,7 @@ use quorate_core::runtime::{
 };
 use quorate_work_queue::client::Client;
 use quorate_work_queue::server::{self, compose};
+use quorate_work_queue::service::QueueService;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use tokio::task::JoinHandle;
@@ -49,6 +50,14 @@ impl Container {
         container.blobs = blobs;
         container.backend = Some(backend);
         container
+    }
+
+    /// Starts a container for another queue, such as an embedded node.
+    pub async fn in_front_of(queue: Arc<dyn QueueService>) -> Self {
+        Self::run("serve", None, |starting| async move {
+            Ok(compose(queue, &starting)?.with_cluster(Backend::default()))
+        })
+        .await
     }
 
     /// Starts a sidecar in front of this container.

@@ -116,7 +116,9 @@ impl Restore {
             let restore = backup::Restore {
                 pattern: self.pattern,
                 from: self.from.clone(),
-                data_dir: dir.clone(),
+                data_dir: Some(dir.clone()),
+                store: None,
+                store_password_file: None,
                 node_id: node,
             };
             restore.run(output)?;

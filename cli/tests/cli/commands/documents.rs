@@ -134,6 +134,9 @@ impl Session {
             cluster certs --dir certs --cluster c --nodes 1",
             self.dev.ops
         ));
+        self.run("man pages");
+        let page = std::fs::read_to_string(self.dev.path("pages/quorate-jobs-list.1")).unwrap();
+        assert!(page.contains(r"\-\-state"), "{page}");
         let plain = self.dev.ends(
             0,
             &[

@@ -9,7 +9,7 @@
 //! closes. The kernel's parent-death signal is no alternative, because it reaches only the command itself and depends
 //! on a thread of this process.
 //!
-//! A command can start processes that leave its process group and lose their parent (daemons). The kernel then makes the
+//! A command can start processes that leave its process group and lose their parent (daemons). Linux then makes the
 //! supervisor their parent (`PR_SET_CHILD_SUBREAPER`), so it finds and kills them too. Where this process may create control
 //! groups, each command has its own. If the command kills its supervisor, this process kills the remaining processes of the
 //! command, provided that it has called [`adopt_orphans`].
@@ -28,7 +28,7 @@ pub mod script;
 
 use crate::clock;
 use crate::lock;
-use crate::signals::is_end_pending;
+use crate::system::{self, is_end_pending};
 use crate::types::MonoInstant;
 use control_group::ControlGroup;
 use futures::StreamExt as _;
@@ -36,10 +36,9 @@ use nix::sys::signal::SigSet;
 use rustix::fs::Mode;
 use rustix::io::Errno;
 use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, WaitOptions, getpid, kill_process, kill_process_group,
-    set_child_subreaper, umask, waitid, waitpid,
+    Pid, Signal, WaitId, WaitIdOptions, WaitOptions, kill_process, kill_process_group, umask,
+    waitid, waitpid,
 };
-use rustix::thread::{clear_ambient_capability_set, set_thread_groups};
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Write as _};
@@ -180,7 +179,7 @@ static SUPERVISORS: Mutex<Option<Vec<Pid>>> = Mutex::new(None);
 /// # Errors
 /// The system does not support `PR_SET_CHILD_SUBREAPER`.
 pub fn adopt_orphans() -> io::Result<()> {
-    set_child_subreaper(Some(getpid()))?;
+    system::adopt_orphans()?;
     // Existing children belong to no command. They are listed like supervisors, so that they are not killed.
     lock(&SUPERVISORS).get_or_insert_with(children);
     Ok(())
@@ -310,8 +309,8 @@ impl Supervised {
     /// Returns a function that checks whether the supervisor has received such a signal, or returns `None` after its end.
     #[doc(hidden)]
     pub fn signal_check(&self) -> impl Fn() -> Option<bool> + Send + Sync + use<> {
-        let process = self.pid.map(|pid| pid.as_raw_nonzero().to_string());
-        move || process.as_deref().and_then(is_end_pending)
+        let process = self.pid;
+        move || is_end_pending(Some(process?))
     }
 
     /// Transmits a later deadline. Kills a supervisor that does not enforce the present one.
@@ -450,7 +449,7 @@ pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
     let supervised = prepare(&mut command, isolation)
         .and_then(|()| supervise(MonoInstant(deadline), &mut command));
     match supervised {
-        Ok(()) if is_end_pending("self") == Some(true) => ExitCode::from(EXIT_SIGNALED),
+        Ok(()) if is_end_pending(None) == Some(true) => ExitCode::from(EXIT_SIGNALED),
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             end_children(children);
@@ -462,12 +461,12 @@ pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
 
 /// Adopts the processes that the command leaves, and applies the isolation.
 fn prepare(command: &mut std::process::Command, isolation: Isolation) -> io::Result<()> {
-    set_child_subreaper(Some(getpid()))?;
+    system::adopt_orphans()?;
     if isolation != Isolation::Shared {
         umask(Mode::RWXG | Mode::RWXO);
         // The list includes the descriptor of the directory itself. That one is already closed when the loop runs, so errors are
         // ignored.
-        let open: Vec<i32> = std::fs::read_dir("/proc/self/fd")?
+        let open: Vec<i32> = std::fs::read_dir(system::OPEN_FILES)?
             .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
             .collect();
         for inherited in open.into_iter().filter(|fd| *fd > 2) {
@@ -475,9 +474,7 @@ fn prepare(command: &mut std::process::Command, isolation: Isolation) -> io::Res
         }
     }
     if let Isolation::User { uid, gid } = isolation {
-        set_thread_groups(&[])?;
-        // Otherwise, the command would keep the ambient capabilities when the user of this process is not root.
-        clear_ambient_capability_set()?;
+        system::prepare_other_user()?;
         command.uid(uid).gid(gid);
     }
     Ok(())
@@ -587,7 +584,9 @@ fn await_exit(command: Pid) -> io::Result<Exit> {
             Ok(_) | Err(Errno::INTR) => {}
             Err(error) => return Err(error.into()),
         }
-        if let Some(status) = waitid(WaitId::Pid(command), exited | WaitIdOptions::NOHANG)? {
+        // macOS can also report a process that is only stopped.
+        let status = waitid(WaitId::Pid(command), exited | WaitIdOptions::NOHANG)?;
+        if let Some(status) = status.filter(|status| !status.stopped()) {
             return Ok(match status.exit_status() {
                 Some(code) => Exit::Code(code),
                 None => Exit::Signal(status.terminating_signal().unwrap_or(0)),
@@ -629,20 +628,5 @@ fn children() -> Vec<Pid> {
     if matches!(waitid(WaitId::All, any), Err(Errno::CHILD)) {
         return Vec::new();
     }
-    let own = std::process::id().to_string();
-    let Ok(processes) = std::fs::read_dir("/proc") else {
-        return Vec::new();
-    };
-    let is_child = |pid: &i32| {
-        // "PID (NAME) STATE PARENT …", where the name can contain any bytes.
-        let stat = std::fs::read(format!("/proc/{pid}/stat")).unwrap_or_default();
-        let stat = String::from_utf8_lossy(&stat);
-        let fields = stat.rsplit(')').next().unwrap_or_default();
-        fields.split_whitespace().nth(1) == Some(&own)
-    };
-    processes
-        .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
-        .filter(is_child)
-        .filter_map(Pid::from_raw)
-        .collect()
+    system::children()
 }

@@ -11,10 +11,11 @@
 //!
 //! - `file`: the format; `output`: writes files; `view`: reads them
 //! - `snapshot`: stores a snapshot; `transfer`: reads one, for a start, a peer or a backup, and receives one
-//! - `reclaim`: frees space; `repair`: replaces damaged blocks
+//! - `reclaim`: frees space; `repair`: replaces damaged blocks; `parts`: copies a snapshot to and from a database
 
 mod file;
 mod output;
+mod parts;
 mod reclaim;
 mod repair;
 mod snapshot;
@@ -23,6 +24,7 @@ mod tests;
 mod transfer;
 mod view;
 
+pub use parts::StoredSnapshot;
 pub use repair::Damage;
 pub use snapshot::SnapshotFiles;
 pub(crate) use transfer::Received;

@@ -2,13 +2,16 @@
 
 use crate::error::Error;
 use crate::greeting::{Greeted, Mismatch, is_mismatch};
+use crate::lock;
 use crate::tcp::TcpConnector;
 use crate::tls::upstream::Connector;
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use std::io;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::TcpStream;
+use tokio::time::Instant;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
@@ -25,12 +28,19 @@ pub(super) struct ServerConnector {
     tcp: TcpConnector,
     tls: Option<Connector>,
     mismatch: Mismatch,
+    /// The last failure, and the time until which further attempts get it too.
+    failure: Arc<Mutex<Option<(Error, Instant)>>>,
 }
 
 impl ServerConnector {
     pub(super) fn new(server: Uri, tls: Option<Connector>, mismatch: Mismatch) -> Self {
         let tcp = TcpConnector::new(server, ADDRESS_AGE_MAX);
-        Self { tcp, tls, mismatch }
+        Self {
+            tcp,
+            tls,
+            mismatch,
+            failure: Arc::default(),
+        }
     }
 
     async fn open(&self, server: &Uri) -> io::Result<Stream> {
@@ -42,7 +52,15 @@ impl ServerConnector {
         })
     }
 
+    /// Makes a connection. A failure is repeated for a tenth of the time that it took. tonic passes it to only one of the calls that
+    /// wait, and connects again for the next one, so ten calls would otherwise wait ten times for a host that is gone.
     pub(super) async fn connect(self, server: Uri) -> Result<TokioIo<Greeted<Stream>>, Error> {
+        let begin = Instant::now();
+        if let Some((error, until)) = &*lock(&self.failure)
+            && begin < *until
+        {
+            return Err(error.clone());
+        }
         let address = server.authority().map_or("", |it| it.as_str()).to_owned();
         let error = match tokio::time::timeout(CONNECT_MAX, self.open(&server)).await {
             Ok(Ok(stream)) => {
@@ -59,6 +77,8 @@ impl ServerConnector {
             io::ErrorKind::ConnectionRefused => format!("{address} refuses connections; {remedy}"),
             _ => format!("no connection to {address}: {error}; {remedy}"),
         };
-        Err(Error::no_quorum(problem))
+        let error = Error::no_quorum(problem);
+        *lock(&self.failure) = Some((error.clone(), Instant::now() + begin.elapsed() / 10));
+        Err(error)
     }
 }

@@ -470,6 +470,29 @@ mod tests {
         assert_eq!(error.code, Code::NoQuorum, "{error}");
     }
 
+    /// One attempt to connect for each call would take a minute.
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn calls_to_a_silent_host_fail_together() {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let listener = socket.listen(0).unwrap();
+        let address = listener.local_addr().unwrap();
+        // Linux drops further packets, because this connection fills the backlog.
+        let _waiting = tokio::net::TcpStream::connect(address).await.unwrap();
+        let servers = servers(&address.to_string()).unwrap();
+        let calls = (0..60).map(|_| async {
+            let (_, mut queues) = servers.current();
+            let called = Queues::leader_term(&mut queues, Request::new(())).await;
+            failure(&called.unwrap_err())
+        });
+        let calls = futures::future::join_all(calls);
+        let errors = tokio::time::timeout(Duration::from_secs(20), calls).await;
+        for error in errors.expect("each call has waited for its own attempt") {
+            assert_eq!(error.code, Code::NoQuorum, "{error}");
+        }
+    }
+
     /// A server or a proxy may send any header. tonic panics on details that are not base64.
     #[tokio::test]
     async fn malformed_status_details_are_ignored_in_headers_and_in_trailers() {

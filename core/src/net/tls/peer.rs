@@ -41,9 +41,14 @@ struct Loaded {
 }
 
 impl PeerTls {
-    /// Reads the files. The certificate must name `node`.
+    /// Reads the files. The certificate must name `node`, unless that is 0.
     pub(crate) fn open(files: &CertFiles, node: NodeId) -> Result<Self, TlsError> {
         files.reloaded(move |files| load(files, node)).map(Self)
+    }
+
+    /// Returns the node that the certificate names.
+    pub(crate) fn number(&self) -> NodeId {
+        self.0.get().name.node
     }
 
     /// Reloads the files when they change, and logs any problems with them. Never returns.
@@ -135,7 +140,7 @@ fn peer_name(chain: Option<&[CertificateDer<'_>]>) -> Result<PeerName, TlsError>
 fn load(files: &CertFiles, node: NodeId) -> Result<Loaded, TlsError> {
     let chain = files.chain()?;
     let name = peer_name(Some(&chain))?;
-    if name.node != node {
+    if name.node != node && node.0 != 0 {
         return Err(TlsError(format!(
             "the certificate is {name}, but this is node {node}; give each node its own certificate \
              ({PEER_TLS_CERT})"

@@ -11,6 +11,7 @@ mod file;
 mod read;
 mod restore;
 mod schedule;
+mod store;
 mod take;
 
 pub use crate::log::BackupHeader;

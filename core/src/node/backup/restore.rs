@@ -12,7 +12,7 @@ use crate::log::{self, Identity, Log, LogError, RealDisk};
 use crate::machine::StateMachine;
 use crate::node::disk;
 use crate::node::start::level;
-use crate::replica::{HardState, LogWrite, Member, RestoredState};
+use crate::replica::{HardState, LogWrite, Member, RestoredState, SnapshotMeta};
 use crate::types::{ClusterId, DiskId, LogIndex, LogTime, NodeId, Term};
 use crate::value::Block;
 use std::path::{Path, PathBuf};
@@ -117,7 +117,7 @@ impl Backup {
 
 /// Fails if the clock of this host is far behind the time of a state. The new cluster uses the clock to skip the fencing tokens
 /// that the old one may have issued since then.
-fn check_clock(time: LogTime) -> Result<(), RestoreError> {
+pub(super) fn check_clock(time: LogTime) -> Result<(), RestoreError> {
     let behind_ms = time.saturating_ms_since(LogTime(clock::wall_ms()));
     if behind_ms > CLOCK_BEHIND_MS_MAX {
         return Err(RestoreError(format!(
@@ -144,20 +144,10 @@ fn write<M: StateMachine>(
         Member::voter(node, identity.disk),
     );
     let longest_lease_ms = state.begin_cluster(cluster, member, taken, LogTime(clock::wall_ms()));
-    let (meta, slices, new_values) = state.into_snapshot();
     if let Some(old) = old {
         old.link_values(disk)?;
     }
-    let mut snapshot =
-        SnapshotFiles::new(ValueFiles::open(disk.clone(), None, Sizes::for_memory(0))?);
-    snapshot.begin(meta.clone())?;
-    for slice in slices {
-        snapshot.slice(&slice)?;
-    }
-    for block in blocks {
-        snapshot.add_values(&block?)?;
-    }
-    snapshot.end(&new_values)?;
+    let (meta, _) = write_snapshot(state, disk, blocks)?;
     log.append(&LogWrite {
         hard_state: Some(HardState {
             term: meta.term,
@@ -174,6 +164,26 @@ fn write<M: StateMachine>(
         node,
         longest_lease_ms,
     })
+}
+
+/// Writes the first snapshot of a new cluster with its values.
+pub(super) fn write_snapshot<M: StateMachine>(
+    state: RestoredState<M>,
+    disk: &RealDisk,
+    blocks: impl Iterator<Item = Result<Block, RestoreError>>,
+) -> Result<(SnapshotMeta, ValueFiles<RealDisk>), RestoreError> {
+    let (meta, slices, new_values) = state.into_snapshot();
+    let files = ValueFiles::open(disk.clone(), None, Sizes::for_memory(0))?;
+    let mut snapshot = SnapshotFiles::new(files.clone());
+    snapshot.begin(meta.clone())?;
+    for slice in slices {
+        snapshot.slice(&slice)?;
+    }
+    for block in blocks {
+        snapshot.add_values(&block?)?;
+    }
+    snapshot.end(&new_values)?;
+    Ok((meta, files))
 }
 
 /// The data directory of a stopped node whose cluster has lost its majority, with the state after all entries of its log. This

@@ -50,14 +50,20 @@ pub(in crate::node) struct Backups {
     clients: Arc<Semaphore>,
 }
 
-impl Backups {
-    pub(in crate::node) fn new<D: Disk>(files: ValueFiles<D>) -> Self {
-        let open = move |meta: &SnapshotMeta| files.export(meta, 0);
+impl Default for Backups {
+    fn default() -> Self {
         Self {
-            open: Mutex::new(Some(Arc::new(open))),
+            open: Mutex::default(),
             waiting: tokio::sync::Mutex::default(),
             clients: Arc::new(Semaphore::new(CLIENTS_MAX)),
         }
+    }
+}
+
+impl Backups {
+    /// Takes later backups from these files.
+    pub(in crate::node) fn use_files<D: Disk>(&self, files: ValueFiles<D>) {
+        *lock(&self.open) = Some(Arc::new(move |meta: &SnapshotMeta| files.export(meta, 0)));
     }
 
     /// Releases the data directory.
@@ -99,10 +105,7 @@ impl<M: StateMachine> Node<M> {
             return Err(unexpected_response());
         };
         let (chunks, receiver) = mpsc::channel(1);
-        let node = Self {
-            shared: Arc::clone(&self.shared),
-            owner: None,
-        };
+        let node = Self::internal(&self.shared);
         self.shared.spawn(async move {
             let sent = tokio::select! {
                 sent = node.send_backup(index, time, &chunks) => sent,

@@ -99,6 +99,12 @@ impl Peers {
         hello(dialers, limit).await
     }
 
+    /// Checks that requests can be forwarded to a member. An error is a phrase, as that of [`Peers::hello_at`].
+    pub(in crate::node) async fn check_forwarding(&self, node: NodeId) -> Result<(), String> {
+        let peer = self.peer(node).ok_or("has no address")?;
+        peer.dialer.connect(Purpose::Forward).await.map(drop)
+    }
+
     /// Requests the state of the node at an address. An error is a phrase such as "does not respond", before which the caller
     /// puts the name of the node.
     pub(in crate::node) async fn hello_at(&self, address: &str) -> Result<HelloResponse, String> {

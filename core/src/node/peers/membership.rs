@@ -3,6 +3,7 @@
 
 use super::{PROTOCOL_MAX, PROTOCOL_MIN};
 use crate::codec;
+use crate::machine::StateMachine;
 use crate::node::NodeStatus;
 use crate::replica::{LEVEL_FIRST, Member, Members, id_from_wire, id_to_wire};
 use crate::standalone::{NODE_ID, PEERS};
@@ -32,6 +33,8 @@ pub(in crate::node) struct ClusterMembership {
     /// The cluster that this node is about to create from a restored state.
     pub(in crate::node) restored: Option<ClusterId>,
     pub(in crate::node) initial_peers: Vec<NodeId>,
+    /// Whether every process of the cluster counts as a member, because its log is in a store. They only forward requests.
+    pub(in crate::node) is_open: bool,
     /// The name of the state machine.
     pub(in crate::node) machine: &'static str,
     /// The newest machine level that this node supports.
@@ -63,6 +66,25 @@ pub(in crate::node) fn number_of(node: &peer::Identity) -> NodeId {
 }
 
 impl ClusterMembership {
+    /// Returns the membership of a node that belongs to no cluster.
+    pub(in crate::node) fn new<M: StateMachine>(me: Member, memory_bytes: u64) -> Self {
+        Self {
+            cluster: None,
+            me,
+            members: Members::default(),
+            joins: None,
+            restored: None,
+            initial_peers: Vec::new(),
+            is_open: false,
+            machine: M::NAME,
+            level: crate::node::start::level::<M>(),
+            disk_nearly_full: false,
+            space: crate::replica::Space::default(),
+            memory_bytes,
+            write_time: Duration::ZERO,
+        }
+    }
+
     /// Records that this node has entered a cluster. The node takes the ID of the member that has its number and its disk.
     pub(in crate::node) fn enter(&mut self, cluster: ClusterId, members: Members) {
         if let Some(me) = members.with_disk(self.me.number, self.me.disk) {
@@ -74,6 +96,9 @@ impl ClusterMembership {
 
     /// Whether the sender is a member, and has the disk ID and the number that are recorded for that member.
     pub(in crate::node) fn admits(&self, sender: &peer::Identity) -> bool {
+        if self.is_open {
+            return id_from_wire(&sender.cluster_id).map(ClusterId) == self.cluster;
+        }
         let member = self.members.get(NodeId(sender.node_id));
         member.is_some_and(|it| {
             id_from_wire(&sender.disk_id) == Some(it.disk.0) && number_of(sender) == it.number
@@ -214,6 +239,11 @@ impl ClusterMembership {
         if purpose == Purpose::State {
             return Ok(purpose);
         }
+        if self.is_open && !matches!(purpose, Purpose::Forward | Purpose::Facts) {
+            return Err(format!(
+                "this process keeps its log in a database, and is no member of a Raft cluster; correct {PEERS}"
+            ));
+        }
         self.check_machine(from)?;
         if request.to != self.me.raft_id.0 {
             return Err(format!("this is node {}; correct {PEERS}", self.me.raft_id));
@@ -261,6 +291,7 @@ pub(in crate::node) mod fixtures {
             restored: None,
             write_time: Duration::ZERO,
             initial_peers: (1..=3).map(NodeId).collect(),
+            is_open: false,
             machine: "work-queue",
             level: 1,
             disk_nearly_full: false,
@@ -306,6 +337,7 @@ mod tests {
             ..formed(2)
         };
         let other_machine = ClusterMembership {
+            is_open: false,
             machine: "leader-election",
             ..formed(2)
         };

@@ -208,7 +208,9 @@ pub(super) fn follow_members<M: StateMachine, D: Disk>(
             update_peers(&node, &files);
         }
     });
-    shared.spawn(discovery::run(Arc::clone(shared)));
+    if shared.store.is_none() {
+        shared.spawn(discovery::run(Arc::clone(shared)));
+    }
 }
 
 fn update_peers<M: StateMachine, D: Disk>(shared: &Arc<Shared<M>>, files: &ValueFiles<D>) {
@@ -286,7 +288,8 @@ mod tests {
             peers: Arc::new(Peers::new(&config, None, fixtures::formed(1)).unwrap()),
             status: watch::Sender::new(NodeStatus::starting(NodeId(1))),
             events: broadcast::Sender::new(1),
-            backups: Backups::new(files.clone()),
+            backups: Backups::default(),
+            store: None,
             examiner: Examiner::new(&config),
             permits: Semaphore::new(1),
             last_request: AtomicU64::new(0),

@@ -65,7 +65,7 @@ pub(super) async fn serve<M: StateMachine, D: Disk>(
     let reading = async {
         let wanted = codec::decode::<Ranges>(&ranges).ok()?;
         // Values move from the memory to the files, so the memory is read first.
-        let recent = node.inspect(|replica, _| Some(replica.values()?.recent().clone()));
+        let recent = node.observe(|group, _| Some(group.values()?.recent().clone()));
         let own = MemoryAndFiles(recent.await??, files.view().scanner());
         let read = move || Block::read_all(own, &wanted, BYTES_MAX).next();
         let mut encoded = Vec::new();

@@ -171,6 +171,8 @@ areas! {
         Gauge, "quorate_blobs_deleted_files" [] "Files that the last cleanup has deleted." "None.";
         Gauge, "quorate_blobs_deleted_bytes" [] "Size of the files that the last cleanup has deleted." "None.";
         Gauge, "quorate_blobs_cleanup_timestamp_seconds" [] "Unix time at which the last cleanup of files ended, or 0." "If the highest value of all nodes is old, set `QUORATE_BLOBS` on the servers, and read the log of the leader.";
+        Gauge, "quorate_store_rejected_rows" [] "Rows of `enqueue()` in PostgreSQL that the queue has rejected, up to 10,000." "Read the view `rejected` in the schema of the queue.";
+        Counter, "quorate_store_reloads_total" [listed("cause", &["behind", "lost_commits", "damaged_cache"])] "Times that this process has discarded its state and loaded it from PostgreSQL again." "Lost commits: acknowledged writes may be gone. Give the database a synchronous standby.";
     }
     "Leader election" ["leader-election serve"] {
         Gauge, "quorate_election_holders" [ELECTION] "1 if the election has a leader." "At 0 with candidates, a lock delay runs or all candidates have resigned. Run `quorate election get`.";
@@ -221,7 +223,7 @@ areas! {
     "Scatter/gather" ["scatter-gather serve"] {
         Counter, "quorate_scatter_requests_total" [FANOUT, listed("verdict", &["complete", "partial", "failed"])] "Finished requests." "Partial or failed: look at the latency and the health of the replicas.";
         Histogram(REQUEST_SECONDS), "quorate_scatter_request_seconds" [FANOUT] "Duration of requests." "Find the slowest shard with `quorate_scatter_replica_latency_seconds`.";
-        Counter, "quorate_scatter_calls_total" [FANOUT, listed("kind", &["primary", "hedge", "retry", "hedge_won", "denied"])] "Calls to leaves. `hedge_won` is a part of `hedge`, and a budget has prevented those that are `denied`." "Denied: too many calls are slow or fail. Repair or add leaves.";
+        Counter, "quorate_scatter_calls_total" [FANOUT, listed("kind", &["primary", "hedge", "retry", "twin", "hedge_won", "denied"])] "Calls to leaves. A `twin` is tied to a call that waits at a gate. `hedge_won` is a part of `hedge`, and a budget has prevented those that are `denied`." "Denied: too many calls are slow or fail. Repair or add leaves.";
         Counter, "quorate_scatter_shards_total" [FANOUT, listed("outcome", &["merged", "failed", "timed_out", "skipped", "unneeded"])] "Outcomes of the shards of finished requests." "Failed or timed out: look at the health of the replicas.";
         Gauge, "quorate_scatter_map_version" [FANOUT] "Version of the map of shards." "If the roots differ, give them the same definitions.";
         Gauge, "quorate_scatter_budget_tokens" [FANOUT, listed("budget", &["hedge", "retry"])] "Hedges or retries that can be sent at once." "At 0, too many calls are slow or fail. Repair or add leaves.";
@@ -241,7 +243,7 @@ areas! {
         Counter, "quorate_scatter_definitions_refused_total" [] "Changes of the file with the fan-outs that were rejected." "Correct the file. The log has the reason.";
     }
     "Gate" ["scatter-gather sidecar"] {
-        Gauge, "quorate_gate_limit" [] "Requests that the leaf may process at the same time. The limit adapts to its latency." "If it falls, the leaf is overloaded. Add replicas.";
+        Gauge, "quorate_gate_limit" [] "Requests that the leaf may process at the same time. Unless it is fixed, the limit adapts to its latency." "If it falls, the leaf is overloaded. Add replicas.";
         Gauge, "quorate_gate_in_flight" [] "Requests that the leaf processes." "At the limit, add replicas.";
         Gauge, "quorate_gate_queued" [] "Requests that wait for the leaf." "Add replicas.";
         Counter, "quorate_gate_rejected_total" [listed("reason", &["busy", "expired"])] "Requests that were rejected because the leaf was busy, or because too little of their time was left." "Add replicas.";

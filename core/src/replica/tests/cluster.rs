@@ -6,7 +6,7 @@ use crate::codec::CodecError;
 use crate::error::Error;
 use crate::hash;
 use crate::machine::{Op, OpKey, Origin, StateMachine as _};
-use crate::replica::snapshot::SLICES_UNWRITTEN_MAX;
+use crate::replica::group::SLICES_UNWRITTEN_MAX;
 use crate::replica::*;
 use crate::types::{
     ClockReading, ClusterId, DiskId, FencingToken, GroupId, LogIndex, MonoInstant, Name, NodeId,
@@ -818,8 +818,7 @@ impl Cluster {
             .replica
             .as_ref()
             .expect("the node is running")
-            .state
-            .hash()
+            .state_hash()
     }
 
     /// Asserts that no node has stopped with a fatal error.

@@ -255,7 +255,7 @@ fn a_follower_that_lost_synced_entries_stops_instead_of_voting_or_panicking() {
 /// Changes the state of one replica and runs until the others detect it.
 fn spoil(cluster: &mut Cluster, victim: usize) {
     let replica = cluster.nodes[victim].replica.as_mut().unwrap();
-    replica.state.machine.applied += 1;
+    replica.group.machine_mut().applied += 1;
     cluster.execute(add());
     cluster.run(1_500);
     cluster.execute(add());
@@ -399,7 +399,7 @@ fn a_heartbeat_of_an_earlier_term_clears_no_report_of_lost_entries_or_of_another
     replica.diverging_heartbeats = 1;
     // The follower is in term 2 and has four entries.
     for (term, commit) in [(2, 9), (1, 0), (2, 9), (1, 0), (2, 9)] {
-        assert!(!replica.halted);
+        assert!(!replica.group.halted);
         let from = NodeId(2);
         let message = RaftMessage {
             kind: MessageType::MsgHeartbeat as u32,
@@ -412,7 +412,7 @@ fn a_heartbeat_of_an_earlier_term_clears_no_report_of_lost_entries_or_of_another
         };
         replica.step(now, Input::Message { from, message });
     }
-    assert!(replica.halted);
+    assert!(replica.group.halted);
     assert_eq!(replica.diverging_heartbeats, 1);
 }
 

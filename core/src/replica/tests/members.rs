@@ -354,6 +354,21 @@ fn a_new_leader_reports_the_lag_of_a_dead_member_only_as_a_time() {
 }
 
 #[test]
+fn a_leader_with_a_slow_disk_stays_while_the_majority_needs_that_disk() {
+    let mut cluster = Cluster::new(3, 7);
+    let slow = cluster.elect();
+    cluster.kill((slow + 1) % 3);
+    cluster.run(5_000);
+    cluster.nodes[slow].disk_delay = 30 * MS;
+    cluster.add(50);
+    assert_eq!(cluster.leader(), Some(slow));
+    cluster.start((slow + 1) % 3);
+    cluster.run(2_000);
+    cluster.add(25);
+    assert_ne!(cluster.elect(), slow);
+}
+
+#[test]
 fn a_leader_stays_if_all_disks_are_slow() {
     let mut cluster = Cluster::new(3, 8);
     let leader = cluster.elect();
@@ -362,4 +377,39 @@ fn a_leader_stays_if_all_disks_are_slow() {
     }
     cluster.add(50);
     assert_eq!(cluster.leader(), Some(leader));
+}
+
+#[test]
+fn slow_disks_elect_a_leader_that_stays_and_the_next_failover_is_fast_again() {
+    for delays in [[200; 3], [1_000; 3], [1, 500, 500]] {
+        let mut cluster = Cluster::new(3, 9);
+        for (node, delay) in cluster.nodes.iter_mut().zip(delays) {
+            node.disk_delay = delay * MS;
+        }
+        cluster.run(60_000);
+        let leader = cluster.leader().expect("a leader within a minute");
+        cluster.add(3);
+        assert_eq!(cluster.leader(), Some(leader), "{delays:?}");
+        for node in &mut cluster.nodes {
+            node.disk_delay = MS;
+        }
+        cluster.run(5_000);
+        cluster.kill(leader);
+        let has_leader = |it: &Cluster| it.leader().is_some();
+        assert!(cluster.run_until(Duration::from_millis(700), has_leader));
+    }
+}
+
+#[test]
+fn a_leader_whose_disk_alone_gets_slower_and_hangs_gains_no_time() {
+    let mut cluster = Cluster::new(3, 9);
+    let slow = cluster.elect();
+    cluster.add(20);
+    cluster.nodes[slow].disk_delay = 500 * MS;
+    cluster.add(1);
+    cluster.nodes[slow].disk_delay = 60_000 * MS;
+    let add = super::counter::Command::Add(super::cluster::name("a"), 1);
+    cluster.propose(slow, super::cluster::client(add), None);
+    cluster.run(700);
+    assert_ne!(cluster.leader(), Some(slow));
 }

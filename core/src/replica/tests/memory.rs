@@ -5,7 +5,7 @@ use super::counter::{Command, DISPENSABLE, POSTPONED, Reply};
 use crate::error::Code;
 use crate::machine::{Op, OpKey};
 use crate::replica::Control;
-use crate::replica::dedupe::KEY_KEPT_MS;
+use crate::replica::KEY_KEPT_MS;
 
 /// The memory of the smallest node. The state may need a third of it.
 const MEMORY_BYTES: u64 = 2_400_000;

@@ -148,11 +148,8 @@ fn restored(message: &RaftMessage, good: bool) -> Option<RestoredState<Counter>>
     if !good {
         meta.index.0 ^= 1;
     }
-    let mut state = replicated_state::ReplicatedState::<Counter>::new();
-    state.index = meta.index;
-    state.term = meta.term;
-    let mut slices = vec![state.snapshot_begin()];
-    slices.extend(std::iter::from_fn(|| state.snapshot_slice(1000)));
+    let machine: Counter = crate::machine::StateMachine::new();
+    let slices = group::fixtures::slices_of(machine, &meta, 1000);
     restore(&meta, &slices).ok()
 }
 

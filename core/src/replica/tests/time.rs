@@ -8,7 +8,13 @@ const DAY_MS: u64 = 86_400_000;
 fn log_time(cluster: &mut Cluster) -> u64 {
     cluster.execute(client(Command::Add(name("t"), 1)));
     let leader = cluster.elect();
-    cluster.nodes[leader].replica.as_ref().unwrap().state.time.0
+    cluster.nodes[leader]
+        .replica
+        .as_ref()
+        .unwrap()
+        .group
+        .applied_time()
+        .0
 }
 
 #[test]

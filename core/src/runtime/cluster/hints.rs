@@ -13,6 +13,7 @@ pub(super) const KINDS: &[&str] = &[
     "room",
     "state_memory",
     "damaged_blocks",
+    "rejected_rows",
 ];
 
 /// A disk is slow if, in each of the last minutes, its writes took a multiple of the usual time and at least `SLOW_US_MIN`.
@@ -67,7 +68,11 @@ pub(super) fn examine(cluster: &pb::GetResponse, history: &mut History) -> Vec<H
 /// Returns the hints that need no history. `quorate doctor` applies these rules too, because a sidecar takes no samples.
 pub fn usage_hints(cluster: &pb::GetResponse) -> Vec<Hint> {
     let usage = cluster.usage.unwrap_or_default();
-    let own = [room(cluster, usage), state_memory(cluster, usage)];
+    let own = [
+        room(cluster, usage),
+        state_memory(cluster, usage),
+        rejected_rows(cluster),
+    ];
     let mut hints = Vec::from_iter(own.map(|hint| ("cluster".to_owned(), hint)));
     for member in &cluster.members {
         if let Some(state) = &member.state {
@@ -85,6 +90,25 @@ pub fn usage_hints(cluster: &pb::GetResponse) -> Vec<Hint> {
         })
     });
     found.collect()
+}
+
+/// These rows are the only problem that a ready owner of a store reports.
+fn rejected_rows(cluster: &pb::GetResponse) -> Option<Hint> {
+    let owner = cluster
+        .members
+        .iter()
+        .find(|it| it.node_id == cluster.leader)?;
+    let state = owner
+        .state
+        .as_ref()
+        .filter(|it| it.ready && !it.reason.is_empty());
+    state.filter(|_| !cluster.store.is_empty()).map(|state| Hint {
+        kind: "rejected_rows",
+        problem: "has rejected jobs from SQL".to_owned(),
+        detail: format!("It reports {}.", state.reason),
+        remedy: "rows with a `due_at` are offered again; correct the others and set their `due_at` to now(), or delete them",
+        ..Hint::default()
+    })
 }
 
 fn room(cluster: &pb::GetResponse, usage: pb::Usage) -> Option<Hint> {

@@ -173,6 +173,8 @@ struct ClusterView {
     members: Vec<ClusterMember>,
     /// The size of the data and its limits; null while the replica starts.
     usage: Option<ClusterUsage>,
+    /// The database that has the log; null with Raft. The members are then the running processes, and the leader owns the log.
+    store: Option<String>,
 }
 
 /// The size of the data and its limits, as measured within the last seconds.
@@ -346,6 +348,7 @@ impl From<pb::GetResponse> for ClusterView {
                 joint: cluster.joint,
             },
             members: members.collect(),
+            store: Some(cluster.store).filter(|store| !store.is_empty()),
             usage: cluster.usage.map(|usage| ClusterUsage {
                 state_bytes: usage.state_bytes,
                 state_bytes_max: usage.state_bytes_max,

@@ -62,6 +62,24 @@ impl ClusterView {
         let voters = self.members.iter().filter(|member| member.is_voter());
         let all = voters.clone().count();
         let responding = voters.filter(|member| member.state.is_some()).count();
+        if let Some(store) = &self.store {
+            let heading = format!("{responding} of {} in contact", all.of("node"));
+            return match &self.leader {
+                Some(owner) => (
+                    "held",
+                    heading,
+                    format!(
+                        "Node {} owns the log in {store}. Any other can take over.",
+                        owner.node_id
+                    ),
+                ),
+                None => (
+                    "dead",
+                    heading,
+                    format!("No node owns the log in {store}, so requests fail."),
+                ),
+            };
+        }
         let heading = format!("{responding} of {} in contact", all.of("voter"));
         let Some(leader) = &self.leader else {
             let text = "No node leads, so requests fail. A leader needs a majority of the voters.";
@@ -101,7 +119,9 @@ impl Page<'_> {
 
 async fn show(State(cluster): State<Cluster>, visit: Visit) -> Result<Response, Error> {
     let cluster = ClusterView::from(cluster.describe().await?);
-    let may_transfer = cluster.leader.is_some() && visit.caller.may(Role::Operator, Scope::All);
+    let may_transfer = cluster.leader.is_some()
+        && cluster.store.is_none()
+        && visit.caller.may(Role::Operator, Scope::All);
     let members = cluster.members.iter();
     let successors =
         members.filter(|it| may_transfer && it.is_voter() && it.is_ready() && !cluster.leads(it));

@@ -168,6 +168,7 @@ mod tests {
         assert!(check_peer(open, &insecure, BindPolicy::Enforce).is_ok());
     }
 
+    #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn a_burst_of_connections_waits_in_the_queue_of_each_listener() {
         let limit = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();

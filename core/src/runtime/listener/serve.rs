@@ -46,6 +46,10 @@ const HEADER_BYTES_MAX: u32 = 16 * 1024;
 /// The limit on requests in flight on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 100;
 
+/// The limit on the requests that a client has cancelled before this server has seen them, above which it closes the connection. A root
+/// cancels calls all the time, and they pile up during a pause of the server. It replaces its connection after 512 of them.
+const EARLY_RESETS_MAX: usize = 512 + STREAMS_MAX as usize;
+
 /// An HTTP/2 connection to a host that is gone closes after one interval and one timeout.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
@@ -259,6 +263,7 @@ async fn serve_connection(server: Server, socket: Socket, connection: Arc<Connec
         let serving = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .max_concurrent_streams(STREAMS_MAX)
+            .max_pending_accept_reset_streams(EARLY_RESETS_MAX)
             .max_header_list_size(HEADER_BYTES_MAX)
             .keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT)

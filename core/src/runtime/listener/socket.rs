@@ -18,8 +18,7 @@ pub(in crate::runtime) struct Socket(pub(in crate::runtime) Arc<TcpStream>);
 impl Socket {
     /// Waits until the client has closed its side. Returns whether it can still receive data, as far as this is known.
     pub(in crate::runtime) async fn client_closed(&self) -> bool {
-        // `Interest::PRIORITY` becomes ready when the client closes its side, but not when ordinary data arrives.
-        let closed = self.0.ready(Interest::PRIORITY).await;
+        let closed = crate::system::peer_closed(&self.0).await;
         closed.is_ok() && matches!(self.0.take_error(), Ok(None))
     }
 

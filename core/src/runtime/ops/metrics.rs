@@ -5,6 +5,7 @@ use crate::runtime::ProcessRole;
 use crate::runtime::container::ContainerSpec;
 use crate::runtime::recorder::Recorder;
 use crate::runtime::settings::Settings;
+use crate::system;
 use futures::future::BoxFuture;
 use metrics::gauge;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -138,7 +139,7 @@ fn collect_process(scrape: &mut Scrape) {
     if let Some(threads) = field("Threads:") {
         scrape.add("process_threads", &[], threads);
     }
-    if let Ok(descriptors) = std::fs::read_dir("/proc/self/fd") {
+    if let Ok(descriptors) = std::fs::read_dir(system::OPEN_FILES) {
         // One descriptor belongs to this directory listing itself.
         scrape.add(
             "process_open_fds",
@@ -161,11 +162,12 @@ fn collect_process(scrape: &mut Scrape) {
 /// than the number of connections and files of a busy node.
 pub(in crate::runtime) fn raise_fd_limit() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let highest = system::open_files_max(maximum);
     let raised = Rlimit {
-        current: maximum,
+        current: highest,
         maximum,
     };
-    if current != maximum
+    if current.unwrap_or(u64::MAX) < highest.unwrap_or(u64::MAX)
         && let Err(error) = setrlimit(Resource::Nofile, raised)
     {
         tracing::warn!(target: LOG_TARGET, %error, "cannot raise the limit on open file descriptors");

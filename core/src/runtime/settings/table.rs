@@ -127,7 +127,7 @@ settings! {
     peers: Option<PeerAddresses> { "QUORATE_PEERS" "LIST" Fallback::None, SERVE }
     /// API addresses of members, host:port,host:port; with an empty data directory, this replica waits to be admitted to their cluster
     join: Option<JoinAddresses> { "QUORATE_JOIN" "LIST" Fallback::None, SERVE }
-    /// directory of the replicated log; required by serve
+    /// directory of the replicated log, which serve requires; with a store, the place of a cache
     data_dir: Option<PathBuf> { "QUORATE_DATA_DIR" "DIR" Fallback::None, SERVE }
     /// memory of this replica in bytes; by default the limit of its container, or the memory of the host
     memory_bytes: Option<u64> { "QUORATE_MEMORY_BYTES" "BYTES" Fallback::None, SERVE }
@@ -148,7 +148,7 @@ settings! {
     /// API addresses to which sidecars, workers and clients connect
     servers: Endpoints { "QUORATE_SERVERS" "URLS"
         Fallback::Of(|p| Some(format!("http://127.0.0.1:{}", p.api_port()))), ALL }
-    /// where elections are decided instead of on servers: kubernetes, kubernetes://NAMESPACE or postgres://USER@HOST/DATABASE
+    /// postgres://USER@HOST/DATABASE, which has the log of the work queue or decides elections instead of a cluster; for elections also kubernetes or kubernetes://NAMESPACE
     store: Option<StoreUrl> { "QUORATE_STORE" "URL" Fallback::None, SERVE | CLIENT }
     /// file with the password of the store
     store_password_file: Option<PathBuf> { "QUORATE_STORE_PASSWORD_FILE" "FILE" Fallback::None, SERVE | CLIENT }
@@ -224,6 +224,8 @@ settings! {
     fanouts_api: bool { "QUORATE_FANOUTS_API" "BOOL" Fallback::Text("0"), SERVE }
     /// URL of the application behind the leaf gate (scatter/gather)
     upstream: Option<HttpUrl> { "QUORATE_UPSTREAM" "URL" Fallback::None, SERVE }
+    /// number of calls that the application behind the leaf gate gets at once, from 1 to 4096; by default, the gate measures it
+    upstream_calls: Option<String> { "QUORATE_UPSTREAM_CALLS" "N" Fallback::None, SERVE }
 }
 
 #[cfg(test)]

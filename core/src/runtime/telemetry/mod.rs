@@ -77,6 +77,15 @@ pub fn init(settings: &Settings, destination: Destination, service: &str) -> Res
     Ok(())
 }
 
+/// Returns the problems of these `OTEL_*` variables, without starting an export.
+#[cfg(feature = "otlp")]
+#[doc(hidden)]
+pub fn problems(lookup: &dyn Fn(&str) -> Option<String>) -> Vec<String> {
+    let variables = variables::Variables::new(lookup);
+    let error = config::Config::read(&variables).err();
+    Vec::from_iter(variables.take_warnings().into_iter().chain(error))
+}
+
 /// Writes panics to the log. The default message on stderr is lost where only stdout is collected, and it can block.
 fn log_panics() {
     std::panic::set_hook(Box::new(|panic| {

@@ -63,10 +63,7 @@ impl Config {
 
 /// Returns the description of this process. The variables override the defaults.
 fn resource(service: &str, overrides: Vec<KeyValue>) -> Resource {
-    let host = rustix::system::uname()
-        .nodename()
-        .to_string_lossy()
-        .into_owned();
+    let host = crate::system::host_name();
     let defaults = [
         KeyValue::new("service.name", service.to_owned()),
         KeyValue::new("service.version", env!("CARGO_PKG_VERSION")),

@@ -7,7 +7,7 @@ use futures::future::poll_fn;
 use quorate_core::{Error, background, files};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use tokio::sync::mpsc;
 use tokio_postgres::config::{ChannelBinding, SslMode};
 use tokio_postgres::error::SqlState;
@@ -25,6 +25,8 @@ pub(crate) type Notify = mpsc::Sender<String>;
 pub(crate) struct Connection {
     pub(crate) client: Client,
     pub(crate) host: Host,
+    /// Set when a commit has stopped waiting for the synchronous standbys. The server reports that only with a warning.
+    pub(crate) skipped_standbys: Arc<AtomicBool>,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -139,17 +141,26 @@ impl Connector {
             (result, _) => result.map_err(failed)?,
         };
 
+        let skipped_standbys = Arc::<AtomicBool>::default();
+        let skipped = Arc::clone(&skipped_standbys);
         let task = background::spawn(async move {
             while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await
             {
-                if let (AsyncMessage::Notification(message), Some(notify)) = (message, &notify) {
-                    let _ = notify.send(message.payload().to_owned()).await;
+                match (message, &notify) {
+                    (AsyncMessage::Notification(message), Some(notify)) => {
+                        let _ = notify.send(message.payload().to_owned()).await;
+                    }
+                    (AsyncMessage::Notice(notice), _) if errors::class(&notice) == "57" => {
+                        skipped.store(true, Relaxed);
+                    }
+                    _ => {}
                 }
             }
         });
         let connection = Connection {
             client,
             host: host.clone(),
+            skipped_standbys,
             _task: AbortOnDropHandle::new(task),
         };
         // A former primary may only be set to read-only. With a single host, that setting may be the one of a role that observes.

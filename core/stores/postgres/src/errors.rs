@@ -157,11 +157,11 @@ pub(crate) fn tls_error(error: &tokio_postgres::Error) -> Option<&rustls::Error>
         .downcast_ref()
 }
 
-fn cause(error: &tokio_postgres::Error) -> String {
+pub(crate) fn cause(error: &tokio_postgres::Error) -> String {
     (error.as_db_error()).map_or_else(|| root_cause(error), |error| error.message().to_owned())
 }
 
 /// Returns the first two characters of the SQLSTATE.
-fn class(error: &DbError) -> &str {
+pub(crate) fn class(error: &DbError) -> &str {
     error.code().code().get(..2).unwrap_or_default()
 }

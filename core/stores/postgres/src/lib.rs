@@ -3,10 +3,15 @@
 mod connect;
 mod errors;
 mod listen;
+#[cfg(feature = "log")]
+mod log;
 mod pool;
 mod row;
 mod tls;
 mod url;
+
+#[cfg(feature = "log")]
+pub use log::PostgresLog;
 
 use crate::connect::Connector;
 use crate::errors::Verb;
@@ -25,6 +30,9 @@ use tokio_postgres::types::Type;
 
 /// Behind a pooler, no notification arrives, and this is the longest delay until a follower sees a release.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A call that waits for a locked row occupies one connection, and leaves the others to other elections.
+const CONNECTIONS_MAX: usize = 4;
 
 /// The parameters for [`COLUMNS`].
 const PARAMETERS: &str = "$1, $2, $3, $4, $5, $6, $7, $8, $9, $10";
@@ -45,7 +53,7 @@ impl PostgresStore {
     pub fn open(url: &str, password_file: Option<&Path>) -> Result<Self, Error> {
         let connector = Arc::new(Connector::new(url, password_file)?);
         Ok(Self {
-            pool: Pool::new(Arc::clone(&connector)),
+            pool: Pool::new(Arc::clone(&connector), CONNECTIONS_MAX),
             listener: Listener::new(Arc::clone(&connector)),
             connector,
         })

@@ -19,7 +19,7 @@ const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(15);
 
 const ENCODE: &str = "percent-encode the characters @ / ? & % in the user and the password";
 const PARAMETERS: &str = "application_name, channel_binding, connect_timeout, dbname, host, options, password, pgbouncer, port, \
-    sslcert, sslkey, sslmode, sslnegotiation, sslrootcert, target_session_attrs or user";
+    schema, sslcert, sslkey, sslmode, sslnegotiation, sslrootcert, target_session_attrs or user";
 
 /// The address of one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,6 +59,12 @@ pub(crate) struct Url {
     pub(crate) connect_timeout: Duration,
     /// Whether a pooler lends out server connections by the transaction, which makes `LISTEN` useless.
     pub(crate) is_pooled: bool,
+    /// The schema of the work queue. It needs no quoting except for keywords. Elections follow the `search_path` instead.
+    #[cfg_attr(
+        not(feature = "log"),
+        allow(dead_code, reason = "only the log uses it")
+    )]
+    pub(crate) schema: String,
 }
 
 impl Url {
@@ -131,6 +137,7 @@ impl Parts {
                 tls: Tls::default(),
                 connect_timeout: DEFAULT_CONNECT_TIMEOUT,
                 is_pooled: false,
+                schema: "quorate".to_owned(),
             },
             names: String::new(),
             ports: String::new(),
@@ -179,6 +186,19 @@ impl Parts {
             }
             "pgbouncer" => {
                 self.url.is_pooled = choose(key, value, &[("true", true), ("false", false)])?;
+            }
+            "schema" => {
+                let is_plain =
+                    |it: u8| it.is_ascii_lowercase() || it.is_ascii_digit() || it == b'_';
+                if !(1..=63).contains(&value.len())
+                    || !value.bytes().all(is_plain)
+                    || value.starts_with("pg_")
+                {
+                    return Err(invalid(
+                        "schema is invalid; use up to 63 of a-z, 0-9 and _, without pg_ at the start",
+                    ));
+                }
+                value.clone_into(&mut self.url.schema);
             }
             "connect_timeout" => {
                 let seconds = (value.parse::<u16>().ok()).ok_or_else(|| {

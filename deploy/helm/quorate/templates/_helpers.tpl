@@ -1,15 +1,34 @@
-{{/* The enabled patterns with replicas, as a list. */}}
+{{/*
+The enabled patterns with replicas, as a list. `postgres` is whether the log is in PostgreSQL. `nodes` is the number of peer
+certificates: one for each possible member of Raft, or one that all pods share.
+*/}}
 {{- define "quorate.replicated" -}}
 {{- if not (regexMatch "^[a-z]([a-z0-9-]{0,28}[a-z0-9])?$" .Release.Name) }}
 {{- fail "the names of Services and pods begin with the name of the release; use at most 30 letters, digits and dashes, and begin with a letter" }}
 {{- end }}
+{{- if .Values.leaderElection.postgres }}
+{{- fail "elections in PostgreSQL need no servers; remove leaderElection.postgres, and set QUORATE_STORE in the sidecars" }}
+{{- end }}
 {{- $all := list }}
-{{- range list (list "work-queue" .Values.workQueue 2) (list "leader-election" .Values.leaderElection 1) }}
+{{- range list (list "work-queue" .Values.workQueue 2 "workQueue") (list "leader-election" .Values.leaderElection 1 "leaderElection") }}
 {{- $pattern := index . 0 }}{{ $values := index . 1 }}{{ $n := index . 2 }}
 {{- if $values.enabled }}
-{{- $all = append $all (dict "pattern" $pattern "name" (printf "%s-%s" $.Release.Name $pattern) "values" $values "nodes" 5 "api" (add 7070 $n) "ops" (add 7170 $n) "peer" (add 7270 $n)) }}
+{{- $postgres := not (empty (compact (values ($values.postgres | default dict)))) }}
+{{- if $postgres }}
+{{- include "quorate.checkPostgres" $values }}
+{{- else if not (has (int $values.replicas) (list 3 5)) }}
+{{- fail (printf "Raft needs 3 or 5 replicas; change %s.replicas" (index . 3)) }}
+{{- end }}
+{{- $all = append $all (dict "pattern" $pattern "name" (printf "%s-%s" $.Release.Name $pattern) "values" $values "postgres" $postgres "nodes" (ternary 1 5 $postgres) "api" (add 7070 $n) "ops" (add 7170 $n) "peer" (add 7270 $n)) }}
 {{- end }}
 {{- end }}
+{{- toJson $all }}
+{{- end }}
+
+{{/* Those of them that replicate with Raft, as a list. */}}
+{{- define "quorate.raft" -}}
+{{- $all := list }}
+{{- range include "quorate.replicated" . | fromJsonArray }}{{ if not .postgres }}{{ $all = append $all . }}{{ end }}{{ end }}
 {{- toJson $all }}
 {{- end }}
 
@@ -143,11 +162,11 @@ lifecycle:
 {{/* The host names of the API of a pattern, as a list. Takes (list $ PATTERN). */}}
 {{- define "quorate.hosts" -}}
 {{- $root := index . 0 }}{{ $it := index . 1 }}{{ $space := $root.Release.Namespace }}
-{{- $hosts := $root.Values.tls.hosts }}
-{{- range compact (list $it.name (ternary (printf "*.%s-peers" $it.name) "" (gt (int $it.nodes) 0))) }}
+{{- $hosts := $root.Values.tls.hosts }}{{ $namedPods := ternary 0 (int $it.nodes) (not (empty $it.postgres)) }}
+{{- range compact (list $it.name (ternary (printf "*.%s-peers" $it.name) "" (gt $namedPods 0))) }}
 {{- $hosts = concat $hosts (list . (printf "%s.%s" . $space) (printf "%s.%s.svc" . $space) (printf "%s.%s.svc.%s" . $space $root.Values.clusterDomain)) }}
 {{- end }}
-{{- range until (int $it.nodes) }}{{ $hosts = append $hosts (printf "%s-%d.%s-peers" $it.name . $it.name) }}{{ end }}
+{{- range until $namedPods }}{{ $hosts = append $hosts (printf "%s-%d.%s-peers" $it.name . $it.name) }}{{ end }}
 {{- toJson (without $hosts (printf "*.%s-peers" $it.name)) }}
 {{- end }}
 
@@ -170,7 +189,9 @@ projected:
   sources:
     {{- if eq $kind "peer" }}
     - secret: { name: {{ $name }}-api-tls, items: [{ key: ca.crt, path: ca.crt }] }
-    {{- range until 5 }}
+    {{- $nodes := 0 }}
+    {{- range include "quorate.replicated" (index . 0) | fromJsonArray }}{{ if eq .name $name }}{{ $nodes = int .nodes }}{{ end }}{{ end }}
+    {{- range until $nodes }}
     - secret:
         name: {{ $name }}-{{ . }}-tls
         items: [{ key: tls.crt, path: {{ $name }}-{{ . }}.crt }, { key: tls.key, path: {{ $name }}-{{ . }}.key }]
@@ -198,7 +219,7 @@ projected:
 {{- ternary "file:///blobs" .Values.blobs.url (not (empty .Values.blobs.existingClaim)) }}
 {{- end }}
 
-{{/* A service account with these rules. Takes (list $ NAME RULES ANNOTATIONS_OF_ALL ANNOTATIONS_OF_THE_ACCOUNT). */}}
+{{/* A service account with these rules, if there are any. Takes (list $ NAME RULES ANNOTATIONS_OF_ALL ANNOTATIONS_OF_THE_ACCOUNT). */}}
 {{- define "quorate.account" -}}
 {{- $root := index . 0 }}{{ $name := index . 1 }}{{ $all := index . 3 }}
 ---
@@ -209,6 +230,7 @@ metadata:
   {{- with merge (dict) $all (index . 4) }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
+{{- if index . 2 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -231,6 +253,7 @@ subjects:
   - kind: ServiceAccount
     name: {{ $name }}
     namespace: {{ $root.Release.Namespace }}
+{{- end }}
 {{- end }}
 
 {{/* The sources that may call the API of a pattern. Takes its name, such as work-queue. */}}

@@ -7,6 +7,10 @@ metadata:
 spec:
   # Hosts are drained one pod at a time. This does not limit a rolling update.
   maxUnavailable: 1
+  {{- if .postgres }}
+  # No pod is ready while the database is down, and none has data of its own. They must not block a drain then.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  {{- end }}
   selector:
     matchLabels:
       app.kubernetes.io/name: {{ .name }}

@@ -31,6 +31,8 @@ pub struct Site {
     pub transcode: PathBuf,
     /// Contains all files of the demo.
     pub dir: PathBuf,
+    /// The URL of the database with the log of the queue. Without one, the nodes replicate the log.
+    pub store: Option<String>,
 }
 
 impl Site {
@@ -48,6 +50,7 @@ impl Site {
             quorate: std::path::absolute(quorate)?,
             transcode,
             dir: dir.canonicalize()?,
+            store: None,
         })
     }
 
@@ -81,7 +84,7 @@ impl Site {
 pub struct Node {
     /// The process.
     pub process: Process,
-    /// Node ID, from 1.
+    /// Node ID, from 1. With a store, it is random and changes at each start.
     pub id: u64,
     api: u16,
     ops: u16,
@@ -137,12 +140,10 @@ impl Cluster {
         for ((api, ops, peer), id) in addresses.into_iter().zip(1_u64..) {
             let name = format!("node-{id}");
             let local = |port| format!("127.0.0.1:{port}");
-            let recipe = Recipe {
+            let mut recipe = Recipe {
                 program: site.quorate.clone(),
                 args: vec!["serve".into(), "work-queue".into()],
                 env: environment([
-                    ("QUORATE_NODE_ID", id.to_string()),
-                    ("QUORATE_PEERS", peers.clone()),
                     (
                         "QUORATE_DATA_DIR",
                         path(&site.dir.join("nodes").join(&name)),
@@ -154,6 +155,13 @@ impl Cluster {
                 log: site.logs().join(format!("{name}.log")),
                 name,
             };
+            recipe.env.extend(match &site.store {
+                Some(url) => environment([("QUORATE_STORE", url.clone())]),
+                None => environment([
+                    ("QUORATE_NODE_ID", id.to_string()),
+                    ("QUORATE_PEERS", peers.clone()),
+                ]),
+            });
             nodes.push(Node {
                 process: recipe.start()?,
                 id,
@@ -224,8 +232,8 @@ impl Cluster {
         let id = loop {
             let mut said = None;
             for node in &self.nodes {
-                if let Ok(Some(leader)) = node.says_who_leads().await {
-                    said = Some(leader);
+                if let Some(leader) = node.info().await.ok().and_then(|info| info.leader) {
+                    said = Some(leader.node_id);
                     break;
                 }
             }
@@ -241,6 +249,14 @@ impl Cluster {
             .ok_or_else(|| anyhow!("the leader is node {id}, which does not belong to this demo"))
     }
 
+    /// Returns the role of the node that leads, for the output.
+    pub fn leader_role(&self) -> &'static str {
+        match self.site.store {
+            Some(_) => "the owner of the log",
+            None => "the queue's leader",
+        }
+    }
+
     /// Stops the workers, and then the nodes.
     pub async fn stop(mut self) -> anyhow::Result<()> {
         for worker in &mut self.workers {
@@ -254,14 +270,17 @@ impl Cluster {
 }
 
 impl Node {
-    /// Waits until the node is ready.
+    /// Waits until the node is ready, and reads its ID.
     pub async fn wait_ready(&mut self) -> anyhow::Result<()> {
         let end = Instant::now() + READY;
         loop {
             self.process.check()?;
             let answer = http::get(self.ops, "/readyz").await;
             match answer {
-                Ok((200, _)) => return Ok(()),
+                Ok((200, _)) => {
+                    self.id = self.info().await?.node_id.unwrap_or(self.id);
+                    return Ok(());
+                }
                 _ if Instant::now() < end => tokio::time::sleep(INTERVAL).await,
                 Ok((status, body)) => bail!(
                     "{} is not ready after {READY:?}: {status} {}; its log: {}",
@@ -280,19 +299,22 @@ impl Node {
         }
     }
 
-    async fn says_who_leads(&self) -> anyhow::Result<Option<u64>> {
-        #[derive(serde::Deserialize)]
-        struct Info {
-            leader: Option<Leader>,
-        }
-        #[derive(serde::Deserialize)]
-        struct Leader {
-            node_id: u64,
-        }
+    async fn info(&self) -> anyhow::Result<Info> {
         let (_, body) = http::get(self.api, "/v1/info").await?;
-        let info: Info = serde_json::from_str(&body)?;
-        Ok(info.leader.map(|leader| leader.node_id))
+        Ok(serde_json::from_str(&body)?)
     }
+}
+
+/// The response to `GET /v1/info`.
+#[derive(serde::Deserialize)]
+struct Info {
+    node_id: Option<u64>,
+    leader: Option<Leader>,
+}
+
+#[derive(serde::Deserialize)]
+struct Leader {
+    node_id: u64,
 }
 
 fn environment<const N: usize>(pairs: [(&str, String); N]) -> BTreeMap<String, String> {

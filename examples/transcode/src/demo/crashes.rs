@@ -140,13 +140,14 @@ async fn kill_leader(
     at: FilmProgress,
     teller: &Teller,
 ) -> anyhow::Result<Duration> {
+    let role = cluster.leader_role();
     let leader = cluster.leader().await?;
     pulse.mark();
     let pid = leader.process.id();
     leader.process.kill().await?;
     let before = pulse.longest_gap().1;
     teller.fact(format_args!(
-        "kill -9 {pid}: {}, the queue's leader, with {} of {} jobs done",
+        "kill -9 {pid}: {}, {role}, with {} of {} jobs done",
         leader.process.name(),
         at.done,
         at.jobs

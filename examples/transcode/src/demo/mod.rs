@@ -56,6 +56,9 @@ pub struct Options {
     /// The quorate binary; the one next to this binary by default
     #[arg(long)]
     pub quorate: Option<PathBuf>,
+    /// Keep the log of the queue in this PostgreSQL database, which no other queue may have used
+    #[arg(long, value_name = "URL")]
+    pub store: Option<String>,
     /// Replace this chunk with invalid data, to see how it is handled
     #[arg(long, value_name = "CHUNK")]
     pub spoil: Option<usize>,
@@ -90,7 +93,8 @@ impl Verdict {
 pub async fn run(tools: &Tools, options: &Options) -> anyhow::Result<Verdict> {
     std::fs::create_dir_all(&options.dir)
         .with_context(|| format!("cannot create {}", options.dir.display()))?;
-    let site = Site::new(&options.dir, options.quorate.as_deref())?;
+    let mut site = Site::new(&options.dir, options.quorate.as_deref())?;
+    site.store.clone_from(&options.store);
     let _lock = lock(&site.dir)?;
     if let Some(film) = &options.task.film
         && find_film(film)?.starts_with(&site.dir)
@@ -153,6 +157,9 @@ async fn transcode(
     order.request.spoil = options.spoil;
 
     teller.step("Three queue nodes and three workers");
+    if site.store.is_some() {
+        teller.fact("the log of the queue is in PostgreSQL, and the node that leads owns it");
+    }
     let mut cluster = Cluster::start(site).await?;
     let queue = job::connect(&Config::servers(&cluster.servers().join(",")))?;
     let blobs = Blobs::open(&site.blobs())?;

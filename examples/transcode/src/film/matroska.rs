@@ -12,6 +12,7 @@ use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
+use std::rc::Rc;
 
 /// Maximum size of all elements that are read.
 const BYTES_MAX: u64 = 64 << 20;
@@ -228,12 +229,12 @@ fn chapter(atom: Element<'_>, owners: &mut Owners) -> Chapter {
     }
 }
 
-/// The tags of each owner, which is the ID of its kind and its own ID.
-struct Owners(BTreeMap<(u64, u64), Vec<Value>>);
+/// The tags of each owner, which is the ID of its kind and its own ID. A group of tags can name many owners, which share it.
+struct Owners(BTreeMap<(u64, u64), Vec<Rc<[Value]>>>);
 
 impl Owners {
     fn read(all: Element<'_>) -> Self {
-        let mut found: BTreeMap<_, Vec<Value>> = BTreeMap::new();
+        let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (_, group) in all.children() {
             let targets = group.first(id::TARGETS).unwrap_or_default();
             let kinds = [
@@ -243,15 +244,16 @@ impl Owners {
             ];
             let owners = kinds.into_iter().find_map(|kind| {
                 let uids = targets.all(kind).map(Element::value).filter(|it| *it != 0);
-                Some(Vec::from_iter(uids.map(|uid| (kind, uid)))).filter(|it| !it.is_empty())
+                Some(BTreeSet::from_iter(uids.map(|uid| (kind, uid)))).filter(|it| !it.is_empty())
             });
             let mut list = Vec::new();
             simple_tags(group, [""; 2], &mut list);
             if owners.is_none() {
                 list = at_level(targets, list);
             }
-            for owner in owners.unwrap_or_else(|| vec![(id::SEGMENT, 0)]) {
-                found.entry(owner).or_default().extend_from_slice(&list);
+            let list: Rc<[Value]> = list.into();
+            for owner in owners.unwrap_or_else(|| [(id::SEGMENT, 0)].into()) {
+                found.entry(owner).or_default().push(Rc::clone(&list));
             }
         }
         Self(found)
@@ -266,7 +268,9 @@ impl Owners {
             text,
         });
         let mut list = Vec::from_iter(title);
-        list.extend(self.0.remove(&owner).unwrap_or_default());
+        for group in self.0.remove(&owner).unwrap_or_default() {
+            list.extend_from_slice(&group);
+        }
         for value in &mut list {
             match &*value.name {
                 "PART_NUMBER" => "track".clone_into(&mut value.name),

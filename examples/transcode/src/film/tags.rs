@@ -61,8 +61,13 @@ fn is_listed(list: &str, name: &str) -> bool {
 
 /// Whether `name` is `plain`, in any case. A language can follow it, as in `BPS-eng`.
 pub fn is_named(name: &str, plain: &str) -> bool {
+    without_language(name).eq_ignore_ascii_case(plain)
+}
+
+/// Returns the name of a tag without the language that can follow it.
+pub fn without_language(name: &str) -> &str {
     let start = name.rsplit_once('-').filter(|(_, it)| it.len() == 3);
-    start.map_or(name, |(it, _)| it).eq_ignore_ascii_case(plain)
+    start.map_or(name, |(it, _)| it)
 }
 
 /// Removes a tag, whatever the case of its name, and returns its value.
@@ -125,13 +130,21 @@ pub fn flatten(values: &[Value]) -> Tags {
 
 /// Replaces tags with those of `new` that have the same name in any case, and adds the others. An empty one is removed.
 pub fn replace(tags: &mut Tags, new: Tags) {
+    // The names that differ only in case, from the last to the first.
+    let mut spellings: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for name in tags.keys().rev() {
+        let known = spellings.entry(name.to_ascii_lowercase()).or_default();
+        known.push(name.clone());
+    }
     for (name, value) in new {
-        let old = tags.keys().find(|it| it.eq_ignore_ascii_case(&name));
-        let name = old.cloned().unwrap_or(name);
-        match value.is_empty() {
-            true => tags.remove(&name),
-            false => tags.insert(name, value),
-        };
+        let known = spellings.entry(name.to_ascii_lowercase()).or_default();
+        let name = known.pop().unwrap_or(name);
+        if value.is_empty() {
+            tags.remove(&name);
+        } else {
+            known.push(name.clone());
+            tags.insert(name, value);
+        }
     }
 }
 
@@ -238,6 +251,19 @@ mod tests {
         ];
         let expected = r#"{"other_title": "C", "title": "A; B", "title-ger": "Eins"}"#;
         assert_eq!(format!("{:?}", flatten(&values.map(value))), expected);
+    }
+
+    /// With a search for each name, this would take hours.
+    #[test]
+    fn many_tags_are_replaced_whatever_their_case() {
+        let tags = |name: &str, value: &str| {
+            Tags::from_iter((0..200_000).map(|it| (format!("{name}{it}"), value.to_owned())))
+        };
+        let mut all = tags("Tag", "old");
+        replace(&mut all, tags("TAG", "new"));
+        assert!(all == tags("Tag", "new"));
+        replace(&mut all, tags("tag", ""));
+        assert!(all.is_empty());
     }
 
     #[test]

@@ -13,6 +13,7 @@ mod late;
 mod leader_state;
 mod limits;
 mod model;
+#[cfg(unix)]
 mod scale;
 mod sessions;
 mod snapshots;

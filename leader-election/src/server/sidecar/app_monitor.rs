@@ -5,7 +5,7 @@
 //!
 //! | Proof | While it holds | When it is lost |
 //! | --- | --- | --- |
-//! | its process (`app_pid`), by pidfd | sessions are renewed | the process has exited: its sessions end at once |
+//! | its process (`app_pid`) | sessions are renewed | the process has exited: its sessions end at once |
 //! | its health URL | sessions are renewed | it may hang: renewals stop, its leaderships are revoked |
 //! | an open stream of events | sessions are renewed | it may still run: renewals stop, leases expire |
 //!
@@ -26,16 +26,15 @@ use quorate_core::clock;
 use quorate_core::lock;
 use quorate_core::runtime::settings::HttpUrl;
 use quorate_core::runtime::{Failure, Settings};
+use quorate_core::system::ExitWatch;
 use quorate_core::types::{FencingToken, MonoInstant, Name};
-use rustix::event::{PollFd, PollFlags, poll};
-use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open};
+use rustix::process::{Pid, Signal, kill_process};
 use std::collections::VecDeque;
 use std::fmt::Display;
-use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::TcpStream;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
 /// Time between two health checks, and the timeout of each.
@@ -63,7 +62,11 @@ pub(super) enum AppLiveness {
 enum DrainMethod {
     Call(Uri),
     Signal(Pid, Signal),
+    Simulated(DrainRequests),
 }
+
+/// The requests to a simulated application, which confirms each one when it has drained.
+pub(super) type DrainRequests = mpsc::Sender<oneshot::Sender<()>>;
 
 /// Watches the application.
 #[derive(Debug)]
@@ -80,6 +83,22 @@ pub(super) struct AppMonitor {
 }
 
 impl AppMonitor {
+    fn new(drain: Option<DrainMethod>) -> Self {
+        Self {
+            liveness: watch::Sender::new(AppLiveness::Unproven),
+            is_proven: watch::Sender::new(false),
+            streams: None,
+            drain,
+            closed_at_exit: None,
+            http: Client::builder(TokioExecutor::new()).build_http(),
+        }
+    }
+
+    /// Returns a monitor whose caller sets the liveness.
+    pub(super) fn simulated(drain: Option<DrainRequests>) -> Arc<Self> {
+        Arc::new(Self::new(drain.map(DrainMethod::Simulated)))
+    }
+
     /// Starts to watch the application that the settings name.
     ///
     /// # Errors
@@ -100,22 +119,19 @@ impl AppMonitor {
             ));
         }
         let app = Arc::new(Self {
-            liveness: watch::Sender::new(AppLiveness::Unproven),
-            is_proven: watch::Sender::new(false),
             streams: (!is_watched && !has_roles).then(Mutex::default),
-            drain: drain_method(settings)?,
             closed_at_exit: health.clone().filter(|_| settings.app_exits_first),
-            http: Client::builder(TokioExecutor::new()).build_http(),
+            ..Self::new(drain_method(settings)?)
         });
         if process.is_some() && health.is_none() {
             app.set(AppLiveness::Proven);
         }
         if let Some(process) = process {
             let app = Arc::clone(&app);
-            // This needs a thread, because `poll` blocks.
+            // This needs a thread, because it blocks.
             std::thread::Builder::new()
                 .name("app-pid".to_owned())
-                .spawn(move || match exited(&process) {
+                .spawn(move || match process.wait() {
                     Ok(()) => app.set(AppLiveness::Gone),
                     Err(error) => tracing::error!(%error, "the application is no longer watched"),
                 })
@@ -267,6 +283,10 @@ impl AppMonitor {
                     self.gone().await;
                     true
                 }
+                Some(DrainMethod::Simulated(requests)) => {
+                    let (confirm, confirmed) = oneshot::channel();
+                    requests.send(confirm).await.is_ok() && confirmed.await.is_ok()
+                }
             }
         };
         let is_drained = timeout(within, drained).await.unwrap_or(false);
@@ -332,19 +352,7 @@ fn uri(url: &HttpUrl) -> Uri {
     url.0.parse().expect("the settings contain only valid URLs")
 }
 
-/// Waits until the process of a pidfd has exited, which makes the descriptor readable.
-fn exited(process: &OwnedFd) -> rustix::io::Result<()> {
-    loop {
-        let mut descriptors = [PollFd::new(process, PollFlags::IN)];
-        match poll(&mut descriptors, None) {
-            Ok(1..) => return Ok(()),
-            Ok(0) | Err(rustix::io::Errno::INTR) => {}
-            Err(error) => return Err(error),
-        }
-    }
-}
-
-fn open(pid: u32) -> Result<OwnedFd, Failure> {
+fn open(pid: u32) -> Result<ExitWatch, Failure> {
     let failure = |reason: &dyn Display| {
         Failure::config(format!(
             "app_pid {pid} cannot be watched: {reason}; use the application's process ID as this container sees it (in Kubernetes with shareProcessNamespace)"
@@ -352,5 +360,5 @@ fn open(pid: u32) -> Result<OwnedFd, Failure> {
     };
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
     let pid = pid.ok_or_else(|| failure(&"it is not a process ID"))?;
-    pidfd_open(pid, PidfdFlags::empty()).map_err(|error| failure(&error))
+    ExitWatch::open(pid).map_err(|error| failure(&error))
 }

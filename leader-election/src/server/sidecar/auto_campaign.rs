@@ -6,6 +6,7 @@
 
 use super::app_monitor::AppMonitor;
 use crate::election::Election;
+use crate::planted::{self, Bug};
 use quorate_core::retry::Backoff;
 use quorate_core::types::Name;
 use std::sync::Arc;
@@ -46,7 +47,9 @@ pub(super) async fn run(handle: Election, election: Name, app: Arc<AppMonitor>) 
         tracing::info!(%election, %candidate, %token, "the application no longer leads");
         // The lease stays valid while the application drains. Its confirmation does not cover a response from that time, which
         // may make it act as leader again.
-        if !has_stopped || guard.promises() != promises {
+        let has_reported =
+            guard.promises() != promises && !planted::is_active(Bug::ValidityOutlivesDrain);
+        if !has_stopped || has_reported {
             app.gone_or(relied_on_until).await;
         }
         // After `acknowledge`, the application would still be a candidate, and could be elected again while it stops. Its

@@ -9,6 +9,7 @@ mod app_monitor;
 mod auto_campaign;
 mod compat;
 mod service;
+mod simulated;
 #[cfg(test)]
 mod tests;
 
@@ -32,6 +33,54 @@ use tokio_util::sync::CancellationToken;
 /// The time for which a starting sidecar waits for its store.
 const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The tasks and the API of a sidecar.
+pub struct Sidecar {
+    service: Arc<SidecarService>,
+    api: Api,
+    background: CancellationToken,
+}
+
+impl Sidecar {
+    fn start(
+        backend: Arc<dyn ElectionService>,
+        app: Arc<AppMonitor>,
+        candidate: Option<Name>,
+        drain: CancellationToken,
+    ) -> Self {
+        let sessions = Arc::new(SessionManager::new(backend, app.is_proven()));
+        let service = Arc::new(SidecarService { sessions, app });
+        let api = Api::new(
+            Arc::clone(&service) as Arc<dyn ElectionService>,
+            ProcessRole::Sidecar.name(),
+            candidate,
+            drain,
+        )
+        .with_sessions(Arc::clone(&service.sessions));
+        let background = CancellationToken::new();
+        let run = Arc::clone(&service).run();
+        tokio::spawn(background.clone().run_until_cancelled_owned(run));
+        Self {
+            service,
+            api,
+            background,
+        }
+    }
+
+    /// Campaigns for the application until the sidecar stops.
+    fn campaign(&self, election: Name, candidate: Name, ttl: Duration) {
+        let SidecarService { sessions, app } = &*self.service;
+        let handle = Election::with_sessions(Arc::clone(sessions), candidate).ttl(ttl);
+        let run = auto_campaign::run(handle, election, Arc::clone(app));
+        tokio::spawn(self.background.clone().run_until_cancelled_owned(run));
+    }
+
+    /// Ends each session when the application no longer relies on it, and then the tasks.
+    pub async fn stop(&self) {
+        self.service.stop().await;
+        self.background.cancel();
+    }
+}
+
 /// Starts a sidecar for the cluster or the store in the settings.
 ///
 /// # Errors
@@ -52,32 +101,19 @@ pub async fn sidecar(starting: StartContext) -> Result<StartedService, Failure> 
         None if !settings.is_set("session_ttl_ms") => store::TTL,
         _ => settings.session_ttl_ms.duration(),
     };
-    let sessions = Arc::new(SessionManager::new(backend, app.is_proven()));
-    let service = Arc::new(SidecarService { sessions, app });
-    let api = Api::new(
-        Arc::clone(&service) as Arc<dyn ElectionService>,
-        ProcessRole::Sidecar.name(),
-        candidate.clone(),
-        starting.drain.clone(),
-    )
-    .with_sessions(Arc::clone(&service.sessions));
-    let mut router = api.router()?;
-    let background = CancellationToken::new();
-    let run = Arc::clone(&service).run();
-    tokio::spawn(background.clone().run_until_cancelled_owned(run));
+    let sidecar = Sidecar::start(backend, app, candidate.clone(), starting.drain.clone());
+    let (api, mut router) = (&sidecar.api, sidecar.api.router()?);
     if let Some(election) = election {
         let Some(candidate) = candidate else {
             return Err(Failure::config(
                 "candidate_id is required with election: set QUORATE_CANDIDATE_ID (--candidate-id) to the application's name",
             ));
         };
-        router = router.merge(compat::router(&api, &election));
+        router = router.merge(compat::router(api, &election));
         if settings.compat_4040 {
-            compat::listen(settings, &api, &election, &starting.drain).await?;
+            compat::listen(settings, api, &election, &starting.drain).await?;
         }
-        let handle = Election::with_sessions(Arc::clone(&service.sessions), candidate).ttl(ttl);
-        let run = auto_campaign::run(handle, election, Arc::clone(&service.app));
-        tokio::spawn(background.clone().run_until_cancelled_owned(run));
+        sidecar.campaign(election, candidate, ttl);
     } else if settings.compat_4040 {
         return Err(Failure::config(
             "compat_4040 answers for one election: set QUORATE_ELECTION (--election) to its name",
@@ -85,10 +121,7 @@ pub async fn sidecar(starting: StartContext) -> Result<StartedService, Failure> 
     }
     let mut started = StartedService::new(router, &[grpc::SERVICE], Some(api.dashboard()));
     started.status = status;
-    started.stop = Box::pin(async move {
-        service.stop().await;
-        background.cancel();
-    });
+    started.stop = Box::pin(async move { sidecar.stop().await });
     Ok(match nodes {
         Some(nodes) => started.with_cluster(nodes),
         None => started,

@@ -153,3 +153,33 @@ fn a_revoked_leadership_ends_although_its_token_has_ended_in_another_election() 
     let mut changes = bench.changes.iter();
     assert!(changes.any(|it| it.election == own && it.what == ChangeKind::Ended));
 }
+
+#[test]
+fn a_session_is_closed_only_when_the_lease_that_it_has_just_left_is_released() {
+    let (mut bench, election) = (Bench::new(), name("a"));
+    bench.put(&election, Record::default());
+    bench.campaign(&election);
+    let session = bench.session.unwrap();
+    let leave = Command::Leave {
+        election: election.clone(),
+        candidate: name("own"),
+        session,
+        candidacy: None,
+    };
+    let inputs = (1..).zip([leave, Command::CloseSession { session }]);
+    let inputs = inputs.map(|(id, command)| Input::Request {
+        id,
+        request: Request::Execute(Principal::anonymous(), None, command),
+        timeout: Duration::from_secs(5),
+    });
+    let responses = |outputs: Vec<Output>| {
+        let is_success = |it: &&Output| matches!(it, Output::Respond(_, Ok(_)));
+        outputs.iter().filter(is_success).count()
+    };
+    for input in inputs {
+        assert_eq!(responses(bench.rules.step(reading(0), input).0), 0);
+    }
+    let result = Ok(Some(bench.put(&election, Record::default())));
+    let released = Input::Finished { election, result };
+    assert_eq!(responses(bench.rules.step(reading(0), released).0), 2);
+}

@@ -30,6 +30,7 @@ impl Gather {
 
     /// Hedges a late call, if this is useful and allowed now.
     fn late(&mut self, step: &mut Step<'_>, attempt: AttemptId) {
+        self.attempts[attempt.index()].late = true;
         let shard = self.attempts[attempt.index()].shard;
         let record = &mut self.shards[shard as usize];
         self.tally.late += u32::from(!record.late);

@@ -1,5 +1,5 @@
-//! The engine. `send` makes calls, `reply` handles their results, `late` handles timers, and `end` decides when the request
-//! ends.
+//! The engine. `send` makes calls, `reply` handles their results, `late` handles timers, `tie` handles the notices of gates, and
+//! `end` decides when the request ends.
 //!
 //! A shard is *idle* until its first call, and then *open* until it has an outcome. A call is *late* when it has run long
 //! enough to be hedged.
@@ -9,6 +9,7 @@ mod late;
 mod records;
 mod reply;
 mod send;
+mod tie;
 
 use super::nested::{LeafCoverage, Nested};
 use super::planted::{self, Bug};
@@ -28,7 +29,7 @@ pub struct Gather {
     cutoff: MonoInstant,
     started: MonoInstant,
     shards: Vec<ShardRecord>,
-    /// An *attempt* is one call to a shard: the first one, a hedge or a retry.
+    /// An *attempt* is one call to a shard: the first one, a hedge, a twin or a retry.
     attempts: Vec<AttemptRecord>,
     timers: BinaryHeap<Reverse<EngineTimer>>,
     /// The time of the last [`Output::SetTimer`], until the timer fires.
@@ -151,6 +152,8 @@ impl Gather {
                     completeness,
                 } => self.reply(step, attempt, completeness),
                 Input::Failed { attempt, reason } => self.failed(step, attempt, reason),
+                Input::Queued(attempt) => self.queued(step, attempt),
+                Input::Started(attempt) => self.started(step, attempt),
                 Input::Timer => self.timer(step),
             }
             self.end_if_decided(step);

@@ -19,10 +19,12 @@ pub(super) enum ShardState {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ShardRecord {
     pub(super) state: ShardState,
-    /// The replicas that were called.
+    /// The replicas that were called, except those of the calls in `untied`.
     pub(super) tried: ReplicaSet,
     /// The number of calls in flight.
     pub(super) in_flight: u8,
+    /// The number of tied calls that have ended without reaching their leaf.
+    pub(super) untied: u8,
     /// Whether one of its calls was late.
     pub(super) late: bool,
     /// The newest attempt. Each attempt refers to the previous one.
@@ -35,6 +37,7 @@ impl ShardRecord {
         state: ShardState::Idle,
         tried: ReplicaSet::EMPTY,
         in_flight: 0,
+        untied: 0,
         late: false,
         newest: None,
         report: ShardReport {
@@ -56,9 +59,13 @@ pub(super) struct AttemptRecord {
     pub(super) shard: u32,
     pub(super) kind: CallKind,
     pub(super) in_flight: bool,
+    /// Whether it has been late.
+    pub(super) late: bool,
     pub(super) replica: Replica,
     /// The previous attempt for the same shard.
     pub(super) previous: Option<AttemptId>,
+    /// The attempt to cancel when this one starts.
+    pub(super) tied: Option<AttemptId>,
     pub(super) sent: MonoInstant,
 }
 

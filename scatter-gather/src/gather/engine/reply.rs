@@ -64,7 +64,10 @@ impl Gather {
         if planted::is_active(Bug::TruncatedMerged) && reason == Reason::Truncated {
             return self.reply(step, attempt, ReplyCompleteness::Whole);
         }
-        self.calls.pushback |= reason == Reason::Pushback;
+        if reason == Reason::Pushback {
+            self.calls.pushback = true;
+            self.pushed_back(attempt);
+        }
         let shard = self.attempts[attempt.index()].shard;
         self.ended(attempt);
         let report = &mut self.shards[shard as usize].report;

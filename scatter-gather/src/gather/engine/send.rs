@@ -1,4 +1,4 @@
-//! Makes primary calls (the first call for each shard), retries and hedges.
+//! Makes primary calls (the first call for each shard), retries, hedges and twins.
 
 use super::records::{AttemptRecord, EngineTimer, ShardState, TimerKind};
 use super::{Gather, Step};
@@ -50,8 +50,10 @@ impl Gather {
             shard,
             kind,
             in_flight: true,
+            late: false,
             replica: choice.replica,
             previous: record.newest.replace(attempt),
+            tied: None,
             sent: step.now,
         });
         record.in_flight += 1;
@@ -63,6 +65,7 @@ impl Gather {
         match kind {
             CallKind::Primary => self.uncredited_calls += 1,
             CallKind::Retry => self.calls.retries += 1,
+            CallKind::Twin => self.calls.twins += 1,
             CallKind::Hedge => {
                 self.calls.hedges += 1;
                 record.report.hedges += 1;
@@ -81,7 +84,8 @@ impl Gather {
         }
         if let Some(hedge) = self.plan.hedge
             && let Some(late) = hedge.late_after(choice.late_after)
-            && self.has_more_attempts(shard)
+            // A twin that starts makes the other replica available again.
+            && (kind == CallKind::Twin || self.has_more_attempts(shard))
         {
             self.set_timer(step.now + late, TimerKind::Late, attempt);
         }
@@ -99,6 +103,8 @@ impl Gather {
         let budget = match kind {
             CallKind::Hedge => step.budgets.hedges,
             CallKind::Primary | CallKind::Retry => step.budgets.retries,
+            // A twin adds a place in a queue, but no work for the leaves.
+            CallKind::Twin => return true,
         };
         budget.withdraw(step.now) || planted::is_active(Bug::BudgetIgnored)
     }
@@ -117,16 +123,15 @@ impl Gather {
     /// long. A retry is not sent.
     fn handle_denial(&mut self, now: MonoInstant, shard: u32) {
         match self.newest_in_flight(shard) {
-            Some(late) => {
-                let sent = self.attempts[late.index()].sent;
-                self.set_timer(
-                    now + now.saturating_duration_since(sent),
-                    TimerKind::Late,
-                    late,
-                );
-            }
+            Some(late) => self.postpone_hedge(now, late),
             None => self.fail_shard(now, shard),
         }
+    }
+
+    /// Considers a hedge again when a late call has taken twice as long.
+    pub(super) fn postpone_hedge(&mut self, now: MonoInstant, late: AttemptId) {
+        let taken = now.saturating_duration_since(self.attempts[late.index()].sent);
+        self.set_timer(now + taken, TimerKind::Late, late);
     }
 
     /// Records that a shard has failed, with the reason of its last failed call. Does nothing while the shard has calls in
@@ -154,7 +159,7 @@ impl Gather {
         let record = &self.shards[shard as usize];
         let replicas = u32::from(self.plan.shards[shard as usize].replicas);
         (self.plan.idempotent || planted::is_active(Bug::NotIdempotent))
-            && record.report.attempts < self.plan.attempts_max
+            && record.report.attempts - record.untied < self.plan.attempts_max
             && (record.tried.len() < replicas || planted::is_active(Bug::SameReplica))
     }
 }

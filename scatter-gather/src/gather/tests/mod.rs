@@ -5,5 +5,6 @@ mod bugs;
 mod cases;
 mod random;
 pub(crate) mod scenario;
+mod ties;
 mod tree;
 mod world;

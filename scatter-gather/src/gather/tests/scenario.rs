@@ -19,6 +19,8 @@ pub(crate) struct Act {
     pub(crate) refused: bool,
     /// Additional bytes of the answer, for replays over sockets.
     pub(crate) drip: u64,
+    /// Whether a gate reports that the call waits, and whether it then reports its start. Both happen before `after_us`.
+    pub(crate) notices: (bool, bool),
 }
 
 #[derive(Clone, Debug)]
@@ -117,8 +119,10 @@ fn act() -> impl Strategy<Value = Act> {
         any::<bool>(),
         prop::bool::weighted(0.1),
         prop_oneof![9 => 0..1_000_u64, 1 => 0..5_000_u64],
+        (any::<bool>(), prop::bool::weighted(0.8)),
     )
-        .prop_map(|(after_us, end, stubborn, refused, drip)| Act {
+        .prop_map(|(after_us, end, stubborn, refused, drip, notices)| Act {
+            notices,
             after_us,
             end,
             stubborn,
@@ -142,9 +146,20 @@ pub(crate) fn scenario() -> impl Strategy<Value = Scenario> {
                 1..=Plan::ATTEMPTS_MAX,
                 option::weighted(0.2, 1..20_000_u64),
                 prop_oneof![Just(16_u32), 1..8_u32],
+                any::<bool>(),
             )
                 .prop_map(
-                    move |(deadline, reserve, hedge, idempotent, attempts, timeout, calls)| Plan {
+                    move |(
+                        deadline,
+                        reserve,
+                        hedge,
+                        idempotent,
+                        attempts,
+                        timeout,
+                        calls,
+                        tied,
+                    )| Plan {
+                        tied,
                         policy,
                         reserve: Duration::from_micros(reserve),
                         hedge,

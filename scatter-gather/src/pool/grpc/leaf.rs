@@ -4,6 +4,7 @@ use super::{append_frame, joined, messages};
 use crate::forward;
 use crate::gather::Reason;
 use crate::pool::call::{Call, CallError, Reply, ShardInfo};
+use crate::pool::tie;
 use bytes::BytesMut;
 use http::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
 use http::{HeaderMap, StatusCode};
@@ -13,8 +14,8 @@ use quorate_proto::scatter as pb;
 pub(in crate::pool) fn call(call: &Call, shard: &ShardInfo) -> Call {
     let mut headers = HeaderMap::with_capacity(call.headers.len() + 3);
     for (name, value) in &*call.headers {
-        // A gate reads these two headers, and does not decode the message.
-        let for_gate = name == forward::VIA || name == forward::PRIORITY;
+        // A gate reads these headers, and does not decode the message.
+        let for_gate = name == forward::VIA || name == forward::PRIORITY || name == tie::TIED;
         if (for_gate || !forward::is_reserved(name))
             && name != CONTENT_TYPE
             && name != ACCEPT
@@ -45,6 +46,7 @@ pub(in crate::pool) fn call(call: &Call, shard: &ShardInfo) -> Call {
     let messages = framed.freeze();
     Call {
         memory_limit: call.memory_limit.clone(),
+        tie: call.tie.clone(),
         ..super::call(method, headers, messages, call.remaining, call.reply_bytes)
     }
 }

@@ -177,20 +177,22 @@ impl World {
     }
 
     fn begin(&mut self, phase: Phase) {
+        let ttl = self.faults.ttl_max_ms() * MS;
+        // A process pauses after a failure and then polls. An abandoned session keeps its ID and may still acquire a
+        // lease, which must expire too. Another program may then take its turn.
+        let foreign = u64::from(self.faults.has_foreign) * 2 * foreign::TTL_MS;
+        let recovery = 3 * ttl + (2 * self.faults.poll_ms + foreign + 1_000) * MS;
+        let left = (self.disturbed_until + recovery).saturating_sub(self.now);
+        if phase == Phase::Steady && left > 0 {
+            // A partition has lasted into the calm phase, and has caused a timeout there.
+            return self.schedule(left, Event::Begin(phase));
+        }
         if self.phase == Phase::Steady || phase == Phase::Steady {
             self.ledger.check_leaders(self.now);
         }
         self.phase = phase;
-        let ttl = self.faults.ttl_max_ms() * MS;
         match phase {
-            Phase::Calm => {
-                // A process pauses after a failure and then polls. An abandoned session keeps its ID and may still acquire a
-                // lease, which must expire too. Another program may then take its turn.
-                let foreign = u64::from(self.faults.has_foreign) * 2 * foreign::TTL_MS;
-                let recovery = 3 * ttl + (2 * self.faults.poll_ms + foreign + 1_000) * MS;
-                let disturbed = self.disturbed_until.saturating_sub(self.now);
-                self.schedule(disturbed + recovery, Event::Begin(Phase::Steady));
-            }
+            Phase::Calm => self.schedule(left.max(recovery), Event::Begin(Phase::Steady)),
             Phase::Steady => self.schedule(2 * ttl, Event::Begin(Phase::Ended)),
             Phase::Faulty | Phase::Ended => {}
         }

@@ -43,8 +43,8 @@ impl<P: Workload> World<P> {
     /// Returns whether a node seems to be migrating. Its machine then needs the next entry at once.
     pub(super) fn is_migrating(&mut self, id: NodeId) -> bool {
         let is_busy = |it: &mut RunningNode<P::Machine>| {
-            it.replica.values().is_some()
-                && it.replica.machine().next_deadline() == Some(LogTime(0))
+            it.replica.group().values().is_some()
+                && it.replica.group().machine().next_deadline() == Some(LogTime(0))
         };
         self.migrates_at.is_some() && self.running(id).is_some_and(is_busy)
     }

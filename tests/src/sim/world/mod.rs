@@ -2,6 +2,7 @@
 
 mod clients;
 mod cluster;
+mod in_store;
 mod members;
 mod migration;
 mod pods;
@@ -21,6 +22,7 @@ use crate::sim::report::Report;
 use crate::sim::rng::Rng;
 use crate::sim::store::Store;
 use crate::sim::workload::{Call, CallResult, Effects, Kind, Record as _, Signal, Workload};
+use in_store::{InStore, StoreEvent};
 use members::Operator;
 use quorate_core::error::Error;
 use quorate_core::machine::StateMachine;
@@ -164,6 +166,8 @@ enum Event<M: StateMachine> {
     SearchMembers,
     /// A removed node is switched off.
     Shutdown(NodeId),
+    /// Something happens at the database.
+    Store(StoreEvent),
     /// The phase with faults ends.
     Calm,
 }
@@ -236,6 +240,7 @@ struct World<P: Workload> {
     pause_is_due: bool,
     upgrade: Option<Upgrade>,
     storage: Storage,
+    in_store: Option<InStore>,
     /// The time until which the cluster stays at the first machine level.
     migrates_at: Option<SimTime>,
     trace: Option<u64>,
@@ -248,6 +253,17 @@ struct World<P: Workload> {
 pub(super) fn run<P: Workload>(seed: u64, options: Options) -> Report {
     let mut world = World::<P>::new(seed);
     world.run_events(options);
+    world.finish()
+}
+
+/// Runs one seed with the log in a database.
+pub(super) fn run_in_store<P: Workload>(seed: u64, options: Options) -> Report {
+    let mut world = World::<P>::new(seed);
+    world.use_database();
+    world.run_events(Options {
+        changes_members: Some(false),
+        ..options
+    });
     world.finish()
 }
 
@@ -297,6 +313,7 @@ impl<P: Workload> World<P> {
             pause_is_due: false,
             upgrade: Upgrade::draw(seed),
             storage: Storage::draw::<P::Machine>(seed),
+            in_store: None,
             migrates_at: migration::draw::<P::Machine>(seed),
             trace: None,
             steps: 0,
@@ -321,7 +338,9 @@ impl<P: Workload> World<P> {
     /// Processes the events of a run.
     fn run_events(&mut self, options: Options) {
         self.begin(options);
-        let end = (options.faulty_ms + options.calm_ms) * MS;
+        let end = self
+            .lossy_end(options)
+            .unwrap_or((options.faulty_ms + options.calm_ms) * MS);
         while let Some(Reverse(Scheduled(at, _, event))) = self.events.pop() {
             if at > end
                 || (self.winding_down && self.steps.is_multiple_of(512) && self.is_settled())
@@ -366,6 +385,7 @@ impl<P: Workload> World<P> {
             id: member.raft_id,
             clock: self.clock(),
             disk,
+            database: self.in_store.as_ref().map(|it| it.database.clone()),
             running: None,
             incarnation: 0,
             paused_until: 0,
@@ -506,6 +526,7 @@ impl<P: Workload> World<P> {
             Event::LoseDisk => self.lose_disk(),
             Event::SearchMembers => self.search_members(),
             Event::Shutdown(node) => self.remove_node(node),
+            Event::Store(event) => self.store_event(event),
             Event::Calm => self.calm(),
         }
     }
@@ -515,9 +536,10 @@ impl<P: Workload> World<P> {
         let over = || {
             self.is_upgraded()
                 && self.has_all_members()
+                && self.has_settled_rows()
                 && self
                     .leading()
-                    .is_some_and(|it| P::is_settled(it.replica.machine()))
+                    .is_some_and(|it| P::is_settled(it.replica.group().machine()))
                 && (self.storage.rotting.is_none() || self.scrub().is_empty())
         };
         !self.fatal.is_empty() || over()
@@ -549,12 +571,16 @@ impl<P: Workload> World<P> {
         }
         match self.leading() {
             Some(leader) => {
-                let machine = leader.replica.machine();
+                let machine = leader.replica.group().machine();
                 P::check_final_state(&mut ledger, machine, &|it| values::fill(leader, it));
+                P::check_rows(&mut ledger, &self.final_rows(), machine, &|it| {
+                    values::fill(leader, it);
+                });
             }
             None => {
                 let what = "no leader serves after all faults ended";
-                ledger.report_violation("P11", what.to_owned());
+                let is_lossy = self.in_store.as_ref().is_some_and(|it| it.is_lossy);
+                ledger.report_violation(if is_lossy { "P10" } else { "P11" }, what.to_owned());
             }
         }
         if !self.is_upgraded() {

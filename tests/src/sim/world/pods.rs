@@ -50,7 +50,7 @@ impl<P: Workload> World<P> {
             }
         }
         let node = self.nodes.get(&leader)?;
-        let replica = &node.running.as_ref()?.replica;
+        let replica = node.running.as_ref()?.replica.raft()?;
         let change = replica.next_change(node.clock.now(self.now), replicas, &waiting)?;
         let members = replica.members().clone();
         let replaced = change.remove.iter().filter_map(|node| members.get(*node));

@@ -70,6 +70,7 @@ impl<P: Workload> World<P> {
 
     pub(super) fn crash_node(&mut self, node: NodeId, power: bool) {
         self.kill(node, power);
+        self.may_forget(node);
         let delay = self.rng.range(10, 1_500) * MS;
         self.at(self.now + delay, Event::Restart { node });
     }
@@ -133,6 +134,7 @@ impl<P: Workload> World<P> {
                 self.network.cut(other, victim);
             }
         }
+        self.disconnect_database(victim, outward, inward);
         self.count("partitions");
     }
 
@@ -143,6 +145,7 @@ impl<P: Workload> World<P> {
             node.paused_until = until;
             node.clients_first = false;
         }
+        self.may_forget(victim);
         self.count("pauses");
         self.again(self.faults.pause_every_ms, Event::Pause);
     }
@@ -209,6 +212,7 @@ impl<P: Workload> World<P> {
         if let Some(node) = self.nodes.get_mut(&victim) {
             node.clock.wall_ms += jump;
         }
+        self.step_database_clock(jump);
         self.count("wall jumps");
         self.again(1_000, Event::WallJump);
     }

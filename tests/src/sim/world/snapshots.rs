@@ -61,7 +61,7 @@ impl<P: Workload> World<P> {
                 written
             }
             SnapshotJob::End => {
-                let new = running.replica.unwritten_values();
+                let new = running.replica.group().unwritten_values();
                 if let Some((meta, new)) = running.store.begun.clone().zip(new) {
                     self.count("snapshots");
                     self.may_fail(id, values::AT_END);

@@ -93,7 +93,7 @@ impl<P: Workload> World<P> {
         let Some(running) = self.running(node) else {
             return;
         };
-        let loads = running.replica.take_unloaded().into_iter();
+        let loads = running.replica.group_mut().take_unloaded().into_iter();
         let loads = Vec::from_iter(loads.map(|(request, unloaded)| Load {
             request,
             unloaded,
@@ -236,7 +236,7 @@ impl<P: Workload> World<P> {
             } else if let Some(running) = self.running(id) {
                 let key = (damage.what, damage.is_urgent);
                 if !earlier.contains(&key) {
-                    running.replica.want_snapshot();
+                    running.replica.group_mut().want_snapshot();
                 }
                 running.store.unrepaired.insert(key);
             }

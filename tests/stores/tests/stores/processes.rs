@@ -60,6 +60,17 @@ async fn check(mut server: impl Server) {
     }
 }
 
+/// Returns the program `quorate` of this build.
+pub(crate) fn program() -> PathBuf {
+    let own = std::env::current_exe().unwrap();
+    let program = own.ancestors().nth(2).unwrap().join("quorate");
+    assert!(
+        program.is_file(),
+        "run `cargo build -p quorate` with the same profile first"
+    );
+    program
+}
+
 /// The directory of the processes. Their logs are printed if the test fails.
 struct Host(TempDir);
 
@@ -70,13 +81,7 @@ impl Host {
 
     /// Returns `quorate` with these variables, and with arguments that are separated by spaces.
     fn quorate(&self, variables: &[(String, String)], arguments: &str) -> Command {
-        let own = std::env::current_exe().unwrap();
-        let program = own.ancestors().nth(2).unwrap().join("quorate");
-        assert!(
-            program.is_file(),
-            "run `cargo build -p quorate` with the same profile first"
-        );
-        let mut command = Command::from(quorate_bench::clean_command(&program));
+        let mut command = Command::from(quorate_bench::clean_command(&program()));
         command
             .envs(variables.iter().cloned())
             .args(arguments.split(' '));

@@ -1,7 +1,8 @@
 //! Lists and reads the files that a command has written.
 
 use super::io_failure;
-use crate::dir::{Dir, blocking};
+use crate::dir::Dir;
+use crate::file_io::blocking;
 use crate::machine::{Failure, limits};
 use rustix::fs::FileType;
 use std::fs::File;
@@ -61,7 +62,7 @@ fn list_blocking(dir: &Dir, folder: &str, max: usize) -> Result<Vec<LocalFile>, 
                 files.push(LocalFile {
                     name: path,
                     size: u64::try_from(entry.stat.st_size).unwrap_or(0),
-                    modified: (entry.stat.st_mtime, entry.stat.st_mtime_nsec),
+                    modified: crate::dir::modified(&entry.stat),
                 });
             } else {
                 return Err(unsupported(&path));
@@ -109,11 +110,11 @@ pub(crate) async fn read(file: File, size: u64) -> io::Result<Vec<u8>> {
 mod tests {
     use super::*;
     use crate::agent::workdir::OUTPUT;
-    use rustix::fs::{CWD, Mode, mkfifoat};
     use std::ffi::OsStr;
     use std::os::unix::ffi::OsStrExt as _;
 
     #[tokio::test]
+    #[cfg_attr(target_os = "macos", ignore = "APFS has no such names")]
     async fn special_files_and_too_many_outputs_are_rejected_with_a_reason() {
         let parent = tempfile::tempdir().unwrap();
         let (dir, out) = (
@@ -125,7 +126,7 @@ mod tests {
             let path = out.join(OsStr::from_bytes(unsupported));
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             match unsupported {
-                b"pipe" => mkfifoat(CWD, &path, Mode::RUSR).unwrap(),
+                b"pipe" => crate::dir::create_pipe(&path),
                 b"link" => std::os::unix::fs::symlink("/etc/passwd", &path).unwrap(),
                 _ => std::fs::write(&path, "").unwrap(),
             }

@@ -3,7 +3,8 @@
 use super::local::{LocalFile, list, open, read, too_many};
 use super::{io_failure, name_blob_setting};
 use crate::blobs::{BlobError, Blobs};
-use crate::dir::{Dir, blocking};
+use crate::dir::Dir;
+use crate::file_io::blocking;
 use crate::file_list::{FileList, TRANSFERS_MAX};
 use crate::machine::{Blob, Completion, Failure, Lease, limits};
 use crate::queue::Queue;

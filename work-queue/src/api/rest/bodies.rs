@@ -240,6 +240,19 @@ impl From<NewJob> for JobIn {
     }
 }
 
+impl JobIn {
+    /// Returns the job with these fields and a payload that is given separately.
+    pub(super) fn with_payload(mut self, payload: Option<Box<RawValue>>) -> Result<NewJob, Error> {
+        ensure!(
+            self.payload.is_none(),
+            InvalidArgument,
+            "options.payload: leave it out; the payload is the second argument"
+        );
+        self.payload = payload;
+        self.into_job()
+    }
+}
+
 impl Enqueue {
     pub(super) fn into_jobs(mut self) -> Result<Vec<NewJob>, Error> {
         let Some(jobs) = self.jobs.take() else {

@@ -166,6 +166,8 @@ fn the_commands_of_at_most_1000_workers_are_checked() {
         if workers == 1_000 {
             let started = rig.start(NewRun::new(items("x")));
             assert_eq!(code(started), Code::InvalidArgument);
+            let steps = rig.machine.capacity.operation_steps - rig.machine.steps_left;
+            assert_eq!(steps, 1_000, "the log entry pays for each of them");
         }
     }
     rig.start(NewRun::new(items("x"))).unwrap();

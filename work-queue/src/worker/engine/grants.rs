@@ -3,17 +3,14 @@
 use super::super::context::{Context, Owner, Shared};
 use super::super::held_lease::{HeldLease, Phase};
 use super::super::link::QueueLink;
+use super::super::planted::{self, Bug};
 use super::super::running::RunningJob;
 use super::Engine;
-use crate::machine::{Failure, Lease, LeaseId, Settlement};
-use futures::FutureExt as _;
+use super::handlers::{HandlerStart, HandlerTask};
+use crate::machine::{Lease, LeaseId, Settlement};
 use quorate_core::types::MonoInstant;
 use quorate_proto::queue as pb;
-use std::any::Any;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::task::Poll;
-use tokio_util::task::AbortOnDropHandle;
 
 /// The queue ends a lease after this many consecutive complete heartbeats (see `heartbeats`) have omitted it.
 const UNLISTED_MAX: usize = 2;
@@ -66,7 +63,8 @@ impl Engine {
         let sent = self.heartbeats.sent_at(heartbeat);
         // The heartbeats sent since `heartbeat` omit these leases, which have only just arrived. An unacknowledged one may still reach
         // a new leader. Two of them would make it end the leases, even if a later heartbeat has renewed them at the old leader.
-        let may_end_early = self.heartbeats.unacknowledged_since(heartbeat) >= UNLISTED_MAX;
+        let may_end_early = self.heartbeats.unacknowledged_since(heartbeat) >= UNLISTED_MAX
+            && !planted::is_active(Bug::DelayedHeartbeatsIgnored);
         let arrival = Arrival {
             sent: sent.unwrap_or(now),
             is_timely: sent.is_some() && self.heartbeats.since(heartbeat) < UNLISTED_MAX,
@@ -139,39 +137,28 @@ impl Engine {
             shared: Arc::clone(&held.shared),
             owner: Owner::Worker(Arc::clone(&running)),
         };
-        let handler = Arc::clone(&self.handler);
         self.meters.running.increment(1);
-        let task = self.runtime.spawn(async move {
-            // The job may have been stopped while this task waited for a blocked runtime.
-            if context.is_cancelled() {
-                return;
-            }
-            let (queue, job, attempt) = (lease.queue.clone(), lease.job, lease.attempt);
-            let shared = Arc::clone(&context.shared);
-            let mut work = crate::messaging::process(&*handler, *lease, context);
-            let work = std::future::poll_fn(move |task| {
-                if shared.stop_if_expired() {
-                    return Poll::Ready(Settlement::Release);
-                }
-                work.poll_unpin(task)
-            });
-            match AssertUnwindSafe(work).catch_unwind().await {
-                // The last owner of `running` releases the lease.
-                Ok(Settlement::Release) => {}
-                Ok(settlement) => running.end(settlement),
-                Err(panic) => {
-                    let error = format!("the handler panicked: {}", panic_text(&*panic));
-                    tracing::error!(%queue, %job, attempt, error, "the attempt failed");
-                    running.end(Settlement::Fail(Failure::new(error)));
-                }
-            }
+        let (task, aborted) = HandlerTask::new();
+        held.handler = Some(task);
+        self.starting.push(HandlerStart {
+            handler: Arc::clone(&self.handler),
+            lease,
+            context,
+            running,
+            aborted,
         });
-        held.handler = Some(AbortOnDropHandle::new(task));
     }
-}
 
-fn panic_text(panic: &dyn Any) -> &str {
-    let formatted = || panic.downcast_ref().map(String::as_str);
-    let text = panic.downcast_ref::<&str>().copied().or_else(formatted);
-    text.unwrap_or("without a message")
+    /// Passes the handlers that have been started to the application's runtime. They go together, because each task from another
+    /// runtime costs a system call to wake that runtime.
+    pub(super) fn spawn_handlers(&mut self) {
+        if !self.starting.is_empty() {
+            let starting = std::mem::take(&mut self.starting);
+            self.runtime.spawn(async move {
+                for start in starting {
+                    start.spawn();
+                }
+            });
+        }
+    }
 }

@@ -15,6 +15,7 @@
 
 mod deadlines;
 mod grants;
+mod handlers;
 mod heartbeats;
 mod meters;
 mod settles;
@@ -29,6 +30,8 @@ use crate::service::{ClusterInfo, with_timeout};
 use crate::wire::Wire as _;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture};
+use handlers::HandlerStart;
+pub(super) use handlers::HandlerTask;
 use heartbeats::Heartbeats;
 use meters::Meters;
 use quorate_core::background::{self, RuntimeMonitor};
@@ -95,6 +98,8 @@ pub(crate) struct Engine {
 
     next_deadline_check: MonoInstant,
     drain_until: Option<MonoInstant>,
+    /// The handlers that this turn has started.
+    starting: Vec<HandlerStart>,
 }
 
 impl Engine {
@@ -177,6 +182,7 @@ impl Engine {
             settle_backoff: Backoff::default(),
             next_deadline_check: MonoInstant::default(),
             drain_until: None,
+            starting: Vec::new(),
         }
     }
 
@@ -190,6 +196,7 @@ impl Engine {
             self.send_heartbeats(now);
             self.settle(now);
             self.request_leases();
+            self.spawn_handlers();
             if self.is_drained(now) {
                 break;
             }

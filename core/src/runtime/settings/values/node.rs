@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 impl Value for NodeId {
     fn parse(text: &str) -> Result<Self, String> {
         if text == "ordinal" {
-            let system = rustix::system::uname();
-            return ordinal(&system.nodename().to_string_lossy());
+            return ordinal(&crate::system::host_name());
         }
         match text.parse() {
             Ok(0) | Err(_) => Err(format!("{text:?} is not 1, 2, 3, … or ordinal")),

@@ -3,7 +3,7 @@
 {{- if and (ne .Values.tls.source "existing") (include "quorate.patterns" . | fromJsonArray) }}
 {{- $rules = append $rules (include "quorate.secretsRule" . | fromJson) }}
 {{- end }}
-{{- range include "quorate.replicated" . | fromJsonArray }}{{ $sets = append $sets .name }}{{ end }}
+{{- range include "quorate.raft" . | fromJsonArray }}{{ $sets = append $sets .name }}{{ end }}
 {{- if and $sets .Values.checkBeforeUpgrade }}
 {{- $rules = append $rules (dict "apiGroups" (list "apps") "resources" (list "statefulsets") "resourceNames" $sets "verbs" (list "get")) }}
 {{- end }}

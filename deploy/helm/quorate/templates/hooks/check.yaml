@@ -1,5 +1,5 @@
 {{- if .Values.checkBeforeUpgrade }}
-{{- range include "quorate.replicated" . | fromJsonArray }}
+{{- range include "quorate.raft" . | fromJsonArray }}
 ---
 # A rolling update would stop a pod even if the majority depends on it. Argo CD also runs this hook before the first sync.
 apiVersion: batch/v1

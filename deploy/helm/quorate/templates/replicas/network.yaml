@@ -39,6 +39,13 @@ spec:
       ports:
         - { protocol: TCP, port: {{ .peer }} }
         - { protocol: TCP, port: {{ .api }} }
+    {{- if .postgres }}
+    # The database.
+    - ports:
+        {{- range include "quorate.postgresPorts" .values.postgres | fromJsonArray }}
+        - { protocol: TCP, port: {{ . }} }
+        {{- end }}
+    {{- end }}
     {{- include "quorate.egress" $ | nindent 4 }}
 {{- end }}
 {{- end }}

@@ -1,4 +1,5 @@
 {{- range include "quorate.replicated" . | fromJsonArray }}
+{{- if not .postgres }}
 ---
 # For replicas: the names of single pods. It includes pods that are not ready, because a cluster needs them to bootstrap.
 apiVersion: v1
@@ -17,6 +18,7 @@ spec:
     - name: api
       port: {{ .api }}
       targetPort: api
+{{- end }}
 ---
 # For clients: every replica that is ready.
 apiVersion: v1

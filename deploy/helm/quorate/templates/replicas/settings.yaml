@@ -1,5 +1,11 @@
 {{- define "quorate.replicaSettings" -}}
 {{- $root := index . 0 }}{{ $it := index . 1 }}{{ $values := $it.values }}
+{{- if $it.postgres }}
+{{- /* Every user can write to the root of an emptyDir. The process creates this directory for itself. */ -}}
+QUORATE_DATA_DIR: "/var/lib/quorate/cache"
+QUORATE_PEER_TLS_CERT: "/run/quorate/peer/{{ $it.name }}-0.crt"
+QUORATE_PEER_TLS_KEY: "/run/quorate/peer/{{ $it.name }}-0.key"
+{{- else }}
 {{- $peers := list }}
 {{- range until 3 }}{{ $peers = append $peers (printf "%d=%s-%d.%s-peers:%v" (add1 .) $it.name . $it.name $it.peer) }}{{ end -}}
 QUORATE_NODE_ID: "ordinal"
@@ -8,6 +14,7 @@ QUORATE_JOIN: "{{ $it.name }}:{{ $it.api }}"
 QUORATE_STATEFUL_SET: "{{ $it.name }}"
 QUORATE_CHANGE_MEMBERS_AUTOMATICALLY: "{{ $values.changeMembersAutomatically }}"
 QUORATE_RAFT_TIMEOUT_MS: "{{ int64 $values.raftTimeoutMs }}"
+{{- end }}
 QUORATE_LISTEN: "0.0.0.0:{{ $it.api }}"
 QUORATE_OPS_LISTEN: "0.0.0.0:{{ $it.ops }}"
 QUORATE_PEER_LISTEN: "0.0.0.0:{{ $it.peer }}"

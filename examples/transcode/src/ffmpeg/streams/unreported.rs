@@ -6,6 +6,7 @@ use crate::ffmpeg::tool::{Failure, Tools};
 use crate::film::appearance::Crop;
 use crate::film::ratio::Ratio;
 use crate::film::{matroska, mp4, tags};
+use std::collections::BTreeSet;
 use std::path::Path;
 
 /// The largest share by which an aspect ratio changes when its width or height is rounded to pixels.
@@ -56,12 +57,13 @@ impl Report {
     fn add_mp4(&mut self, file: &Path) {
         let (own, tracks) = mp4::describe(file);
         // ffprobe gives the tags of a track to the file, and misreads some texts and languages.
-        self.format.tags.retain(|name, _| {
-            let mut read = own
-                .keys()
-                .chain(tracks.iter().flat_map(|it| it.tags.keys()));
-            !read.any(|it| tags::is_named(name, it))
-        });
+        let read = own
+            .keys()
+            .chain(tracks.iter().flat_map(|it| it.tags.keys()));
+        let read = BTreeSet::from_iter(read.map(|it| it.to_ascii_lowercase()));
+        let is_read =
+            |name: &str| read.contains(&tags::without_language(name).to_ascii_lowercase());
+        self.format.tags.retain(|name, _| !is_read(name));
         tags::replace(&mut self.format.tags, own);
         for track in tracks {
             let mut streams = self.streams.iter_mut();

@@ -28,6 +28,7 @@ macro_rules! must {
 
 mod outcome;
 mod sends;
+mod ties;
 
 struct Attempt {
     shard: u32,
@@ -36,11 +37,15 @@ struct Attempt {
     replica: Replica,
     act: Act,
     live: bool,
+    /// The other call of its tie.
+    tied: Option<u32>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
     End(u32),
+    Queued(u32),
+    Started(u32),
     Timer(u64),
 }
 
@@ -65,7 +70,12 @@ pub(super) struct World<'a> {
     inner: BTreeSet<u8>,
     inner_version: Option<u64>,
     late: BTreeSet<u32>,
+    /// The number of calls of each shard, and their replicas. Calls that were cancelled for their tie do not count.
     sends: BTreeMap<u32, (u8, BTreeSet<Replica>)>,
+    /// The call in flight that the current input reports as waiting.
+    waiting: Option<u32>,
+    /// The call that the engine must cancel in this step for its tie.
+    untied: Option<u32>,
     primaries: u64,
     hedged: u64,
     retried: u64,
@@ -109,6 +119,8 @@ pub(super) fn run(scenario: &Scenario) -> Check {
         inner_version: None,
         late: BTreeSet::new(),
         sends: BTreeMap::new(),
+        waiting: None,
+        untied: None,
         primaries: 0,
         hedged: 0,
         retried: 0,
@@ -145,6 +157,8 @@ impl World<'_> {
                 Event::Timer(number) if number == self.timers => self.step(Input::Timer)?,
                 Event::Timer(_) => {}
                 Event::End(attempt) => self.end(attempt)?,
+                Event::Queued(attempt) => self.queued(attempt)?,
+                Event::Started(attempt) => self.started(attempt)?,
             }
             must!(
                 self.outcome.is_some() || !self.events.is_empty(),
@@ -173,7 +187,10 @@ impl World<'_> {
             } => ReplyCompleteness::Nested(Box::new(nested(leaves, *missing, *version))),
             End::Failed(reason) => {
                 let reason = *reason;
-                self.pushback |= reason == Reason::Pushback && was_live;
+                if reason == Reason::Pushback && was_live {
+                    self.pushback = true;
+                    self.pushed_back(number);
+                }
                 return self.step(Input::Failed { attempt, reason });
             }
             End::Hang => unreachable!("a call that hangs has no end"),
@@ -231,7 +248,8 @@ impl World<'_> {
                 );
                 row.live = false;
                 // The end of the request justifies every cancellation, see `finished`.
-                if !(self.merged.contains_key(&row.shard) || current || timed_out) {
+                let untied = self.untied == Some(attempt);
+                if !(self.merged.contains_key(&row.shard) || current || timed_out || untied) {
                     self.unjustified.insert(attempt);
                 }
                 Ok(())
@@ -263,6 +281,11 @@ impl GatherHandler for World<'_> {
         _: CallKind,
     ) -> Option<ReplicaChoice> {
         let replicas = self.scenario.plan.shards[shard.index()].replicas;
+        let called = self.sends.get(&shard.0).map_or(0, |it| it.1.len());
+        if excluded.len() as usize > called {
+            self.broken =
+                Some("a replica is excluded although it has not received a call".to_owned());
+        }
         let replica = (0..replicas)
             .map(Replica)
             .find(|&r| !excluded.contains(r))?;

@@ -80,9 +80,13 @@ impl World<'_> {
                 here.is_none_or(|h| h.0 == line.partial),
                 "shard {shard}: whose part is missing?"
             );
-            let sends = self.sends.get(&shard).map_or(0, |s| s.0);
+            let sends = self
+                .attempts
+                .values()
+                .filter(|it| it.shard == shard)
+                .count();
             must!(
-                line.attempts == sends,
+                usize::from(line.attempts) == sends,
                 "shard {shard} had {sends} calls, not {}",
                 line.attempts
             );

@@ -63,6 +63,7 @@ impl World<'_> {
                 self.retried += 1;
                 self.within_budget("retries", self.retried)?;
             }
+            CallKind::Twin => self.twin_is_due(shard, attempt)?,
             CallKind::Hedge => {
                 self.hedged += 1;
                 self.within_budget("hedges", self.hedged)?;
@@ -73,6 +74,13 @@ impl World<'_> {
         }
         let act = self.scenario.script[self.acts % self.scenario.script.len()].clone();
         self.acts += 1;
+        // A gate reports on every twin.
+        if act.notices.0 || kind == CallKind::Twin {
+            self.at(act.after_us / 8, Event::Queued(attempt));
+            if act.notices.1 {
+                self.at(act.after_us / 2, Event::Started(attempt));
+            }
+        }
         self.at(act.after_us, Event::End(attempt));
         let sent = self.now;
         self.attempts.insert(
@@ -84,6 +92,7 @@ impl World<'_> {
                 replica,
                 act,
                 live: true,
+                tied: self.waiting,
             },
         );
         Ok(())

@@ -4,7 +4,7 @@ use super::super::Fault;
 use super::super::credentials::{Credentials, Origin};
 use super::super::settings::{Variables, base_url, check_url, is_token, read_file};
 use super::super::transport::{Transport, no_retries};
-use crate::dir::blocking;
+use crate::file_io::blocking;
 use async_trait::async_trait;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential};
 use object_store::{CredentialProvider, StaticCredentialProvider};

@@ -2,7 +2,7 @@
 
 use super::super::transport::check_document;
 use super::{Fault, S3};
-use crate::dir::blocking;
+use crate::file_io::blocking;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, Method};
