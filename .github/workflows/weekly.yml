@@ -1,0 +1,38 @@
+name: Weekly
+
+on:
+  schedule:
+    - cron: "17 3 * * 0"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+env:
+  CARGO_INCREMENTAL: "0"
+
+jobs:
+  check:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    strategy:
+      fail-fast: false
+      matrix:
+        # The parts of one job share a build.
+        target:
+          - soak-crates upgrade-test
+          - soak-parsers
+          - soak-queue-1 soak-queue-2 soak-queue-in-store soak-leases
+          - soak-limits soak-queue-faults soak-other-faults soak-containers soak-kubernetes
+          - soak-tests soak-films
+          - deny ADVISORIES=required
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # The test of upgrades builds earlier commits.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: sudo --preserve-env env "PATH=$PATH" make --keep-going ${{ matrix.target }}
