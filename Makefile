@@ -18,9 +18,9 @@ export INPUT
 # The demo is built once, so it skips the extra work that makes a second build faster, and the client for Kubernetes.
 BUILD_DEMO = CARGO_INCREMENTAL=0 $(CARGO) build --no-default-features -p quorate -p transcode
 
-.PHONY: help build images e2e demo demo-ladder test compat upgrade-test deep-test chaos fuzz soak bench profile bench-nats bench-etcd lint features package deny clean
+.PHONY: help build dist dist-profile dist-sign dist-test dist-scan publish portability test-crates images e2e demo demo-ladder test compat upgrade-test deep-test chaos fuzz fuzz-coverage limits soak bench profile bench-nats bench-etcd bench-python bench-postgres lint features package deny clean
 
-include tests/steps.mk
+include tests/steps.mk tests/soak.mk
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):.*## /\1|/' | awk -F'|' '{ printf "make %-16s %s\n", $$1, $$2 }'
@@ -28,16 +28,42 @@ help: ## list the targets
 build: ## build the crates and the quorate binary, optimized
 	$(CARGO) build --release
 
+dist: ## build a release for Linux on x86-64 and arm64 in target/dist: archives, wheels, images, chart; COSIGN_KEY=FILE signs it
+	deploy/dist/build
+
+dist-profile: ## record the profile with which `make dist` optimizes the programs for x86-64; BINARIES=DIR has an existing quorate-bench
+	deploy/dist/profile
+
+dist-sign: ## sign what `make dist` has built with COSIGN_KEY
+	deploy/dist/sign
+
+dist-test: ## install and run what `make dist` has built, the Arm programs under emulation; needs docker
+	python3 deploy/dist/test_dist.py
+
+dist-scan: ## check the images of `make dist` for known vulnerabilities
+	deploy/dist/scan
+
+publish: ## upload a part of what `make dist` has built; PART=crates, wheels, images, chart or files
+	deploy/dist/publish "$$PART"
+
+portability: ## compile the crates and the command line for macOS, and the clients for Windows
+	tools/check-portability.sh
+
+# The make of macOS runs each line in a shell of its own.
+test-crates: ## run the unit tests of the crates, which is what macOS and Windows can do
+	$(CARGO) test --locked --lib -p quorate-core -p quorate-leader-election -p quorate-work-queue -p quorate-scatter-gather $(if $(filter %-msvc,$(HOST)),,--all-features)
+
 images: ## build the container images and their bills of materials; needs docker
 	OUT=$(abspath $(TARGET))/images CARGO="$(CARGO)" deploy/images/build
 
 e2e: ## test real containers on the Docker engine of this host: faults, restarts, full disks, unauthorized peers, Compose files; and metrics with Prometheus
 	+$(RUN_STEPS) $(E2E_STEPS)
 
-demo: ## transcode a film with three queue nodes and three workers while some are killed; INPUT=film.mp4 uses your own
+demo: ## transcode a film with three queue nodes and three workers while some are killed; INPUT=film.mp4 uses your own; STORE=postgres keeps the log in PostgreSQL
+	$(if $(filter-out postgres,$(STORE)),$(error STORE must be postgres or empty))
 	tools/install-ffmpeg.sh
-	$(BUILD_DEMO)
-	exec $(TARGET)/debug/transcode demo --dir target/demo $${INPUT:+--drop all -- "$$INPUT"}
+	$(BUILD_DEMO)$(if $(STORE), --features quorate/postgres)
+	exec $(if $(STORE),tools/with-postgres.sh )$(TARGET)/debug/transcode demo --dir target/demo $(if $(STORE),--store {} )$${INPUT:+--drop all -- "$$INPUT"}
 
 demo-ladder: ## the same with three renditions in HLS, a target for their quality, and a report
 	tools/install-ffmpeg.sh
@@ -77,24 +103,14 @@ fuzz: ## pass changed inputs to each parser of outside bytes; SECONDS=10 for eac
 	$(CARGO) build -p quorate-tests --all-features --bin fuzz
 	$(BIN)/fuzz --seconds $(or $(SECONDS),10)
 
-soak: features package deny upgrade-test deep-test ## run everything with large counts for about three hours: 50,000 simulated clusters of each pattern, 200 faults on processes
-	if tests/kube/cluster check; then $(MAKE) --no-print-directory kube-test; else echo 'not checked: the chart on a real Kubernetes' >&2; fi
-	tools/install-ffmpeg.sh
-	$(CARGO) build --release -p quorate -p quorate-tests
-	$(CARGO) test --release --workspace --all-features --no-fail-fast
-	$(CARGO) test --release --workspace --all-features --test films -- --ignored
-	CARGO="$(CARGO)" tools/test-seaweedfs.sh
-	$(MAKE) --no-print-directory demo-ladder
-	examples/transcode/check-playback.py target/demo-ladder/film $(TARGET)/playback
-	$(TARGET)/release/simulate --from 100000 --seeds 50000
-	$(TARGET)/release/simulate --pattern election --from 100000 --seeds 50000
-	$(TARGET)/release/simulate --pattern stores --from 100000 --seeds 50000
-	$(TARGET)/release/chaos --seed 7 --seconds 900 --kills 100 --pauses 40 --partitions 60
-	$(TARGET)/release/chaos --pattern pipeline --seed 7 --hundreds 100
-	$(TARGET)/release/chaos --pattern election --seed 7 --faults 200
-	$(MAKE) --no-print-directory fuzz SECONDS=60
-	$(MAKE) --no-print-directory images
-	$(TARGET)/release/e2e --only attacks
+fuzz-coverage: ## the same under cargo-fuzz, which follows the coverage; SECONDS=120 for each parser, TARGETS="a b" selects some
+	tests/coverage/run $(or $(SECONDS),120) $(TARGETS)
+
+limits: ## measure time and memory at ten times the usual sizes, and exceed the limits of requests; BINARIES=DIR uses an existing program
+	$(if $(BINARIES),,$(CARGO) build --release -p quorate)
+	export PYTHONPATH=tests/upgrade
+	tests/limits/growth.py $(or $(BINARIES),$(TARGET)/release)/quorate
+	tests/limits/refusals.py $(or $(BINARIES),$(TARGET)/release)/quorate
 
 bench: ## measure the work queue, with the Rust client, with HTTP, with its leader killed, deep, steady and in a sweep, and elections
 	$(CARGO) build --release
@@ -124,12 +140,25 @@ bench-etcd: ## compare the failover with etcd; needs etcd-server
 	$(CARGO) build --release -p quorate -p quorate-bench --features quorate-bench/peers
 	$(TARGET)/release/quorate bench etcd --kills 10 --rounds 2
 
-lint: ## check the format, run clippy, ruff and mypy with every warning as an error, and compile the features that ship
+bench-python: ## compare the Python package with Celery and Dramatiq; needs redis-server; BINARIES=DIR uses an existing program
+	command -v redis-server > /dev/null || { echo 'redis-server is missing: apt-get install redis-server' >&2; exit 69; }
+	$(if $(BINARIES),,$(CARGO) build --release -p quorate)
+	tools/install-venv.sh $(TARGET)/bench-python clients/python/bench/requirements.txt
+	PYTHONPATH=$(CURDIR)/clients/python/src $(TARGET)/bench-python/bin/python clients/python/bench/compare.py \
+	    $(or $(BINARIES),$(TARGET)/release)/quorate --dir $(TARGET)
+
+bench-postgres: ## compare the work queue on a private PostgreSQL with a job table, and kill its owner; BINARIES=DIR uses existing programs
+	$(if $(BINARIES),,$(CARGO) build --release -p quorate -p quorate-bench)
+	exec tools/with-postgres.sh $(or $(BINARIES),$(TARGET)/release)/quorate bench postgres --store {} --aims
+
+lint: ## check the format, run clippy, ruff, mypy and actionlint with every warning as an error, and compile the features that ship
 	$(CARGO) fmt --all --check
 	$(CARGO) fmt --manifest-path tests/browser/Cargo.toml --check
+	rustfmt --edition 2024 --check tests/coverage/parser.rs
 	$(IDLE) $(CARGO) clippy --workspace --all-targets --all-features -- -D warnings
 	$(IDLE) tools/check-shipped-features.sh
 	$(IDLE) tools/lint-python.sh
+	tools/lint-workflows.sh
 
 features: ## compile each published crate with each combination of its features; needs Python
 	tools/check-crates.py features
@@ -147,6 +176,7 @@ deny: ## check the licenses, sources and known vulnerabilities of dependencies w
 	    $(CARGO) deny check advisories
 	else
 	    echo 'not checked: the list of known vulnerabilities cannot be fetched' >&2
+	    [ '$(ADVISORIES)' != required ]
 	fi
 
 clean: ## remove all build results and the files of the demo

@@ -10,39 +10,38 @@ STEPS := $(SETUP_STEPS) $(TEST_STEPS) $(E2E_STEPS) lint deny upgrade-test kube-t
 RUN_STEPS = $(MAKE) --no-print-directory --silent --jobs --keep-going --output-sync=target
 $(STEPS): SHELL := tools/run-timed.sh
 $(STEPS): .SHELLFLAGS = $@ $(if $(filter $@,$(SETUP_STEPS)),,$(FAILURES))
-# All steps share one build. It is static, because an image contains only the binary.
+# All steps share one build. It is static, because an image contains only the binary. With `tokio_unstable`, tokio accepts a seed.
 $(STEPS) fuzz: export CARGO_BUILD_TARGET := $(HOST)
-$(STEPS) fuzz: export RUSTFLAGS := -C target-feature=+crt-static
+$(STEPS) fuzz: export RUSTFLAGS := -C target-feature=+crt-static --cfg tokio_unstable
 # The same commit gets the same verdict. `make soak` explores other cases.
 $(STEPS): export PROPTEST_RNG_SEED ?= 1
 # Work without a real clock uses the processor time that the other steps leave.
-IDLE := nice -n 12
+IDLE := tools/run-idle.sh 12
 # The simulations can use all processors, so they should be the step that remains at the end.
-LAST := nice -n 19
+LAST := tools/run-idle.sh 19
 NEXTEST = PATH="$$PATH:$(TOOLS)/cargo-nextest/bin:$(TOOLS)/kubectl/bin" $(CARGO) nextest
 
-# In `make test`, the Rust tests run first. Then two lanes of steps that mostly wait run side by side. A third lane has the
-# steps that lock cargo's build directory, and runs next to all of them, as the simulations do. A failed step adds its
-# name to the file FAILURES, and its lane continues.
+# In `make test`, the steps with a real clock run one after the other. A second lane has the steps that lock cargo's build
+# directory, and runs next to them, as the simulations do. A failed step adds its name to the file FAILURES, and its lane continues.
 ifdef FAILURES
 test-chaos: test-rust
-e2e-containers: test-chaos
-e2e-kubernetes: e2e-containers e2e-metrics
-
-test-python: e2e-images
+test-python: test-chaos
 test-openapi: test-python
 test-dashboard: test-openapi
 test-chart: test-dashboard
 test-fuzz: test-chart
 compat-programs: test-fuzz
-e2e-metrics: compat-programs
 
 test-doc: test-list
 test-archives: test-doc
 compat-rust: test-archives
 lint: compat-rust
-e2e-images: test-rust
 deny: test-install
+
+# The containers come last, because all of them together get only the processor time of one session, and a compiler stalls their syncs.
+e2e-images: compat-programs compat-rust $(filter lint,$(MAKECMDGOALS))
+e2e-containers: e2e-metrics
+e2e-kubernetes: e2e-containers
 endif
 
 # The `+` shows the output of the two longest steps at once, and not when they end.
@@ -84,13 +83,18 @@ test-simulations: test-build
 	$(LAST) $(BIN)/simulate --pattern election --seeds 300
 	$(LAST) $(BIN)/simulate --planted --seeds 500
 	$(LAST) $(BIN)/simulate --pattern election --planted --seeds 2000
+	$(LAST) $(BIN)/simulate --pattern queue-in-store --seeds 40
+	$(LAST) $(BIN)/simulate --pattern queue-in-store --planted --seeds 500
 	$(LAST) $(BIN)/simulate --pattern stores --seeds 250
 	$(LAST) $(BIN)/simulate --pattern stores --planted --seeds 1000
+	$(LAST) $(BIN)/simulate --pattern holders --seeds 120
+	$(LAST) $(BIN)/simulate --pattern holders --planted --seeds 1000
 
 test-chaos: test-build
 	$(BIN)/chaos --seed 1 --seconds 45 --kills 8 --pauses 3 --partitions 4
 	$(BIN)/chaos --pattern pipeline --seed 1 --hundreds 10
 	$(BIN)/chaos --pattern election --seed 1 --faults 14
+	$(BIN)/chaos --pattern postgres --seed 1 --faults 8
 
 test-fuzz: test-build
 	$(BIN)/fuzz --seconds 0
@@ -121,15 +125,17 @@ compat-programs: test-build
 
 e2e-images: test-build
 	docker version > /dev/null 2>&1 || { echo 'not checked: the containers; start Docker' >&2; exit $${CI:+1}; }
-	command -v docker-compose > /dev/null || { echo 'docker-compose is missing: apt-get install docker-compose' >&2; exit 69; }
+	tools/install-compose.sh
 	tools/install-ffmpeg.sh
-	FOR_TESTS=1 BINARIES=$(BIN) OUT=$(abspath $(TARGET))/images CARGO="$(CARGO)" deploy/images/build
+	FOR_TESTS=1 BINARIES=$(or $(BINARIES),$(BIN)) SBOM=$(BIN)/sbom OUT=$(abspath $(TARGET))/images CARGO="$(CARGO)" deploy/images/build
 	deploy/worker/build-image.sh
 	deploy/compose/election/build-image.sh
 	deploy/compose/nginx/build-image.sh
 	deploy/compose/pipeline/build-image.sh
 	TRANSCODE=$(BIN)/transcode deploy/compose/transcode/build-image.sh
 	SEARCH=$(BIN)/search deploy/compose/search/build-image.sh
+	# The writing of these gigabytes would otherwise stall the syncs of the next steps.
+	sync
 
 e2e-containers: e2e-images
 	$(BIN)/e2e

@@ -1,0 +1,94 @@
+# The parts of `make soak`. Each can run alone, and tests/README.md describes them.
+
+SOAK := $(abspath $(TARGET))/soak
+SHIPPED := $(abspath $(or $(BINARIES),$(TARGET)/dist-build/cargo/x86_64-unknown-linux-gnu/dist))
+# The shipped programs and the test programs. The latter start the `quorate` next to them.
+SOAK_BIN := $(SOAK)/bin
+# With this flag, a seed reproduces a simulation of the holders.
+SOAK_CARGO := env -u CARGO_BUILD_TARGET RUSTFLAGS='--cfg tokio_unstable' CARGO_TARGET_DIR=$(SOAK) $(CARGO)
+SOAK_TEST := $(SOAK_CARGO) test --release --workspace --all-features
+SIMULATE := $(SOAK)/release/simulate --jobs $$(nproc)
+
+SOAK_SIMULATIONS := soak-queue-1 soak-queue-2 soak-queue-in-store soak-leases
+SOAK_PROCESSES := soak-limits soak-queue-faults soak-other-faults soak-containers soak-kubernetes
+SOAK_PARTS := soak-crates upgrade-test soak-parsers-build soak-parsers soak-tools $(SOAK_SIMULATIONS) soak-shipped $(SOAK_PROCESSES) \
+    soak-tests-build soak-tests soak-films
+.PHONY: $(SOAK_PARTS) soak-programs
+
+# The parts use real clocks or all processors, so they run one after the other.
+soak: ## run everything with large counts, for several hours; tests/README.md names the parts, which can run alone
+	$(MAKE) --no-print-directory --jobs 1 --keep-going $(SOAK_PARTS)
+
+$(filter soak-%,$(SOAK_PARTS)): SHELL := tools/run-timed.sh
+$(filter soak-%,$(SOAK_PARTS)): .SHELLFLAGS = $@
+
+soak-crates: features package deny
+
+soak-parsers-build:
+	tests/coverage/run 0
+
+soak-parsers: soak-parsers-build
+	tests/coverage/run 60
+
+soak-tools:
+	$(SOAK_CARGO) build --release -p quorate -p quorate-tests -p transcode --bins
+	$(SOAK_CARGO) build -p quorate-deploy --bin sbom
+
+$(SOAK_SIMULATIONS): soak-tools
+
+soak-queue-1:
+	$(SIMULATE) --from 100000 --seeds 25000
+
+soak-queue-2:
+	$(SIMULATE) --from 125000 --seeds 25000
+
+soak-queue-in-store:
+	$(SIMULATE) --pattern queue-in-store --from 100000 --seeds 50000
+
+soak-leases:
+	$(SIMULATE) --pattern election --from 100000 --seeds 50000
+	$(SIMULATE) --pattern stores --from 100000 --seeds 50000
+	$(SIMULATE) --pattern holders --from 100000 --seeds 20000
+
+soak-shipped:
+	ARCHES=x86_64 deploy/dist/build
+
+soak-programs: soak-tools $(if $(BINARIES),,soak-shipped)
+	rm -rf $(SOAK_BIN)
+	mkdir $(SOAK_BIN)
+	cp $(SOAK)/release/{chaos,e2e,transcode} $(SHIPPED)/quorate $(SOAK_BIN)
+
+$(SOAK_PROCESSES): soak-programs
+
+soak-limits:
+	$(MAKE) --no-print-directory limits deep-test BINARIES=$(SOAK_BIN)
+
+soak-queue-faults:
+	$(SOAK_BIN)/chaos --seed 7 --seconds 900 --kills 100 --pauses 40 --partitions 60
+	$(SOAK_BIN)/chaos --pattern pipeline --seed 7 --hundreds 100
+
+soak-other-faults:
+	tools/install-postgres.sh
+	$(SOAK_BIN)/chaos --pattern election --seed 7 --faults 200
+	$(SOAK_BIN)/chaos --pattern postgres --seed 7 --faults 200
+
+soak-containers:
+	BINARIES=$(SHIPPED) SBOM=$(SOAK)/debug/sbom OUT=$(abspath $(TARGET))/images deploy/images/build
+	$(SOAK_BIN)/e2e --only attacks
+
+soak-kubernetes:
+	tests/kube/cluster check || { echo 'not checked: the chart on a real Kubernetes' >&2; exit 0; }
+	$(MAKE) --no-print-directory kube-test BINARIES=$(SHIPPED)
+
+# These tests need the hooks for planted bugs and for the next machine level.
+soak-tests-build: test-install
+	$(SOAK_TEST) --no-run
+
+soak-tests: soak-tests-build
+	$(SOAK_TEST) --no-fail-fast
+
+soak-films: soak-tests-build
+	$(SOAK_TEST) --test films -- --ignored
+	tools/test-seaweedfs.sh $(SOAK_TEST) --test cli --
+	$(MAKE) --no-print-directory demo-ladder
+	examples/transcode/check-playback.py target/demo-ladder/film $(TARGET)/playback
