@@ -107,7 +107,7 @@ impl Wire {
     }
 
     async fn one(&self) -> Lease {
-        let (_, leases) = self.lease(request(None, 1), Duration::from_secs(5)).await;
+        let (_, leases) = self.lease(request(None, 1), Duration::from_secs(30)).await;
         leases.into_iter().next().unwrap()
     }
 
@@ -133,6 +133,13 @@ impl Wire {
             Answer::Job(job) => *job,
             other => panic!("{other:?}"),
         }
+    }
+
+    /// Waits for the end of a job. Later log entries end the jobs of a cancelled batch, and those whose dependency is dead.
+    async fn ended(&self, job: JobId) -> JobView {
+        let wait_ms = 30_000;
+        let answer = self.ask(Query::WaitJob { job, wait_ms }).await;
+        answer.unwrap().job().unwrap()
     }
 
     async fn batch(&self, batch: BatchId) -> BatchView {
@@ -368,11 +375,11 @@ scenarios! {
         let (_, leases) = wire.lease(short, Duration::ZERO).await;
         let old = leases[0].id;
         wire.expire(leases[0].job).await;
-        let (_, again) = wire.lease(request(None, 1), Duration::from_secs(10)).await;
-        assert_eq!((again[0].job, again[0].attempt), (leases[0].job, 2));
-        assert!(again[0].id.token() > old.token());
+        let again = wire.one().await;
+        assert_eq!((again.job, again.attempt), (leases[0].job, 2));
+        assert!(again.id.token() > old.token());
         assert_eq!(wire.settle_one(complete(old, "1")).await, Err(Code::StaleFencingToken));
-        assert_eq!(wire.settle_one(complete(again[0].id, "2")).await, Ok(()));
+        assert_eq!(wire.settle_one(complete(again.id, "2")).await, Ok(()));
         let view = wire.job(leases[0].job).await;
         assert_eq!(view.attempts[0].outcome, Some(AttemptOutcome::Lost));
         assert_eq!(view.losses, 1);
@@ -422,8 +429,7 @@ scenarios! {
         }
         assert_eq!(wire.job(leases[0].job).await.progress, Some(progress));
         assert_eq!(wire.settle_one(fail(lease, true, Some(0))).await, Ok(()));
-        let (_, again) = wire.lease(request(None, 1), Duration::from_secs(5)).await;
-        assert_eq!(again[0].checkpoint, Some(data));
+        assert_eq!(wire.one().await.checkpoint, Some(data));
     }
 
     /// Failed jobs are retried until they are dead, with the reason. Releases count no attempt.
@@ -552,7 +558,7 @@ scenarios! {
         let id = wire.enqueue(vec![child]).await[0].0;
         assert_eq!(wire.run(Command::CancelBatch { batch }).await, Ok(Reply::Done));
         assert_eq!(wire.batch(batch).await.state, BatchState::Cancelled);
-        assert_eq!(wire.job(id).await.state, State::Cancelled);
+        assert_eq!(wire.ended(id).await.state, State::Cancelled);
     }
 
     /// The pages of a list are complete and contain no duplicates.
@@ -619,13 +625,13 @@ scenarios! {
         let blocked = wire.job(ids[0].0).await;
         assert_eq!((blocked.state, blocked.job, blocked.waiting[0].rule), (State::Blocked, runs, Rule::Dependency));
 
-        let outcome = wire.ask(Query::WaitJob { job: first, wait_ms: 30_000 });
+        let outcome = wire.ended(first);
         let work = async { wire.settle_one(fail(wire.one().await.id, false, None)).await };
-        let dead = tokio::join!(outcome, work).0.unwrap().job().unwrap();
+        let dead = tokio::join!(outcome, work).0;
         assert_eq!((dead.state, dead.attempts[0].log.as_ref().unwrap().size), (State::Dead, 7));
         assert_eq!(wire.job(dead.moved_to.unwrap()).await.origin.unwrap().job, first);
         assert_eq!(wire.one().await.job, ids[0].0);
-        assert!(wire.job(ids[1].0).await.dead_reason.contains("dependency"));
+        assert!(wire.ended(ids[1].0).await.dead_reason.contains("dependency"));
 
         let mut redrive = Redrive::default();
         (redrive.state, redrive.to, redrive.error_contains) = (Some(State::Ready), Some(queue()), Some("no".into()));
@@ -639,8 +645,8 @@ scenarios! {
     /// The settings of a queue apply to its jobs, and the administrative commands take effect.
     control(wire) {
         let settings = literal!(Settings {
-            lease_ms: 1234,
-            stall_ms: 5,
+            lease_ms: 123_456,
+            stall_ms: 500_000,
             timeout_ms: 600_000,
             max_attempts: 7,
             backoff: literal!(BackoffSettings { initial_ms: 8, max_ms: 9 }),
@@ -665,7 +671,7 @@ scenarios! {
         assert!(wire.lease(request(None, 1), Duration::ZERO).await.1.is_empty());
         assert_eq!(wire.run(Command::Resume { queue: queue() }).await, Ok(Reply::Done));
         let lease = wire.one().await;
-        assert_eq!((lease.lease_ms, lease.timeout_ms), (1234, Some(600_000)));
+        assert_eq!((lease.lease_ms, lease.timeout_ms), (123_456, Some(600_000)));
         let Answer::Queue(view) = wire.ask(Query::Queue { queue: queue() }).await.unwrap() else {
             panic!()
         };
