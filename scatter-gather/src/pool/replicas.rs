@@ -70,12 +70,10 @@ impl Replicas {
         let second = next(random & 0xffff_ffff, excluded.with(first.0));
         let second = second.filter(|(_, state)| state.cost < CLEARLY_BETTER * first.1.cost);
         let (replica, state) = second.unwrap_or(first);
-        // A replica that hangs from its first call never gets a quantile of its own, and would never be hedged.
-        let of_others = || self.targets.iter().find_map(|it| it.state(now).late_after);
         Some(ReplicaChoice {
             replica,
             p50: state.p50,
-            late_after: state.late_after.or_else(of_others),
+            late_after: state.late_after,
         })
     }
 
@@ -88,6 +86,10 @@ impl Replicas {
     pub(super) fn upkeep_at(&self, late: Share, now: MonoInstant) {
         for target in &self.targets {
             target.upkeep(late, now);
+        }
+        for target in &self.targets {
+            let others = self.targets.iter().filter(|it| !Arc::ptr_eq(it, target));
+            target.set_late_elsewhere(others.filter_map(|it| it.late_after()).max());
             let health = |target: &Arc<Target>| target.state(now).health;
             let mut others = self.targets.iter().map(health);
             if health(target) == TargetHealth::Failing

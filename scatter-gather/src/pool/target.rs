@@ -33,8 +33,8 @@ const FAILURES_MAX: u32 = 5;
 /// The duration of the first ejection.
 const EJECTED_FOR: Duration = Duration::from_secs(5);
 const EJECTED_FOR_MAX: Duration = Duration::from_secs(60);
-/// A cancelled call counts as a failure if it took longer than the average, at least `HUNG_MIN`, and at least `HUNG_FACTOR`
-/// times the median.
+/// A cancelled call counts as a failure if the replica has not responded for at least `HUNG_MIN`, and at least `HUNG_FACTOR`
+/// times its median.
 const HUNG_MIN: Duration = Duration::from_millis(100);
 const HUNG_FACTOR: u32 = 10;
 
@@ -64,6 +64,10 @@ struct Stats {
     stale: bool,
     /// The median, the 95th and 99th percentiles, and the latency after which a call is late.
     quantiles: [Option<Duration>; 4],
+    /// The latency after which a call is late at the slowest of the other replicas.
+    late_elsewhere: Option<Duration>,
+    /// When the first call was cancelled that lasted longer than `late_elsewhere`. A call that ends resets it.
+    silent_since: Option<MonoInstant>,
     failures_in_a_row: u32,
     ejected_until: Option<MonoInstant>,
     ejections: u64,
@@ -208,6 +212,15 @@ impl Target {
         self.stats().upkeep(late, now);
     }
 
+    /// Returns the latency after which a call is late, by the calls to this replica alone.
+    pub(super) fn late_after(&self) -> Option<Duration> {
+        self.stats().quantiles[3]
+    }
+
+    pub(super) fn set_late_elsewhere(&self, late: Option<Duration>) {
+        self.stats().late_elsewhere = late;
+    }
+
     pub(super) fn eject(&self, now: MonoInstant) {
         self.stats().eject(now);
     }
@@ -248,6 +261,8 @@ impl Stats {
             histogram: LatencyHistogram::new(LatencyHistogram::WINDOW, now),
             stale: false,
             quantiles: [None; 4],
+            late_elsewhere: None,
+            silent_since: None,
             failures_in_a_row: 0,
             ejected_until: None,
             ejections: 0,
@@ -260,7 +275,8 @@ impl Stats {
             health: self.health(),
             cost: self.average_us(now) * (f64::from(self.in_flight) + 1.0),
             p50: self.quantiles[0].unwrap_or_default(),
-            late_after: self.quantiles[3],
+            // A replica that hangs from its first call never gets a quantile of its own, and would never be hedged.
+            late_after: self.quantiles[3].or(self.late_elsewhere),
         }
     }
 
@@ -315,6 +331,7 @@ impl Stats {
     /// Records the result of a call.
     fn ended(&mut self, took: Duration, result: Result<(), Reason>, now: MonoInstant) {
         self.calls += 1;
+        self.silent_since = None;
         match result {
             Ok(()) => {
                 self.observe(took, now);
@@ -337,12 +354,19 @@ impl Stats {
     fn cancelled(&mut self, lasted: Duration, now: MonoInstant) {
         self.histogram.record_censored(lasted, now);
         self.stale = true;
+        let mut silence = Duration::ZERO;
         if lasted.as_secs_f64() * 1e6 > self.average_us(now) {
             self.observe(lasted, now);
-            let p50 = self.quantiles[0].unwrap_or_default();
-            if lasted >= HUNG_MIN && lasted >= p50 * HUNG_FACTOR {
-                self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
-            }
+            silence = lasted;
+        }
+        // Hedges end the calls to a hung replica so early that it looks no slower than they are.
+        if self.late_elsewhere.is_some_and(|late| lasted > late) {
+            let since = *self.silent_since.get_or_insert(now);
+            silence = silence.max(now.saturating_duration_since(since));
+        }
+        let p50 = self.quantiles[0].unwrap_or_default();
+        if silence >= HUNG_MIN && silence >= p50 * HUNG_FACTOR {
+            self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
         }
     }
 
@@ -452,6 +476,35 @@ mod tests {
             choice.unwrap().late_after.unwrap()
         };
         assert_eq!(late_after(1), late_after(0));
+    }
+
+    /// Each call lasts 20 ms, far less than `HUNG_MIN`. A replica that responds in between is only slow, and so is one whose calls
+    /// are cancelled before another replica would have responded.
+    #[test]
+    fn a_replica_whose_calls_are_all_replaced_by_hedges_is_ejected() {
+        let ms = Duration::from_millis;
+        for (other, responds, health) in [
+            (ms(5), false, TargetHealth::Ejected),
+            (ms(5), true, TargetHealth::Healthy),
+            (ms(50), false, TargetHealth::Healthy),
+        ] {
+            let shard = crate::pool::tests::replicas(2);
+            let (late, mut now) = (Share::ppm(950_000), monotonic());
+            for _ in 0..LatencyHistogram::COUNT_MIN {
+                shard.targets()[1].stats().ended(other, Ok(()), now);
+            }
+            shard.upkeep_at(late, now);
+            let silent = &shard.targets()[0];
+            for _ in 0..10 {
+                now = now + ms(30);
+                silent.stats().cancelled(ms(20), now);
+                if responds {
+                    silent.stats().ended(ms(4), Ok(()), now);
+                }
+            }
+            shard.upkeep_at(late, now);
+            assert_eq!(silent.state(now).health, health, "{other:?} {responds}");
+        }
     }
 
     /// Otherwise, the balancer would give all calls to a replica that never responds.
