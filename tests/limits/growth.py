@@ -173,6 +173,9 @@ def measure(quorate: Path, kind: Callable[[Node, int], Usage | None], pattern: s
 
 
 def main(quorate: str, *names: str) -> None:
+    known = [it[0].__name__ for it in KINDS]
+    if not set(names) <= set(known):
+        sys.exit(f"unknown kind; choose among {', '.join(known)}")
     print(f"{'':14}{'size':>8}{'seconds':>16}{'growth':>8}{'MiB':>14}{'growth':>8}")
     excessive = []
     for kind, pattern, count in (it for it in KINDS if not names or it[0].__name__ in names):

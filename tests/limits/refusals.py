@@ -225,6 +225,9 @@ GROUPS = [
 
 
 def main(quorate: str, *chosen: str) -> None:
+    known = [it[0].__name__ for it in GROUPS]
+    if not set(chosen) <= set(known):
+        sys.exit(f"unknown group; choose among {', '.join(known)}")
     failures = []
     for group, pattern, memory in (it for it in GROUPS if not chosen or it[0].__name__ in chosen):
         with ExitStack() as stack:

@@ -20,6 +20,9 @@ struct Arguments {
     /// Seconds for each target
     #[arg(long, default_value_t = 10)]
     seconds: u64,
+    /// Print the result of each valid input, to check that its parser accepts it
+    #[arg(long)]
+    show: bool,
     /// Seed of the changes
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -55,6 +58,11 @@ fn main() -> anyhow::Result<()> {
         arguments.targets.is_empty() || arguments.targets.iter().any(|target| target == name)
     };
     for target in TARGETS.iter().filter(|target| chosen(target.name)) {
+        if arguments.show {
+            for input in (target.seeds)() {
+                println!("{}: {:.200}", target.name, (target.run)(&input));
+            }
+        }
         let path = arguments.inputs.join(target.name);
         let file = File::create(&path)?;
         let write = |input: &[u8]| {

@@ -52,7 +52,7 @@ pub(super) fn kubernetes(input: &[u8]) -> String {
     format!("{addresses} {written:?}")
 }
 
-pub(super) const ROW: &str = "q\n{\"n\":1}\n{\"priority\":1,\"delay_ms\":5,\"labels\":{\"a\":\"b\"},\"dedupe_key\":\"k\",\"timeout_ms\":9}";
+pub(super) const ROW: &str = "q\n{\"n\":1}\n{\"priority\":1,\"not_before\":\"2030-01-01T00:00:00Z\",\"labels\":{\"a\":\"b\"},\"dedupe_key\":\"k\",\"timeout_ms\":9}";
 
 /// Converts a row, whose columns are on separate lines.
 pub(super) fn inbox(input: &[u8]) -> String {
