@@ -87,7 +87,8 @@ pub(super) fn seeds(router: &Router, service: &str) -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
     for (path, operations) in openapi["paths"].as_object().into_iter().flatten() {
         for (method, operation) in operations.as_object().into_iter().flatten() {
-            let path = path.replace(['{', '}'], "");
+            let segments = path.split(['{', '}']);
+            let path = String::from_iter(segments.map(|it| id_for(it).unwrap_or(it)));
             let schema = &operation["requestBody"]["content"]["application/json"]["schema"];
             let body = sample(&openapi, schema, 0);
             let method = method.to_uppercase();
@@ -127,6 +128,18 @@ pub(super) fn seeds(router: &Router, service: &str) -> Vec<Vec<u8>> {
     seeds
 }
 
+/// Returns a well-formed ID for a parameter or a field with this name. Without one, a request would not reach the state machine.
+fn id_for(name: &str) -> Option<&'static str> {
+    Some(match name.trim_end_matches("_id") {
+        "job" => "j10000000000000001",
+        "lease" | "leases" => "l10000000000000001",
+        "batch" => "b10000000000000001",
+        "run" => "r10000000000000001",
+        "session" => "s10000000000000001",
+        _ => return None,
+    })
+}
+
 /// Returns a value that matches a schema.
 fn sample(openapi: &Value, schema: &Value, depth: usize) -> Value {
     if depth > DEPTH_MAX {
@@ -146,14 +159,18 @@ fn sample(openapi: &Value, schema: &Value, depth: usize) -> Value {
     match kind.as_str().or(kind[0].as_str()) {
         Some("object") => {
             let fields = schema["properties"].as_object().into_iter().flatten();
-            Value::Object(
-                fields
-                    .map(|(name, schema)| (name.clone(), deeper(schema)))
-                    .collect::<Map<_, _>>(),
-            )
+            let fields = fields.map(|(name, schema)| {
+                let value = match (id_for(name), deeper(schema)) {
+                    (Some(id), Value::String(_)) => json!(id),
+                    (Some(id), list) if list[0].is_string() => json!([id]),
+                    (_, value) => value,
+                };
+                (name.clone(), value)
+            });
+            Value::Object(fields.collect::<Map<_, _>>())
         }
         Some("array") => json!([deeper(&schema["items"])]),
-        Some("integer" | "number") => json!(1),
+        Some("integer" | "number") => json!(schema["minimum"].as_u64().unwrap_or(0).max(1)),
         Some("boolean") => json!(true),
         Some("string") => schema["enum"].get(0).cloned().unwrap_or(json!("q")),
         _ => Value::Null,

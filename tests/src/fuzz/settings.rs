@@ -25,9 +25,9 @@ pub(super) const POSTGRES_URL: &str = "postgres://u:p%40@a:1,[::1],%2Ftmp/d?sslm
     &channel_binding=prefer&sslnegotiation=direct&target_session_attrs=read-write&options=-c%20a%3Db";
 
 pub(super) const PIPELINES: [&str; 2] = [
-    "name = 'p'\nretention_ms = 9\n[[stages]]\nname = 'a'\ncommand = ['x']\nemits = true\n\
+    "name = 'p'\nretention_ms = 10000\n[[stages]]\nname = 'a'\ncommand = ['x']\nemits = true\n\
      [[stages]]\nname = 'b'\nfrom = 'a'\nhttp = 'http://h/'\njob = { timeout_ms = 5 }\n[[stages]]\nname = 'c'\nkind = 'join'\nfrom = ['b']",
-    "name: p\nstages:\n  - &a {name: a, command: [x, \"y\"]}\n  - <<: *a\n    name: b\n    from: a\n    routes: {k: a}\n",
+    "name: p\nstages:\n  - &a {name: a, command: [x, \"y\"]}\n  - <<: *a\n    name: b\n    from: a\n    kind: splitter\n    routes: {k: c}\n  - {name: c, from: b, command: [x]}\n",
 ];
 
 /// Returns the variables of lines such as `NAME=value`.

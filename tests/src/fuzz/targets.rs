@@ -69,7 +69,7 @@ pub const TARGETS: &[Target] = &[
     Target {
         name: "fanouts",
         seeds: || {
-            let numbered = r#"{"f":{"tied":true,"shards":{"count":2,"replicas":["k8s+http://s-${shard}.s.n.svc:1/x"]}}}"#;
+            let numbered = r#"{"f":{"tied":true,"merge":"concat","shards":{"count":2,"replicas":["k8s+http://s-${shard}.s.n.svc:1/x"]}}}"#;
             vec![
                 format!("{{\"f\":{FANOUT}}}").into(),
                 TOML.into(),
