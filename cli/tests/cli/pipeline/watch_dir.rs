@@ -14,7 +14,7 @@ fn a_watched_file_starts_one_run_even_after_a_restart_and_the_retention_of_the_r
         "read",
         "map",
         &[],
-        r#"cat "$WORK_INPUT_DIR"/* >> "$DIR/.read""#,
+        r#"sleep 1; cat "$WORK_INPUT_DIR"/* >> "$DIR/.read""#,
     );
     let bench = Bench::new(Dev::start(), &[]);
     std::fs::write(
@@ -30,7 +30,10 @@ fn a_watched_file_starts_one_run_even_after_a_restart_and_the_retention_of_the_r
     ["sub/a.txt", ".hidden.txt", "other.bin"]
         .into_iter()
         .for_each(write);
-    let _worker = bench.work(&[]);
+    // The directory of the worker is hidden. The watcher would otherwise find the input of a slow job in it.
+    let work = ["--env", "DIR", "--work-dir", ".work"];
+    let work = [&["pipeline", "work", &bench.file], &work[..]].concat();
+    let _worker = bench.start("worker.log", &work);
     // The blob store is inside of the directory, and contains copies whose names match.
     let watch = |log, settle| {
         let timing = ["--interval", "50ms", "--settle", settle];
