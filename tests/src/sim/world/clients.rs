@@ -103,6 +103,7 @@ impl<P: Workload> World<P> {
         }
         let result = match result.map(|response| self.pass_back(node, waiter.via, response)) {
             Ok(Ok(response)) => Ok(response),
+            Ok(Err(_)) if !self.admits(node, waiter.via) => return,
             Ok(Err(reason)) => return self.fatal.push(reason),
             Err(error) => Err(error),
         };

@@ -148,7 +148,8 @@ impl<P: Workload> World<P> {
         }
         let status = self.statuses.get(&via);
         let leader = status.and_then(|status| status.leader);
-        let leader = leader.filter(|leader| self.network.passes(via, *leader));
+        let leader =
+            leader.filter(|leader| self.network.passes(via, *leader) && self.admits(*leader, via));
         let leader = leader.unwrap_or(via);
         if leader != via {
             self.count("forwarded");
@@ -157,6 +158,13 @@ impl<P: Workload> World<P> {
             Ok(request) => Ok((leader, request)),
             Err(error) => Err(Error::new(Code::LevelNotActive, error.to_string())),
         }
+    }
+
+    /// Returns whether a peer still exists, and a node keeps its connections. A removed peer may run a version without the active level.
+    pub(super) fn admits(&self, node: NodeId, peer: NodeId) -> bool {
+        let members = self.known.get(&node);
+        let is_removed = members.is_some_and(|members| members.removed.contains(&peer));
+        self.nodes.contains_key(&peer) && (node == peer || !is_removed)
     }
 
     /// Passes the response back to the node that forwarded the request.
