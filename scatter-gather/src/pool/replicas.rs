@@ -29,7 +29,7 @@ impl Replicas {
     }
 
     /// Returns a replica that is not excluded: the cheaper of two random ones (Mitzenmacher 2001, "The power of two choices").
-    /// Replicas that were ejected for their failures are offered if no other is left, but not for a hedge or a twin.
+    /// Replicas that are avoided for their failures are offered if no other is left, but not for a hedge or a twin.
     pub fn choose(
         &self,
         excluded: ReplicaSet,
@@ -44,12 +44,12 @@ impl Replicas {
         })
     }
 
-    /// Chooses among the ejected replicas if `ejected` is set, and otherwise among all others.
+    /// Chooses among the avoided replicas if `avoided` is set, and otherwise among all others.
     fn pick(
         &self,
         excluded: ReplicaSet,
         random: u64,
-        ejected: bool,
+        avoided: bool,
         now: MonoInstant,
     ) -> Option<ReplicaChoice> {
         let count = self.targets.len() as u64;
@@ -64,7 +64,7 @@ impl Replicas {
                         self.targets[usize::from(position)].state(now),
                     )
                 })
-                .find(|(_, state)| (state.health == TargetHealth::Ejected) == ejected)
+                .find(|(_, state)| state.is_avoided == avoided)
         };
         let first = next(random >> 32, excluded)?;
         let second = next(random & 0xffff_ffff, excluded.with(first.0));

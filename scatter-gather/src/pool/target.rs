@@ -1,8 +1,9 @@
 //! One replica of one shard of one fan-out: its URL, its latency and its health.
 //!
 //! After five failures in a row, a replica is *ejected* for five seconds, which means that the balancer avoids it. Each further
-//! ejection without a success in between lasts twice as long, up to a minute. When a replica returns, a single failure ejects
-//! it again. [`super::Replicas`] ejects a replica only if another replica of its shard is healthy.
+//! ejection without a success in between lasts twice as long, up to a minute. A replica that returns gets one call at a
+//! time until one succeeds, and a single failure ejects it again. [`super::Replicas`] ejects a replica only if another replica
+//! of its shard is healthy.
 //!
 //! A call is *late* when it has run long enough to be hedged.
 
@@ -79,6 +80,8 @@ struct Stats {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TargetState {
     pub(super) health: TargetHealth,
+    /// Whether it gets a call only if no other replica is left.
+    pub(super) is_avoided: bool,
     /// The average latency, multiplied by the number of calls in flight plus one.
     pub(super) cost: f64,
     pub(super) p50: Duration,
@@ -271,8 +274,12 @@ impl Stats {
     }
 
     fn state(&self, now: MonoInstant) -> TargetState {
+        let health = self.health();
+        let is_on_trial = self.ejections_in_a_row > 0;
         TargetState {
-            health: self.health(),
+            health,
+            is_avoided: health == TargetHealth::Ejected
+                || is_on_trial && (self.in_flight > 0 || health == TargetHealth::Failing),
             cost: self.average_us(now) * (f64::from(self.in_flight) + 1.0),
             p50: self.quantiles[0].unwrap_or_default(),
             // A replica that hangs from its first call never gets a quantile of its own, and would never be hedged.
@@ -505,6 +512,24 @@ mod tests {
             shard.upkeep_at(late, now);
             assert_eq!(silent.state(now).health, health, "{other:?} {responds}");
         }
+    }
+
+    /// Its average is reset, so it would otherwise get all calls of its shard although it may still hang.
+    #[test]
+    fn a_replica_that_returns_gets_one_call_at_a_time() {
+        let mut stats = Stats::new(at(0));
+        let is_avoided = |stats: &mut Stats, in_flight| {
+            stats.in_flight = in_flight;
+            stats.state(at(5)).is_avoided
+        };
+        stats.eject(at(0));
+        assert!(is_avoided(&mut stats, 0));
+        stats.upkeep(Share::ppm(950_000), at(5));
+        assert!(!is_avoided(&mut stats, 0) && is_avoided(&mut stats, 1));
+        stats.fail(at(5));
+        assert!(is_avoided(&mut stats, 0));
+        stats.succeed();
+        assert!(!is_avoided(&mut stats, 1));
     }
 
     /// Otherwise, the balancer would give all calls to a replica that never responds.
