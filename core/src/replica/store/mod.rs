@@ -30,7 +30,7 @@ use super::request::Response;
 use crate::error::Error;
 use crate::machine::StateMachine;
 use crate::metrics::Scrape;
-use crate::types::{ClockReading, MonoInstant, NodeId};
+use crate::types::{ClockReading, LogIndex, MonoInstant, NodeId};
 use inbox::Inbox;
 use owner::Ownership;
 use std::fmt;
@@ -92,6 +92,8 @@ pub struct StoreReplica<M: StateMachine> {
     contact: Option<MonoInstant>,
     /// The poll or takeover in progress, with its start. They never overlap.
     polling: Option<(Ticket, MonoInstant)>,
+    /// The last applied entry when the last poll began. An owner applies further entries during a poll.
+    polled_after: LogIndex,
     next_poll: MonoInstant,
     /// Whether this replica has reached the end of the log once.
     has_caught_up: bool,
@@ -152,6 +154,7 @@ impl<M: StateMachine> StoreReplica<M> {
             processes: Vec::new(),
             contact: None,
             polling: None,
+            polled_after: LogIndex(0),
             next_poll: now.mono,
             has_caught_up: false,
             ownership: None,

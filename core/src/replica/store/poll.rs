@@ -48,6 +48,7 @@ impl<M: StateMachine> StoreReplica<M> {
         } else {
             LogIndex(0)
         });
+        self.polled_after = self.group.applied();
         let call = Call::Poll {
             process: self.me.clone(),
             after: self.position(),
@@ -93,7 +94,7 @@ impl<M: StateMachine> StoreReplica<M> {
             ));
         }
         if !poll.has_position {
-            self.stale = Some(match self.group.applied() < poll.head.first {
+            self.stale = Some(match self.polled_after < poll.head.first {
                 true => Stale::Behind,
                 false => Stale::LostCommits,
             });

@@ -14,6 +14,7 @@ mod memory;
 mod peer_messages;
 mod retries;
 mod snapshots;
+mod store;
 mod time;
 mod vote_restriction;
 mod waits;
