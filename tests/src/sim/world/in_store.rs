@@ -23,7 +23,7 @@ const LOSSY_CALM_MS: u64 = 6_000;
 pub(super) struct InStore {
     pub(super) database: Rc<RefCell<Database>>,
     /// Whether it loses commits. Then the only promises are that no token is issued twice, and that the processes recover.
-    pub(super) is_lossy: bool,
+    is_lossy: bool,
     last_row: u64,
     /// The rows that were committed.
     rows: Vec<InboxRow>,
@@ -308,8 +308,12 @@ impl<P: Workload> World<P> {
 
     /// Returns the end of a run with lost commits.
     pub(super) fn lossy_end(&self, options: Options) -> Option<SimTime> {
-        let is_lossy = self.in_store.as_ref()?.is_lossy;
-        is_lossy.then_some((options.faulty_ms + LOSSY_CALM_MS) * MS)
+        let end = (options.faulty_ms + LOSSY_CALM_MS) * MS;
+        self.is_lossy().then_some(end)
+    }
+
+    pub(super) fn is_lossy(&self) -> bool {
+        self.in_store.as_ref().is_some_and(|it| it.is_lossy)
     }
 
     pub(super) fn has_settled_rows(&self) -> bool {

@@ -509,6 +509,9 @@ impl<P: Workload> World<P> {
                 incarnation,
                 signal,
             } => self.signal(actor, incarnation, signal),
+            // A run with lost commits ends too soon to recover from a fault that was scheduled for this time.
+            Event::Crash | Event::Pause | Event::Partition
+                if self.winding_down && self.is_lossy() => {}
             Event::Crash => self.crash(),
             Event::Partition => self.partition(),
             Event::Heal => self.network.heal(),
@@ -579,8 +582,8 @@ impl<P: Workload> World<P> {
             }
             None => {
                 let what = "no leader serves after all faults ended";
-                let is_lossy = self.in_store.as_ref().is_some_and(|it| it.is_lossy);
-                ledger.report_violation(if is_lossy { "P10" } else { "P11" }, what.to_owned());
+                let promise = if self.is_lossy() { "P10" } else { "P11" };
+                ledger.report_violation(promise, what.to_owned());
             }
         }
         if !self.is_upgraded() {
