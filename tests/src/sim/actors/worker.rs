@@ -290,6 +290,9 @@ impl Worker {
         let result = format!("done-{}-{}-{lease}", self.actor, self.incarnation).into_bytes();
         effects.ledger.completion_sent(held.job.id, lease, &result);
         held.completing = Some(result);
+        // The work has stopped. If the attempt has exceeded its timeout, this completion ends the lease, and another attempt begins.
+        Self::end_belief(lease, held, effects.at, &effects.clock, effects.ledger);
+        held.valid_since = None;
     }
 
     fn settle(&self, lease: LeaseId, settlement: Settlement) -> Call {
